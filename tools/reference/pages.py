@@ -78,15 +78,15 @@ def parts() -> dict[str, str]:
     files: dict[str, str] = {}
     sections = []
     for part in entries:
-        blocks = [f"[Rules]({part['see']})\n" if "see" in part else paragraph(part["text"])]
+        blocks = [f"See [the details]({part['see']}).\n" if "see" in part else paragraph(part["text"])]
         if rule := part.get("rule"):
             blocks.append(f"![Diagram](diagrams/{rule}.svg)\n")
             files[f"diagrams/{rule}.svg"] = diagrams.svg(syntax.of_rule(rule), part["name"])
         sections.append("\n".join([f"## {part['name']}\n", *blocks]))
     files["parts.md"] = (
         HEAD
-        + "# Parts of statements\n\nThis page explains the boxes in the syntax diagrams. Type green words and symbols"
-        + " as shown. Keywords can be in upper or lower case.\n\n"
+        + "# Parts of statements\n\nThis page explains the boxes in the syntax diagrams. Type the green words and"
+        + " symbols exactly as shown. Keywords can be in upper or lower case.\n\n"
         + "\n".join(sections)
     )
     return files
@@ -98,13 +98,13 @@ def parts() -> dict[str, str]:
 def index(pages: list[Page]) -> str:
     return (
         HEAD
-        + "# The language\n\n"
+        + "# The KVQL language\n\n"
         + paragraph(
-            "KVQL follows PostgreSQL unless these pages state a difference. A code such "
-            "as 22023 is [an error](errors.md). In the syntax of a statement, `[…]` may be left out, "
-            "`|` separates alternatives, and `…` marks repetition. "
-            "`ns` is a namespace, `k` a key, and `e` an expression. "
-            "The formal grammar is [kvql.lark](../../grammar/kvql.lark). The shell's `help` has more examples."
+            "KVQL follows PostgreSQL, except where these pages say otherwise. A five-character code such as 22023 "
+            "identifies [an error](errors.md). In syntax summaries, `[…]` marks an optional part, `|` separates "
+            "alternatives, and `…` marks repetition. `ns` stands for a namespace, `k` for a key, and `e` for an "
+            "expression. The formal grammar is in [kvql.lark](../../grammar/kvql.lark). For more examples, type "
+            "`help` in the shell."
         )
         + "\n"
         + "".join(map(_entry, pages))

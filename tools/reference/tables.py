@@ -17,6 +17,8 @@ from tools.reference.pages import HEAD, anchor, paragraph, section
 from tools.reference.statements import read_toml
 
 _NOT_YET: Final = "not carried out yet"
+_TITLES: Final = {"texts": "Strings", "similar texts": "String similarity", "times": "Dates and times"}
+"""The headings of the sections whose subject is not their usual name."""
 ROWS: Final = "rows"
 """Stands for the source of an example if the example is itself a source."""
 
@@ -75,7 +77,7 @@ def functions() -> str:
             _item(o["signs"], o["text"], results(connection, o["examples"][:1])) for o in entries["operator"]
         )
         scalars = [
-            f"### {subject[0].upper()}{subject[1:]}\n\n{paragraph(text)}\n"
+            f"### {_TITLES.get(subject) or subject[0].upper() + subject[1:]}\n\n{paragraph(text)}\n"
             + _functions(connection, of_subject(subject))
             for subject, text in entries["subjects"].items()
         ]
@@ -88,9 +90,9 @@ def functions() -> str:
         HEAD
         + "# Functions and operators\n\n"
         + paragraph(
-            "Function names ignore case. Most functions return NULL if an argument is NULL. The examples show the "
-            "result and its [type](types.md). Some results [differ "
-            "on the PostgreSQL port](differences.md)."
+            "Function names are case-insensitive. Most functions return NULL if any argument is NULL. Each example "
+            "shows the result and its [type](types.md). Some results [differ on the PostgreSQL "
+            "port](differences.md)."
         )
         + "\n"
         + section(
@@ -98,7 +100,8 @@ def functions() -> str:
             "Operators",
             paragraph(
                 "Operators are listed from lowest to highest precedence. The entries from LIKE to IN have equal "
-                "precedence, and so do those from `||` to `>>`. To chain two entries from LIKE to IN, use parentheses."
+                "precedence, and so do those from `||` to `>>`. You need parentheses to chain any two of the "
+                "operators from LIKE to IN."
             ),
             operators,
         )
@@ -109,8 +112,9 @@ def functions() -> str:
             "rows",
             "Functions that return rows",
             paragraph(
-                "Use these functions in FROM: `FROM orders, unnest(items) AS item`. A function that returns one "
-                "column also works in the SELECT list. A NULL argument usually gives no rows."
+                "Use these functions in FROM, as in `FROM orders, unnest(items) AS item`. A function that returns a"
+                " single column also works in the SELECT list. If an argument is NULL, the function usually returns"
+                " no rows."
             ),
             rows,
         )
@@ -119,10 +123,10 @@ def functions() -> str:
             "aggregates",
             "Aggregates",
             paragraph(
-                "An aggregate computes one value from all rows, or from each group of `GROUP BY`. Most aggregates "
-                "skip NULLs. "
-                "`DISTINCT` before the argument takes each value once. `FILTER (WHERE e)` after the call takes "
-                f"only rows for which e is true. The examples read a namespace made by `PUT {entries['pairs']}`."
+                "An aggregate computes one value from all the rows, or from each group if you use `GROUP BY`. Most "
+                "aggregates ignore NULLs. Put `DISTINCT` before the argument to use each value only once, or add "
+                "`FILTER (WHERE e)` after the call to use only the rows that match. The examples read a namespace "
+                f"that was filled with `PUT {entries['pairs']}`."
             ),
             aggregates,
         )
@@ -131,10 +135,11 @@ def functions() -> str:
             "windows",
             "Window functions",
             paragraph(
-                "A window function computes a value for each row from the related rows that `OVER (…)` selects. "
-                "Aggregates accept `OVER` too, unless sorted like `array_agg(n ORDER BY n)`. "
-                "A *frame* narrows the rows of aggregates and `…_value` functions: `ROWS 2 "
-                f"PRECEDING` means this row and the two before it. The examples read `{entries['window_rows']}`."
+                "A window function computes a value for each row, using the related rows that `OVER (…)` selects. "
+                "You can also use `OVER` with an aggregate, unless it has its own ORDER BY, as in `array_agg(n "
+                "ORDER BY n)`. A *frame* limits which rows aggregates and the `…_value` functions read. For "
+                "example, `ROWS 2 PRECEDING` means the current row and the two before it. The examples read from "
+                f"`{entries['window_rows']}`."
             ),
             windows,
         )
@@ -145,9 +150,9 @@ def description(entry: dict[str, Any]) -> str:
     """Return the text of a function, with its other names."""
     *first, last = [*map(_code, entry.get("also", ()))] or [""]
     if first:
-        return f"{entry['text']} The functions {', '.join(first)} and {last} do the same."
+        return f"{entry['text']} You can also call it as {', '.join(first)} or {last}."
     if last:
-        return f"{entry['text']} The function {last} does the same."
+        return f"{entry['text']} You can also call it as {last}."
     return str(entry["text"])
 
 
@@ -171,9 +176,9 @@ def types() -> str:
         HEAD
         + "# Types and columns\n\n"
         + paragraph(
-            "A namespace may hold values of several types. Other names, such as `bool` for BOOLEAN, work "
-            "in casts and column definitions. [On the PostgreSQL port](differences.md), some are separate types: "
-            "`smallint` has only 16 bits."
+            "A namespace can hold values of different types. You can use a type's aliases, such as `bool` for "
+            "BOOLEAN, in casts and column definitions. [On the PostgreSQL port](differences.md), some aliases are "
+            "separate types. For example, `smallint` has only 16 bits there."
         )
         + "\n"
         + "\n".join(sections)
@@ -182,22 +187,22 @@ def types() -> str:
             "words",
             "Types of unquoted values",
             paragraph(
-                "In a short form such as PUT, `5` is a number, but `007` is a text. An unquoted value stays text "
-                "if conversion would change its spelling, as from `007` to `7`."
+                "In a short form such as PUT, `5` is a number, but `007` is a string. An unquoted value remains a "
+                "string if converting it would change how it is written, as it would from `007` to `7`."
             ),
-            _table(["words", "type"], *([", ".join(found), kind] for kind, found in words.items())),
+            _table(["Unquoted value", "Type"], *([", ".join(found), kind] for kind, found in words.items())),
         )
         + "\n"
         + section(
             "columns",
             "Columns of a pair",
             paragraph(
-                "`SELECT *` shows `key` and `value`, or the columns of a table. Metadata has names like `key.version`. "
-                "In a JSON document, other names are fields: "
-                "`city` means `value.city`, and `version` means `value.version`."
+                "`SELECT *` returns `key` and `value`, or the declared columns of a table. Each pair also has "
+                "metadata columns, such as `key.version`. Any other name refers to a field of the JSON document, so"
+                " `city` means `value.city`, and `version` means `value.version`."
             ),
-            _table(["column", "what it holds"], *([_code(c["name"]), c["text"]] for c in entries["column"])),
-            paragraph("`FROM HISTORY OF ns` also has the column `key.event`, which is PUT, UPDATE, DELETE or EXPIRE."),
+            _table(["Column", "Description"], *([_code(c["name"]), c["text"]] for c in entries["column"])),
+            paragraph("`FROM HISTORY OF ns` also has a `key.event` column, which is PUT, UPDATE, DELETE or EXPIRE."),
         )
     )
 
@@ -212,7 +217,7 @@ def _type_name(name: str) -> str:
 
 
 def _type(connection: Any, entry: dict[str, Any]) -> str:
-    names = f"Other names: {', '.join(map(_type_name, entry['aliases']))}. " if entry["aliases"] else ""
+    names = f"Aliases: {', '.join(map(_type_name, entry['aliases']))}. " if entry["aliases"] else ""
     return section(
         anchor(entry["name"]),
         entry["name"],
@@ -252,12 +257,12 @@ def error_codes() -> str:
         HEAD
         + "# Errors\n\n"
         + paragraph(
-            "An error has a five-character code (SQLSTATE) and a message. Many errors also have a position in the "
-            "statement and a hint. Some codes differ on the PostgreSQL port. For codes that are not listed here, see "
-            "PostgreSQL's manual. In Python, the classes "
-            "below derive from `kvql.Error`, whose attribute `sqlstate` has the code. A failed statement changes no "
-            "rows, unless it makes several commits, as `UPDATE … BATCHES` does. After error 40003, a write may "
-            "have been committed."
+            "Every error has a five-character code (its SQLSTATE) and a message. Many errors also include a hint "
+            "and a position in the statement. Some codes are different on the PostgreSQL port, so see PostgreSQL's "
+            "manual for any code that isn't listed here. In Python, all the exception classes below inherit from "
+            "`kvql.Error`, and the code is in the `sqlstate` attribute. A statement that fails changes no rows, "
+            "unless it makes several commits, as `UPDATE … BATCHES` does. The other exception is error 40003, after"
+            " which a write may or may not have been committed."
         )
         + "\n"
         + "\n".join(rows)

@@ -69,7 +69,7 @@ def test_lists() -> None:
         text = manual.listing(name, 60)
         assert text is not None and max(map(len, text.split("\n"))) <= 60
     assert "\n  upper(text)" in (manual.listing("functions") or "")
-    assert "\n  23505  The key exists already" in (manual.listing("errors") or "")
+    assert "\n  23505  The key already exists" in (manual.listing("errors") or "")
 
 
 def test_the_help_names_every_format() -> None:

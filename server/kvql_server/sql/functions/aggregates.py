@@ -115,7 +115,7 @@ define_aggregate(
     [Signature([VALUE], Type.INTEGER, optional=1)],
     _help(
         "count(*), count(x)",
-        "The number of rows, or of rows where x is not NULL. `count()` is the same as `count(*)`.",
+        "Returns the number of rows, or of rows where x is not NULL. `count()` is the same as `count(*)`.",
         ["count(*)", "count(DISTINCT value)"],
     ),
     accumulator=accumulators.Count,
@@ -127,8 +127,8 @@ define_aggregate(
     [Signature([_AMOUNT], _sum)],
     _help(
         "sum(x)",
-        "The sum of numbers or intervals. Integers give a DECIMAL; on the PostgreSQL port, `smallint` and `integer`"
-        " give `bigint`. NULL if no row has a value.",
+        "Returns the sum of numbers or intervals, or NULL if there are no values. The sum of integers is a "
+        "DECIMAL, except that on the PostgreSQL port the sum of `smallint` or `integer` values is a `bigint`.",
         ["sum(value) FILTER (WHERE key.type = 'INTEGER')", "sum(DISTINCT value) FILTER (WHERE key.type = 'INTEGER')"],
     ),
     accumulator=sums.Sum,
@@ -140,7 +140,7 @@ define_aggregate(
     [Signature([_AMOUNT], _mean)],
     _help(
         "avg(x)",
-        "The mean of numbers or intervals. Integers give a DECIMAL. NULL if no row has a value.",
+        "Returns the mean of numbers or intervals, or NULL if there are no values. The mean of integers is a DECIMAL.",
         ["avg(value) FILTER (WHERE key.type = 'INTEGER')"],
     ),
     accumulator=sums.Average,
@@ -157,7 +157,10 @@ define_aggregate(
     "min",
     [Signature([VALUE], _extreme)],
     _help(
-        "min(x)", "The least value. Outside the PostgreSQL port, mixed types compare as in `ORDER BY`.", ["min(value)"]
+        "min(x)",
+        "Returns the smallest value. Outside the PostgreSQL port, values of different types are compared as in "
+        "`ORDER BY`.",
+        ["min(value)"],
     ),
     accumulator=accumulators.Extreme,
     chooses_by_order=True,
@@ -168,7 +171,8 @@ define_aggregate(
     [Signature([VALUE], _extreme)],
     _help(
         "max(x)",
-        "The greatest value. Outside the PostgreSQL port, mixed types compare as in `ORDER BY`.",
+        "Returns the largest value. Outside the PostgreSQL port, values of different types are compared as in "
+        "`ORDER BY`.",
         ["max(value)", "max(value) FILTER (WHERE key.type = 'INTEGER')"],
     ),
     accumulator=accumulators.Extreme,
@@ -178,7 +182,7 @@ define_aggregate(
 define_aggregate(
     "any_value",
     _CHOICE,
-    _help("any_value(x)", "One of the values.", ["any_value(key)"]),
+    _help("any_value(x)", "Returns an arbitrary one of the values.", ["any_value(key)"]),
     accumulator=accumulators.First,
     takes_json_null=True,
     keeps_order=True,
@@ -187,7 +191,7 @@ define_aggregate(
 define_aggregate(
     "bool_and",
     _TRUTH,
-    _help("bool_and(x)", "True if all values are true.", ["bool_and(value = 25)"]),
+    _help("bool_and(x)", "Returns true if all values are true.", ["bool_and(value = 25)"]),
     aliases=["every"],
     accumulator=accumulators.Truth,
     kernel="Least",
@@ -195,7 +199,7 @@ define_aggregate(
 define_aggregate(
     "bool_or",
     _TRUTH,
-    _help("bool_or(x)", "True if at least one value is true.", ["bool_or(value = 25)"]),
+    _help("bool_or(x)", "Returns true if at least one value is true.", ["bool_or(value = 25)"]),
     accumulator=accumulators.Truth,
     kernel="Greatest",
 )
@@ -204,7 +208,7 @@ for _operator in ("AND", "OR", "XOR"):
     define_aggregate(
         _name,
         [Signature([INTEGER], _bits)],
-        _help(f"{_name}(n)", f"Combines the bits of integers with {_operator}.", [f"{_name}(ascii(key))"]),
+        _help(f"{_name}(n)", f"Returns the bitwise {_operator} of the integers.", [f"{_name}(ascii(key))"]),
         accumulator=accumulators.Bits,
     )
 
@@ -217,7 +221,7 @@ define_aggregate(
     [Signature([either(TEXT, BYTES), either(TEXT, BYTES)], _joined)],
     _help(
         "string_agg(x, separator)",
-        "Joins the texts or bytes with the separator between them. `ORDER BY` after the separator sorts them.",
+        "Joins strings or bytes, with the separator between them. To sort them, add `ORDER BY` after the separator.",
         ["string_agg(key, ', ')", "string_agg(DISTINCT value::text, ' ')"],
     ),
     accumulator=accumulators.Joined,
@@ -228,7 +232,7 @@ _ARRAY_AGG: Final = define_aggregate(
     [Signature([or_null(VALUE)], _array)],
     _help(
         "array_agg(x)",
-        "An array of the values, NULLs included; `array_agg(x ORDER BY x)` sorts them.",
+        "Collects the values into an array, including NULLs. To sort them, use `array_agg(x ORDER BY x)`.",
         ["array_agg(key)", "array_agg(key ORDER BY value DESC)"],
     ),
     accumulator=accumulators.Items,
@@ -247,7 +251,8 @@ _OBJECT_AGG: Final = define_aggregate(
     [Signature([VALUE, or_null(VALUE)], _JSONB)],
     _help(
         "jsonb_object_agg(name, x)",
-        "An object with a field for each row, even if x is NULL. A repeated name keeps its last value.",
+        "Builds an object with one field for each row, even if x is NULL. If a name occurs more than once, the "
+        "last value is used.",
         ["jsonb_object_agg(key, value) FILTER (WHERE key < 'c')"],
     ),
     accumulator=accumulators.Members,
@@ -271,7 +276,7 @@ _define_spread(
     _OF_ONE,
     _help(
         "stddev(x)",
-        "The standard deviation of a sample. NULL for fewer than two values.",
+        "Returns the sample standard deviation, or NULL if there are fewer than two values.",
         ["stddev(value) FILTER (WHERE key.type = 'INTEGER')"],
     ),
     aliases=["stddev_samp"],
@@ -281,7 +286,7 @@ _define_spread(
     _OF_ONE,
     _help(
         "stddev_pop(x)",
-        "The standard deviation of a population.",
+        "Returns the population standard deviation.",
         ["stddev_pop(value) FILTER (WHERE key.type = 'INTEGER')"],
     ),
 )
@@ -290,7 +295,7 @@ _define_spread(
     _OF_ONE,
     _help(
         "variance(x)",
-        "The variance of a sample. NULL for fewer than two values.",
+        "Returns the sample variance, or NULL if there are fewer than two values.",
         ["variance(value) FILTER (WHERE key.type = 'INTEGER')"],
     ),
     aliases=["var_samp"],
@@ -298,14 +303,14 @@ _define_spread(
 _define_spread(
     "var_pop",
     _OF_ONE,
-    _help("var_pop(x)", "The variance of a population.", ["var_pop(value) FILTER (WHERE key.type = 'INTEGER')"]),
+    _help("var_pop(x)", "Returns the population variance.", ["var_pop(value) FILTER (WHERE key.type = 'INTEGER')"]),
 )
 _define_covariance(
     "corr",
     _OF_TWO,
     _help(
         "corr(y, x)",
-        "The correlation coefficient. It uses the rows in which neither value is NULL.",
+        "Returns the correlation coefficient, ignoring rows in which either value is NULL.",
         ["corr(value, -value) FILTER (WHERE key.type = 'INTEGER')"],
     ),
 )
@@ -314,7 +319,7 @@ _define_covariance(
     _OF_TWO,
     _help(
         "covar_samp(y, x)",
-        "The covariance of a sample.",
+        "Returns the sample covariance.",
         ["covar_samp(value, ascii(key)) FILTER (WHERE key.type = 'INTEGER')"],
     ),
 )
@@ -323,20 +328,20 @@ _define_covariance(
     _OF_TWO,
     _help(
         "covar_pop(y, x)",
-        "The covariance of a population.",
+        "Returns the population covariance.",
         ["covar_pop(value, ascii(key)) FILTER (WHERE key.type = 'INTEGER')"],
     ),
 )
 for _name, _text in {
-    "regr_slope": "The slope of the least-squares line. NULL if all x are equal.",
-    "regr_intercept": "The y-intercept of the least-squares line.",
-    "regr_r2": "The square of `corr`; 1 if x varies and y is constant.",
-    "regr_count": "The number of rows in which neither value is NULL. All `regr_` functions use only these rows.",
-    "regr_avgx": "The mean of x, in rows where neither value is NULL.",
-    "regr_avgy": "The mean of y, in rows where neither value is NULL.",
-    "regr_sxx": "The sum of the squared distances of x from its mean.",
-    "regr_syy": "The sum of the squared distances of y from its mean.",
-    "regr_sxy": "The sum of `(x - avg(x)) * (y - avg(y))`.",
+    "regr_slope": "Returns the slope of the least-squares line, or NULL if all the x values are equal.",
+    "regr_intercept": "Returns the y-intercept of the least-squares line.",
+    "regr_r2": "Returns the square of `corr`. The result is 1 if x varies and y is constant.",
+    "regr_count": "Counts the rows in which neither value is NULL. All `regr_` functions use only these rows.",
+    "regr_avgx": "Returns the mean of x, ignoring rows in which either value is NULL.",
+    "regr_avgy": "Returns the mean of y, ignoring rows in which either value is NULL.",
+    "regr_sxx": "Returns the sum of the squared deviations of x from its mean.",
+    "regr_syy": "Returns the sum of the squared deviations of y from its mean.",
+    "regr_sxy": "Returns the sum of `(x - avg(x)) * (y - avg(y))`.",
 }.items():
     define_aggregate(
         _name,
@@ -350,7 +355,7 @@ _define_sorted(
     [Signature([VALUE], _any_of)],
     _help(
         "mode() WITHIN GROUP (ORDER BY x)",
-        "The most frequent value; in a tie, the one that sorts first.",
+        "Returns the most frequent value. If there is a tie, the result is the value that sorts first.",
         ["mode() WITHIN GROUP (ORDER BY value)"],
     ),
     accumulator=statistics.Mode,
@@ -363,7 +368,8 @@ _define_sorted(
     [Signature([_AMOUNT], partial(_mapped, _BETWEEN))],
     _help(
         "median(x)",
-        "The middle number, or the mean of the two middle ones; the same as `percentile_cont(0.5)`.",
+        "Returns the middle number, or the mean of the two middle numbers. This is equivalent to "
+        "`percentile_cont(0.5)`.",
         ["median(value) FILTER (WHERE key.type = 'INTEGER')"],
     ),
     accumulator=statistics.Median,
@@ -374,8 +380,8 @@ _define_sorted(
     [Signature([FLOAT, _AMOUNT], partial(_percentile, partial(_mapped, _BETWEEN)))],
     _help(
         "percentile_cont(fraction) WITHIN GROUP (ORDER BY x)",
-        "The percentile of numbers or intervals, interpolated between the two nearest values. The fraction 0.5 gives "
-        "the median. An array of fractions gives an array.",
+        "Returns a percentile of numbers or intervals, interpolating between the two nearest values. A fraction "
+        "of 0.5 returns the median. Pass an array of fractions to get an array of results.",
         ["percentile_cont(0.75) WITHIN GROUP (ORDER BY value) FILTER (WHERE key.type = 'INTEGER')"],
     ),
     accumulator=statistics.Continuous,
@@ -388,7 +394,8 @@ _define_sorted(
     [Signature([FLOAT, VALUE], partial(_percentile, _any_of))],
     _help(
         "percentile_disc(fraction) WITHIN GROUP (ORDER BY x)",
-        "The percentile without interpolation: the result is one of the values. An array of fractions gives an array.",
+        "Returns a percentile without interpolating, so the result is always one of the input values. Pass an "
+        "array of fractions to get an array of results.",
         ["percentile_disc([0.25, 0.75]) WITHIN GROUP (ORDER BY value)"],
     ),
     accumulator=statistics.Discrete,

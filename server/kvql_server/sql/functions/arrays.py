@@ -222,7 +222,7 @@ define(
     [Signature([ARRAY], Type.INTEGER, arrays.size_of)],
     _help(
         "cardinality(array)",
-        "The number of items. On the PostgreSQL port, a 2-by-3 `int[]` has 6; elsewhere, 2.",
+        "Returns the number of items. A 2-by-3 `int[]` has 6 items on the PostgreSQL port, and 2 items elsewhere.",
         ["cardinality([])"],
     ),
     kernel="ARRAY_SIZE",
@@ -257,7 +257,7 @@ define(
     [Signature([ARRAY, INTEGER], Type.INTEGER, array_length, optional=1)],
     _help(
         "array_length(array [, dimension])",
-        "The number of items; NULL for an empty array.",
+        "Returns the number of items, or NULL if the array is empty.",
         ["array_length([5, 6, 7], 1)"],
     ),
     kernel="ARRAY_LENGTH",
@@ -268,7 +268,7 @@ define(
     [Signature([ARRAY, INTEGER], Type.INTEGER, array_length)],
     _help(
         "array_upper(array, dimension)",
-        "The last position, counted from 1; NULL for an empty array.",
+        "Returns the position of the last item, counting from 1, or NULL if the array is empty.",
         ["array_upper([5, 6], 1)"],
     ),
     postgres=_bound,
@@ -287,7 +287,7 @@ define(
     [Signature([ARRAY, INTEGER], Type.INTEGER, lambda array, dimension: array_length(array, dimension) and 1)],
     _help(
         "array_lower(array, dimension)",
-        "The first position, which is 1; NULL for an empty array.",
+        "Returns the lower bound of the array, which is always 1, or NULL if the array is empty.",
         ["array_lower([5, 6], 1)"],
     ),
     postgres=_bound,
@@ -295,13 +295,21 @@ define(
 define(
     "array_ndims",
     [Signature([ARRAY], Type.INTEGER, lambda array: len([*_dimensions(array)]) or None)],
-    _help("array_ndims(array)", "The number of dimensions; NULL for `[]`.", ["array_ndims([[5], [6]])"]),
+    _help(
+        "array_ndims(array)",
+        "Returns the number of dimensions, or NULL if the array is empty.",
+        ["array_ndims([[5], [6]])"],
+    ),
     postgres=_of_dimensions,
 )
 define(
     "array_dims",
     [Signature([ARRAY], Type.TEXT, lambda array: "".join([f"[1:{size}]" for size in _dimensions(array)]) or None)],
-    _help("array_dims(array)", "The text `[1:n]` for each dimension, where n is its length.", ["array_dims([5, 6])"]),
+    _help(
+        "array_dims(array)",
+        "Returns a string with `[1:n]` for each dimension, where n is the length of that dimension.",
+        ["array_dims([5, 6])"],
+    ),
     postgres=_of_dimensions,
 )
 define(
@@ -315,7 +323,8 @@ define(
     ],
     _help(
         "array_slice(array, first, last)",
-        "The items from `first` through `last`, counted from 1. Also written `array[first:last]`.",
+        "Returns the items from `first` through `last`, counting from 1. You can also write this as "
+        "`array[first:last]`.",
         ["array_slice([5, 6, 7], 2, 3)"],
     ),
     postgres=_of_arrays,
@@ -333,7 +342,7 @@ define(
     ],
     _help(
         "array_positions(array, x)",
-        "The positions of all items that equal x, counted from 1.",
+        "Returns the positions of all items that equal x, counting from 1.",
         ["array_positions([5, 6, 5], 5)"],
     ),
     growth=4,
@@ -352,7 +361,7 @@ def trim_array(array: Json, count: int) -> Json:
 define(
     "trim_array",
     [Signature([ARRAY, INTEGER], _SQL_ARRAY, trim_array)],
-    _help("trim_array(array, n)", "The array without its last n items.", ["trim_array([5, 6, 7], 1)"]),
+    _help("trim_array(array, n)", "Removes the last n items from the array.", ["trim_array([5, 6, 7], 1)"]),
     postgres=_of_arrays,
 )
 
@@ -372,7 +381,8 @@ define(
     [Signature([ITEM, ARRAY._replace(sql="int4[]")], _SQL_ARRAY, array_fill)],
     _help(
         "array_fill(item, sizes)",
-        "An array filled with the item. The sizes `[2, 3]` give two arrays of three items.",
+        "Returns an array filled with copies of the item. For example, the sizes `[2, 3]` produce two arrays of "
+        "three items each.",
         ["array_fill(0, [2])"],
     ),
     growth=math.inf,
@@ -389,7 +399,7 @@ define(
     [Signature([or_null(alike(ARRAY)), or_null(alike(ARRAY))], _SQL_ARRAY, array_cat)],
     _help(
         "array_cat(array, array)",
-        "The items of both arrays. If one is NULL, returns the other.",
+        "Concatenates two arrays. If one is NULL, the result is the other.",
         ["array_cat([1], [2, 3])"],
     ),
     translate=_fitting_items,
@@ -400,7 +410,7 @@ define(
     [Signature([or_null(ARRAY), ITEM], _SQL_ARRAY, lambda a, item: array_cat(a, build_array(item)))],
     _help(
         "array_append(array, x)",
-        "The array with x at its end. A NULL array counts as empty.",
+        "Adds x to the end of the array. A NULL array is treated as empty.",
         ["array_append([1, 2], 3)"],
     ),
     growth=2,
@@ -412,7 +422,7 @@ define(
     [Signature([ITEM, or_null(ARRAY)], _SQL_ARRAY, lambda item, a: array_cat(build_array(item), a))],
     _help(
         "array_prepend(x, array)",
-        "The array with x at its start. A NULL array counts as empty.",
+        "Adds x to the start of the array. A NULL array is treated as empty.",
         ["array_prepend(0, [1, 2])"],
     ),
     growth=2,
@@ -436,7 +446,7 @@ define(
     [Signature([ARRAY, ITEM], _SQL_ARRAY, array_remove)],
     _help(
         "array_remove(array, x)",
-        "The array without the items that equal x, which can be NULL.",
+        "Removes all the items that equal x, which can be NULL.",
         ["array_remove([1, 2, 1], 1)"],
     ),
     translate=_fitting_items,
@@ -454,7 +464,7 @@ define(
     [Signature([ARRAY, ITEM, ITEM], _SQL_ARRAY, array_replace)],
     _help(
         "array_replace(array, old, new)",
-        "The array with every `old` replaced. `old` and `new` can be NULL.",
+        "Replaces every occurrence of `old` with `new`. Either of them can be NULL.",
         ["array_replace([1, 2, 1], 1, 0)"],
     ),
     growth=math.inf,
@@ -471,7 +481,7 @@ define(
     [Signature([ARRAY, ITEM, INTEGER], Type.INTEGER, array_position, optional=1)],
     _help(
         "array_position(array, x [, start])",
-        "The first position of x, counted from 1, or NULL. The search begins at `start`.",
+        "Returns the first position of x, counting from 1, or NULL if x isn't found. The search begins at `start`.",
         ['array_position(["a", "b"], \'b\')'],
     ),
     translate=_fitting_items,
@@ -498,7 +508,7 @@ define(
     [Signature([ARRAY, ITEM], Type.INTEGER, index_of)],
     _help(
         "index_of(array, x)",
-        "The index of the first item that equals x, or NULL. It counts from 0.",
+        "Returns the index of the first item that equals x, counting from 0, or NULL if there is none.",
         ['index_of(["a", "b"], \'b\')'],
     ),
     translate=_fitting_items,
@@ -522,8 +532,8 @@ define(
     [Signature([ARRAY, INTEGER, INTEGER], Type.JSON, slice_of, optional=1)],
     _help(
         "slice(array, from [, to])",
-        "Like Python's `array[from:to]`: indexes count from 0, and `to` is excluded. Negative indexes count from the "
-        "end.",
+        "Returns part of an array, like Python's `array[from:to]`. Indexes count from 0, and `to` is excluded. "
+        "Negative indexes count from the end.",
         ["slice([5, 6, 7], 1)", "slice([5, 6, 7], 0, -1)"],
     ),
     postgres=_slice,
@@ -545,7 +555,8 @@ define(
     [Signature([ARRAY, TEXT, or_null(TEXT)], Type.TEXT, array_to_string, optional=1)],
     _help(
         "array_to_string(array, separator [, null])",
-        "Joins the items into one text. It leaves out `null` items, unless the third argument gives a text for them.",
+        "Joins the items into one string. `null` items are skipped, unless you pass a replacement string as the "
+        "third argument.",
         ["array_to_string([\"a\", null, 3], '-')"],
     ),
     growth=_growth_by_separating,
@@ -576,8 +587,8 @@ define(
     [Signature([TEXT, or_null(TEXT), or_null(TEXT)], regexps.TEXTS_RESULT, string_to_array, optional=1)],
     _help(
         "string_to_array(text, separator [, null])",
-        "The parts of a text as an array. A NULL separator splits it into characters. "
-        "Parts that equal the third argument become NULL.",
+        "Splits a string into an array. If the separator is NULL, the string is split into characters. Parts that"
+        " equal the third argument become NULL.",
         ["string_to_array('a,b', ',')"],
     ),
     growth=4,

@@ -79,7 +79,7 @@ _TO_JSONB: Final = define(
     [Signature([VALUE], _as_json, to_json)],
     _help(
         "to_jsonb(x)",
-        "Converts a value to JSON: times, intervals and bytes become texts. The text `'5'` stays a text.",
+        "Converts a value to JSON. Times, intervals and bytes become strings. A string such as `'5'` remains a string.",
         ["jsonb_set({}, '{zip}', to_jsonb('89073'))"],
     ),
     takes_source=True,
@@ -97,7 +97,7 @@ _JSONB_BUILD_ARRAY: Final = define(
     [Signature([or_null(VALUE)], JSONB_RESULT, build_array, optional=1, repeats=True)],
     _help(
         "jsonb_build_array(x, …)",
-        "An array of the arguments. NULL becomes `null`.",
+        "Builds an array from the arguments. NULL becomes `null`.",
         ["jsonb_build_array(1, 'a', NULL)"],
     ),
     growth=2,
@@ -165,7 +165,7 @@ define(
             repeats=True,
         )
     ],
-    _help("ROW(x, …)", "An object with the fields `f1`, `f2`, ….", ["ROW(1, 'a')"]),
+    _help("ROW(x, …)", "Builds an object whose fields are named `f1`, `f2` and so on.", ["ROW(1, 'a')"]),
     growth=2,
     postgres=_row,
 )
@@ -174,7 +174,7 @@ define(
     [Signature([JSON, BOOLEAN], Type.JSON, lambda row, is_pretty=False: row, optional=1)],
     _help(
         "row_to_json(row)",
-        "A row as a JSON object. For a table, write `SELECT row_to_json(o) FROM orders o`.",
+        "Converts a row to a JSON object. To convert the rows of a table, use `SELECT row_to_json(o) FROM orders o`.",
         ["row_to_json(ROW(1, 'a'))"],
     ),
     postgres_type="json",
@@ -184,7 +184,7 @@ define(
 define(
     "array_to_json",
     [Signature([ARRAY, BOOLEAN], Type.JSON, lambda array, is_pretty=False: array, optional=1)],
-    _help("array_to_json(array)", "An array as JSON.", ["array_to_json([1, 2])"]),
+    _help("array_to_json(array)", "Converts an array to JSON.", ["array_to_json([1, 2])"]),
     postgres_type="json",
     takes_source=True,
     postgres=_of_json,
@@ -336,9 +336,10 @@ _JSONB_SET: Final = define(
     [Signature([DOCUMENT, TEXTS, or_null(DOCUMENT), BOOLEAN], JSONB_RESULT, with_value, optional=1)],
     _help(
         "jsonb_set(x, path, new [, create])",
-        "Replaces the value at a path. Adds a missing field unless `create` is FALSE, but never adds missing parent "
-        "objects. If `new` is a text constant, it is parsed as JSON: `'5'` is a number. If `new` is NULL, it becomes "
-        "JSON `null`; on the PostgreSQL port, the whole result is NULL.",
+        "Replaces the value at a path. A missing field is added unless `create` is FALSE, but missing parent "
+        "objects are never added. If `new` is a string constant, it is parsed as JSON, so `'5'` becomes a number."
+        " If `new` is NULL, it is stored as JSON `null`, except on the PostgreSQL port, where the whole result is"
+        " NULL.",
         ['jsonb_set({"a": {"b": 1}}, \'{a,b}\', \'"new"\')', 'jsonb_set({"a": [1]}, ["a", 0], 2 + 3)'],
     ),
     growth=2,
@@ -366,8 +367,9 @@ define(
     [Signature([DOCUMENT, TEXTS, or_null(DOCUMENT), BOOLEAN, TEXT], JSONB_RESULT, with_value_lax, optional=2)],
     _help(
         "jsonb_set_lax(x, path, new [, create [, treatment]])",
-        "The same as `jsonb_set`, but `treatment` decides what happens if `new` is NULL: `'use_json_null'` (the "
-        "default), `'delete_key'`, `'return_target'` (x unchanged) or `'raise_exception'`.",
+        "Works like `jsonb_set`, but lets you choose what happens if `new` is NULL. `treatment` can be "
+        "`'use_json_null'` (the default), `'delete_key'`, `'return_target'` (return x unchanged) or "
+        "`'raise_exception'`.",
         ["jsonb_set_lax({\"a\": 1, \"b\": 2}, '{a}', NULL, true, 'delete_key')"],
     ),
     growth=2,
@@ -396,8 +398,8 @@ _JSONB_INSERT: Final = define(
     [Signature([DOCUMENT, TEXTS, or_null(DOCUMENT), BOOLEAN], JSONB_RESULT, with_inserted, optional=1)],
     _help(
         "jsonb_insert(x, path, new [, after])",
-        "In an array, inserts `new` before the item at the path, or after it if `after` is TRUE. In an object, adds a "
-        "field, and fails if the field exists.",
+        "Inserts `new` into an array before the item at the path, or after that item if `after` is TRUE. If the "
+        "path points into an object, the function adds a field, and fails if the field already exists.",
         ["jsonb_insert({\"a\": [1, 3]}, '{a,1}', 2)"],
     ),
     growth=2,
@@ -438,8 +440,9 @@ define(
     [Signature([or_null(DOCUMENT), DOCUMENT], lambda arguments: _same_json(arguments[1:]), json_patch)],
     _help(
         "json_patch(x, patch)",
-        "Merges the object `patch` into x at every depth, as RFC 7396 defines it. A `null` in the patch removes that "
-        "field. Arrays are replaced, not merged. If x is absent or not an object, it counts as `{}`.",
+        "Recursively merges the object `patch` into x, as defined by RFC 7396. A `null` in the patch removes that"
+        " field. Arrays are replaced rather than merged. If x is missing or isn't an object, it is treated as "
+        "`{}`.",
         ['json_patch({"a": {"b": 1, "c": 2}}, {"a": {"b": null, "d": 3}})'],
     ),
     postgres=_giving_jsonb,

@@ -79,7 +79,7 @@ def json_array_length(value: Json) -> int:
 define(
     "jsonb_array_length",
     [Signature([JSON._replace(reads_json=True)], Type.INTEGER, json_array_length)],
-    _help("jsonb_array_length(array)", "The number of items.", ["jsonb_array_length([5, 6, 7])"]),
+    _help("jsonb_array_length(array)", "Returns the number of items in the array.", ["jsonb_array_length([5, 6, 7])"]),
     aliases=["json_array_length"],
     kernel="ARRAY_SIZE",
     postgres=jsons.array_length,
@@ -102,8 +102,8 @@ define(
     [Signature([DOCUMENT], Type.TEXT, json_scalars.kind_of)],
     _help(
         "jsonb_typeof(x)",
-        "The JSON type of x: `object`, `array`, `string`, `number` or `boolean`. A stored `null` gives the text "
-        "`null`; an absent field gives NULL.",
+        "Returns the JSON type of x, which is `object`, `array`, `string`, `number` or `boolean`. The result is "
+        "the string `null` for a stored `null`, and NULL for a missing field.",
         ["jsonb_typeof([1])"],
     ),
     aliases=["json_typeof"],
@@ -121,7 +121,9 @@ define(
     "json_keys",
     [Signature([JSON], JSONB_RESULT, json_keys)],
     _help(
-        "json_keys(x)", "The field names of an object, as an array; NULL for an array.", ['json_keys({"a": 1, "b": 2})']
+        "json_keys(x)",
+        "Returns the field names of an object as an array. If x is an array, the result is NULL.",
+        ['json_keys({"a": 1, "b": 2})'],
     ),
     postgres_type="json",
 )
@@ -225,7 +227,7 @@ _JSONB_EXTRACT_PATH: Final = define(
     [Signature([DOCUMENT, either(TEXT, INTEGER)], MEMBER_TYPE, lambda value, *path: _at(value, path), repeats=True)],
     _help(
         "jsonb_extract_path(x, name, …)",
-        "The value at a path, given as one argument per step.",
+        "Returns the value at a path, given as one argument per step.",
         ["jsonb_extract_path({\"a\": {\"b\": 5}}, 'a', 'b')"],
     ),
     translate=_maybe_missing,
@@ -242,7 +244,7 @@ define(
     ],
     _help(
         "jsonb_extract_path_text(x, name, …)",
-        "Like `jsonb_extract_path`, but returns text.",
+        "Works like `jsonb_extract_path`, but returns the value as a string.",
         ["jsonb_extract_path_text({\"a\": {\"b\": 5}}, 'a', 'b')"],
     ),
     aliases=["json_extract_path_text"],
@@ -285,7 +287,7 @@ define(
     [Signature([DOCUMENT], Type.TEXT, pretty)],
     _help(
         "jsonb_pretty(x)",
-        "JSON as text, with an indented line for each field and item.",
+        "Formats JSON as indented text, with one line for each field and item.",
         ["split_part(jsonb_pretty({\"a\": 1}), e'\\n', 2)"],
     ),
     growth=math.inf,
@@ -310,7 +312,7 @@ define(
     [Signature([JSON, VALUE], Type.BOOLEAN, json_contains)],
     _help(
         "json_contains(x, y)",
-        "Whether an array has the item y, or an object has a field named y.",
+        "Returns true if x is an array that contains y, or an object with a field named y.",
         ['json_contains(["new", "red"], \'new\')'],
     ),
     translate=_with_item,
@@ -331,7 +333,7 @@ define(
     [Signature([DOCUMENT, TEXT], Type.BOOLEAN, lambda value, name: name in _names(value))],
     _help(
         "jsonb_exists(x, name)",
-        "True if the text `name` is a field of the object x, or an item of the array x.",
+        "Returns true if the string `name` is a field of the object x, or an item of the array x.",
         ["jsonb_exists({\"a\": null}, 'a')"],
     ),
     aliases=["?"],
@@ -341,7 +343,7 @@ define(
     [Signature([DOCUMENT, TEXTS], Type.BOOLEAN, lambda value, names: any(_are_in(value, names)))],
     _help(
         "jsonb_exists_any(x, names)",
-        "True if `jsonb_exists` is true for at least one name in an array.",
+        "Returns true if `jsonb_exists` is true for at least one name in an array.",
         ['jsonb_exists_any(["new", "red"], ["new", "big"])'],
     ),
     aliases=["?|"],
@@ -351,7 +353,7 @@ define(
     [Signature([DOCUMENT, TEXTS], Type.BOOLEAN, lambda value, names: all(_are_in(value, names)))],
     _help(
         "jsonb_exists_all(x, names)",
-        "True if `jsonb_exists` is true for every name in an array.",
+        "Returns true if `jsonb_exists` is true for every name in an array.",
         ['jsonb_exists_all(["new", "red"], ["new", "big"])'],
     ),
     aliases=["?&"],
@@ -381,7 +383,7 @@ define(
     [Signature(PATH, Type.BOOLEAN, path_exists, optional=2)],
     _help(
         "jsonb_path_exists(json, path [, vars, silent])",
-        "True if a [JSON path](#json) finds something.",
+        "Returns true if a [JSON path](#json) matches anything.",
         ["jsonb_path_exists([1, 5], '$[*] ? (@ > 2)')"],
     ),
     is_slow=True,
@@ -403,7 +405,7 @@ define(
     [Signature(PATH, Type.BOOLEAN, path_match, optional=2)],
     _help(
         "jsonb_path_match(json, path [, vars, silent])",
-        "The result of a condition, written as a [JSON path](#json).",
+        "Evaluates a condition that is written as a [JSON path](#json).",
         ["jsonb_path_match([1, 5], '$[0] > 2')"],
     ),
     is_slow=True,
@@ -428,7 +430,7 @@ define(
     ],
     _help(
         "jsonb_path_query_array(json, path [, vars, silent])",
-        "An array of all values that a [JSON path](#json) finds.",
+        "Returns an array of all the values that a [JSON path](#json) matches.",
         ["jsonb_path_query_array([1, 5], '$[*] ? (@ > 2)')"],
     ),
     postgres=jsons.items_of_path,
@@ -440,7 +442,7 @@ define(
     [Signature(PATH, MEMBER_TYPE, lambda *arguments: (path_items(*arguments) or [None])[0], optional=2)],
     _help(
         "jsonb_path_query_first(json, path [, vars, silent])",
-        "The first value that a [JSON path](#json) finds.",
+        "Returns the first value that a [JSON path](#json) matches.",
         ["jsonb_path_query_first([1, 5], '$[*] ? (@ > 2)')"],
     ),
     is_slow=True,

@@ -30,7 +30,7 @@ _help: Final = partial(Help, "texts")
 define(
     "ascii",
     [Signature([TEXT], Type.INTEGER, lambda text: ord(text[0]) if text else 0)],
-    _help("ascii(text)", "The code point of the first character; 0 for an empty text.", ["ascii('A')"]),
+    _help("ascii(text)", "Returns the code point of the first character, or 0 for an empty string.", ["ascii('A')"]),
 )
 
 
@@ -46,7 +46,7 @@ def _hex_of_int4(builder: Builder, name: str, operands: list[Item], plain: Plain
 define(
     "to_hex",
     [Signature([INTEGER], Type.TEXT, lambda number: format(number % 2**64, "x"))],
-    _help("to_hex(n)", "An integer in hexadecimal digits.", ["to_hex(255)"]),
+    _help("to_hex(n)", "Formats an integer in hexadecimal.", ["to_hex(255)"]),
     postgres=_hex_of_int4,
 )
 
@@ -61,7 +61,7 @@ def character(code: int) -> str:
 define(
     "chr",
     [Signature([INTEGER], Type.TEXT, character)],
-    _help("chr(n)", "The character with this code point.", ["chr(8364)"]),
+    _help("chr(n)", "Returns the character with this code point.", ["chr(8364)"]),
 )
 define(
     "char",
@@ -70,17 +70,21 @@ define(
             [INTEGER], Type.TEXT, lambda *codes: "".join([character(c) if c else "\0" for c in codes]), repeats=True
         )
     ],
-    _help("char(code, …)", "The characters with these code points.", ["char(72, 105)"]),
+    _help("char(code, …)", "Builds a string from the given code points.", ["char(72, 105)"]),
 )
 define(
     "host",
     [Signature([TEXT], Type.TEXT, lambda address: casts.caster("inet")(address).partition("/")[0])],
-    _help("host(inet)", "An IP address without its netmask.", ["host('192.0.2.1/24')"]),
+    _help("host(inet)", "Returns an IP address without its netmask.", ["host('192.0.2.1/24')"]),
 )
 define(
     "bit_length",
     [Signature([AS_BYTES], Type.INTEGER, lambda data: 8 * len(data))],
-    _help("bit_length(x)", "The number of bits of a text in UTF-8, or of BYTES.", ["bit_length('Ulm')"]),
+    _help(
+        "bit_length(x)",
+        "Returns the size in bits of a BYTES value, or of a string encoded as UTF-8.",
+        ["bit_length('Ulm')"],
+    ),
 )
 
 
@@ -112,7 +116,7 @@ def get_byte(data: bytes, at: int) -> int:
 define(
     "get_byte",
     [Signature([BYTES, INTEGER], Type.INTEGER, get_byte)],
-    _help("get_byte(bytes, n)", "The byte at position n, counted from 0.", ["get_byte(x'1fff', 1)"]),
+    _help("get_byte(bytes, n)", "Returns the byte at position n, counting from 0.", ["get_byte(x'1fff', 1)"]),
 )
 
 
@@ -125,7 +129,7 @@ def md5(data: bytes) -> str:
 define(
     "md5",
     [Signature([AS_BYTES], Type.TEXT, md5)],
-    _help("md5(x)", "The MD5 hash of a text or bytes, in hexadecimal digits.", ["md5('a')"]),
+    _help("md5(x)", "Returns the MD5 hash of a string or bytes, in hexadecimal digits.", ["md5('a')"]),
 )
 
 
@@ -142,7 +146,7 @@ for _bits in (224, 256, 384, 512):
         [Signature([BYTEA], Type.BYTES, partial(_digest, _name))],
         _help(
             f"{_name}(x)",
-            f"The SHA-{_bits} hash of a text or bytes, as BYTES.",
+            f"Returns the SHA-{_bits} hash of a string or bytes, as BYTES.",
             [f"left(encode({_name}('a'), 'hex'), 8)"],
         ),
     )
@@ -157,7 +161,7 @@ def random_uuid() -> str:
 define(
     "gen_random_uuid",
     [Signature([], Type.TEXT, random_uuid)],
-    _help("gen_random_uuid()", "A new random UUID.", ["length(gen_random_uuid())"]),
+    _help("gen_random_uuid()", "Returns a new random UUID.", ["length(gen_random_uuid())"]),
     aliases=["uuid_generate_v4"],
     volatility=Volatility.VOLATILE,
     postgres_type="uuid",
@@ -190,9 +194,8 @@ define(
     [Signature([BYTEA, TEXT], Type.TEXT, encode)],
     _help(
         "encode(bytes, encoding)",
-        "The bytes as a text in `'hex'`, `'base64'` or `'escape'`. Only the PostgreSQL port adds a line break after "
-        "every "
-        "76 characters of Base64.",
+        "Encodes bytes as `'hex'`, `'base64'` or `'escape'`. On the PostgreSQL port only, Base64 output has a "
+        "line break after every 76 characters.",
         ["encode(x'1fff', 'base64')"],
     ),
     growth=4,
@@ -232,10 +235,10 @@ def convert_from(data: bytes, encoding: str) -> str:
 define(
     "convert_from",
     [Signature([BYTES, TEXT], Type.TEXT, convert_from)],
-    _help("convert_from(bytes, 'UTF8')", "The text that the bytes encode.", ["convert_from(x'4bc3b66c6e', 'UTF8')"]),
+    _help("convert_from(bytes, 'UTF8')", "Decodes bytes into a string.", ["convert_from(x'4bc3b66c6e', 'UTF8')"]),
 )
 define(
     "convert_to",
     [Signature([TEXT, TEXT], Type.BYTES, lambda text, encoding: convert_from(text.encode(), encoding).encode())],
-    _help("convert_to(text, 'UTF8')", "The bytes that encode the text.", ["convert_to('Köln', 'UTF8')"]),
+    _help("convert_to(text, 'UTF8')", "Encodes a string as bytes.", ["convert_to('Köln', 'UTF8')"]),
 )

@@ -57,13 +57,13 @@ _help: Final = partial(Help, "enums")
 _define(
     "enum_first",
     [Signature([_ENUM], Type.TEXT, _without_enum)],
-    _help("enum_first(x)", "The enum's first label."),
+    _help("enum_first(x)", "Returns the enum's first label."),
     translate=partial(_translate, partial(_end, 0)),
 )
 _define(
     "enum_last",
     [Signature([_ENUM], Type.TEXT, _without_enum)],
-    _help("enum_last(x)", "The enum's last label."),
+    _help("enum_last(x)", "Returns the enum's last label."),
     translate=partial(_translate, partial(_end, -1)),
 )
 _define(
@@ -71,8 +71,8 @@ _define(
     [Signature([_ENUM, _ENUM], "text[]", _without_enum, optional=1)],
     _help(
         "enum_range(x [, y])",
-        "The enum's labels in order, or those from x to y. `enum_range('m'::size, NULL)` gives `m` "
-        "and all later labels.",
+        "Returns the enum's labels in order, or those from x to y. `enum_range('m'::size, NULL)` gives `m` and "
+        "all later labels.",
     ),
     translate=partial(_translate, _range),
 )

@@ -108,7 +108,7 @@ def _unless_same(builder: Builder, value: Item, other: Item, plain: Plain) -> It
 define(
     "coalesce",
     [Signature([ALTERNATIVE], united, coalesce, repeats=True)],
-    _help("coalesce(x, …)", "The first argument that is not NULL.", ["coalesce(NULL, 'none')"]),
+    _help("coalesce(x, …)", "Returns the first argument that is not NULL.", ["coalesce(NULL, 'none')"]),
     translate=_alternatives_in_turn,
     postgres=_alternatives,
 )
@@ -135,7 +135,7 @@ define(
     [Signature([ALTERNATIVE, ALTERNATIVE], lambda arguments: arguments[0], nullif)],
     _help(
         "nullif(x, y)",
-        "NULL if both are equal, else x. `1 / nullif(value, 0)` avoids division by zero.",
+        "Returns NULL if x equals y, and x otherwise. For example, `1 / nullif(value, 0)` avoids division by zero.",
         ["nullif(0, 0)", "nullif(5, 0)"],
     ),
     translate=_nullif,
@@ -158,7 +158,7 @@ def _extreme(builder: Builder, function: Scalar, operands: list[Item]) -> Item:
 define(
     "greatest",
     [Signature([ALTERNATIVE], united, greatest, repeats=True)],
-    _help("greatest(x, …)", "The greatest argument. Ignores NULLs.", ["greatest(3, 7, NULL)"]),
+    _help("greatest(x, …)", "Returns the largest argument, ignoring NULLs.", ["greatest(3, 7, NULL)"]),
     translate=_extreme,
     kernel="GREATEST",
     postgres=_alternatives,
@@ -173,7 +173,7 @@ def least(*values: Any) -> Any:
 define(
     "least",
     [Signature([ALTERNATIVE], united, least, repeats=True)],
-    _help("least(x, …)", "The least argument. Ignores NULLs.", ["least(3, 7, NULL)"]),
+    _help("least(x, …)", "Returns the smallest argument, ignoring NULLs.", ["least(3, 7, NULL)"]),
     translate=_extreme,
     kernel="LEAST",
     postgres=_alternatives,
@@ -188,7 +188,7 @@ def typeof(value: Any) -> str:
 define(
     "typeof",
     [Signature([_ANYTHING], Type.TEXT, typeof)],
-    _help("typeof(x)", "The type of the value, as text.", ["typeof(0.5)", "typeof([1])"]),
+    _help("typeof(x)", "Returns the name of the value's type.", ["typeof(0.5)", "typeof([1])"]),
 )
 
 
@@ -202,13 +202,13 @@ def _type_in_sql(builder: Builder, function: Scalar, operands: list[Item]) -> It
 define(
     "pg_typeof",
     [Signature([_ANYTHING], Type.TEXT, lambda value: "unknown" if value is None else OF_STORED[type_of(value)].title)],
-    _help("pg_typeof(x)", "PostgreSQL's name for the type of the value.", ["pg_typeof(0.5)"]),
+    _help("pg_typeof(x)", "Returns PostgreSQL's name for the type of the value.", ["pg_typeof(0.5)"]),
     translate=_type_in_sql,
 )
 define(
     "num_nulls",
     [Signature([_ANYTHING], Type.INTEGER, lambda *values: values.count(None), repeats=True)],
-    _help("num_nulls(x, …)", "Counts NULLs.", ["num_nulls(1, NULL)"]),
+    _help("num_nulls(x, …)", "Counts the arguments that are NULL.", ["num_nulls(1, NULL)"]),
 )
 define(
     "num_nonnulls",
@@ -227,8 +227,8 @@ define(
     [Signature([_ANYTHING], "int4", repeats=True)],
     _help(
         "grouping(x, …)",
-        "With ROLLUP, CUBE or GROUPING SETS: shows which columns a row is grouped by. "
-        "`grouping(a, b)` is 0 in a row grouped by both, 1 if only by a, and 3 if by neither (the total).",
+        "Shows which columns a row is grouped by when you use ROLLUP, CUBE or GROUPING SETS. `grouping(a, b)` is "
+        "0 if the row is grouped by both columns, 1 if it is grouped only by a, and 3 for the grand total.",
     ),
     translate=_outside_groups,
 )

@@ -51,8 +51,8 @@ define(
     [Signature([AS_BYTES, TEXT], Type.BYTES, digest)],
     _help(
         "digest(x, algorithm)",
-        "The hash of a text or bytes. `algorithm` is `'md5'`, `'sha1'`, `'sha224'`, `'sha256'`, `'sha384'` or "
-        "`'sha512'`.",
+        "Returns the hash of a string or bytes. `algorithm` is `'md5'`, `'sha1'`, `'sha224'`, `'sha256'`, "
+        "`'sha384'` or `'sha512'`.",
         ["left(encode(digest('a', 'sha1'), 'hex'), 8)"],
     ),
 )
@@ -61,7 +61,7 @@ define(
     [Signature([AS_BYTES, AS_BYTES, TEXT], Type.BYTES, keyed_digest)],
     _help(
         "hmac(x, key, algorithm)",
-        "The HMAC of x with a secret key. `algorithm` is as in `digest`.",
+        "Computes the HMAC of x with a secret key, using any algorithm that `digest` supports.",
         ["length(hmac('a', 'secret', 'sha256'))"],
     ),
 )
@@ -70,7 +70,7 @@ define(
     [Signature([INTEGER], Type.BYTES, random_bytes)],
     _help(
         "gen_random_bytes(n)",
-        "n random bytes, at most 1,024. They are suitable for secrets.",
+        "Returns n cryptographically secure random bytes, up to 1,024.",
         ["length(gen_random_bytes(16))"],
     ),
     volatility=Volatility.VOLATILE,
@@ -92,7 +92,9 @@ define(
     "uuid_generate_v1mc",
     [Signature([], "uuid", timed_uuid)],
     _help(
-        "uuid_generate_v1mc()", "A new time-based UUID, with a random MAC address.", ["length(uuid_generate_v1mc())"]
+        "uuid_generate_v1mc()",
+        "Returns a new time-based UUID, with a random MAC address.",
+        ["length(uuid_generate_v1mc())"],
     ),
     aliases=["uuid_generate_v1"],
     volatility=Volatility.VOLATILE,
@@ -103,16 +105,16 @@ for _name, _make, _hash in (("uuid_generate_v3", uuid.uuid3, "MD5"), ("uuid_gene
         [Signature([TEXT, TEXT], "uuid", partial(named_uuid, _make))],
         _help(
             f"{_name}(uuid, name)",
-            f"A UUID from the {_hash} hash of both arguments.",
+            f"Builds a UUID from the {_hash} hash of both arguments.",
             [f"{_name}(uuid_ns_dns(), 'example.com')"],
         ),
     )
 for _name, _value, _text in (
-    ("uuid_nil", uuid.UUID(int=0), "The UUID of zeros."),
-    ("uuid_ns_dns", uuid.NAMESPACE_DNS, "The standard namespace UUID for host names."),
-    ("uuid_ns_url", uuid.NAMESPACE_URL, "The standard namespace UUID for URLs."),
-    ("uuid_ns_oid", uuid.NAMESPACE_OID, "The standard namespace UUID for ISO object identifiers."),
-    ("uuid_ns_x500", uuid.NAMESPACE_X500, "The standard namespace UUID for X.500 names."),
+    ("uuid_nil", uuid.UUID(int=0), "Returns the nil UUID, which is all zeros."),
+    ("uuid_ns_dns", uuid.NAMESPACE_DNS, "Returns the standard namespace UUID for host names."),
+    ("uuid_ns_url", uuid.NAMESPACE_URL, "Returns the standard namespace UUID for URLs."),
+    ("uuid_ns_oid", uuid.NAMESPACE_OID, "Returns the standard namespace UUID for ISO object identifiers."),
+    ("uuid_ns_x500", uuid.NAMESPACE_X500, "Returns the standard namespace UUID for X.500 names."),
 ):
     define(_name, [Signature([], "uuid", partial(str, _value))], _help(f"{_name}()", _text, [f"{_name}()"]))
 
@@ -164,12 +166,14 @@ def _signed(number: int, bits: int) -> int:
 define(
     "hashtext",
     [Signature([TEXT], "integer", lambda text: _signed(hash_of_text(text, 0), 32))],
-    _help("hashtext(text)", "PostgreSQL's 32-bit hash of a text.", ["hashtext('jobs')"]),
+    _help("hashtext(text)", "Returns PostgreSQL's 32-bit hash of a string.", ["hashtext('jobs')"]),
     is_slow=True,
 )
 define(
     "hashtextextended",
     [Signature([TEXT, BIGINT], "bigint", hash_of_text)],
-    _help("hashtextextended(text, seed)", "PostgreSQL's 64-bit hash of a text.", ["hashtextextended('jobs', 0)"]),
+    _help(
+        "hashtextextended(text, seed)", "Returns PostgreSQL's 64-bit hash of a string.", ["hashtextextended('jobs', 0)"]
+    ),
     is_slow=True,
 )

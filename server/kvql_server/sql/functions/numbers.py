@@ -88,7 +88,7 @@ def _of_same_type(builder: Builder, name: str, operands: list[Item], plain: Plai
 define(
     "abs",
     [Signature([_ANY_NUMBER], _same, absolute)],
-    _help("abs(x)", "The number without its sign.", ["abs(-5)"]),
+    _help("abs(x)", "Returns the absolute value.", ["abs(-5)"]),
     translate=_of_days,
     kernel="ABS",
     keeps_real=True,
@@ -104,7 +104,7 @@ def _rounding(builder: Builder, name: str, operands: list[Item], plain: Plain) -
 define(
     "sign",
     [Signature([_ANY_NUMBER], _same, lambda number: type(number)((number > 0) - (number < 0)))],
-    _help("sign(x)", "The sign: -1, 0 or 1.", ["sign(-8.4)"]),
+    _help("sign(x)", "Returns -1, 0 or 1, depending on the sign of x.", ["sign(-8.4)"]),
     kernel="SIGN",
     postgres=_rounding,
 )
@@ -125,13 +125,13 @@ def _of_multiples(compute: Callable[[int, int], int]) -> list[Signature]:
 define(
     "gcd",
     _of_multiples(math.gcd),
-    _help("gcd(x, y)", "The greatest common divisor.", ["gcd(12, 18)"]),
+    _help("gcd(x, y)", "Returns the greatest common divisor.", ["gcd(12, 18)"]),
     postgres=_of_same_type,
 )
 define(
     "lcm",
     _of_multiples(math.lcm),
-    _help("lcm(x, y)", "The least common multiple.", ["lcm(4, 6)"]),
+    _help("lcm(x, y)", "Returns the least common multiple.", ["lcm(4, 6)"]),
     postgres=_of_same_type,
 )
 define(
@@ -140,11 +140,11 @@ define(
         Signature([alike(INTEGER), alike(INTEGER)], Type.INTEGER, operators.modulo),
         Signature([alike(DECIMAL), alike(DECIMAL)], Type.DECIMAL, operators.modulo),
     ],
-    _help("mod(x, y)", "The remainder; the same as `x % y`.", ["mod(9, 4)"]),
+    _help("mod(x, y)", "Returns the remainder of a division, like `x % y`.", ["mod(9, 4)"]),
     kernel="MODULO",
     postgres=_of_same_type,
 )
-define("pi", [Signature([], Type.FLOAT, lambda: math.pi)], _help("pi()", "The number π.", ["pi()"]))
+define("pi", [Signature([], Type.FLOAT, lambda: math.pi)], _help("pi()", "Returns the number π.", ["pi()"]))
 
 
 def whole_quotient(a: Decimal, b: Decimal) -> Decimal:
@@ -156,7 +156,7 @@ def whole_quotient(a: Decimal, b: Decimal) -> Decimal:
 define(
     "div",
     [Signature([DECIMAL, DECIMAL], Type.DECIMAL, whole_quotient)],
-    _help("div(x, y)", "The quotient without its fraction.", ["div(9.5, 2)"]),
+    _help("div(x, y)", "Returns the integer part of x divided by y.", ["div(9.5, 2)"]),
 )
 
 
@@ -171,7 +171,8 @@ define(
     [Signature([], Type.FLOAT, random_fraction)],
     _help(
         "random()",
-        "A random FLOAT from 0 to less than 1, new at each call. It is not suitable for secrets.",
+        "Returns a random FLOAT that is at least 0 and less than 1. Each call returns a new value. Don't use this"
+        " function to generate secrets.",
         ["random() < 1"],
     ),
     volatility=Volatility.VOLATILE,
@@ -217,8 +218,8 @@ define(
     [Signature([NUMBER, NUMBER, NUMBER, INTEGER], Type.INTEGER, width_bucket)],
     _help(
         "width_bucket(x, low, high, n)",
-        "Divides the range from `low` to `high` into n equal buckets, and returns the number of the bucket of x. "
-        "Returns 0 below `low`, and n + 1 from `high` upwards.",
+        "Divides the range from `low` to `high` into n equal buckets, and returns the number of the bucket that "
+        "contains x. The result is 0 if x is below `low`, and n + 1 if x is `high` or above.",
         ["width_bucket(35, 0, 100, 10)"],
     ),
     kernel="WIDTH_BUCKET",
@@ -262,8 +263,9 @@ define(
     [_whole(round, ROUND_HALF_UP, _ANY_NUMBER), Signature([_AS_DECIMAL, INTEGER], Type.DECIMAL, _rounded)],
     _help(
         "round(x [, digits])",
-        "Rounds to a whole number, or to this many digits after the point. Halves are rounded away from zero, but "
-        "for a FLOAT without `digits`, to the even number: `round(2.5::float)` is 2.",
+        "Rounds to a whole number, or to the given number of decimal places. Halves are rounded away from zero. "
+        "The exception is a FLOAT without `digits`, which is rounded to the nearest even number, so "
+        "`round(2.5::float)` is 2.",
         ["round(2.5)", "round(3.14159, 2)"],
     ),
     postgres=_rounding,
@@ -272,14 +274,14 @@ define(
 define(
     "floor",
     [_whole(math.floor, ROUND_FLOOR, _ANY_NUMBER)],
-    _help("floor(x)", "The largest whole number that is not greater than x.", ["floor(-1.2)"]),
+    _help("floor(x)", "Returns the largest whole number that is not greater than x.", ["floor(-1.2)"]),
     postgres=_rounding,
     kernel="FLOOR",
 )
 define(
     "ceil",
     [_whole(math.ceil, ROUND_CEILING, _ANY_NUMBER)],
-    _help("ceil(x)", "The smallest whole number that is not less than x.", ["ceil(1.2)"]),
+    _help("ceil(x)", "Returns the smallest whole number that is not less than x.", ["ceil(1.2)"]),
     aliases=["ceiling"],
     postgres=_rounding,
     kernel="CEIL",
@@ -292,7 +294,7 @@ define(
     ],
     _help(
         "trunc(x [, digits])",
-        "Rounds towards zero, to a whole number or to this many digits after the point.",
+        "Rounds towards zero, to a whole number or to the given number of decimal places.",
         ["trunc(-2.7)", "trunc(3.14159, 3)"],
     ),
     postgres=_rounding,
@@ -371,7 +373,7 @@ def sqrt(number: Any) -> Any:
 define(
     "sqrt",
     [Signature([_NOT_DECIMAL], Type.FLOAT, sqrt), Signature([DECIMAL], Type.DECIMAL, sqrt)],
-    _help("sqrt(x)", "The square root.", ["sqrt(16)", "sqrt(2.0)"]),
+    _help("sqrt(x)", "Returns the square root.", ["sqrt(16)", "sqrt(2.0)"]),
     kernel="SQUARE_ROOT",
 )
 
@@ -383,7 +385,7 @@ def exp(number: Decimal) -> Decimal:
 define(
     "exp",
     [Signature([_NOT_DECIMAL], Type.FLOAT, _of_floats(math.exp)), Signature([DECIMAL], Type.DECIMAL, exp)],
-    _help("exp(x)", "The number e to the power of x.", ["exp(1.0)"]),
+    _help("exp(x)", "Returns e raised to the power of x.", ["exp(1.0)"]),
     kernel="EXP",
 )
 
@@ -398,7 +400,7 @@ define(
         Signature([_NOT_DECIMAL], Type.FLOAT, lambda number: math.log(_loggable(number))),
         Signature([DECIMAL], Type.DECIMAL, ln),
     ],
-    _help("ln(x)", "The natural logarithm.", ["ln(2.0)"]),
+    _help("ln(x)", "Returns the natural logarithm.", ["ln(2.0)"]),
     kernel="LN",
 )
 
@@ -425,13 +427,15 @@ define(
         Signature([_NOT_DECIMAL], Type.FLOAT, _float_log10),
         Signature([DECIMAL], Type.DECIMAL, _decimal_log10),
     ],
-    _help("log([base,] x)", "The logarithm to the base 10, or to the given base.", ["log(100)", "log(2, 64)"]),
+    _help(
+        "log([base,] x)", "Returns the logarithm to the given base, which is 10 by default.", ["log(100)", "log(2, 64)"]
+    ),
     kernel="LOG10",
 )
 define(
     "log10",
     [Signature([_NOT_DECIMAL], Type.FLOAT, _float_log10), Signature([DECIMAL], Type.DECIMAL, _decimal_log10)],
-    _help("log10(x)", "The logarithm to the base 10.", ["log10(1000)"]),
+    _help("log10(x)", "Returns the base-10 logarithm.", ["log10(1000)"]),
     kernel="LOG10",
 )
 
@@ -478,7 +482,7 @@ define(
         Signature([DECIMAL, DECIMAL], Type.DECIMAL, power),
         Signature([FLOAT, FLOAT], Type.FLOAT, power),
     ],
-    _help("power(x, y)", "x to the power of y; the same as `x ^ y`.", ["power(2, 10)", "power(1.05, 2)"]),
+    _help("power(x, y)", "Raises x to the power of y, like `x ^ y`.", ["power(2, 10)", "power(1.05, 2)"]),
     aliases=["pow", "^"],
     kernel="POWER",
     postgres=_with_typed_null,
@@ -510,7 +514,7 @@ def _up_to_infinity(builder: Builder, name: str, operands: list[Item], plain: Pl
     return computed(builder, partial(_or_infinite, name), FLOAT8, cast(builder, operands[0], FLOAT8))
 
 
-define("cbrt", _of_float(math.cbrt), _help("cbrt(x)", "The cube root.", ["cbrt(8)"]), kernel="OF_FLOAT")
+define("cbrt", _of_float(math.cbrt), _help("cbrt(x)", "Returns the cube root.", ["cbrt(8)"]), kernel="OF_FLOAT")
 define(
     "degrees",
     _of_float(math.degrees),
@@ -524,33 +528,67 @@ define(
     _help("radians(x)", "Converts degrees to radians.", ["radians(180)"]),
     kernel="OF_FLOAT",
 )
-define("sin", _of_float(math.sin), _help("sin(x)", "The sine of an angle in radians.", ["sin(0)"]), kernel="OF_FLOAT")
-define("cos", _of_float(math.cos), _help("cos(x)", "The cosine of an angle in radians.", ["cos(0)"]), kernel="OF_FLOAT")
 define(
-    "tan", _of_float(math.tan), _help("tan(x)", "The tangent of an angle in radians.", ["tan(0)"]), kernel="OF_FLOAT"
-)
-define("asin", _of_float(math.asin), _help("asin(x)", "The inverse sine, in radians.", ["asin(0)"]), kernel="OF_RATIO")
-define(
-    "acos", _of_float(math.acos), _help("acos(x)", "The inverse cosine, in radians.", ["acos(1)"]), kernel="OF_RATIO"
+    "sin",
+    _of_float(math.sin),
+    _help("sin(x)", "Returns the sine of an angle in radians.", ["sin(0)"]),
+    kernel="OF_FLOAT",
 )
 define(
-    "atan", _of_float(math.atan), _help("atan(x)", "The inverse tangent, in radians.", ["atan(0)"]), kernel="OF_FLOAT"
+    "cos",
+    _of_float(math.cos),
+    _help("cos(x)", "Returns the cosine of an angle in radians.", ["cos(0)"]),
+    kernel="OF_FLOAT",
 )
-define("sinh", _of_float(math.sinh), _help("sinh(x)", "The hyperbolic sine.", ["sinh(0)"]), postgres=_up_to_infinity)
-define("cosh", _of_float(math.cosh), _help("cosh(x)", "The hyperbolic cosine.", ["cosh(0)"]), postgres=_up_to_infinity)
-define("tanh", _of_float(math.tanh), _help("tanh(x)", "The hyperbolic tangent.", ["tanh(0)"]))
-define("asinh", _of_float(math.asinh), _help("asinh(x)", "The inverse hyperbolic sine.", ["asinh(0)"]))
-define("acosh", _of_float(math.acosh), _help("acosh(x)", "The inverse hyperbolic cosine.", ["acosh(1)"]))
+define(
+    "tan",
+    _of_float(math.tan),
+    _help("tan(x)", "Returns the tangent of an angle in radians.", ["tan(0)"]),
+    kernel="OF_FLOAT",
+)
+define(
+    "asin",
+    _of_float(math.asin),
+    _help("asin(x)", "Returns the inverse sine, in radians.", ["asin(0)"]),
+    kernel="OF_RATIO",
+)
+define(
+    "acos",
+    _of_float(math.acos),
+    _help("acos(x)", "Returns the inverse cosine, in radians.", ["acos(1)"]),
+    kernel="OF_RATIO",
+)
+define(
+    "atan",
+    _of_float(math.atan),
+    _help("atan(x)", "Returns the inverse tangent, in radians.", ["atan(0)"]),
+    kernel="OF_FLOAT",
+)
+define(
+    "sinh",
+    _of_float(math.sinh),
+    _help("sinh(x)", "Returns the hyperbolic sine.", ["sinh(0)"]),
+    postgres=_up_to_infinity,
+)
+define(
+    "cosh",
+    _of_float(math.cosh),
+    _help("cosh(x)", "Returns the hyperbolic cosine.", ["cosh(0)"]),
+    postgres=_up_to_infinity,
+)
+define("tanh", _of_float(math.tanh), _help("tanh(x)", "Returns the hyperbolic tangent.", ["tanh(0)"]))
+define("asinh", _of_float(math.asinh), _help("asinh(x)", "Returns the inverse hyperbolic sine.", ["asinh(0)"]))
+define("acosh", _of_float(math.acosh), _help("acosh(x)", "Returns the inverse hyperbolic cosine.", ["acosh(1)"]))
 define(
     "atanh",
     _of_float(math.atanh),
-    _help("atanh(x)", "The inverse hyperbolic tangent.", ["atanh(0)"]),
+    _help("atanh(x)", "Returns the inverse hyperbolic tangent.", ["atanh(0)"]),
     postgres=_up_to_infinity,
 )
 define(
     "atan2",
     [Signature([FLOAT, FLOAT], Type.FLOAT, math.atan2)],
-    _help("atan2(y, x)", "The angle of the point (x, y), in radians.", ["atan2(0, -1)"]),
+    _help("atan2(y, x)", "Returns the angle of the point (x, y), in radians.", ["atan2(0, -1)"]),
 )
 
 
@@ -562,7 +600,7 @@ def cotangent(angle: float) -> float:
 define(
     "cot",
     [Signature([FLOAT], Type.FLOAT, cotangent)],
-    _help("cot(x)", "The cotangent of an angle in radians.", ["round(cot(1), 3)"]),
+    _help("cot(x)", "Returns the cotangent of an angle in radians.", ["round(cot(1), 3)"]),
 )
 
 # ── digits and bits ───────────────────────────────────────────────────────────────────────────────────────────────
@@ -570,17 +608,21 @@ define(
 define(
     "scale",
     [Signature([DECIMAL], Type.INTEGER, scale_of)],
-    _help("scale(x)", "The number of digits after the point.", ["scale(1.50)"]),
+    _help("scale(x)", "Returns the number of digits after the decimal point.", ["scale(1.50)"]),
 )
 define(
     "min_scale",
     [Signature([DECIMAL], Type.INTEGER, lambda number: scale_of(number.normalize(EXACT)))],
-    _help("min_scale(x)", "The number of digits after the point, without zeros at the end.", ["min_scale(1.50)"]),
+    _help(
+        "min_scale(x)",
+        "Returns the number of digits after the decimal point, ignoring trailing zeros.",
+        ["min_scale(1.50)"],
+    ),
 )
 define(
     "trim_scale",
     [Signature([DECIMAL], Type.DECIMAL, lambda number: _rounded(number, scale_of(number.normalize(EXACT))))],
-    _help("trim_scale(x)", "The number without zeros at the end of its fraction.", ["trim_scale(1.50)"]),
+    _help("trim_scale(x)", "Removes trailing zeros after the decimal point.", ["trim_scale(1.50)"]),
 )
 define("&", [Signature([alike(INTEGER), alike(INTEGER)], Type.INTEGER, int.__and__)], postgres=_of_same_type)
 define("|", [Signature([alike(INTEGER), alike(INTEGER)], Type.INTEGER, int.__or__)], postgres=_of_same_type)
@@ -615,6 +657,6 @@ def factorial(number: int) -> Decimal:
 define(
     "factorial",
     [Signature([INTEGER], Type.DECIMAL, factorial)],
-    _help("factorial(n)", "The product of the integers 1 to n.", ["factorial(5)"]),
+    _help("factorial(n)", "Returns the product of the integers 1 to n.", ["factorial(5)"]),
     is_slow=True,
 )

@@ -66,7 +66,7 @@ define(
     [Signature([TEXT, PATTERN, TEXT], Type.BOOLEAN, like, optional=1)],
     _help(
         "regexp_like(text, pattern [, flags])",
-        "True if some part of the text matches.",
+        "Returns true if some part of the string matches.",
         ["regexp_like('Ulm', '^u', 'i')"],
     ),
 )
@@ -80,7 +80,9 @@ define(
     "regexp_count",
     [Signature([TEXT, PATTERN, INTEGER, TEXT], Type.INTEGER, count, optional=2)],
     _help(
-        "regexp_count(text, pattern [, start [, flags]])", "The number of matches.", ["regexp_count('a1b22', '[0-9]+')"]
+        "regexp_count(text, pattern [, start [, flags]])",
+        "Returns the number of matches.",
+        ["regexp_count('a1b22', '[0-9]+')"],
     ),
 )
 
@@ -94,8 +96,8 @@ define(
     [Signature([TEXT, PATTERN, TEXT], TEXTS_RESULT, first_match, optional=1)],
     _help(
         "regexp_match(text, pattern [, flags])",
-        "The groups of the first match as an array. Without groups, the array holds the whole match. NULL if nothing "
-        "matches.",
+        "Returns the groups of the first match as an array, or NULL if nothing matches. If the pattern has no "
+        "groups, the array contains the whole match.",
         ["regexp_match('user:7', '(.+):(.+)')"],
     ),
 )
@@ -113,7 +115,7 @@ define(
     [Signature([TEXT, PATTERN, INTEGER, INTEGER, TEXT, INTEGER], Type.TEXT, substr, optional=4)],
     _help(
         "regexp_substr(text, pattern [, start [, n [, flags [, group]]]])",
-        "The first match, or match number n. NULL if there is no such match.",
+        "Returns the first match or the n-th match, or NULL if there is no such match.",
         ["regexp_substr('a1b22', '[0-9]+', 1, 2)"],
     ),
 )
@@ -155,8 +157,8 @@ define(
     ],
     _help(
         "regexp_replace(text, pattern, new [, start [, n [, flags]]])",
-        "Replaces the first match, or match number n. n = 0 replaces all. So does `'g'`, if you pass flags "
-        "in place of `start`. In `new`, `\\1` to `\\9` are the groups, and `\\&` is the match.",
+        "Replaces the first match, or the n-th match. To replace all matches, set n to 0, or pass the flag `'g'` "
+        "in place of `start`. In `new`, `\\1` to `\\9` refer to the groups, and `\\&` refers to the whole match.",
         ["regexp_replace('a1b22', '[0-9]+', '#', 'g')", "regexp_replace('Ann Lee', '(.+) (.+)', '\\2, \\1')"],
     ),
 )
@@ -182,7 +184,7 @@ define(
     [Signature([TEXT, PATTERN, TEXT], TEXTS_RESULT, split_to_array, optional=1)],
     _help(
         "regexp_split_to_array(text, pattern [, flags])",
-        "The parts between the matches, as an array.",
+        "Splits the string at each match, and returns the parts as an array.",
         ["regexp_split_to_array('a, b;c', '[,;] *')"],
     ),
 )
@@ -207,7 +209,8 @@ define(
     [Signature([TEXT, PATTERN, INTEGER, INTEGER, INTEGER, TEXT, INTEGER], Type.INTEGER, position, optional=5)],
     _help(
         "regexp_instr(text, pattern [, start, n, at_end, flags, group])",
-        "The position of the n-th match; 0 if none. With `at_end` = 1, returns the position after the match.",
+        "Returns the position of the n-th match, or 0 if there is none. If `at_end` is 1, the result is the "
+        "position after the match.",
         ["regexp_instr('a1', '[0-9]')"],
     ),
 )

@@ -130,8 +130,8 @@ define_rows(
     ],
     _help(
         "generate_series(start, stop [, step])",
-        "Integers, decimals or timestamps from `start` through `stop`. A negative step counts down. Timestamps need "
-        "an interval as the step.",
+        "Generates integers, decimals or timestamps from `start` through `stop`. A negative step counts down. For"
+        " timestamps, the step must be an interval.",
         ["generate_series(1, 7, 3)", "generate_series(DATE '2026-01-01', '2026-02-01', '1 month')"],
     ),
     postgres=_typed_series,
@@ -141,7 +141,7 @@ define_rows(
     [Signature([TEXT, or_null(TEXT), or_null(TEXT)], Type.TEXT, parts, optional=1)],
     _help(
         "string_to_table(text, separator [, null])",
-        "Like [`string_to_array`](#arrays), but gives a row for each part.",
+        "Works like [`string_to_array`](#arrays), but returns a row for each part.",
         ["string_to_table('a,b', ',')"],
     ),
 )
@@ -163,7 +163,7 @@ define_rows(
     [Signature([TEXT, PATTERN, TEXT], regexps.TEXTS_RESULT, _matches, optional=1)],
     _help(
         "regexp_matches(text, pattern [, flags])",
-        "The first match's groups, as an array. The flag `g` gives a row for every match.",
+        "Returns the groups of the first match as an array. With the `g` flag, it returns a row for every match.",
         ["regexp_matches('a1b2', '(.)([0-9])', 'g')"],
     ),
     postgres=_with_marked_pattern,
@@ -173,7 +173,7 @@ define_rows(
     [Signature([TEXT, PATTERN, TEXT], Type.TEXT, regexps.split, optional=1)],
     _help(
         "regexp_split_to_table(text, pattern [, flags])",
-        "The parts between the matches.",
+        "Splits the string at each match, and returns a row for each part.",
         ["regexp_split_to_table('a b  c', ' +')"],
     ),
     postgres=_with_marked_pattern,
@@ -220,7 +220,7 @@ define_rows(
     ],
     _help(
         "jsonb_path_query(json, path [, vars, silent])",
-        "A row for each value that a [JSON path](#json) finds.",
+        "Returns a row for each value that a [JSON path](#json) matches.",
         ["jsonb_path_query([5, 6], '$[last]')"],
     ),
     named_parameters=PATH_NAMES,
@@ -247,7 +247,7 @@ define_rows(
     [Signature([ARRAY, INTEGER, BOOLEAN], "int4", _subscripts, optional=1)],
     _help(
         "generate_subscripts(array, dimension)",
-        "The positions of the array's items, from 1. `dimension` is 1 for the outermost array.",
+        "Generates the positions of the array's items, starting at 1. `dimension` is 1 for the outermost array.",
         ["generate_subscripts([5, 6], 1)"],
     ),
     postgres=_from_zero,
@@ -291,14 +291,18 @@ _member_names: Final = partial(_members, read=arrays.member_names)
 define_rows(
     "unnest",
     [Signature([_ANY_ARRAY], FIELD_TYPE, arrays.items_of)],
-    _help("unnest(array)", "A row for each item.", ['unnest(["a", "b"])']),
+    _help("unnest(array)", "Returns a row for each item.", ['unnest(["a", "b"])']),
     postgres=_unnested,
     kernel="items_of",
 )
 define_rows(
     "jsonb_array_elements",
     _of_document(arrays.items_of),
-    _help("jsonb_array_elements(array)", "The items, in the column `value`.", ['jsonb_array_elements([1, {"a": 2}])']),
+    _help(
+        "jsonb_array_elements(array)",
+        "Returns a row for each item, in the `value` column.",
+        ['jsonb_array_elements([1, {"a": 2}])'],
+    ),
     aliases=["json_array_elements"],
     named_parameters={"from_json": None},
     columns={"value": _JSON_ITEM},
@@ -310,7 +314,7 @@ define_rows(
     _of_document(_item_texts),
     _help(
         "jsonb_array_elements_text(array)",
-        "The items as texts, in the column `value`.",
+        "Returns a row for each item, as a string in the `value` column.",
         ['jsonb_array_elements_text([1, "a"])'],
     ),
     aliases=["json_array_elements_text"],
@@ -323,7 +327,7 @@ define_rows(
     _of_document(_each),
     _help(
         "jsonb_each(object)",
-        "A row for each field, with the columns `key` and `value`.",
+        "Returns a row for each field, with the columns `key` and `value`.",
         ['jsonb_each({"a": 1, "b": [2]})'],
     ),
     aliases=["json_each"],
@@ -336,7 +340,7 @@ define_rows(
     _of_document(_each_text),
     _help(
         "jsonb_each_text(object)",
-        "Like `jsonb_each`, with the values as texts.",
+        "Works like `jsonb_each`, but returns the values as strings.",
         ['jsonb_each_text({"a": 1, "b": [2]})'],
     ),
     aliases=["json_each_text"],
@@ -347,7 +351,7 @@ define_rows(
 define_rows(
     "jsonb_object_keys",
     [Signature([_DOCUMENT], Type.TEXT, _member_names)],
-    _help("jsonb_object_keys(object)", "The field names.", ['jsonb_object_keys({"a": 1, "b": 2})']),
+    _help("jsonb_object_keys(object)", "Returns a row for each field name.", ['jsonb_object_keys({"a": 1, "b": 2})']),
     aliases=["json_object_keys"],
     postgres=_with_json_null,
 )
@@ -360,7 +364,7 @@ define_rows(
     _TO_RECORD,
     _help(
         "jsonb_to_record(object) AS t (column type, …)",
-        "One row. Each column gets the object's field of the same name.",
+        "Converts an object to a row. Each column takes its value from the field with the same name.",
         ['jsonb_to_record({"a": 1}) AS t (a integer, b text)'],
     ),
     aliases=["json_to_record"],
@@ -371,7 +375,7 @@ define_rows(
     _TO_RECORD,
     _help(
         "jsonb_to_recordset(array) AS t (column type, …)",
-        "A row for each item; all must be objects.",
+        "Converts an array of objects to rows, with one row for each object.",
         ['jsonb_to_recordset([{"a": 1}, {"a": 2}]) AS t (a integer)'],
     ),
     aliases=["json_to_recordset"],
@@ -380,7 +384,10 @@ define_rows(
 define_rows(
     "jsonb_populate_record",
     _POPULATE,
-    _help("jsonb_populate_record(NULL::table, object)", "The same as `jsonb_to_record`, with the columns of a table."),
+    _help(
+        "jsonb_populate_record(NULL::table, object)",
+        "Works like `jsonb_to_record`, but takes the list of columns from a table.",
+    ),
     aliases=["json_populate_record"],
     has_open_columns=True,
 )
@@ -388,7 +395,8 @@ define_rows(
     "jsonb_populate_recordset",
     _POPULATE,
     _help(
-        "jsonb_populate_recordset(NULL::table, array)", "The same as `jsonb_to_recordset`, with the columns of a table."
+        "jsonb_populate_recordset(NULL::table, array)",
+        "Works like `jsonb_to_recordset`, but takes the list of columns from a table.",
     ),
     aliases=["json_populate_recordset"],
     has_open_columns=True,
@@ -415,7 +423,7 @@ define_rows(
     _of_document(_numbered, _ANY_ARRAY),
     _help(
         "_pg_expandarray(array)",
-        "The items in the column `x`, and their positions in `n`.",
+        "Returns the items in the `x` column, and their positions in the `n` column.",
         ["_pg_expandarray([5, 6])"],
     ),
     columns={"x": FIELD_TYPE, "n": of_type(named("int4"))},
@@ -426,7 +434,7 @@ define_rows(
     _of_document(_options, _ANY_ARRAY),
     _help(
         "pg_options_to_table(array)",
-        "Splits each `name=value` text into two columns.",
+        "Splits each `name=value` string into two columns.",
         ["pg_options_to_table(ARRAY['a=1'])"],
     ),
     columns={"option_name": _TEXT, "option_value": _TEXT},
@@ -434,12 +442,12 @@ define_rows(
 define_rows(
     "pg_partition_ancestors",
     _of_document(lambda table: (), VALUE),
-    _help("pg_partition_ancestors(table)", "No rows, because no table is a partition."),
+    _help("pg_partition_ancestors(table)", "Always returns no rows, because KVQL has no partitioned tables."),
     columns={"relid": of_type(named("regclass"))},
 )
 define_rows(
     "pg_get_keywords",
     [Signature([], "record", lambda: RESERVED.split("|"))],
-    _help("pg_get_keywords()", "SQL keywords. `quote_ident` quotes all of them."),
+    _help("pg_get_keywords()", "Lists the SQL keywords, all of which `quote_ident` quotes."),
     columns={"word": _TEXT},
 )

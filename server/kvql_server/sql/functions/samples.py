@@ -30,8 +30,8 @@ define(
     Help(
         "texts",
         "in_sample(text, percent, seed)",
-        "Picks a repeatable sample: `in_sample(key, 10, 7)` is true for about 10% of the keys. Another `seed` picks "
-        "another sample.",
+        "Selects a repeatable sample. For example, `in_sample(key, 10, 7)` is true for about 10% of the keys. A "
+        "different `seed` selects a different sample.",
         ["in_sample('ann', 100, 7)"],
     ),
 )

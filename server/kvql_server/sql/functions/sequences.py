@@ -50,7 +50,7 @@ def nextval(call: Call, sequence: Any) -> Any:
 _define(
     "nextval",
     [Signature([_SEQUENCE], Type.INTEGER, nextval)],
-    _help("nextval(sequence)", "The next number of a sequence."),
+    _help("nextval(sequence)", "Advances the sequence and returns its next number."),
     changes_sequence=True,
 )
 
@@ -80,7 +80,7 @@ _define(
     [Signature([_SEQUENCE], Type.INTEGER, currval)],
     _help(
         "currval(sequence)",
-        "The number that `nextval(sequence)` or `setval(sequence, n)` last returned in this session.",
+        "Returns the number that `nextval(sequence)` or `setval(sequence, n)` last returned in this session.",
     ),
 )
 
@@ -92,7 +92,7 @@ def lastval(call: Call) -> int:
 _define(
     "lastval",
     [Signature([], Type.INTEGER, lastval)],
-    _help("lastval()", "The `currval` of the sequence that this session last passed to `nextval`."),
+    _help("lastval()", "Returns the `currval` of the sequence that this session last passed to `nextval`."),
 )
 
 

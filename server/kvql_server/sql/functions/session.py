@@ -22,12 +22,12 @@ _define: Final = partial(define, takes_call=True, volatility=Volatility.STABLE)
 _define(
     "current_database",
     [Signature([], "name", lambda _: DATABASE)],
-    _help("current_database()", "The name of the only database.", ["current_database()"]),
+    _help("current_database()", "Returns the name of the database. A store has only one.", ["current_database()"]),
 )
 _define(
     "current_schema",
     [Signature([], "name", lambda call: next(iter(call.lane.path.current), None))],
-    _help("current_schema()", "The schema in which tables are created.", ["current_schema()"]),
+    _help("current_schema()", "Returns the schema in which tables are created.", ["current_schema()"]),
 )
 
 
@@ -42,21 +42,25 @@ _define(
     [Signature([BOOLEAN], "name[]", current_schemas)],
     _help(
         "current_schemas(with_catalog)",
-        "The schemas in which names are searched. Pass TRUE to include `pg_catalog`.",
+        "Returns the schemas in the search path. Pass TRUE to include `pg_catalog`.",
         ["current_schemas(TRUE)"],
     ),
 )
 _define(
     "pg_backend_pid",
     [Signature([], "integer", lambda call: settings_of(call).process)],
-    _help("pg_backend_pid()", "Your session's ID on the PostgreSQL port; elsewhere, 0."),
+    _help("pg_backend_pid()", "Returns your session's ID on the PostgreSQL port, and 0 elsewhere."),
 )
 _define(
     "pg_client_encoding",
     [Signature([], "name", lambda call: settings_of(call).get("client_encoding"))],
-    _help("pg_client_encoding()", "The encoding of the session.", ["pg_client_encoding()"]),
+    _help("pg_client_encoding()", "Returns the encoding of the session.", ["pg_client_encoding()"]),
 )
-_define("pg_is_in_recovery", [Signature([], "boolean", lambda _: False)], _help("pg_is_in_recovery()", "Always FALSE."))
+_define(
+    "pg_is_in_recovery",
+    [Signature([], "boolean", lambda _: False)],
+    _help("pg_is_in_recovery()", "Always returns FALSE."),
+)
 
 
 _TRANSACTION_IDS: Final = count(time.time_ns() // 1_000)
@@ -76,7 +80,8 @@ _define(
     [Signature([], "bigint", transaction_id)],
     _help(
         "txid_current()",
-        "The current transaction's ID, which is unrelated to revisions. Works only on the PostgreSQL port.",
+        "Returns the current transaction's ID, which is unrelated to revisions. This function works only on the "
+        "PostgreSQL port.",
     ),
     aliases=["pg_current_xact_id"],
     volatility=Volatility.VOLATILE,
@@ -106,7 +111,7 @@ def _advisory(name: str, call: Call, *key: int) -> Any:
 
 def _define_advisory(name: str, result: str, text: str) -> None:
     """Define a function for exclusive locks, and the same for shared ones."""
-    texts = {name: text, f"{name}_shared": f"Like `{name}`, for a lock that several sessions can hold at once."}
+    texts = {name: text, f"{name}_shared": f"Works like `{name}`, but several sessions can share the lock."}
     for own, own_text in texts.items():
         entry = _help(f"{own}(key [, key])", own_text)
         signature = Signature([BIGINT, BIGINT], result, partial(_advisory, own), optional=1)
@@ -121,9 +126,11 @@ _define_advisory(
 _define_advisory(
     "pg_advisory_xact_lock", "void", "Waits for an [advisory lock](#session), and holds it until the transaction ends."
 )
-_define_advisory("pg_try_advisory_lock", "boolean", "Like `pg_advisory_lock`, but returns FALSE instead of waiting.")
 _define_advisory(
-    "pg_try_advisory_xact_lock", "boolean", "Like `pg_advisory_xact_lock`, but returns FALSE instead of waiting."
+    "pg_try_advisory_lock", "boolean", "Works like `pg_advisory_lock`, but returns FALSE instead of waiting."
+)
+_define_advisory(
+    "pg_try_advisory_xact_lock", "boolean", "Works like `pg_advisory_xact_lock`, but returns FALSE instead of waiting."
 )
 _define_advisory(
     "pg_advisory_unlock", "boolean", "Undoes one call of `pg_advisory_lock`: a lock taken twice must be unlocked twice."
@@ -145,7 +152,8 @@ _define(
     [Signature([or_null(TEXT), or_null(TEXT)], "void", notify)],
     _help(
         "pg_notify(channel, text)",
-        "Like NOTIFY. Works only on the PostgreSQL port. If the statement also writes, run BEGIN first.",
+        "Sends a notification, like NOTIFY. This function works only on the PostgreSQL port. If the same "
+        "statement also writes data, run BEGIN first.",
     ),
     volatility=Volatility.VOLATILE,
 )
@@ -161,7 +169,8 @@ _define(
     [Signature([], "text", version)],
     _help(
         "version()",
-        "The version of KVQL. On the PostgreSQL port, the text begins with the compatible PostgreSQL version.",
+        "Returns the version of KVQL. On the PostgreSQL port, the string begins with the compatible PostgreSQL "
+        "version.",
     ),
 )
 
@@ -176,7 +185,7 @@ _define(
     [Signature([TEXT, BOOLEAN], "text", current_setting, optional=1)],
     _help(
         "current_setting(name [, may_be_missing])",
-        "A setting of the session. An unknown name gives NULL if `may_be_missing` is TRUE.",
+        "Returns the value of a session setting. If `may_be_missing` is TRUE, an unknown name returns NULL.",
         ["current_setting('search_path')"],
     ),
 )
@@ -197,8 +206,8 @@ _define(
     [Signature([TEXT, or_null(TEXT), BOOLEAN], "text", set_config)],
     _help(
         "set_config(name, text, is_local)",
-        "Changes a setting of the session, as SET does. If `is_local` is true, the change ends with the transaction. "
-        "Works only on the PostgreSQL port.",
+        "Changes a session setting, like SET. If `is_local` is true, the change lasts only until the end of the "
+        "transaction. This function works only on the PostgreSQL port.",
     ),
     volatility=Volatility.VOLATILE,
 )

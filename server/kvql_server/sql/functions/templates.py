@@ -46,8 +46,8 @@ define(
     [Signature([FLOAT], Type.TIMESTAMP, of_seconds), Signature([TEXT, TEXT], Type.TIMESTAMP, read_time)],
     _help(
         "to_timestamp(seconds), to_timestamp(text, template)",
-        "Converts Unix time to a timestamp, or parses a text with a `to_char` template. For an offset such as "
-        "`+02:00`, write `TZH:TZM`; `TZ` and `OF` are unsupported.",
+        "Converts Unix time to a timestamp, or parses a string using a `to_char` template. For an offset such as "
+        "`+02:00`, use `TZH:TZM`, because `TZ` and `OF` are not supported.",
         ["to_timestamp(1767323045)", "to_timestamp('01/02/2026 3:04 PM', 'MM/DD/YYYY HH12:MI AM')"],
     ),
     kernel="TO_TIMESTAMP",
@@ -107,11 +107,10 @@ define(
     ],
     _help(
         "to_char(x, template)",
-        "A time, an interval or a number as text. The template uses PostgreSQL's fields, as in "
-        "`'YYYY-MM-DD HH24:MI:SS'` or `'9,999.00'`. `'999'` pads a number with spaces, and `'000'` with zeros; "
-        "`'FM999'` does not pad. For a "
-        "date, `DD` gives `02`, `FMDD` gives `2`, and `FMDDth` gives `2nd`. Put literal text in double "
-        "quotes.",
+        "Formats a time, interval or number as a string. The template uses PostgreSQL's patterns, as in "
+        "`'YYYY-MM-DD HH24:MI:SS'` or `'9,999.00'`. `'999'` pads a number with spaces, `'000'` pads it with "
+        "zeros, and `'FM999'` doesn't pad it. On the second day of a month, `DD` produces `02`, `FMDD` produces "
+        "`2`, and `FMDDth` produces `2nd`. Put literal text in double quotes.",
         ["to_char(DATE '2026-01-02', 'Dy, FMDD Mon YYYY')", "to_char(1234.5, 'FM9,990.00')"],
     ),
     growth=2,

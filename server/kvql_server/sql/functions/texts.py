@@ -48,7 +48,7 @@ define(
     [Signature([either(TEXT, BYTES)], Type.INTEGER, len)],
     _help(
         "length(x)",
-        "The length of a text in characters, or of a BYTES value in bytes.",
+        "Returns the length of a string in characters, or of a BYTES value in bytes.",
         ["length('Köln')", "length(x'1fff')"],
     ),
     aliases=["char_length", "character_length"],
@@ -56,7 +56,11 @@ define(
 define(
     "octet_length",
     [Signature([AS_BYTES], Type.INTEGER, len)],
-    _help("octet_length(x)", "The number of bytes of a text in UTF-8, or of BYTES.", ["octet_length('Köln')"]),
+    _help(
+        "octet_length(x)",
+        "Returns the size in bytes of a BYTES value, or of a string encoded as UTF-8.",
+        ["octet_length('Köln')"],
+    ),
     postgres=lambda builder, name, operands, plain: marked(plain([padded(builder, operands[0])]), INT4),
 )
 define(
@@ -64,7 +68,7 @@ define(
     [Signature([TEXT, TEXT], Type.BOOLEAN, str.startswith)],
     _help(
         "starts_with(text, start)",
-        "True if the text starts with `start`. See also `^=`.",
+        "Returns true if the string starts with `start`. See also `^=`.",
         ["starts_with('user:7', 'user:')"],
     ),
 )
@@ -73,7 +77,9 @@ define(
 
 
 define(
-    "lower", [Signature([TEXT], Type.TEXT, lower)], _help("lower(text)", "The text in lower case.", ["lower('Ulm')"])
+    "lower",
+    [Signature([TEXT], Type.TEXT, lower)],
+    _help("lower(text)", "Converts the string to lower case.", ["lower('Ulm')"]),
 )
 
 
@@ -85,7 +91,9 @@ def upper(text: str) -> str:
 
 
 define(
-    "upper", [Signature([TEXT], Type.TEXT, upper)], _help("upper(text)", "The text in upper case.", ["upper('Ulm')"])
+    "upper",
+    [Signature([TEXT], Type.TEXT, upper)],
+    _help("upper(text)", "Converts the string to upper case.", ["upper('Ulm')"]),
 )
 
 
@@ -105,7 +113,7 @@ define(
     [Signature([TEXT], Type.TEXT, initcap)],
     _help(
         "initcap(text)",
-        "The text with the first letter of each word in upper case, and the others in lower case.",
+        "Converts the first letter of each word to upper case, and the other letters to lower case.",
         ["initcap('ann LEE')"],
     ),
 )
@@ -137,7 +145,7 @@ define(
     _trimming("strip"),
     _help(
         "trim(text [, characters])",
-        "The text without spaces (or any of `characters`) at both ends.",
+        "Removes spaces, or any of the given characters, from both ends of the string.",
         ["trim('  ulm ')", "trim('--ulm-', '-')"],
     ),
     aliases=["btrim"],
@@ -147,8 +155,8 @@ define(
     _trimming("lstrip"),
     _help(
         "ltrim(text [, characters])",
-        "The text without spaces (or any of `characters`) at its start. Also written `trim(LEADING characters FROM "
-        "text)`.",
+        "Removes spaces, or any of the given characters, from the start of the string. You can also write this as"
+        " `trim(LEADING characters FROM text)`.",
         ["ltrim('007', '0')"],
     ),
 )
@@ -157,7 +165,7 @@ define(
     _trimming("rstrip"),
     _help(
         "rtrim(text [, characters])",
-        "The text without spaces (or any of `characters`) at its end. Also written "
+        "Removes spaces, or any of the given characters, from the end of the string. You can also write this as "
         "`trim(TRAILING characters FROM text)`.",
         ["rtrim('docs//', '/')"],
     ),
@@ -183,7 +191,7 @@ define(
     ],
     _help(
         "substr(text, start [, count])",
-        "Up to `count` characters, beginning at position `start`.",
+        "Returns up to `count` characters, beginning at position `start`.",
         ["substr('apples', 2, 3)"],
     ),
 )
@@ -197,9 +205,9 @@ define(
     ],
     _help(
         "substring(text FROM start [FOR count])",
-        "The same as `substr`. `substring(text FROM regex)` returns the first match, or its first "
-        "group if `regex` has groups. `substring('ab12' FROM 'ab#\"%#\"' FOR '#')` matches a SIMILAR TO pattern with "
-        'the escape character `#`, and returns the part between the two `#"` marks: `12`.',
+        "Equivalent to `substr`. `substring(text FROM regex)` returns the first match, or its first group if "
+        "`regex` has groups. `substring('ab12' FROM 'ab#\"%#\"' FOR '#')` matches a SIMILAR TO pattern with the "
+        'escape character `#`, and returns the part between the two `#"` marks: `12`.',
         ["substring('apples' FROM 2 FOR 3)", "substring('order 66' FROM '[0-9]+')"],
     ),
 )
@@ -208,24 +216,28 @@ define(
     [Signature([TEXT, INTEGER], Type.TEXT, lambda text, count: text[:count])],
     _help(
         "left(text, n)",
-        "The first n characters. With n = -2, all but the last two.",
+        "Returns the first n characters. If n is negative, such as -2, it returns all but the last two.",
         ["left('apples', 3)", "left('apples', -1)"],
     ),
 )
 define(
     "right",
     [Signature([TEXT, INTEGER], Type.TEXT, lambda text, count: text[-count:] if count else "")],
-    _help("right(text, n)", "The last n characters. With n = -2, all but the first two.", ["right('apples', 2)"]),
+    _help(
+        "right(text, n)",
+        "Returns the last n characters. If n is negative, such as -2, it returns all but the first two.",
+        ["right('apples', 2)"],
+    ),
 )
 define(
     "reverse",
     [Signature([TEXT], Type.TEXT, lambda text: text[::-1])],
-    _help("reverse(text)", "The characters in reverse order.", ["reverse('Ulm')"]),
+    _help("reverse(text)", "Reverses the order of the characters.", ["reverse('Ulm')"]),
 )
 define(
     "strpos",
     [Signature([TEXT, TEXT], Type.INTEGER, lambda text, part: text.find(part) + 1)],
-    _help("strpos(text, part)", "The same as `position(part IN text)`.", ["strpos('user:7', ':')"]),
+    _help("strpos(text, part)", "Equivalent to `position(part IN text)`.", ["strpos('user:7', ':')"]),
 )
 
 
@@ -238,7 +250,7 @@ define(
     [Signature([TEXT, TEXT], Type.INTEGER, position), Signature([BYTES, BYTES], Type.INTEGER, position)],
     _help(
         "position(part IN text)",
-        "The position at which the part first occurs, counted from 1; 0 if it does not occur.",
+        "Returns the position of the first occurrence of `part`, counting from 1, or 0 if there is none.",
         ["position('@' IN 'ann@example.com')"],
     ),
 )
@@ -267,8 +279,8 @@ define(
     [Signature([TEXT, TEXT, INTEGER], Type.TEXT, split_part)],
     _help(
         "split_part(text, separator, n)",
-        "The n-th piece of the text, counted from 1; a negative n counts from the end. Empty if there is no such "
-        "piece.",
+        "Splits the string at the separator and returns the n-th part, counting from 1. A negative n counts from "
+        "the end. If there is no such part, the result is an empty string.",
         ["split_part('user:7:name', ':', 2)"],
     ),
 )
@@ -314,8 +326,8 @@ define(
     [Signature([TEXT, TEXT, TEXT], Type.TEXT, translate)],
     _help(
         "translate(text, from, to)",
-        "Replaces the n-th character of `from` with the n-th of `to`, throughout the text. Characters without a "
-        "counterpart in `to` are removed.",
+        "Replaces the n-th character of `from` with the n-th of `to`, throughout the string. Characters without a"
+        " counterpart in `to` are removed.",
         ["translate('1.234,5', ',.', '.')"],
     ),
 )
@@ -353,7 +365,7 @@ def _growth_by_repeating(constants: Sequence[Any]) -> float:
 define(
     "repeat",
     [Signature([TEXT, INTEGER], Type.TEXT, repeat)],
-    _help("repeat(text, n)", "The text n times.", ["repeat('ab', 3)"]),
+    _help("repeat(text, n)", "Repeats the string n times.", ["repeat('ab', 3)"]),
     growth=_growth_by_repeating,
 )
 
@@ -377,7 +389,7 @@ define(
     [Signature([TEXT, INTEGER, TEXT], Type.TEXT, lpad, optional=1)],
     _help(
         "lpad(text, length [, fill])",
-        "Pads the text on the left to `length`, with `fill` or spaces. A longer text is cut.",
+        "Pads the string on the left to `length`, using `fill` or spaces. A longer string is truncated.",
         ["lpad('7', 3, '0')"],
     ),
     growth=_growth_by_padding,
@@ -393,7 +405,7 @@ define(
     [Signature([TEXT, INTEGER, TEXT], Type.TEXT, rpad, optional=1)],
     _help(
         "rpad(text, length [, fill])",
-        "Pads the text on the right to `length`, with `fill` or spaces. A longer text is cut.",
+        "Pads the string on the right to `length`, using `fill` or spaces. A longer string is truncated.",
         ["rpad('Ulm', 6, '.')"],
     ),
     growth=_growth_by_padding,
@@ -426,7 +438,7 @@ def _quoting(builder: Builder, name: str, operands: list[Item], plain: Plain) ->
 define(
     "concat",
     [Signature([or_null(VALUE)], Type.TEXT, concat, repeats=True)],
-    _help("concat(x, …)", "Joins all arguments to one text. Ignores NULLs.", ["concat('user:', 7, NULL)"]),
+    _help("concat(x, …)", "Joins all the arguments into one string, ignoring NULLs.", ["concat('user:', 7, NULL)"]),
     translate=_with_texts,
     postgres=_of_texts,
 )
@@ -441,7 +453,7 @@ define(
     [Signature([TEXT, or_null(VALUE)], Type.TEXT, concat_ws, repeats=True)],
     _help(
         "concat_ws(separator, x, …)",
-        "Joins the arguments with the separator between them. Skips each x that is NULL.",
+        "Joins the arguments with the separator between them, skipping any x that is NULL.",
         ["concat_ws(', ', 'Ulm', NULL, 89073)"],
     ),
     translate=_with_texts,
@@ -530,7 +542,9 @@ def quote_ident(name: str) -> str:
 define(
     "quote_ident",
     [Signature([TEXT], Type.TEXT, quote_ident)],
-    _help("quote_ident(name)", "The name, in double quotes if PostgreSQL would quote it.", ["quote_ident('Order')"]),
+    _help(
+        "quote_ident(name)", "Puts the name in double quotes if PostgreSQL would need them.", ["quote_ident('Order')"]
+    ),
     growth=2,
 )
 
@@ -543,14 +557,18 @@ def quote_literal(value: Any) -> str:
 define(
     "quote_literal",
     [Signature([VALUE], Type.TEXT, quote_literal)],
-    _help("quote_literal(x)", "x as a quoted SQL literal.", ["quote_literal(5)"]),
+    _help("quote_literal(x)", "Formats x as a quoted SQL literal.", ["quote_literal(5)"]),
     growth=2,
     postgres=_quoting,
 )
 define(
     "quote_nullable",
     [Signature([or_null(VALUE)], Type.TEXT, quote_literal)],
-    _help("quote_nullable(x)", "Like `quote_literal`, but NULL gives the text `NULL`.", ["quote_nullable(NULL)"]),
+    _help(
+        "quote_nullable(x)",
+        "Works like `quote_literal`, but returns the string `NULL` if x is NULL.",
+        ["quote_nullable(NULL)"],
+    ),
     growth=2,
     postgres=_quoting,
 )
@@ -601,9 +619,9 @@ define(
     [Signature([TEXT, or_null(VALUE)], Type.TEXT, format_, optional=1, repeats=True)],
     _help(
         "format(template, x, …)",
-        "Inserts the arguments: `%s` as text, `%I` as an SQL identifier, `%L` in single quotes. `%2$s` inserts the "
-        "second x. `%5s` pads to five characters on the left, `%-5s` on the right. `%%` is a"
-        " percent sign. `%I` quotes a keyword, such as `order`, only on the PostgreSQL port.",
+        "Inserts the arguments into a template. `%s` inserts a plain string, `%I` an SQL identifier, and `%L` a "
+        "quoted literal. `%2$s` inserts the second x. `%5s` pads to five characters on the left, and `%-5s` pads "
+        "on the right. `%%` is a percent sign. `%I` quotes keywords such as `order` only on the PostgreSQL port.",
         ["format('%s has %s orders', 'Ann', 3)"],
     ),
     translate=_with_texts,

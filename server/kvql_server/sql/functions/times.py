@@ -149,9 +149,9 @@ define(
     [Signature([TEXT, TIME], _in_other_zone, at_zone), Signature([INTERVAL, TIME], _in_other_zone, at_offset)],
     _help(
         "timezone(zone, time)",
-        "Converts a time to local time in `zone`. Ignore the result's `Z`. The same as `time AT TIME ZONE zone`. "
-        "`zone` is a name, or a duration such as `2h`. On the PostgreSQL port, a `timestamp` without time zone is "
-        "instead read as local time in `zone`.",
+        "Converts a time to local time in `zone`, like `time AT TIME ZONE zone`. The result is still printed with"
+        " a `Z`, which you can ignore. `zone` is a name, or a duration such as `2h`. On the PostgreSQL port, a "
+        "`timestamp` without time zone is instead interpreted as local time in `zone`.",
         ["TIMESTAMP '2026-01-02T03:04:05Z' AT TIME ZONE 'Asia/Tokyo'"],
     ),
     kernel="TIMEZONE",
@@ -174,7 +174,7 @@ def _date_in_zone(builder: Builder, name: str, operands: list[Item], plain: Plai
 define(
     "date",
     [Signature([TIME], DATE_RESULT, _to_day)],
-    _help("date(time)", "The start of the day; the same as `time::date`.", ["date('2026-01-02T03:04:05Z')"]),
+    _help("date(time)", "Returns the start of the day, like `time::date`.", ["date('2026-01-02T03:04:05Z')"]),
     kernel="DATE",
     postgres=_date_in_zone,
 )
@@ -301,8 +301,8 @@ define(
     [Signature([INTERVAL, TIME, TIME], _local_if_given, date_bin)],
     _help(
         "date_bin(length, time, origin)",
-        "Rounds the time down to a multiple of `length`, counted from `origin`. The length cannot contain months or "
-        "years.",
+        "Rounds the time down to a multiple of `length`, counting from `origin`. The length cannot contain months"
+        " or years.",
         ["date_bin(15m, '2026-01-02T03:44:05Z', '2026-01-01')"],
     ),
     kernel="DATE_BIN",
@@ -463,9 +463,9 @@ define(
     [Signature([TEXT, either(FOLDED, TIME)], Type.DECIMAL, partial(field_of, Decimal))],
     _help(
         "extract(field FROM x)",
-        "A field of a time or an interval: `year`, `quarter`, `month`, `day`, `hour`, `minute`, `second`, "
-        "`milliseconds`, `microseconds`, `decade`, `century`, `millennium`, or `epoch` (seconds since 1970, or an "
-        "interval's total seconds). Times also have `week` and `isoyear` (ISO 8601), `julian` (Julian day), "
+        "Returns a field of a time or an interval: `year`, `quarter`, `month`, `day`, `hour`, `minute`, `second`,"
+        " `milliseconds`, `microseconds`, `decade`, `century`, `millennium`, or `epoch` (seconds since 1970, or "
+        "an interval's total seconds). Times also have `week` and `isoyear` (ISO 8601), `julian` (Julian day), "
         "`doy` (day of the year), `dow` (weekday; Sunday is 0) and `isodow` (Sunday is 7).",
         ["extract(year FROM DATE '2026-01-02')", "extract(epoch FROM 90m)"],
     ),
@@ -475,7 +475,11 @@ define(
 define(
     "date_part",
     [Signature([TEXT, either(FOLDED, TIME)], Type.FLOAT, partial(field_of, float))],
-    _help("date_part(field, x)", "The same as `extract`, as a FLOAT.", ["date_part('hour', '2026-01-02T03:04:05Z')"]),
+    _help(
+        "date_part(field, x)",
+        "Works like `extract`, but returns a FLOAT.",
+        ["date_part('hour', '2026-01-02T03:04:05Z')"],
+    ),
     kernel="DATE_PART",
     postgres=_extracted,
 )
@@ -518,7 +522,8 @@ define(
     [Signature([TIME, TIME], Type.INTERVAL, age), Signature([TIME], Type.INTERVAL, reads_clock=True)],
     _help(
         "age([time,] earlier)",
-        "`time` minus `earlier`, in years, months, days and smaller units. The default for `time` is `current_date`.",
+        "Subtracts `earlier` from `time`, and returns the difference in years, months, days and smaller units. "
+        "The default for `time` is `current_date`.",
         ["age(DATE '2026-03-05', DATE '1990-01-01')::text"],
     ),
     translate=_until_today,
@@ -543,7 +548,11 @@ def _now(builder: Builder, function: Scalar, operands: list[Item]) -> Item:
 define(
     "now",
     [Signature([], Type.TIMESTAMP, reads_clock=True)],
-    _help("now()", "The present time, the same throughout a transaction.", ["now() = now()", "now() + 15m > now()"]),
+    _help(
+        "now()",
+        "Returns the current time. The value stays the same throughout a transaction.",
+        ["now() = now()", "now() + 15m > now()"],
+    ),
     aliases=["transaction_timestamp"],
     volatility=Volatility.STABLE,
     translate=_now,
@@ -566,7 +575,9 @@ def _statement_time(builder: Builder, function: Scalar, operands: list[Item]) ->
 define(
     "statement_timestamp",
     [Signature([], Type.TIMESTAMP, reads_clock=True)],
-    _help("statement_timestamp()", "The time at which the statement began.", ["statement_timestamp() >= now()"]),
+    _help(
+        "statement_timestamp()", "Returns the time at which the statement began.", ["statement_timestamp() >= now()"]
+    ),
     volatility=Volatility.STABLE,
     translate=_statement_time,
 )
@@ -587,7 +598,11 @@ def _system_micros() -> int:
 define(
     "clock_timestamp",
     [Signature([], Type.TIMESTAMP, reads_clock=True)],
-    _help("clock_timestamp()", "The present time, new at each call.", ["clock_timestamp() >= now()"]),
+    _help(
+        "clock_timestamp()",
+        "Returns the current time. Unlike `now()`, its value changes with each call.",
+        ["clock_timestamp() >= now()"],
+    ),
     volatility=Volatility.VOLATILE,
     translate=_clock_time,
 )
@@ -693,7 +708,7 @@ def make_clock(hour: int, minute: int, seconds: float) -> str:
 define(
     "make_time",
     [Signature([INTEGER, INTEGER, FLOAT], "time", make_clock)],
-    _help("make_time(hour, min, sec)", "A time of day.", ["make_time(9, 5, 0)"]),
+    _help("make_time(hour, min, sec)", "Builds a time of day.", ["make_time(9, 5, 0)"]),
     named_parameters=dict.fromkeys(("hour", "min", "sec")),
 )
 define(
@@ -703,7 +718,11 @@ define(
             [either(INTERVAL, TIME)], Type.BOOLEAN, lambda value: type(value) is not datetime or not is_infinite(value)
         )
     ],
-    _help("isfinite(t)", "False for the times `infinity` and `-infinity`.", ["isfinite(1d)"]),
+    _help(
+        "isfinite(t)",
+        "Returns false for the times `infinity` and `-infinity`, and true for all others.",
+        ["isfinite(1d)"],
+    ),
 )
 define(
     "justify_hours",
@@ -776,8 +795,8 @@ define(
     [Signature([*[or_null(TIME), or_null(either(INTERVAL, TIME))] * 2], Type.BOOLEAN, overlaps)],
     _help(
         "overlaps(start, end, start, end)",
-        "Whether two periods overlap. An `end` is a time or a duration. The result is NULL if it depends on a "
-        "NULL `end`.",
+        "Returns true if two periods overlap. Each `end` can be a time or a duration. The result is NULL if it "
+        "depends on an `end` that is NULL.",
         ["overlaps(now(), 2d, now(), 1d)"],
     ),
     postgres=_periods,
@@ -803,7 +822,7 @@ def _in_a_thread(builder: Builder, function: Scalar, operands: list[Item]) -> It
 define(
     "pg_sleep",
     [Signature([FLOAT], "void", wait)],
-    Help("session", "pg_sleep(seconds)", "Waits for this many seconds."),
+    Help("session", "pg_sleep(seconds)", "Waits for the given number of seconds."),
     volatility=Volatility.VOLATILE,
     takes_call=True,
     translate=_in_a_thread,

@@ -229,28 +229,32 @@ def _define_for_words(name: str, measure: _Measure, signs: str, text: str) -> No
     setting = f"pg_trgm.{name}_threshold"
     _define_number(name, measure, _help(f"{name}(a, b)", text, [f"{name}('word', 'two words')"]))
     _define_test(
-        f"{name}_op", test, measure, setting, f"`a {test} b`: whether `{name}` is at least the setting `{setting}`."
+        f"{name}_op", test, measure, setting, f"Returns true if `{name}` is at least `{setting}`, like `a {test} b`."
     )
     _define_test(
         f"{name}_commutator_op",
         swapped_test,
         _swapped(measure),
         setting,
-        f"`a {swapped_test} b`: the same as `{name}_op(b, a)`.",
+        f"Equivalent to `{name}_op(b, a)` and to `a {swapped_test} b`.",
     )
-    _define_distance(f"{name}_dist_op", distance, measure, f"`a {distance} b`: 1 minus `{name}`.")
+    _define_distance(f"{name}_dist_op", distance, measure, f"Returns 1 minus `{name}`, like `a {distance} b`.")
     _define_distance(
         f"{name}_dist_commutator_op",
         swapped_distance,
         _swapped(measure),
-        f"`a {swapped_distance} b`: 1 minus `{name}(b, a)`.",
+        f"Returns 1 minus `{name}(b, a)`, like `a {swapped_distance} b`.",
     )
 
 
 define(
     "show_trgm",
     [Signature([TEXT], "text[]", show_trigrams)],
-    _help("show_trgm(text)", "The text's trigrams. Non-ASCII ones appear as hashes.", ["show_trgm('Cat')"]),
+    _help(
+        "show_trgm(text)",
+        "Returns the trigrams of a string. Trigrams with non-ASCII characters are shown as hashes.",
+        ["show_trgm('Cat')"],
+    ),
     is_slow=True,
 )
 _define_number(
@@ -258,7 +262,7 @@ _define_number(
     similarity,
     _help(
         "similarity(a, b)",
-        "The number of shared trigrams, divided by the number of all distinct trigrams.",
+        "Returns the number of shared trigrams, divided by the total number of distinct trigrams.",
         ["similarity('word', 'two words')"],
     ),
 )
@@ -267,20 +271,20 @@ _define_test(
     "%",
     similarity,
     _THRESHOLD,
-    f"`a % b`: whether `similarity` is at least the setting `{_THRESHOLD}`.",
+    f"Returns true if `similarity` is at least `{_THRESHOLD}`, like `a % b`.",
 )
-_define_distance("similarity_dist", "<->", similarity, "`a <-> b`: 1 minus `similarity`.")
+_define_distance("similarity_dist", "<->", similarity, "Returns 1 minus `similarity`, like `a <-> b`.")
 _define_for_words(
     "word_similarity",
     word_similarity,
     "<% %> <<-> <->>",
-    "The greatest similarity between `a` and consecutive trigrams of `b`.",
+    "Returns the greatest similarity between `a` and any run of consecutive trigrams in `b`.",
 )
 _define_for_words(
     "strict_word_similarity",
     partial(word_similarity, is_strict=True),
     "<<% %>> <<<-> <->>>",
-    "Like `word_similarity`, but compares `a` only with consecutive whole words in `b`.",
+    "Works like `word_similarity`, but compares `a` only with consecutive whole words in `b`.",
 )
 
 
@@ -298,7 +302,7 @@ def set_limit(call: Call, limit: float) -> float:
 define(
     "show_limit",
     [Signature([], "real", show_limit)],
-    _help("show_limit()", f"The setting `{_THRESHOLD}`.", ["show_limit()"]),
+    _help("show_limit()", f"Returns the `{_THRESHOLD}` setting.", ["show_limit()"]),
     takes_call=True,
     volatility=Volatility.STABLE,
 )
@@ -306,7 +310,8 @@ define(
     "set_limit",
     [Signature([FLOAT._replace(sql="float4")], "real", set_limit)],
     _help(
-        "set_limit(x)", "Sets `pg_trgm.similarity_threshold`, which `a % b` uses. Works only on the PostgreSQL port."
+        "set_limit(x)",
+        "Sets `pg_trgm.similarity_threshold`, which `a % b` uses. This function works only on the PostgreSQL port.",
     ),
     takes_call=True,
     volatility=Volatility.VOLATILE,

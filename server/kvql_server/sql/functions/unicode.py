@@ -43,7 +43,7 @@ define(
     Help(
         "texts",
         "normalize(text [, form])",
-        "The text in one of Unicode's normal forms: NFC, which is the default, NFD, NFKC or NFKD.",
+        "Converts the string to a Unicode normal form: NFC (the default), NFD, NFKC or NFKD.",
         ["normalize('ﬁ²', NFKC)"],
     ),
     growth=_GROWTH,
@@ -54,7 +54,8 @@ define(
     Help(
         "texts",
         "is_normalized(text [, 'form'])",
-        "True if `normalize` would leave the text unchanged. Also written `text IS [NOT] [form] NORMALIZED`.",
+        "Returns true if `normalize` would leave the string unchanged. You can also write this as `text IS [NOT] "
+        "[form] NORMALIZED`.",
         ["'ﬁ' IS NFKC NORMALIZED"],
     ),
 )

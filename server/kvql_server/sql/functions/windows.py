@@ -39,28 +39,32 @@ def _ranked(rank: Callable[[Partition, int, int], Any]) -> Callable[[Partition, 
 define_window(
     "row_number",
     [Signature([], Type.INTEGER)],
-    _help("row_number()", "The number of the row, from 1.", ["row_number() OVER (ORDER BY n)"]),
+    _help("row_number()", "Returns the number of this row, counting from 1.", ["row_number() OVER (ORDER BY n)"]),
     of_partition=_ranked(lambda p, row, group: row - p.start + 1),
     kernel="row_number",
 )
 define_window(
     "rank",
     [Signature([], Type.INTEGER)],
-    _help("rank()", "One plus the number of rows that sort before this row.", ["rank() OVER (ORDER BY n)"]),
+    _help(
+        "rank()",
+        "Returns the rank of this row, which is one more than the number of rows that sort before it.",
+        ["rank() OVER (ORDER BY n)"],
+    ),
     of_partition=_ranked(lambda p, row, group: p.peers[group] - p.start + 1),
     kernel="rank",
 )
 define_window(
     "dense_rank",
     [Signature([], Type.INTEGER)],
-    _help("dense_rank()", "Like `rank`, but without gaps after ties.", ["dense_rank() OVER (ORDER BY n)"]),
+    _help("dense_rank()", "Works like `rank`, but without gaps after ties.", ["dense_rank() OVER (ORDER BY n)"]),
     of_partition=_ranked(lambda p, row, group: group + 1),
     kernel="dense_rank",
 )
 define_window(
     "percent_rank",
     [Signature([], Type.FLOAT)],
-    _help("percent_rank()", "The rank on a scale from 0 to 1.", ["percent_rank() OVER (ORDER BY n)"]),
+    _help("percent_rank()", "Returns the rank on a scale from 0 to 1.", ["percent_rank() OVER (ORDER BY n)"]),
     of_partition=_ranked(lambda p, row, group: (p.peers[group] - p.start) / max(1, p.end - p.start - 1)),
     kernel="percent_rank",
 )
@@ -69,7 +73,7 @@ define_window(
     [Signature([], Type.FLOAT)],
     _help(
         "cume_dist()",
-        "The fraction of rows that sort before this row or tie with it.",
+        "Returns the fraction of rows that sort before this row or tie with it.",
         ["cume_dist() OVER (ORDER BY n)"],
     ),
     of_partition=_ranked(lambda p, row, group: (p.peers[group + 1] - p.start) / (p.end - p.start)),
@@ -125,7 +129,8 @@ define_window(
     _SHIFT,
     _help(
         "lag(x [, distance [, default]])",
-        "The value one row (or `distance` rows) earlier. Without such a row, returns `default` (NULL if omitted).",
+        "Returns the value from the previous row, or from `distance` rows earlier. If there is no such row, the "
+        "result is `default`, or NULL if you omit it.",
         ["lag(n) OVER (ORDER BY n)"],
     ),
     of_partition=partial(_shifted, -1),
@@ -136,7 +141,8 @@ define_window(
     _SHIFT,
     _help(
         "lead(x [, distance [, default]])",
-        "The value one row (or `distance` rows) later. Without such a row, returns `default` (NULL if omitted).",
+        "Returns the value from the next row, or from `distance` rows later. If there is no such row, the result "
+        "is `default`, or NULL if you omit it.",
         ["lead(n, 2, 0) OVER (ORDER BY n)"],
     ),
     of_partition=partial(_shifted, 1),
@@ -167,7 +173,7 @@ def _row_at(parts: list[range], position: int) -> int | None:
 define_window(
     "first_value",
     [Signature([or_null(VALUE)], _value_or_default)],
-    _help("first_value(x)", "The value in the first row of the frame.", ["first_value(n) OVER (ORDER BY n)"]),
+    _help("first_value(x)", "Returns the value in the first row of the frame.", ["first_value(n) OVER (ORDER BY n)"]),
     of_partition=_picked,
     kernel="nth_value",
 )
@@ -176,8 +182,8 @@ define_window(
     [Signature([or_null(VALUE)], _value_or_default)],
     _help(
         "last_value(x)",
-        "The value in the last row of the frame. By default, the frame ends at the last row with this row's "
-        "ORDER BY value.",
+        "Returns the value in the last row of the frame. By default, the frame ends at the last row that has the "
+        "same ORDER BY value as the current row.",
         ["last_value(n) OVER (ORDER BY n)"],
     ),
     of_partition=partial(_picked, is_last=True),
@@ -188,7 +194,7 @@ define_window(
     [Signature([or_null(VALUE), INTEGER], _value_or_default)],
     _help(
         "nth_value(x, n)",
-        "The value in row n of the frame; NULL in shorter frames.",
+        "Returns the value in the n-th row of the frame, or NULL if the frame has fewer rows.",
         ["nth_value(n, 2) OVER (ORDER BY n)"],
     ),
     of_partition=_picked,

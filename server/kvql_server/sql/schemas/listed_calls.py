@@ -27,7 +27,7 @@ def _define_for(view: str, name: str, without: Sequence[str] = ()) -> None:
     define_rows(
         name,
         [Signature([], "record", rows)],
-        Help("catalog", f"{name}()", f"The rows of the catalog view `{view}`{omitted}."),
+        Help("catalog", f"{name}()", f"Returns the rows of the `{view}` view{omitted}."),
         columns={field.name: type_of_field(field) for field in fields.values()},
         takes_call=True,
         reads_catalog=True,

@@ -24,9 +24,11 @@ def _part_of_endpoint(side: str, at: int, call: Call) -> Any:
 
 
 for _side in ("client", "server"):
-    _entry = _help(f"inet_{_side}_addr()", f"The address of the {_side}. It is NULL except on the PostgreSQL port.")
+    _entry = _help(f"inet_{_side}_addr()", f"Returns the {_side}'s address on the PostgreSQL port, and NULL elsewhere.")
     _define(f"inet_{_side}_addr", [Signature([], "inet", partial(_part_of_endpoint, _side, 0))], _entry)
-    _entry = _help(f"inet_{_side}_port()", f"The port number of the {_side}. It is NULL except on the PostgreSQL port.")
+    _entry = _help(
+        f"inet_{_side}_port()", f"Returns the {_side}'s port number on the PostgreSQL port, and NULL elsewhere."
+    )
     _define(f"inet_{_side}_port", [Signature([], "integer", partial(_part_of_endpoint, _side, 1))], _entry)
 
 
@@ -39,7 +41,10 @@ def _moment_of(monotonic_s: float) -> datetime:
 _define(
     "pg_postmaster_start_time",
     [Signature([], "timestamptz", lambda call: _moment_of(call.sessions.figures.begun_s))],
-    _help("pg_postmaster_start_time()", "The time when the server, or your program, opened the store."),
+    _help(
+        "pg_postmaster_start_time()",
+        "Returns the time at which the server, or your process in embedded mode, opened the store.",
+    ),
 )
 
 
@@ -50,17 +55,17 @@ def _not_in_recovery(call: Call) -> bool:
 _define(
     "pg_is_wal_replay_paused",
     [Signature([], "boolean", _not_in_recovery)],
-    _help("pg_is_wal_replay_paused()", "Always fails with error 55000, as on a primary PostgreSQL server."),
+    _help("pg_is_wal_replay_paused()", "Always raises an error (55000), as it does on a primary PostgreSQL server."),
 )
 _define(
     "pg_last_xact_replay_timestamp",
     [Signature([], "timestamptz", lambda _: None)],
-    _help("pg_last_xact_replay_timestamp()", "Always NULL, as on a primary PostgreSQL server."),
+    _help("pg_last_xact_replay_timestamp()", "Always returns NULL, as it does on a primary PostgreSQL server."),
 )
 _define(
     "pg_current_logfile",
     [Signature([TEXT], "text", lambda call, form="": None, optional=1)],
-    _help("pg_current_logfile([format])", "Always NULL, because no statement can read the server's log."),
+    _help("pg_current_logfile([format])", "Always returns NULL, because statements can't read the server's log."),
 )
 
 

@@ -41,7 +41,8 @@ define_reading(
     [Signature([TEXT, OID, BOOLEAN], "text", expression, optional=1)],
     catalog_help(
         "pg_get_expr(expression, table [, pretty])",
-        "A stored expression as text. `SELECT pg_get_expr(adbin, adrelid) FROM pg_attrdef` lists the column defaults.",
+        "Returns a stored expression as a string. For example, `SELECT pg_get_expr(adbin, adrelid) FROM "
+        "pg_attrdef` lists the column defaults.",
     ),
 )
 
@@ -61,7 +62,7 @@ define_reading(
     [Signature([OID, INTEGER, BOOLEAN], "text", index, optional=2)],
     catalog_help(
         "pg_get_indexdef(oid [, column, pretty])",
-        "The index's CREATE INDEX statement. With `column` = 1, returns only the first indexed column.",
+        "Returns the index's CREATE INDEX statement. If `column` is 1, the result is only the first indexed column.",
     ),
 )
 
@@ -76,7 +77,7 @@ define_reading(
     [Signature([OID, BOOLEAN], "text", constraint, optional=1)],
     catalog_help(
         "pg_get_constraintdef(oid [, pretty])",
-        "The definition of a constraint. If `pretty` is TRUE, it has fewer parentheses.",
+        "Returns the definition of a constraint. If `pretty` is TRUE, it has fewer parentheses.",
     ),
 )
 
@@ -88,7 +89,7 @@ def view(call: Call, which: str | int, pretty: Any = False) -> str | None:
 define_reading(
     "pg_get_viewdef",
     [Signature([OBJECT, VALUE], "text", view, optional=1)],
-    catalog_help("pg_get_viewdef(view [, pretty])", "The query of a view. `pretty` has no effect."),
+    catalog_help("pg_get_viewdef(view [, pretty])", "Returns the query of a view. `pretty` has no effect."),
 )
 
 
@@ -106,7 +107,7 @@ define_reading(
     [Signature([OID, BOOLEAN], "text", rule, optional=1)],
     catalog_help(
         "pg_get_ruledef(oid [, pretty])",
-        "A view's definition, as a CREATE RULE statement. Take `oid` from `pg_rewrite`.",
+        "Returns a view's definition as a CREATE RULE statement. You can find `oid` in `pg_rewrite`.",
     ),
 )
 
@@ -123,7 +124,7 @@ def serial_sequence(call: Call, name: str, column: str) -> str | None:
 define_reading(
     "pg_get_serial_sequence",
     [Signature([TEXT, TEXT], "text", serial_sequence)],
-    catalog_help("pg_get_serial_sequence(table, column)", "The name of the sequence that belongs to a column."),
+    catalog_help("pg_get_serial_sequence(table, column)", "Returns the name of the sequence that belongs to a column."),
 )
 
 
@@ -142,7 +143,7 @@ define_reading(
     [Signature([OID, TEXT._replace(sql="name")], "text", comment, optional=1)],
     catalog_help(
         "obj_description(oid [, catalog])",
-        "The comment on an object: `obj_description('orders'::regclass, 'pg_class')`.",
+        "Returns the comment on an object, as in `obj_description('orders'::regclass, 'pg_class')`.",
     ),
     aliases=["shobj_description"],
 )
@@ -156,7 +157,7 @@ def column_comment(call: Call, oid: int, at: int) -> str | None:
 define_reading(
     "col_description",
     [Signature([OID, INTEGER], "text", column_comment)],
-    catalog_help("col_description(oid, n)", "The comment on column number n of the table `oid`."),
+    catalog_help("col_description(oid, n)", "Returns the comment on column number n of the table `oid`."),
 )
 
 
@@ -202,8 +203,8 @@ define_reading(
     [Signature([OID, OID, INTEGER], "text", object_title)],
     catalog_help(
         "pg_describe_object(catalog, oid, column)",
-        "An object's kind and name: `pg_describe_object('pg_class'::regclass, 'orders'::regclass, 0)` is "
-        "`table orders`. `column` is a column's number, or 0 for the whole object.",
+        "Returns an object's kind and name. For example, `pg_describe_object('pg_class'::regclass, "
+        "'orders'::regclass, 0)` is `table orders`. `column` is a column number, or 0 for the whole object.",
     ),
 )
 
@@ -221,7 +222,7 @@ define_reading(
     [Signature([OID], "text", function_arguments)],
     catalog_help(
         "pg_get_function_arguments(oid)",
-        "The types of a function's parameters.",
+        "Returns the types of a function's parameters.",
         ["pg_get_function_arguments('chr'::regproc)"],
     ),
     aliases=["pg_get_function_identity_arguments"],
@@ -230,7 +231,9 @@ define_reading(
     "pg_get_function_result",
     [Signature([OID], "text", function_result)],
     catalog_help(
-        "pg_get_function_result(oid)", "The type of a function's result.", ["pg_get_function_result('chr'::regproc)"]
+        "pg_get_function_result(oid)",
+        "Returns the type of a function's result.",
+        ["pg_get_function_result('chr'::regproc)"],
     ),
 )
 
@@ -242,7 +245,7 @@ def type_names(call: Call, oids: Json) -> str:
 define_reading(
     "oidvectortypes",
     [Signature([ARRAY._replace(sql="oidvector")], "text", type_names)],
-    catalog_help("oidvectortypes(oids)", "The type names for an array of OIDs, such as `pg_proc.proargtypes`."),
+    catalog_help("oidvectortypes(oids)", "Returns the type names for an array of OIDs, such as `pg_proc.proargtypes`."),
 )
 
 
@@ -253,7 +256,7 @@ def _of_missing_object(call: Call, *arguments: Any) -> None:
 define_reading(
     "pg_tablespace_location",
     [Signature([OID], "text", _of_missing_object)],
-    catalog_help("pg_tablespace_location(oid)", "Always NULL."),
+    catalog_help("pg_tablespace_location(oid)", "Always returns NULL."),
 )
 define_reading(
     "pg_get_triggerdef",
@@ -277,6 +280,6 @@ def _never(call: Call, which: str | int) -> bool:
 define_reading(
     "pg_relation_is_publishable",
     [Signature([OBJECT], "boolean", _never)],
-    catalog_help("pg_relation_is_publishable(object)", "Always FALSE."),
+    catalog_help("pg_relation_is_publishable(object)", "Always returns FALSE."),
     aliases=["pg_is_other_temp_schema"],
 )

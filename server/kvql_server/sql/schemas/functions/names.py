@@ -99,15 +99,19 @@ def _define_casts(
     define_reading(
         f"to_{kind}",
         [Signature([TEXT], kind, oid_of)],
-        catalog_help(f"to_{kind}(name)", f"The OID of a {noun} such as `'{example}'`, or NULL for an unknown name."),
+        catalog_help(
+            f"to_{kind}(name)", f"Returns the OID of a {noun} such as `'{example}'`, or NULL if it doesn't exist."
+        ),
     )
     define_reading(
         f"{kind}in",
         [Signature([TEXT], kind, read)],
-        catalog_help(f"{kind}in(name)", f"Like `to_{kind}`, but fails for an unknown name."),
+        catalog_help(f"{kind}in(name)", f"Works like `to_{kind}`, but raises an error for an unknown name."),
     )
     define_reading(
-        f"{kind}out", [Signature([INTEGER], "text", write)], catalog_help(f"{kind}out(oid)", f"The name of a {noun}.")
+        f"{kind}out",
+        [Signature([INTEGER], "text", write)],
+        catalog_help(f"{kind}out(oid)", f"Returns the name of a {noun}."),
     )
     return read
 
@@ -165,7 +169,7 @@ define_reading(
     [Signature([OID, or_null(INTEGER)], "text", format_type)],
     catalog_help(
         "format_type(oid, modifier)",
-        "The name of a type. `modifier` is NULL or a column's `pg_attribute.atttypmod`.",
+        "Returns the name of a type. `modifier` is NULL or a column's `pg_attribute.atttypmod`.",
         ["format_type(1043, 24)"],
     ),
 )
@@ -178,7 +182,7 @@ def user_name(call: Call, oid: int) -> str:
 define_reading(
     "pg_get_userbyid",
     [Signature([OID], "name", user_name)],
-    catalog_help("pg_get_userbyid(oid)", "The name of a user or role."),
+    catalog_help("pg_get_userbyid(oid)", "Returns the name of a user or role."),
 )
 
 
@@ -190,7 +194,9 @@ define_reading(
     "pg_encoding_to_char",
     [Signature([INTEGER], "name", encoding_name)],
     catalog_help(
-        "pg_encoding_to_char(n)", "`UTF8` for the encoding number 6, else an empty text.", ["pg_encoding_to_char(6)"]
+        "pg_encoding_to_char(n)",
+        "Returns `UTF8` for encoding number 6, and an empty string for any other number.",
+        ["pg_encoding_to_char(6)"],
     ),
 )
 
@@ -198,7 +204,7 @@ define_reading(
 define_reading(
     "getdatabaseencoding",
     [Signature([], "name", partial(encoding_name, number=UTF8))],
-    catalog_help("getdatabaseencoding()", "The encoding of the database.", ["getdatabaseencoding()"]),
+    catalog_help("getdatabaseencoding()", "Returns the encoding of the database.", ["getdatabaseencoding()"]),
 )
 
 
@@ -210,7 +216,9 @@ def is_visible(call: Call, oid: int) -> bool | None:
 define_reading(
     "pg_table_is_visible",
     [Signature([OID], "boolean", is_visible)],
-    catalog_help("pg_table_is_visible(oid)", "True if you can name the table without its schema."),
+    catalog_help(
+        "pg_table_is_visible(oid)", "Returns true if you can refer to the table without specifying its schema."
+    ),
 )
 
 
@@ -222,7 +230,7 @@ def temporary_schema(call: Call) -> int:
 define_reading(
     "pg_my_temp_schema",
     [Signature([], "oid", temporary_schema)],
-    catalog_help("pg_my_temp_schema()", "The OID of the session's temporary schema, or 0 if it has none."),
+    catalog_help("pg_my_temp_schema()", "Returns the OID of the session's temporary schema, or 0 if it has none."),
     reads_catalog=False,
 )
 
@@ -237,7 +245,7 @@ def is_type_visible(call: Call, oid: int) -> bool:
 define_reading(
     "pg_type_is_visible",
     [Signature([OID], "boolean", is_type_visible)],
-    catalog_help("pg_type_is_visible(oid)", "True if you can name the type without its schema."),
+    catalog_help("pg_type_is_visible(oid)", "Returns true if you can refer to the type without specifying its schema."),
 )
 
 
@@ -254,6 +262,6 @@ def is_built_in_visible(call: Call, oid: int) -> bool:
 define_reading(
     "pg_function_is_visible",
     [Signature([OID], "boolean", is_built_in_visible)],
-    catalog_help("pg_function_is_visible(oid)", "TRUE for any OID."),
+    catalog_help("pg_function_is_visible(oid)", "Returns TRUE for any OID."),
     aliases=[f"pg_{kind}_is_visible" for kind in _BUILT_IN_KINDS],
 )

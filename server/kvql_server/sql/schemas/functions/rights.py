@@ -42,7 +42,7 @@ define_reading(
     [Signature([OBJECT, BOOLEAN], "integer", possible_writes)],
     catalog_help(
         "pg_relation_is_updatable(table, with_triggers)",
-        "The writes that a table or view supports, as a sum: 4 (UPDATE), 8 (INSERT), 16 (DELETE).",
+        "Returns a bitmask of the writes that a table or view supports: 4 for UPDATE, 8 for INSERT and 16 for DELETE.",
     ),
 )
 
@@ -60,8 +60,8 @@ define_reading(
     [Signature([OBJECT, INTEGER, BOOLEAN], "boolean", is_column_writable)],
     catalog_help(
         "pg_column_is_updatable(table, number, with_triggers)",
-        "True for a table's columns, and for those that an updatable view selects unchanged. `number` is the column's"
-        " position, counted from 1.",
+        "Returns true for a table's columns, and for columns that an updatable view selects unchanged. `number` "
+        "is the column's position, counting from 1.",
     ),
 )
 
@@ -79,8 +79,8 @@ define_reading(
     [Signature([TEXT, OID], "aclitem[]", default_rights)],
     catalog_help(
         "acldefault(kind, owner)",
-        "An owner's default rights on an object. `owner` is an OID. `kind` is `'r'` (table), `'s'` (sequence), `'n'` "
-        "(schema) or `'f'` (function).",
+        "Returns an owner's default privileges on an object. `owner` is an OID. `kind` is `'r'` (table), `'s'` "
+        "(sequence), `'n'` (schema) or `'f'` (function).",
     ),
 )
 
@@ -98,7 +98,9 @@ def exploded(call: Call, items: Json) -> Iterator[tuple[int, int, str, bool]]:
 define_rows(
     "aclexplode",
     [Signature([ARRAY._replace(sql="aclitem[]")], "record", exploded)],
-    catalog_help("aclexplode(rights)", "A row for each privilege in a list of rights, such as `pg_class.relacl`."),
+    catalog_help(
+        "aclexplode(rights)", "Returns a row for each privilege in an access control list, such as `pg_class.relacl`."
+    ),
     columns={
         "grantor": of_type(named("oid")),
         "grantee": of_type(named("oid")),
@@ -142,7 +144,7 @@ define_reading(
     [Signature([OBJECT, OBJECT, TEXT], "boolean", may_use_table, optional=1)],
     catalog_help(
         "has_table_privilege([user,] table, privilege)",
-        "True if you have a privilege, such as `'SELECT'` or `'UPDATE'`, on a table.",
+        "Returns true if you have a privilege, such as `'SELECT'` or `'UPDATE'`, on a table.",
     ),
     aliases=["has_any_column_privilege"],
 )
@@ -160,7 +162,8 @@ define_reading(
     "has_sequence_privilege",
     [Signature([OBJECT, OBJECT, TEXT], "boolean", may_use_sequence, optional=1)],
     catalog_help(
-        "has_sequence_privilege([user,] sequence, privilege)", "With `'USAGE'`, true if you may call `nextval`."
+        "has_sequence_privilege([user,] sequence, privilege)",
+        "Returns true if you are allowed to call `nextval`, when `privilege` is `'USAGE'`.",
     ),
 )
 
@@ -178,7 +181,7 @@ define_reading(
     [Signature([OBJECT, OBJECT, OBJECT, TEXT], "boolean", may_use_column, optional=1)],
     catalog_help(
         "has_column_privilege([user,] table, column, privilege)",
-        "Like `has_table_privilege`, because a table's rights cover all its columns.",
+        "Works like `has_table_privilege`, because a privilege on a table covers all its columns.",
     ),
 )
 
@@ -200,7 +203,10 @@ def _define_for_everybody(kind: str, privilege: str, read: Callable[[Call, str],
     define_reading(
         f"has_{kind}_privilege",
         [Signature([OBJECT, OBJECT, TEXT], "boolean", may_use, optional=1)],
-        catalog_help(f"has_{kind}_privilege([user,] {kind}, '{privilege}')", f"TRUE, because {kind}s have no grants."),
+        catalog_help(
+            f"has_{kind}_privilege([user,] {kind}, '{privilege}')",
+            f"Always returns TRUE, because {kind}s have no grants.",
+        ),
     )
 
 
@@ -223,8 +229,8 @@ define_reading(
     [Signature([OBJECT, OBJECT, TEXT], "boolean", has_role, optional=1)],
     catalog_help(
         "pg_has_role([user,] role, privilege)",
-        "True if you have this role, or are an administrator. `privilege` is `'MEMBER'` or `'USAGE'`; both give the "
-        "same result.",
+        "Returns true if you have this role or are an administrator. `privilege` can be `'MEMBER'` or `'USAGE'`, "
+        "which have the same result.",
     ),
 )
 
@@ -245,7 +251,7 @@ define_reading(
     [Signature([OBJECT, OBJECT, TEXT], "boolean", may_use_schema, optional=1)],
     catalog_help(
         "has_schema_privilege([user,] name, privilege)",
-        "True if you have a privilege, such as `'USAGE'` or `'CREATE'`, on the schema or database `name`.",
+        "Returns true if you have a privilege, such as `'USAGE'` or `'CREATE'`, on the schema or database `name`.",
     ),
     aliases=["has_database_privilege"],
 )

@@ -29,23 +29,27 @@ _define_for_session(
     "pg_blocking_pids",
     "integer[]",
     activity.blocking,
-    "The IDs of the sessions that block session `pid`, as in `pg_stat_activity.pid`.",
+    "Returns the IDs of the sessions that block session `pid`, as in `pg_stat_activity.pid`.",
 )
 _define_for_session(
     "pg_cancel_backend",
     "boolean",
     activity.cancel,
-    "Cancels the running statement of session `pid`. FALSE if you cannot see the session in `pg_stat_activity`.",
+    "Cancels the statement that session `pid` is running. The result is FALSE if you can't see that session "
+    "in `pg_stat_activity`.",
 )
 _define_for_session(
     "pg_terminate_backend",
     "boolean",
     activity.terminate,
-    "Ends session `pid`, and releases its locks. FALSE if you cannot see the session in `pg_stat_activity`.",
+    "Ends session `pid` and releases its locks. The result is FALSE if you can't see that session in "
+    "`pg_stat_activity`.",
 )
 define_reading(
     "pg_stat_statements_reset",
     [Signature([], "void", lambda call: call.work.in_loop(activity.reset_statements, call, schema_of(call)))],
-    catalog_help("pg_stat_statements_reset()", "Empties `pg_stat_statements`. Only for administrators."),
+    catalog_help(
+        "pg_stat_statements_reset()", "Clears `pg_stat_statements`. Only administrators can call this function."
+    ),
     volatility=Volatility.VOLATILE,
 )

@@ -33,8 +33,8 @@ define_reading(
     [Signature([OBJECT, TEXT], "bigint", size, optional=1)],
     catalog_help(
         "pg_table_size(table [, fork])",
-        "The estimated bytes of a table in memory, without indexes and history. On MongoDB, indexes are included. "
-        "`table` can also name an index. A `fork` other than `'main'` gives 0.",
+        "Estimates the size of a table in memory, in bytes, excluding its indexes and history. You can also pass "
+        "the name of an index. The result is 0 if `fork` is anything other than `'main'`.",
     ),
     aliases=["pg_relation_size"],
 )
@@ -51,7 +51,7 @@ def indexes_size(call: Call, which: str | int) -> int | None:
 define_reading(
     "pg_indexes_size",
     [Signature([OBJECT], "bigint", indexes_size)],
-    catalog_help("pg_indexes_size(table)", "The sum of `pg_table_size` for the indexes of a table."),
+    catalog_help("pg_indexes_size(table)", "Returns the sum of `pg_table_size` for the indexes of a table."),
 )
 
 
@@ -63,7 +63,7 @@ def total_size(call: Call, which: str | int) -> int | None:
 define_reading(
     "pg_total_relation_size",
     [Signature([OBJECT], "bigint", total_size)],
-    catalog_help("pg_total_relation_size(table)", "The sum of `pg_table_size` and `pg_indexes_size`."),
+    catalog_help("pg_total_relation_size(table)", "Returns the sum of `pg_table_size` and `pg_indexes_size`."),
 )
 
 
@@ -77,7 +77,8 @@ define_reading(
     [Signature([OID], "bigint", searches)],
     catalog_help(
         "pg_stat_get_numscans(oid)",
-        "How often an index was searched since the store was opened. Most lookups by primary key are not counted.",
+        "Returns the number of times that an index has been searched since the store was opened. Most lookups by "
+        "primary key are not counted.",
     ),
 )
 
@@ -91,8 +92,8 @@ define_reading(
     [Signature([OBJECT], "bigint", database_size)],
     catalog_help(
         "pg_database_size(name)",
-        "The sum of `pg_table_size` for the tables, namespaces and materialized views that you may read completely. "
-        "`name` is ignored.",
+        "Returns the total `pg_table_size` of the tables, namespaces and materialized views that you can read in "
+        "full. `name` is ignored.",
     ),
     aliases=["pg_tablespace_size"],
 )
@@ -108,7 +109,9 @@ def pretty_size(call: Call, size: Any) -> str:
 define_reading(
     "pg_size_pretty",
     [Signature([NUMBER._replace(sql="int8")], "text", pretty_size)],
-    catalog_help("pg_size_pretty(bytes)", "A size with its unit.", ["pg_size_pretty(50000)"]),
+    catalog_help(
+        "pg_size_pretty(bytes)", "Formats a number of bytes as a human-readable size.", ["pg_size_pretty(50000)"]
+    ),
 )
 
 
@@ -129,6 +132,8 @@ def size_in_bytes(call: Call, text: str) -> int:
 define_reading(
     "pg_size_bytes",
     [Signature([TEXT], "bigint", size_in_bytes)],
-    catalog_help("pg_size_bytes(text)", "Converts a size to bytes.", ["pg_size_bytes('1.5 kB')"]),
+    catalog_help(
+        "pg_size_bytes(text)", "Converts a human-readable size to a number of bytes.", ["pg_size_bytes('1.5 kB')"]
+    ),
     reads_catalog=False,
 )
