@@ -269,10 +269,10 @@ def test_help(shell: Shell) -> None:
     shell.run("help craete namespace")
     assert "there is no help for craete namespace; did you mean CREATE? help lists" in shown(shell)[1]
     for topic, wanted in (
-        ("upper", "upper(text)\n  The text in upper case.\n    SELECT upper('Ulm') → ULM TEXT\n"),
+        ("upper", "upper(text)\n  Converts the string to upper case.\n    SELECT upper('Ulm') → ULM TEXT\n"),
         ("UPPER()", "upper(text)\n"),
-        ("23505", "23505 (IntegrityError)\n  The key exists already"),
-        ("jsonb", "JSON\n  An object or an array"),
+        ("23505", "23505 (IntegrityError)\n  The key already exists"),
+        ("jsonb", "JSON\n  A JSON value is an object or array"),
         ("ilike", "[NOT] LIKE, [NOT] ILIKE\n"),
         ("ttl", "key.ttl\n"),
         ("\\watch", "repeat a query"),
