@@ -303,7 +303,7 @@ OMISSIONS: Final = (
     Omission("12.16", "Back-references in a pattern fail", "patterns with them"),
     Omission("12.5", "neither `.datetime()` nor `.keyvalue()`", "paths with them"),
     Omission("differences", "SELECT (SELECT sum(t.n)) FROM t", "such aggregates"),
-    Omission("differences", "order of texts", "other collations than C"),
+    Omission("differences", "order of strings", "other collations than C"),
 )
 WITHOUT_ONE_ANSWER: Final = (
     "LIMIT, windows and ordered aggregates without a total order",
