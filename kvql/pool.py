@@ -348,6 +348,14 @@ class ConnectionPool:
         for each in surplus:
             each.close()
 
+    def _close_idle(self) -> None:
+        with self._lock:
+            idle = list(self._idle)
+            self._idle.clear()
+        for _, connection in idle:
+            with suppress(Error):
+                connection.close()
+
     def _check_open(self) -> None:
         if self._closed:
             message, hint = self._closed_texts

@@ -31,6 +31,7 @@ WORDS: Final = (
     (r"\basyncio\b", "time"),
     (r"\bkvql\._async\b", "kvql._sync"),
     (r"\bkvql\.client\.tasks\b", "kvql.client.sync"),
+    (r"\bmapping\.async_backend\b", "mapping.backend"),
     (r"\bqueues\.tasks\b", "queues.threads"),
 )
 HEAD: Final = "# Made by tools/make_sync.py from {}. Never edit: run `make sync`.\n"

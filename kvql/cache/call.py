@@ -19,7 +19,7 @@ from kvql.cache.claims import Claim
 from kvql.cache.function import Function, NeedsRecord
 from kvql.cache.namespace import is_loss
 from kvql.cache.records import Records
-from kvql.cache.statements import Statement, run_together
+from kvql.cache.statements import Statement, run, run_together
 from kvql.mapping.values import MISSING
 
 _COMPUTING: Final[ContextVar[Mapping[str, str]]] = ContextVar("kvql_computing", default=MappingProxyType({}))
@@ -35,7 +35,6 @@ class Call:
 
     def __init__(self, function: Function, args: tuple[Any, ...], kwargs: Mapping[str, Any]) -> None:
         self._function = function
-        self._cache = function.cache
         self._args = args
         self._kwargs = kwargs
         # each hit uses these three; Python is slower at an attribute that the class has, too
@@ -52,16 +51,16 @@ class Call:
     def prepare(self) -> None:
         """Make the key if that needs no I/O. A task does so before other tasks can change the arguments."""
         with suppress(NeedsRecord):
-            records = self._cache._home.records
+            records = self._function.home.records
             self._key = self._function.key(self._args, self._kwargs, may_ask=False)
             self._records = records
 
     def find(self, may_repeat: bool = True) -> bool:
         """Read the result, and return whether there is one."""
         function = self._function
-        home = self._cache._home
+        home = function.home
         if home.may_be_absent and (absence := home.absence()):
-            self._cache._pool._check_open()
+            function.backend.check_open()
             function.warn_of_failure(absence)
             self._key = ""
             return False
@@ -79,9 +78,9 @@ class Call:
         return self.result is not MISSING
 
     def _fail(self, error: errors.Error) -> None:
-        if self._cache._held.blocks:
+        if self._function.backend.holds_connection:
             raise error
-        home = self._cache._home
+        home = self._function.home
         self._function.warn_of_failure(error.message)
         if self._records is home.records:  # otherwise somebody has done it since
             home.recover(error)
@@ -95,7 +94,7 @@ class Call:
         if self._key in ("", self._function.refused_key) or self._key in _COMPUTING.get():
             return False
         # a transaction would not see the result of another caller
-        return self._function.wait_s > 0 and not self._cache._held.blocks
+        return self._function.wait_s > 0 and not self._function.backend.holds_connection
 
     def claim_or_pause(self) -> float:
         """Return the seconds until the next attempt, or 0 if the call is answered or must compute."""
@@ -105,9 +104,9 @@ class Call:
                 return 0
             self._wait = waiting.Wait(time.monotonic(), self._function.wait_s)
         # only reads, so that waiting callers do not queue up to write; a holder stores before it releases
-        holder = self._cache._claims.holder(claim)
+        holder = self._function.claims.holder(claim)
         try:
-            [(_, exists)] = self._cache._rows("HAS ?", [self._key], writes=False)  # HAS does not count as a miss
+            [(_, exists)] = run(self._function.backend, "HAS ?", [self._key])  # HAS does not count as a miss
             if exists:
                 self.result = self._function.read(self._key)
                 return 0
@@ -120,17 +119,17 @@ class Call:
 
     def _try_take(self, claim: Claim) -> bool:
         self.claim = claim  # before the write, which Ctrl-C may follow at once
-        is_taken = self._cache._claims.try_take(claim)
+        is_taken = self._function.claims.try_take(claim)
         if not is_taken:
             self.claim = None
         elif self._is_abandoned:  # the task was cancelled, and its release may have come too early
-            self._cache._claims.release(claim)
+            self._function.claims.release(claim)
         return is_taken
 
     def _pause(self, wait: waiting.Wait, claim: Claim, holder: str) -> float:
         now_s = time.monotonic()
         held = _COMPUTING.get().values()
-        if holder and held and wait.is_check_due(now_s) and self._cache._claims.is_deadlocked(claim, holder, held):
+        if holder and held and wait.is_check_due(now_s) and self._function.claims.is_deadlocked(claim, holder, held):
             return 0
         if wait.is_long(now_s):
             name = self._function.keys.name
@@ -146,7 +145,7 @@ class Call:
         before = _COMPUTING.get()
         try:
             _COMPUTING.set({**before, self._key: self.claim.token})
-            with self._cache._claims.renewed(self.claim):
+            with self._function.claims.renewed(self.claim):
                 self._began_s = time.monotonic()
                 yield
         finally:
@@ -158,8 +157,8 @@ class Call:
         return self.claim is not None
 
     def release(self) -> None:
-        if (claim := self.claim) is not None and not self._cache._home.absence():
-            self._cache._claims.release(claim)
+        if (claim := self.claim) is not None and not self._function.home.absence():
+            self._function.claims.release(claim)
 
     # ── storing ───────────────────────────────────────────────────────────────────────────────────────────────────
 
@@ -169,7 +168,9 @@ class Call:
         function = self._function
         is_quick = time.monotonic() - self._began_s < quick_claims.QUICK_S
         function.quick_calls = function.quick_calls + 1 if is_quick else 0
-        if not self._key or self._records is not self._cache._home.records:  # in a new store, the key may be another's
+        if (
+            not self._key or self._records is not self._function.home.records
+        ):  # in a new store, the key may be another's
             return
         try:
             self._store(results.encode(function.coding, result))
@@ -181,27 +182,28 @@ class Call:
                 function.refused_key = ""
 
     def _store(self, value: Any) -> None:
-        cache = self._cache
+        backend = self._function.backend
+        claims = self._function.claims
         ttl = self._function.ttl
         upsert: Statement = ("UPSERT ? ?", [self._key, value])
         if ttl is not None:
             upsert = ("UPSERT ? ? TTL ?", [self._key, value, ttl])
         try:
-            if cache._held.blocks:
-                with cache.transaction():  # the savepoint keeps a refusal from aborting the caller's transaction
-                    cache._rows(*upsert)
+            if backend.holds_connection:
+                with backend.transaction() as connection:  # the savepoint keeps a refusal from aborting the transaction
+                    connection.execute(*upsert)
             else:
-                release = [] if self.claim is None else cache._claims.release_statements(self.claim)
-                cache._pool._call(run_together, [upsert, *release])
+                release = [] if self.claim is None else claims.release_statements(self.claim)
+                backend.run_outside(run_together, [upsert, *release])
                 if self.claim is not None:
-                    cache._claims.release(self.claim, is_deleted=True)
+                    claims.release(self.claim, is_deleted=True)
                     self.claim = None
         except errors.DatabaseError as e:
-            if e.sqlstate == errors.CONFLICT and cache._held.blocks:
+            if e.sqlstate == errors.CONFLICT and backend.holds_connection:
                 raise  # the caller must repeat its transaction
             if e.statement:  # only the release has failed
                 return
             is_failure = is_loss(e) or e.sqlstate in (errors.CORRUPTED, errors.DISK_FULL)
-            if cache._held.blocks or not is_failure:
+            if backend.holds_connection or not is_failure:
                 raise results.Refused.by_store(e) from e
             self._fail(e)

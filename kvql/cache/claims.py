@@ -19,7 +19,7 @@ from kvql.cache.statements import Statement, run, run_together
 from kvql.cache.texts import digest
 from kvql.hosts import process
 from kvql.language.names import in_quotes
-from kvql.pool import ConnectionPool
+from kvql.mapping.backend import Backend
 
 LEASE = timedelta(seconds=4)
 RENEW_S = 1.0
@@ -40,8 +40,8 @@ class Claim(NamedTuple):
 class Claims:
     """The claims of one cache."""
 
-    def __init__(self, pool: ConnectionPool, namespace: str) -> None:
-        self._pool = pool
+    def __init__(self, backend: Backend, namespace: str) -> None:
+        self._backend = backend
         self._namespace = namespace
         self._name = ""
         """The namespace of the claims in quotes, from the first miss on."""
@@ -62,7 +62,7 @@ class Claims:
             name = self._name = self._name or self._choose_namespace()
             insert = f"INSERT INTO {name} (key, value, key.ttl) VALUES (?, ?, ?) ON CONFLICT DO NOTHING"
             statements: list[Statement] = [(insert, [claim.key, claim.token, LEASE]), ("HAS ?", [claim.result_key])]
-            inserted, found = self._pool._call(run_together, statements)
+            inserted, found = self._backend.run_outside(run_together, statements)
         except errors.DatabaseError:
             self._name = ""  # it may have been dropped
             return True
@@ -75,7 +75,7 @@ class Claims:
         """Return the token of the caller that has the claim, or an empty text."""
         if name := self._name:
             with suppress(errors.DatabaseError):  # ``try_take`` deals with it
-                for (token,) in run(self._pool, f"SELECT value FROM {name} WHERE key = ?", [claim.key]):
+                for (token,) in run(self._backend, f"SELECT value FROM {name} WHERE key = ?", [claim.key]):
                     return str(token)
         return ""
 
@@ -85,8 +85,8 @@ class Claims:
         Call this again within each lease."""
         insert = f"INSERT INTO {self._name} (key, value, key.ttl) VALUES (?, ?, ?) ON CONFLICT DO NOTHING"
         try:
-            run(self._pool, insert, [f"claim:wait:{claim.token}:{holder}", " ".join([holder, *held]), LEASE])
-            rows = run(self._pool, f"SELECT value FROM {self._name} WHERE key LIKE 'claim:wait:%'")
+            run(self._backend, insert, [f"claim:wait:{claim.token}:{holder}", " ".join([holder, *held]), LEASE])
+            rows = run(self._backend, f"SELECT value FROM {self._name} WHERE key LIKE 'claim:wait:%'")
         except errors.DatabaseError:
             return False
         waits = [text.split() for (text,) in rows]
@@ -107,7 +107,7 @@ class Claims:
             return
         with suppress(errors.Error):  # it expires
             for statement in self.release_statements(claim):
-                run(self._pool, *statement)
+                run(self._backend, *statement)
 
     @contextmanager
     def renewed(self, claim: Claim) -> Iterator[None]:
@@ -151,13 +151,13 @@ class Claims:
         holes = ", ".join("?" * len(claims))
         if name := self._name:
             statement = f"UPDATE {name} SET key.ttl = ? WHERE key IN ({holes}) AND value IN ({holes})"
-            run(self._pool, statement, [LEASE, *keys, *tokens])
+            run(self._backend, statement, [LEASE, *keys, *tokens])
 
     def _choose_namespace(self) -> str:
         name = in_quotes(f"{self._namespace}_claims")
         try:
-            run(self._pool, f"CREATE TABLE IF NOT EXISTS {name} WITH (keys = 'text', history = '0s')")
-            run(self._pool, f"DELETE FROM {name} WHERE key = 'claim:'")  # this tests the right to write
+            run(self._backend, f"CREATE TABLE IF NOT EXISTS {name} WITH (keys = 'text', history = '0s')")
+            run(self._backend, f"DELETE FROM {name} WHERE key = 'claim:'")  # this tests the right to write
         except (errors.ProgrammingError, errors.DataError):
             return in_quotes(self._namespace)
         return name

@@ -42,7 +42,7 @@ class Function:
         ttl: timedelta | None,
         wait_s: float,
     ) -> None:
-        self.cache = cache
+        self._attach(cache)
         self.keys = keys
         self.coding = coding
         self.ttl = ttl
@@ -57,8 +57,21 @@ class Function:
         self._may_be_first = identity.rule is Rule.FIRST_HAS_NO_SUFFIX
         self._subjects: set[str] = set()
         self._has_own_type = coding.encoding != cache._value_encoding
-        self._is_remote = cache._pool._parsed.remote
+        self._is_remote = self.backend.is_remote
         self._has_own_get = type(cache).get is not Store.get
+
+    def _attach(self, cache: Cache[Any, Any]) -> None:
+        self.cache = cache
+        self.backend, self.home, self.claims = cache._parts()
+
+    def __getstate__(self) -> dict[str, Any]:
+        """Leave out the parts of the cache. Its copy creates new ones."""
+        return {name: value for name, value in vars(self).items() if name not in ("backend", "home", "claims")}
+
+    def __setstate__(self, state: dict[str, Any]) -> None:
+        for name, value in state.items():
+            setattr(self, name, value)
+        self._attach(self.cache)
 
     # ── keys ──────────────────────────────────────────────────────────────────────────────────────────────────────
 
@@ -66,7 +79,7 @@ class Function:
         """Raise ``NeedsRecord`` in the place of asking the store, unless ``may_ask``."""
         identity = self._identity
         is_first = self._may_be_first and (
-            self.cache._home.records.known.get(identity.record) == identity.text  # this saves each hit a call
+            self.home.records.known.get(identity.record) == identity.text  # this saves each hit a call
             or self._is_first(identity.record, identity.text, may_ask)
         )
         shows: Shows = self._shows if may_ask else partial(self._shows, may_ask=False)
@@ -80,7 +93,7 @@ class Function:
         try:
             return self.key(args, kwargs)
         except errors.Error:
-            if self.cache._held.blocks:
+            if self.backend.holds_connection:
                 raise
         # the store is closed or away, so assume that the names have had no other meaning
         has_suffix = not self._may_be_first
@@ -89,7 +102,7 @@ class Function:
     def register(self) -> None:
         """Write the record ahead of the first call. In a transaction, that write could cause a conflict."""
         identity = self._identity
-        if self._may_be_first and not (self.cache._held.blocks or self.cache._home.absence()):
+        if self._may_be_first and not (self.backend.holds_connection or self.home.absence()):
             with suppress(errors.Error):  # the first call tries again, and warns
                 self._is_first(identity.record, identity.text, may_ask=True)
 
@@ -100,13 +113,13 @@ class Function:
         return not self._is_first(f"class:{shape.name} in {scope}", f"[{shape.text}]", may_ask)
 
     def _is_first(self, name: str, text: str, may_ask: bool) -> bool:
-        records = self.cache._home.records
+        records = self.home.records
         first = records.known.get(name)
         if first is None:
             if not may_ask:
                 raise NeedsRecord
             prefix = f"{self.keys.name}(" if name == self._identity.record else ""
-            first = records.first(self.cache, name, text, prefix)
+            first = records.first(name, text, prefix)
         return first == text
 
     # ── results ───────────────────────────────────────────────────────────────────────────────────────────────────
@@ -117,8 +130,8 @@ class Function:
         if self._has_own_get and not self._has_own_type:  # a subclass may refuse results, or count them
             return results.with_large_int(self.coding, cache.get(key, MISSING))
         # ``_stored`` has no time limit, and converts the documents that a type needs as they are written
-        if self._has_own_type or (self._is_remote and not cache._held.blocks):
-            stored = Store._call(cache, cache._home.read_in_time, key, writes=False)
+        if self._has_own_type or (self._is_remote and not self.backend.holds_connection):
+            stored = self.backend.run(self.home.read_in_time, key, writes=False)
             if type(stored) is Json and not self.coding.encoding:
                 stored = stored.to_python()
         else:
@@ -137,10 +150,10 @@ class Function:
     def check(self) -> None:
         """Warn if another function may have stored results under the same keys."""
         identity = self._identity
-        records = self.cache._home.records
+        records = self.home.records
         name = self.keys.name
         is_named = identity.rule is Rule.CHANGE_WARNS
-        if is_named and records.replace(self.cache, identity.record, identity.text) != identity.text:
+        if is_named and records.replace(identity.record, identity.text) != identity.text:
             message = f"the name {name} was last used with other code, captured data or coders, whose results remain"
             self.warn("identity", f"{message}; if they differ, pass a new name=")
         elif unknown := identity.unknown or self._assigned_later():
@@ -166,7 +179,7 @@ class Function:
             self.warnings.append((subject, message))
 
     def warn_of_failure(self, reason: str) -> None:
-        if message := self.cache._home.warning_for(reason):
+        if message := self.home.warning_for(reason):
             self.warnings.append(("failure", message))
 
     def emit(self) -> None:

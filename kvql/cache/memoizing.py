@@ -77,7 +77,7 @@ def _awaiting(compute: Callable[..., Awaitable[Any]], function: Function) -> Cal
     from kvql.hosts.threads import to_thread
 
     async def aside(work: Callable[..., T], *arguments: Any) -> T:
-        if function.cache._held.blocks:  # another thread would wait for the transaction of this one
+        if function.backend.holds_connection:  # another thread would wait for the transaction of this one
             return work(*arguments)
         return await to_thread(work, *arguments)
 

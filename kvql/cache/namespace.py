@@ -14,8 +14,8 @@ from kvql.cache.statements import run
 from kvql.client.doubts import advise
 from kvql.dbapi import Connection
 from kvql.language.names import in_quotes
+from kvql.mapping.backend import Backend
 from kvql.mapping.values import MISSING
-from kvql.pool import ConnectionPool
 from kvql.support.imports import load
 from kvql.values import literal
 from kvql.values.limits import LARGE_VALUE_BYTES_MAX
@@ -38,17 +38,17 @@ def is_loss(error: errors.Error) -> bool:
 
 
 class Namespace:
-    def __init__(self, pool: ConnectionPool, name: str) -> None:
-        self._pool = pool
+    def __init__(self, backend: Backend, name: str) -> None:
+        self._backend = backend
         self._plain_name = name
         self._name = in_quotes(name)
-        self._silence = load("kvql.transport.silence") if pool._parsed.remote else None
+        self._silence = load("kvql.transport.silence") if backend.is_remote else None
         self._paused_until_s = 0.0
         self._failed_s = -math.inf
-        self.may_be_absent = pool._parsed.remote
+        self.may_be_absent = backend.is_remote
         """False if ``absence`` has nothing to report. This saves each hit a call."""
         self.max_bytes = MAX_BYTES
-        self.records = Records(name)
+        self.records = Records(backend, name)
         self.is_damaged = False
         """True from a failed attempt to open a damaged store until an attempt succeeds."""
         self._has_reported_damage = False
@@ -61,7 +61,7 @@ class Namespace:
         if not settings:
             kind = "TABLE" if "_" in self._plain_name else "NAMESPACE"  # only the name of a table may contain `_`
             options = f"keys = 'text', values = 'any', evict = TRUE, max_value_bytes = {LARGE_VALUE_BYTES_MAX}"
-            run(self._pool, f"CREATE {kind} IF NOT EXISTS {self._name} WITH ({options}, max_bytes = {limit})")
+            run(self._backend, f"CREATE {kind} IF NOT EXISTS {self._name} WITH ({options}, max_bytes = {limit})")
             settings = self._settings()
         if "evict" not in settings:
             raise errors.error(
@@ -73,12 +73,12 @@ class Namespace:
         if max_bytes is None:
             self.max_bytes = int(settings.get("max_bytes", limit))
         elif settings.get("max_bytes") != limit:
-            run(self._pool, f"ALTER NAMESPACE {self._name} SET (max_bytes = {limit})")
+            run(self._backend, f"ALTER NAMESPACE {self._name} SET (max_bytes = {limit})")
 
     def _settings(self) -> dict[str, str]:
         """Return no settings if the namespace does not exist."""
         try:
-            rows = run(self._pool, f"DESCRIBE {self._name}")
+            rows = run(self._backend, f"DESCRIBE {self._name}")
         except errors.Error as e:
             if e.sqlstate == errors.CORRUPTED:  # DESCRIBE also reads some pairs
                 return self._declared_settings()
@@ -88,13 +88,13 @@ class Namespace:
         return {name: value for kind, name, value in rows if kind == "setting"}
 
     def _declared_settings(self) -> dict[str, str]:
-        statements = [kvql.parse(text)[0] for (text,) in run(self._pool, f"SHOW CREATE TABLE {self._name}")]
+        statements = [kvql.parse(text)[0] for (text,) in run(self._backend, f"SHOW CREATE TABLE {self._name}")]
         options = [option for one in statements if isinstance(one, ast.AlterNamespace) for option in one.options]
         return {one.name.text: str(one.value.value) for one in options if isinstance(one.value, ast.Literal)}
 
     def read_in_time(self, connection: Connection, key: str) -> Any:
         """Return a stored value, or ``MISSING``. A server that does not answer in time counts as silent."""
-        timeout_s = max(self._pool._timeout, _TIMEOUT_MIN_S) if self._silence is not None else None
+        timeout_s = max(self._backend.timeout_s, _TIMEOUT_MIN_S) if self._silence is not None else None
         try:
             rows = list(connection._client.run("SELECT value WHERE key = ?", [key], timeout_s).rows)
         except errors.Error as e:
@@ -108,16 +108,16 @@ class Namespace:
 
     def recover(self, error: errors.Error) -> bool:
         """Return True if the cache was lost, and works again. The thread must hold no connection."""
-        cannot_open = error.sqlstate == errors.CORRUPTED and not self._pool._idle
+        cannot_open = error.sqlstate == errors.CORRUPTED and not self._backend.has_idle_connections
         if not (is_loss(error) or cannot_open):
             return False
-        self.records = Records(self._plain_name)  # the next answer may come from another store
+        self.records = Records(self._backend, self._plain_name)  # the next answer may come from another store
         began_s = time.monotonic()
         # a connection to a server comes back by itself
-        if error.sqlstate == errors.NO_SUCH_NAMESPACE or self._pool._parsed.kind == "folder":
+        if error.sqlstate == errors.NO_SUCH_NAMESPACE or self._backend.target.kind == "folder":
             with suppress(errors.DatabaseError):
                 if error.sqlstate != errors.NO_SUCH_NAMESPACE:
-                    self._close_idle()
+                    self._backend.close_idle_connections()  # one that is in use fails later, and leads here again
                 self.open(None)
                 self._paused_until_s = 0.0
                 self.is_damaged = False
@@ -145,20 +145,11 @@ class Namespace:
         self.may_be_absent = True
         self._paused_until_s = now_s + max(PAUSE_S, now_s - began_s)
 
-    def _close_idle(self) -> None:
-        """Let the pool open the folder again. A connection that is in use now fails later, and leads here again."""
-        with self._pool._lock:
-            idle = list(self._pool._idle)
-            self._pool._idle.clear()
-        for _, connection in idle:
-            with suppress(errors.Error):
-                connection.close()
-
     def absence(self) -> str:
         """Return the reason not to ask the store now, or an empty text."""
         if time.monotonic() < self._paused_until_s:
             return "it has just failed"
-        if self._silence is not None and all(map(self._silence.is_silent, self._pool._parsed.places)):
+        if self._silence is not None and all(map(self._silence.is_silent, self._backend.target.places)):
             return "the server does not answer"
         return ""
 
@@ -171,7 +162,7 @@ class Namespace:
         self._has_reported_damage = self.is_damaged
         if is_repeated or now_s - last_s < _OUTAGE_S:
             return ""
-        return f"the cache in {self._pool._parsed.address} has failed, so results are computed again: {reason}"
+        return f"the cache in {self._backend.target.address} has failed, so results are computed again: {reason}"
 
     def warn(self, reason: str) -> None:
         """Emit the warning for a failure, unless this outage has had one."""

@@ -17,6 +17,7 @@ from kvql.cache import claims
 from kvql.cache.claims import Claim, Claims
 from kvql.cache.statements import Statement, run
 from kvql.hosts import process
+from kvql.mapping.backend import Backend
 
 QUICK_S = 0.001
 QUICK_CALLS: Final = 10
@@ -35,6 +36,10 @@ process.in_child(_taken.clear)
 
 
 class QuickClaims(Claims):
+    def __init__(self, backend: Backend, namespace: str) -> None:
+        super().__init__(backend, namespace)
+        self._location = backend.location
+
     def try_take(self, claim: Claim) -> bool:
         own = _Taken(claim.token, time.monotonic(), is_written=not claim.is_quick)
         if _taken.setdefault(self._place(claim), own) is not own:
@@ -49,7 +54,7 @@ class QuickClaims(Claims):
         if super().holder(claim):
             return False
         with suppress(errors.DatabaseError):
-            return not run(self._pool, "HAS ?", [claim.result_key])[0][1]
+            return not run(self._backend, "HAS ?", [claim.result_key])[0][1]
         return True
 
     def holder(self, claim: Claim) -> str:
@@ -77,7 +82,7 @@ class QuickClaims(Claims):
         super()._renew(claims)
 
     def _place(self, claim: Claim) -> tuple[object, ...]:
-        return self._pool._target, self._namespace, claim.key
+        return self._location, self._namespace, claim.key
 
     def _own(self, claim: Claim) -> _Taken | None:
         taken = _taken.get(self._place(claim))

@@ -11,14 +11,14 @@ import re
 from collections.abc import Callable
 from datetime import timedelta
 from functools import partial
-from typing import Any, Final
+from typing import Final
 
 from kvql import errors
 from kvql.cache.statements import fetch
 from kvql.cache.texts import digest, printable
 from kvql.dbapi import Connection
 from kvql.language.names import in_quotes
-from kvql.mapping.store import Store
+from kvql.mapping.backend import Backend
 from kvql.mapping.values import pattern_of
 
 _KNOWN_MAX: Final = 10_000
@@ -32,47 +32,51 @@ _LAST_KEPT: Final = timedelta(days=90)
 class Records:
     """The records of one cache. After a failure of the store, a new object must read them again."""
 
-    def __init__(self, namespace: str) -> None:
+    def __init__(self, backend: Backend, namespace: str) -> None:
+        self._backend = backend
+        self._cache_name = in_quotes(namespace)
         self.table: Final = in_quotes(f"{namespace}_memoized")
         self.known: Final[dict[str, str]] = {}
         self.is_refused = False
         """Whether the user lacks the rights, so that only this process knows some records."""
 
-    def first(self, store: Store[Any, Any], name: str, text: str, prefix: str = "") -> str:
+    def first(self, name: str, text: str, prefix: str = "") -> str:
         """Return the first meaning of a name. If it has none, it gets the meaning ``text``.
 
         For a function, ``prefix`` is the start of its keys."""
-        found = self._run(store, partial(self._read, name))
+        found = self._run(partial(self._read, name))
         if found is None:
-            if prefix and self._has_suffixed_key(store, prefix):
+            if prefix and self._has_suffixed_key(prefix):
                 text = _LOST
-            found = self._run(store, partial(self._add, name, text))
-        if found is not None and store._held.blocks:  # the transaction may have written it, and may roll back
+            found = self._run(partial(self._add, name, text))
+        if (
+            found is not None and self._backend.holds_connection
+        ):  # the transaction may have written it, and may roll back
             return found
-        if store._held.blocks and not self.is_refused:  # it only reads, so it stores no result
+        if self._backend.holds_connection and not self.is_refused:  # it only reads, so it stores no result
             return text
         self._make_room()
         return self.known.setdefault(name, found or text)
 
-    def replace(self, store: Store[Any, Any], name: str, text: str) -> str:
+    def replace(self, name: str, text: str) -> str:
         """Give a name the meaning ``text``, and return its last one."""
         last = self.known.get(name)
-        if last != text and not store._held.blocks:  # a warning is not worth a conflict
-            last = self._run(store, partial(self._read, name)) or last
+        if last != text and not self._backend.holds_connection:  # a warning is not worth a conflict
+            last = self._run(partial(self._read, name)) or last
             if last != text:
-                self._run(store, partial(self._set, name, text))
+                self._run(partial(self._set, name, text))
             self._make_room()
             self.known[name] = text
         return last or text
 
-    def _has_suffixed_key(self, store: Store[Any, Any], prefix: str) -> bool:
+    def _has_suffixed_key(self, prefix: str) -> bool:
         def find(connection: Connection) -> str | None:
-            select = f"SELECT key FROM {store._name} WHERE key LIKE ? LIMIT {_SAMPLED_KEYS}"
+            select = f"SELECT key FROM {self._cache_name} WHERE key LIKE ? LIMIT {_SAMPLED_KEYS}"
             rows = fetch(connection, (select, [pattern_of(prefix)]))
             return next((str(key) for (key,) in rows if _SUFFIX.search(key)), None)
 
         try:
-            return self._run(store, find) is not None
+            return self._run(find) is not None
         except errors.DatabaseError as e:
             if e.sqlstate != errors.CORRUPTED:  # new results can be stored beside a damaged layer
                 raise
@@ -82,12 +86,13 @@ class Records:
         if len(self.known) >= _KNOWN_MAX:
             self.known.clear()
 
-    def _run(self, store: Store[Any, Any], work: Callable[[Connection], str | None]) -> str | None:
+    def _run(self, work: Callable[[Connection], str | None]) -> str | None:
         """Return None if the namespace is absent, or cannot be used."""
         try:
-            if not store._held.blocks:
-                return store._pool._call(lambda connection, _: work(connection), None)
-            return store.transaction().run(work)  # the savepoint keeps a refusal from aborting the transaction
+            if not self._backend.holds_connection:
+                return self._backend.run_outside(lambda connection, _: work(connection))
+            # the savepoint keeps a refusal from aborting the transaction
+            return self._backend.transaction().run(work)
         except errors.DatabaseError as e:
             if e.sqlstate in (errors.NO_SUCH_NAMESPACE, errors.UNKNOWN_TABLE, errors.READ_ONLY):
                 return None

@@ -8,15 +8,15 @@ from typing import Any, TypeVar
 from kvql import ast, errors
 from kvql.client.rows import Row
 from kvql.dbapi import Connection
-from kvql.pool import ConnectionPool
+from kvql.mapping.backend import Backend
 from kvql.result import Result
 
 T = TypeVar("T")
 Statement = tuple[str, Sequence[Any]]
 
 
-def run(pool: ConnectionPool, text: str, parameters: Sequence[Any] = ()) -> list[Row]:
-    return pool._call(fetch, (text, parameters))
+def run(backend: Backend, text: str, parameters: Sequence[Any] = ()) -> list[Row]:
+    return backend.run_outside(fetch, (text, parameters))
 
 
 def fetch(connection: Connection, statement: Statement) -> list[Row]:

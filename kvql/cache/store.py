@@ -24,6 +24,7 @@ from kvql.cache.wrappers import has_true_signature
 from kvql.client.opening import options_of
 from kvql.client.rows import Row
 from kvql.dbapi import Attempts, Connection
+from kvql.mapping.backend import Backend
 from kvql.mapping.coding import PICKLE, Coding, coding_for
 from kvql.mapping.options import CacheOptions, warn_of_no_effect, warn_of_unused
 from kvql.mapping.store import Store
@@ -135,12 +136,14 @@ class Cache(Store[V, K]):
 
     def _set_up(self, *arguments: Any, **more: Any) -> None:
         super()._set_up(*arguments, **more)
-        pool = self._pool
-        self._home = Namespace(pool, self._namespace)
-        is_lazy = pool._parsed.kind == "folder" and pool._options.get("sync") == "interval"
-        self._claims = (QuickClaims if is_lazy else Claims)(pool, self._namespace)
-        address = os.path.realpath(pool._target) if pool._parsed.kind == "folder" else pool._parsed.address
-        self._names = FunctionNames(None if pool._parsed.kind == "memory" else (address, self._namespace))
+        backend = self._backend
+        self._home = Namespace(backend, self._namespace)
+        self._claims = (QuickClaims if backend.syncs_lazily else Claims)(backend, self._namespace)
+        self._names = FunctionNames(None if backend.target.kind == "memory" else (backend.location, self._namespace))
+
+    def _parts(self) -> tuple[Backend, Namespace, Claims]:
+        """Return the objects with which a memoized function works."""
+        return self._backend, self._home, self._claims
 
     def _create_namespace(self) -> None:
         self._home.open_unless_damaged(self._max_bytes)
@@ -151,26 +154,26 @@ class Cache(Store[V, K]):
         try:
             return Store._stored(self, key)
         except errors.DatabaseError as e:
-            if not self._held.blocks:
+            if not self._backend.holds_connection:
                 self._home.recover(e)
             raise
 
     def _call(self, work: Callable[..., T], *arguments: Any, writes: bool = True) -> T:
-        if self._held.blocks:
-            return super()._call(work, *arguments, writes=writes)
+        if self._backend.holds_connection:
+            return self._backend.run(work, *arguments, writes=writes)
         try:
             if not writes:
-                return super()._call(work, *arguments, writes=False)
-            result: T = super()._call(lambda connection: if_present(connection, work, *arguments))
+                return self._backend.run(work, *arguments, writes=False)
+            result: T = self._backend.run(lambda connection: if_present(connection, work, *arguments))
         except errors.DatabaseError as e:
             self._home.recover(e)
             if not writes or e.sqlstate != errors.NO_SUCH_NAMESPACE:
                 raise
-            return super()._call(work, *arguments)
+            return self._backend.run(work, *arguments)
         return result
 
     def transaction(self, *, read_only: bool = False, retries: int = 0) -> Attempts[Connection]:
-        if not (read_only or self._held.blocks or self._held.undone):
+        if not (read_only or self._backend.is_in_block):
             with suppress(errors.Error):  # this creates a dropped namespace; the transaction reports other errors
                 self._rows("HAS ?", ["any"], writes=False)
         return super().transaction(read_only=read_only, retries=retries)
@@ -263,11 +266,10 @@ class Cache(Store[V, K]):
         return decorate
 
     def _coding_of_results(self, kind: object) -> Coding:
-        if kind is None:
-            return Coding(self._encode, self._decode, self._value_encoding)
-        if self._has_decoder and self._value_encoding in ("", PICKLE):  # the dict could not read such results
+        # the dict could not read such results
+        if kind is not None and self._has_decoder and self._value_encoding in ("", PICKLE):
             raise TypeError("memoize(type=…) needs a cache without pickle=True, encoder= and decoder=")
-        return coding_for(kind, None, None, pickle=False, floats=False)
+        return self._coding_for(kind)
 
     def close(self) -> None:
         self._claims.close()

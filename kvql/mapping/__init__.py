@@ -1,8 +1,9 @@
 """A namespace as a dict.
 
 ``store`` is the dict of ``kvql.open``, and ``aio_store`` that of ``kvql.aio.open``. Their statements are in
-``async_pairs``, from which ``make sync`` generates ``pairs``. ``coding`` chooses how values are converted: ``typed``
-and ``libraries`` are for ``type=``. ``any_keys`` escapes keys.
+``async_pairs``, from which ``make sync`` generates ``pairs``. ``backend`` and ``async_backend`` own the connections and
+the current transaction. ``coding`` chooses how values are converted: ``typed`` and ``libraries`` are for ``type=``.
+``any_keys`` escapes keys.
 """
 
 from typing import TYPE_CHECKING

@@ -19,7 +19,7 @@ from kvql.client.rows import Row
 from kvql.client.texts import GET, GET_TEXT
 from kvql.compiler import Given
 from kvql.language.names import ABSENT_FIELD, resembles_summary
-from kvql.mapping.coding import PICKLE, explain
+from kvql.mapping.coding import PICKLE, Coding, coding_for, explain
 from kvql.mapping.values import (
     MISSING,
     HistoryEntry,
@@ -126,6 +126,12 @@ class AsyncPairs(ABC, OfTypes[V, K]):
             escapes = load("kvql.mapping.any_keys")
             self._stored_key = escapes.stored_key
             self._listed_key = escapes.listed_key
+
+    def _coding_for(self, kind: object) -> Coding:
+        """Return the coding for the argument ``type`` of a queue or a function. It defaults to that of the dict."""
+        if kind is None:
+            return Coding(self._encode, self._decode, self._value_encoding)
+        return coding_for(kind, None, None, pickle=False, floats=False)
 
     def _value_for(self, key: str, stored: Any) -> V:
         """Decode the value of a stored key."""

@@ -22,7 +22,6 @@ if TYPE_CHECKING:
     from kvql import ast
     from kvql.dbapi import Connection
     from kvql.pool import ConnectionPool
-    from kvql.replica.one_state import Listed
 
 _JOINED: Final = (
     "this task has joined the open transaction of another task, and its writes are lost if that one rolls back\n"
@@ -73,8 +72,6 @@ class TransactionBlock(Block):
 
 class Held:
     """The state of one store in one thread. Create it with ``greenlets.per_thread``."""
-
-    listed: Listed | None = None
 
     def __init__(self) -> None:
         self.blocks: dict[Block, Connection] = {}

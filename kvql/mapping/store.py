@@ -1,6 +1,6 @@
 """A namespace as a dict: ``kvql.open``.
 
-The operations are those of ``Pairs``. Each runs on a connection of a pool, so threads can share a ``Store``.
+The operations are those of ``Pairs``. The ``Backend`` lends each one a connection, so threads can share a ``Store``.
 
 A store with a replica reads from it, unless the thread holds a connection. When it gives the connection back, it
 waits until the replica has caught up, so that no later read is older than what the connection has written or seen.
@@ -13,27 +13,27 @@ import os
 import threading
 import weakref
 from collections.abc import Callable, ItemsView, Iterator, KeysView, Mapping, MutableMapping, ValuesView
-from contextlib import AbstractContextManager, ExitStack, contextmanager, nullcontext, suppress
+from contextlib import contextmanager, suppress
 from datetime import timedelta
+from operator import attrgetter
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Final, Literal, Self, TypeVar, Unpack, overload
 
-from kvql import ast, errors
-from kvql.client.opening import access_of, options_of
+from kvql.client.opening import options_of
 from kvql.client.rows import Row
 from kvql.compiler import Given
 from kvql.dbapi import Attempts, Connection
 from kvql.hosts import greenlets
 from kvql.language.names import in_quotes
 from kvql.mapping import overrides
-from kvql.mapping.blocks import OUTLIVED, Block, Held, TransactionBlock, undone_error, warn
+from kvql.mapping.backend import Backend
 from kvql.mapping.coding import coding_for
 from kvql.mapping.options import OpenOptions, warn_of_no_effect, warn_of_unused
 from kvql.mapping.pairs import PAGE_ROWS as PAGE_ROWS
 from kvql.mapping.pairs import Pairs
 from kvql.mapping.values import MISSING, Coder, K, V, checked_prefix, unchanged
 from kvql.pool import ConnectionPool
-from kvql.replica.one_state import Listed, Place, calling_place
+from kvql.replica.one_state import Listed, Listing, Place, calling_place
 from kvql.replica.options import MAX_BYTES, Options, checked_options
 from kvql.transport.target import MEMORY, parse_target
 from kvql.values import Json
@@ -49,9 +49,6 @@ F = TypeVar("F", bound="Callable[[Change], object]")
 T = TypeVar("T")
 _unchanged: Final = unchanged
 """The pickled stores of earlier releases contain this name."""
-_UNANSWERED: Final = (errors.CANNOT_CONNECT, errors.CONNECTION_LOST, errors.OUTCOME_UNKNOWN, errors.LOGIN_FAILED)
-_READING: Final = Block()
-_CONNECT_S: Final = 10.0
 _DIRECT: Final = (0, 0.0, 0)
 """The result of ``Replica.state`` for a store that reads from the server."""
 
@@ -159,7 +156,7 @@ def open(
     except BaseException:
         pool.close()
         raise
-    if replica and pool._parsed.remote:
+    if replica and parse_target(target).remote:
         try:
             store._add_replica(limits).open()
         except BaseException:
@@ -215,8 +212,8 @@ class Store(Pairs[V, K], MutableMapping[K, V]):
         overrides.track(cls, Pairs.delete)
 
     def __repr__(self) -> str:
-        state = ", closed" if self._pool._closed else ""
-        return f"<kvql.{type(self).__name__} {self._namespace!r} in {self._pool._parsed.address}{state}>"
+        state = ", closed" if self._backend.is_closed else ""
+        return f"<kvql.{type(self).__name__} {self._namespace!r} in {self._backend.target.address}{state}>"
 
     def __getstate__(self) -> tuple[Any, ...]:
         state = self._pool, self._namespace, self._encode, self._decode
@@ -239,26 +236,19 @@ class Store(Pairs[V, K], MutableMapping[K, V]):
         self._namespace = namespace
         self._encode = encoder
         self._decode = decoder
-        self._prepare_for_threads()
+        self._backend = Backend(pool)
+        self._listing = greenlets.per_thread(Listing)
+        self._registering = threading.Lock()
+        self._local = threading.local
         self._name = in_quotes(self._namespace)
         self._replica: Replica | None = None
         self._functions: Functions | None = None
         self._threads: list[Owner] = []
 
-    def _prepare_for_threads(self) -> None:
-        """Call this again if ``threading.local`` has changed: gevent has then replaced threads by greenlets."""
-        self._local = threading.local
-        self._held = greenlets.per_thread(Held)
-        self._registering = threading.Lock()
-
     def _add_replica(self, limits: Options) -> Replica:
         from kvql.replica.local_reads import Replica  # it needs gRPC
 
-        pool = self._pool
-        login = {name: pool._options.get(name) for name in ("user", "password", "ca")}
-        insecure = pool._options.get("insecure", False)
-        access = access_of(pool._parsed, **login, insecure=insecure, timeout=min(pool._timeout, _CONNECT_S))
-        self._replica = Replica(access, self._namespace, limits)
+        self._replica = self._backend.replica = Replica(self._backend.access(), self._namespace, limits)
         self._own(self._replica)
         return self._replica
 
@@ -274,67 +264,8 @@ class Store(Pairs[V, K], MutableMapping[K, V]):
 
         Until the block ends, this thread reads from the server instead of from the replica.
         """
-        with self._connection(commits_last=False) as connection:
+        with self._backend.connection(commits_last=False) as connection:
             yield connection
-
-    def _connection(
-        self, block: Block | None = None, *, writes: bool = True, commits_last: bool = True
-    ) -> AbstractContextManager[Connection]:
-        """``commits_last`` means that the block reads nothing after a commit."""
-        if self._local is not threading.local:
-            self._prepare_for_threads()
-        connection = None
-        if self._held.blocks or self._held.undone:
-            connection = self._held.choose(self._pool, writes=writes, begins=block is not None)
-        if connection is None:
-            return self._borrow(block or Block(), commits_last)
-        return nullcontext(connection) if block is None else self._nest(block, connection)
-
-    @contextmanager
-    def _nest(self, block: Block, connection: Connection) -> Iterator[Connection]:
-        blocks = self._held.blocks
-        undone = self._held.undone
-        connection._before_statement = self._held.make_way
-        blocks[block] = connection
-        try:
-            block.cover_task()
-            yield connection
-        finally:
-            block.is_open = False
-            blocks.pop(block, None)
-            undone.discard(block)
-
-    @contextmanager
-    def _borrow(self, block: Block, commits_last: bool) -> Iterator[Connection]:
-        blocks = self._held.blocks
-        beside = next(iter(blocks.values())) if blocks else None
-        replica = self._replica
-        before = 0 if replica is None else replica.revision
-        committed: int | None = None
-        try:
-            with self._pool._lend(None, beside) as connection:
-                earlier = connection._client.last_revision
-                blocks[block] = connection
-                try:
-                    block.cover_task()
-                    yield connection
-                finally:
-                    block.is_open = False
-                    try:
-                        if len(blocks) > 1:  # no nested block may keep a connection that the pool lends again
-                            self._held.forget(block, connection)
-                    finally:
-                        if block in blocks:
-                            del blocks[block]
-                    last = connection._client.last_revision
-                    committed = 0 if last == earlier else last
-        except Exception as e:
-            # a part of the block may have been committed, and an error such as KeyError reveals something, too
-            if replica is not None and committed is not None and getattr(e, "sqlstate", "") not in _UNANSWERED:
-                replica.catch_up(before, 0, is_last=False)
-            raise
-        if replica is not None:
-            replica.catch_up(before, committed or 0, is_last=commits_last)
 
     def transaction(self, *, read_only: bool = False, retries: int = 0) -> Attempts[Connection]:
         """Run this thread's or task's operations in a transaction, in the same way as ``Connection.transaction``.
@@ -352,7 +283,7 @@ class Store(Pairs[V, K], MutableMapping[K, V]):
         - If a task starts a transaction inside another task's transaction, it becomes a savepoint. If the outer
           transaction continues or ends first, the inner one is rolled back with a serialization error (40001).
         """
-        return _Transaction(self, read_only, retries)
+        return self._backend.transaction(read_only=read_only, retries=retries)
 
     @overload
     def queue(self, name: str, *, type: type[T], lease: float | timedelta = 30) -> Queue[T]: ...
@@ -366,44 +297,29 @@ class Store(Pairs[V, K], MutableMapping[K, V]):
         number of seconds after which a crashed worker's job becomes available again.
         """
         from kvql.mapping.queues.jobs import Queue
-        from kvql.mapping.queues.threads import Host
+        from kvql.mapping.queues.table import JobTable
 
-        return Queue(Host(self), name, type, lease)._open()
+        return Queue(JobTable(self, name, self._coding_for(type)), lease)._open()
 
-    def _call(self, work: Callable[..., T], *arguments: Any, writes: bool = True) -> T:
-        held = self._held
-        if held.blocks or held.undone or self._replica is not None or self._local is not threading.local:
-            with self._connection(writes=writes) as connection:
-                return work(connection, *arguments)
-        result: T = self._pool._call(self._call_alone, (work, arguments, writes))
-        return result
+    if TYPE_CHECKING:
 
-    def _call_alone(self, connection: Connection, call: tuple[Callable[..., T], tuple[Any, ...], bool]) -> T:
-        """Run an operation outside all blocks. It starts no task, so it needs little of ``_borrow``."""
-        work, arguments, writes = call
-        blocks = self._held.blocks
-        block = Block()
-        blocks[block] = connection  # a finalizer that uses the store must not wait for this connection
-        try:
-            if writes:
-                block.cover_task()
-            return work(connection, *arguments)
-        finally:
-            block.is_open = False
-            del blocks[block]
+        def _call(self, work: Callable[..., T], *arguments: Any, writes: bool = True) -> T: ...
+
+    else:
+        _call = property(attrgetter("_backend.run"))  # a method would add a Python call to every operation
 
     def _waiting_rows(self, statement: str, parameters: Given) -> list[Row]:
-        with self._connection(writes=True) as connection, self._pool._waiting(connection):
+        with self._backend.connection(writes=True) as connection, self._backend.waiting(connection):
             return self._fetch_own(connection, statement, parameters, bool(self._value_encoding))
 
     # ── one pair ──────────────────────────────────────────────────────────────────────────────────────────────────
 
     def __getitem__(self, key: K) -> V:
-        if (listed := self._held.listed) is not None:
+        if self._replica is not None and (listed := self._listing.listed) is not None:
             text = self._stored_key(key)
             pair = listed.pairs.pop(text, None) if listed.place == calling_place() else None
             if pair is None or not listed.pairs:
-                self._held.listed = None
+                self._listing.listed = None
             if pair is not None:
                 return self._value_for(text, self._stored_in(pair))
         cls = type(self)
@@ -425,43 +341,32 @@ class Store(Pairs[V, K], MutableMapping[K, V]):
         cls = type(self)
         if cls.get is not Pairs.get and cls.setdefault is Store.setdefault and overrides.applies(self, Pairs.get):
             # with a connection, ``get`` does not read the replica, which may have a key that no longer exists
-            with self._connection(writes=False), suppress(KeyError):
+            with self._backend.connection(writes=False), suppress(KeyError):
                 if (value := self._get_by_override(key)) is not None:  # None may be the override's own default
                     return value
         return super().setdefault(key, default)
 
     def _stored(self, key: str) -> Any:
-        held = self._held
         replica = self._replica
-        if not held.blocks:
-            if replica is None and not held.undone and self._local is threading.local:
-                return self._pool._call(self._read_alone, key)
-            if replica is not None and (found := replica.find(key)) is not None:
-                return self._stored_in(found[0]) if found else MISSING
-        return self._call(self._read, key, writes=False)
+        if replica is not None and not self._backend.holds_connection and (found := replica.find(key)) is not None:
+            return self._stored_in(found[0]) if found else MISSING
+        return self._backend.read(self._read, key)
 
     def _stored_in(self, pair: Pair) -> Any:
         return Json(pair.value) if self._value_encoding and pair.is_json else pair.load()
 
     def _stored_many(self, keys: list[str]) -> dict[str, Any]:
-        pairs = self._replica.find_many(keys) if self._replica is not None and not self._held.blocks else None
+        pairs = (
+            self._replica.find_many(keys) if self._replica is not None and not self._backend.holds_connection else None
+        )
         if pairs is None:
             return super()._stored_many(keys)
         return {key: self._stored_in(pair) for key, pair in pairs.items()}
 
-    def _read_alone(self, connection: Connection, key: str) -> Any:
-        """Do what ``_call_alone`` does, with fewer steps for the most frequent operation."""
-        blocks = self._held.blocks
-        blocks[_READING] = connection
-        try:
-            return self._read(connection, key)
-        finally:
-            del blocks[_READING]
-
     def __contains__(self, key: Any) -> bool:
         text = self._stored_key(key)
         replica = self._replica
-        if replica is not None and not self._held.blocks and (found := replica.find(text)) is not None:
+        if replica is not None and not self._backend.holds_connection and (found := replica.find(text)) is not None:
             return bool(found)
         return super().contains(key)
 
@@ -494,7 +399,7 @@ class Store(Pairs[V, K], MutableMapping[K, V]):
     # ── many pairs ────────────────────────────────────────────────────────────────────────────────────────────────
 
     def __len__(self) -> int:
-        count = self._replica.count() if self._replica is not None and not self._held.blocks else None
+        count = self._replica.count() if self._replica is not None and not self._backend.holds_connection else None
         return super().count() if count is None else count
 
     def count(self, *, prefix: str = "") -> int:
@@ -530,7 +435,7 @@ class Store(Pairs[V, K], MutableMapping[K, V]):
 
     def _copied(self, prefix: str = "") -> list[tuple[str, Pair]] | None:
         """Return the pairs of the replica in their order, or None if the server must be asked."""
-        pairs = self._replica.in_order() if self._replica is not None and not self._held.blocks else None
+        pairs = self._replica.in_order() if self._replica is not None and not self._backend.holds_connection else None
         if pairs and prefix and self._any_keys:
             return [pair for pair in pairs if self._is_below(pair[0], prefix)]
         if pairs and prefix:
@@ -576,9 +481,10 @@ class Store(Pairs[V, K], MutableMapping[K, V]):
             raise TypeError(f"on_change needs a function, not {type(function).__name__}")
         if inspect.iscoroutinefunction(function):
             raise TypeError("on_change cannot await a function: pass one that calls loop.call_soon_threadsafe")
-        self._pool._check_open()
-        if self._local is not threading.local:
-            self._prepare_for_threads()
+        self._backend.check_open()
+        if self._local is not threading.local:  # gevent has replaced threads by greenlets, which need another lock
+            self._local = threading.local
+            self._registering = threading.Lock()
         with self._registering:
             if self._functions is None:
                 self._functions = self._listen()
@@ -594,7 +500,7 @@ class Store(Pairs[V, K], MutableMapping[K, V]):
         listeners = Listeners(functions, self._listed_key)
         try:
             if self._replica is None:
-                with self._connection(writes=False) as connection:
+                with self._backend.connection(writes=False) as connection:
                     client = connection._client.sibling()
                 self._own(Notices(self._pool, client, listeners))
         except BaseException:
@@ -618,8 +524,7 @@ class Store(Pairs[V, K], MutableMapping[K, V]):
             _stop_all(self._threads)
             for owner in self._threads:
                 threads.join(owner)
-        self._pool._closed_texts = ("the store is closed", "open it again; the end of its with block closes it, too")
-        self._pool.close()
+        self._backend.close()
 
     def __enter__(self) -> Self:
         return self
@@ -639,7 +544,7 @@ class _CopiedKeys(KeysView[Any]):
         store = self._mapping
         if self._place is None or self._place != calling_place() or (pairs := store._copied()) is None:
             return iter(store)
-        store._held.listed = Listed(self._place, dict(pairs)) if pairs else None
+        store._listing.listed = Listed(self._place, dict(pairs)) if pairs else None
         return (store._listed_key(key) for key, _ in pairs)
 
 
@@ -687,65 +592,3 @@ class _Values(ValuesView[Any]):
 
     def __contains__(self, value: object) -> bool:
         return value in iter(self)
-
-
-class _Transaction(Attempts[Connection]):
-    """Keeps a connection for the task during each attempt."""
-
-    def __init__(self, store: Store[Any, Any], read_only: bool, retries: int) -> None:
-        # no reference to ``self``: if a signal keeps ``__exit__`` from running, freeing this object ends the loan
-        self._lent = lent = ExitStack()
-        self._held = store._held
-        self._blocks = blocks = list[Block]()
-
-        def begin(statement: ast.Begin) -> tuple[Connection, ast.Name | None]:
-            block = TransactionBlock(read_only=read_only)
-            blocks.append(block)
-            connection = lent.enter_context(store._connection(block, writes=not read_only))
-            _, block.savepoint = connection._begin(statement)
-            return connection, block.savepoint
-
-        super().__init__(begin, retries=retries, read_only=read_only)
-
-    def _end(self, well: bool) -> None:
-        block = self._blocks[-1]
-        if block not in self._held.undone:
-            self._held.undo_after(block)
-            super()._end(well)
-            return
-        self._savepoint = None  # no outer block repeats this one, so its own loop must
-        if well:
-            raise undone_error()
-
-    def _commit(self, connection: Connection) -> None:
-        if self._held.has_written(connection):
-            self._held.refuse_to_wait(connection)  # after this error, the pool rolls back
-        super()._commit(connection)
-
-    def _end_savepoint(self, connection: Connection, savepoint: ast.Name, well: bool) -> None:
-        if self._blocks[-1].is_open:
-            super()._end_savepoint(connection, savepoint, well)
-        else:  # the pool may have lent the connection again
-            warn(OUTLIVED)
-
-    def __enter__(self) -> Connection:
-        try:
-            return super().__enter__()
-        except BaseException as failure:
-            self._lent.__exit__(type(failure), failure, failure.__traceback__)
-            raise
-
-    def __exit__(
-        self, kind: type[BaseException] | None, e: BaseException | None, tb: TracebackType | None
-    ) -> bool | None:
-        try:
-            repeats = super().__exit__(kind, e, tb)
-        except BaseException as failure:
-            # pass the error on to the pool, which would otherwise commit a transaction that is still open
-            self._lent.__exit__(type(failure), failure, failure.__traceback__)
-            self._blocks[-1].report_rollback()
-            raise
-        self._lent.close()
-        if kind is not None or repeats:
-            self._blocks[-1].report_rollback()
-        return repeats

@@ -22,6 +22,12 @@ class Listed(NamedTuple):
     pairs: dict[str, Pair]
 
 
+class Listing:
+    """The latest listing of one store in one thread. Create it with ``greenlets.per_thread``."""
+
+    listed: Listed | None = None
+
+
 def calling_place() -> Place | None:
     """Return the frame and the instruction that have called the caller of this function."""
     frame = sys._getframe(1).f_back

@@ -10,7 +10,7 @@ from decimal import Decimal
 import pytest
 
 import kvql
-from kvql.mapping import aio_store, pairs
+from kvql.mapping import async_backend, pairs
 
 
 @pytest.fixture
@@ -156,7 +156,7 @@ async def test_a_transaction_covers_only_its_own_tasks(tasks_store):
 
 
 async def test_half_of_a_nested_block_is_never_committed(tasks_store, monkeypatch):
-    monkeypatch.setattr(aio_store, "WAIT_S", 0.001)
+    monkeypatch.setattr(async_backend, "WAIT_S", 0.001)
     has_written = asyncio.Event()
     may_go_on = asyncio.Event()
 

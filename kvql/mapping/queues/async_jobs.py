@@ -14,11 +14,12 @@ from typing import Any, Final, Generic, Self
 
 from kvql import errors
 from kvql._async.connection import AsyncConnection
-from kvql.language.names import in_quotes
+from kvql.mapping.async_backend import AsyncBackend
 from kvql.mapping.async_pairs import _fetch  # sync: from kvql.mapping.pairs import _fetch
-from kvql.mapping.coding import Coding, _is_parameter, coding_for
+from kvql.mapping.coding import _is_parameter
 from kvql.mapping.queues.leases import LOG, Lease, checked_delay, checked_lease, pause_after
-from kvql.mapping.queues.tasks import AsyncHost, AsyncKeeper
+from kvql.mapping.queues.table import JobTable
+from kvql.mapping.queues.tasks import AsyncKeeper, wait_for_job
 from kvql.mapping.queues.wrapping import unwrapped, wrapped
 from kvql.mapping.values import V, waiting_time
 from kvql.values import to_python
@@ -43,30 +44,22 @@ class AsyncQueue(Generic[V]):
     as they would be after a crash.
     """
 
-    def __init__(self, host: AsyncHost, name: str, kind: Any, lease: float | timedelta) -> None:
-        if not isinstance(name, str):
-            raise TypeError(f"the name of a queue must be str, not {type(name).__name__}")
-        self.name = name
-        self._host = host
-        self._store = store = host.store
-        self._table = in_quotes(name)
+    def __init__(self, table: JobTable[AsyncBackend], lease: float | timedelta) -> None:
+        self.name = table.name
+        self._table = table
         self._lease = checked_lease(lease)
         self._exists = False
-        if kind is None:
-            self._coding = Coding(store._encode, store._decode, store._value_encoding)
-        else:
-            self._coding = coding_for(kind, None, None, pickle=False, floats=False)
 
     def __repr__(self) -> str:
-        return f"<queue {self.name!r} of {self._store!r}>"
+        return f"<queue {self.name!r} of {self._table.store!r}>"
 
     async def _open(self) -> Self:
-        await self._store._call(self._create)
+        await self._table.backend.run(self._create)
         return self
 
     async def _create(self, connection: AsyncConnection) -> None:
         """Create the table if it is missing. Look first, because a user with only WRITE may not even try."""
-        look = f"EXPLAIN TAKE FROM {self._table}"
+        look = f"EXPLAIN TAKE FROM {self._table.quoted_name}"
         try:
             if connection.transaction_state == "none":
                 await _fetch(connection, look, ())
@@ -80,7 +73,7 @@ class AsyncQueue(Generic[V]):
         else:
             self._found(connection)
             return
-        await connection.execute(f"CREATE QUEUE IF NOT EXISTS {self._table}")
+        await connection.execute(f"CREATE QUEUE IF NOT EXISTS {self._table.quoted_name}")
         self._found(connection)
 
     def _found(self, connection: AsyncConnection) -> None:
@@ -93,13 +86,13 @@ class AsyncQueue(Generic[V]):
             raise TypeError(f"max_tries must be int, not {type(max_tries).__name__}")
         if max_tries < 1:
             raise ValueError("max_tries must be at least 1")
-        encoded = self._coding.encode(value)
+        encoded = self._table.coding.encode(value)
         pause = checked_delay(delay)
         if not self._exists:
             await self._open()
-        statement = f"INSERT INTO {self._table} (job, due, max_tries) VALUES (?, now() + ?, ?) RETURNING id"
+        statement = f"INSERT INTO {self._table.quoted_name} (job, due, max_tries) VALUES (?, now() + ?, ?) RETURNING id"
         try:
-            rows = await self._store._call(_fetch, statement, [wrapped(encoded), pause, max_tries])
+            rows = await self._table.backend.run(_fetch, statement, [wrapped(encoded), pause, max_tries])
         except errors.DataError as e:
             if not _is_parameter(encoded):
                 e.hint = _OBJECTS
@@ -120,23 +113,23 @@ class AsyncQueue(Generic[V]):
         if not self._exists:
             await self._open()
         if wait:
-            rows = await self._host.wait(self.name, wait, partial(self._wait_on, length))
+            rows = await wait_for_job(self._table.backend, self.name, wait, partial(self._wait_on, length))
         else:
-            rows = await self._store._call(_fetch, f"TAKE FROM {self._table} FOR ?", [length], True)
+            rows = await self._table.backend.run(_fetch, f"TAKE FROM {self._table.quoted_name} FOR ?", [length], True)
         if not rows:
             return None
         number, stored, tries = rows[0]
-        return AsyncJob(self, number, stored, tries, Lease(length))
+        return AsyncJob(self._table, number, stored, tries, Lease(length))
 
     async def _wait_on(self, lease: timedelta, connection: AsyncConnection, wait: timedelta) -> list[Any]:
-        return await _fetch(connection, f"TAKE FROM {self._table} FOR ? WAIT ?", [lease, wait], True)
+        return await _fetch(connection, f"TAKE FROM {self._table.quoted_name} FOR ? WAIT ?", [lease, wait], True)
 
     async def __aiter__(self) -> AsyncIterator[AsyncJob[V]]:
-        while not self._host.is_closed:
+        while not self._table.backend.is_closed:
             try:
                 job = await self.take(timeout=None)
             except errors.Error:
-                if self._host.is_closed:
+                if self._table.backend.is_closed:
                     return
                 raise
             if job is not None:
@@ -154,10 +147,10 @@ class AsyncJob(Generic[V]):
     be rolled back.
     """
 
-    def __init__(self, queue: AsyncQueue[V], id: int, stored: Any, tries: int, lease: Lease) -> None:
+    def __init__(self, table: JobTable[AsyncBackend], id: int, stored: Any, tries: int, lease: Lease) -> None:
         self.id: Final = id
         self.tries: Final = tries
-        self._queue = queue
+        self._table = table
         self._stored = stored
         self._lease = lease
         self._is_settled = False
@@ -165,12 +158,12 @@ class AsyncJob(Generic[V]):
         self._keeper: AsyncKeeper | None = None
 
     def __repr__(self) -> str:
-        return f"<job {self.id} of queue {self._queue.name!r}, try {self.tries}>"
+        return f"<job {self.id} of queue {self._table.name!r}, try {self.tries}>"
 
     @cached_property
     def value(self) -> V:
         """The value that was pushed. It is decoded on first use, so that decoding errors occur in the job's block."""
-        coding = self._queue._coding
+        coding = self._table.coding
         stored = unwrapped(self._stored)
         value: V = coding.decode(stored if coding.encoding else to_python(stored))
         return value
@@ -192,24 +185,24 @@ class AsyncJob(Generic[V]):
         is_kept = self._keeper is not None
         try:
             await self._stop_keeping()
-            if is_kept and self._queue._host.is_in_transaction and await self._is_ours():
+            if is_kept and self._table.backend.is_in_transaction and await self._is_ours():
                 # leave it to the keeper, whose next write would conflict with one of the transaction
                 self._lease = Lease(length)
                 self._lease.extend_at_once()
                 return
-            await self._queue._store._call(self._change, _EXTEND, (length,))
+            await self._table.backend.run(self._change, _EXTEND, (length,))
             self._lease = Lease(length)
         finally:
             self._keep()
 
     async def _is_ours(self) -> bool:
-        query = f"SELECT id FROM {self._queue._table}{_OWN}"
-        return bool(await self._queue._host.outside(_fetch, query, (self.id, self.tries)))
+        query = f"SELECT id FROM {self._table.quoted_name}{_OWN}"
+        return bool(await self._table.backend.run_urgently(_fetch, query, (self.id, self.tries)))
 
     async def _settle(self, statement: str, *parameters: Any) -> None:
         try:
             await self._stop_keeping()  # a later extension would conflict with the transaction, or replace a delay
-            await self._queue._store._call(self._settle_on, statement, parameters)
+            await self._table.backend.run(self._settle_on, statement, parameters)
         finally:
             self._keep()
 
@@ -229,19 +222,19 @@ class AsyncJob(Generic[V]):
             with suppress(errors.Error):  # abort the transaction, because the caller might catch our error
                 await connection.execute("ASSERT FALSE")
         cause = "done() or retry() was called" if self._is_settled else "it was taken again or deleted"
-        message = f"job {self.id} of queue {self._queue.name} is no longer this worker's: {cause}"
+        message = f"job {self.id} of queue {self._table.name} is no longer this worker's: {cause}"
         hint = None if self._is_settled else "pass a longer lease, or work inside `async with job:`, which extends it"
         raise errors.error(errors.NOT_READY, message, hint=hint)
 
     async def _matches(self, connection: AsyncConnection, statement: str, parameters: tuple[Any, ...]) -> bool:
-        cursor = await connection.execute(statement.format(self._queue._table), (*parameters, self.id, self.tries))
+        cursor = await connection.execute(statement.format(self._table.quoted_name), (*parameters, self.id, self.tries))
         return cursor.rowcount > 0
 
     # ── the block ─────────────────────────────────────────────────────────────────────────────────────────────────
 
     def _keep(self) -> None:
         if self._is_entered and not self._is_settled and self._keeper is None:
-            self._keeper = AsyncKeeper(self._queue._host, self._lease, self._extend_on)
+            self._keeper = AsyncKeeper(self._table.backend, self._lease, self._extend_on)
 
     async def _extend_on(self, connection: AsyncConnection) -> bool:
         return await self._matches(connection, _EXTEND, (self._lease.length,))
@@ -261,19 +254,19 @@ class AsyncJob(Generic[V]):
     ) -> bool:
         self._is_entered = False
         await self._stop_keeping()
-        if self._queue._host.is_in_transaction:
+        if self._table.backend.is_in_transaction:
             # swallow nothing, or the transaction around the block would commit the half of a job
             if e is None and not self._is_settled:
                 await self.done()
             return False
         if isinstance(e, Exception):
-            LOG.error("job %s of queue %s failed in try %s", self.id, self._queue.name, self.tries, exc_info=e)
+            LOG.error("job %s of queue %s failed in try %s", self.id, self._table.name, self.tries, exc_info=e)
         try:
             await self._end(e)
         except errors.Error as failure:
-            if e is None and failure.sqlstate != errors.NOT_READY and not self._queue._host.is_closed:
+            if e is None and failure.sqlstate != errors.NOT_READY and not self._table.backend.is_closed:
                 raise
-            LOG.warning("could not settle job %s of queue %s: %s", self.id, self._queue.name, failure)
+            LOG.warning("could not settle job %s of queue %s: %s", self.id, self._table.name, failure)
         return isinstance(e, Exception)
 
     async def _end(self, e: BaseException | None) -> None:

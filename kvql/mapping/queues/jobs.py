@@ -15,11 +15,12 @@ from typing import Any, Final, Generic, Self
 
 from kvql import errors
 from kvql._sync.connection import Connection
-from kvql.language.names import in_quotes
-from kvql.mapping.coding import Coding, _is_parameter, coding_for
+from kvql.mapping.backend import Backend
+from kvql.mapping.coding import _is_parameter
 from kvql.mapping.pairs import _fetch
 from kvql.mapping.queues.leases import LOG, Lease, checked_delay, checked_lease, pause_after
-from kvql.mapping.queues.threads import Host, Keeper
+from kvql.mapping.queues.table import JobTable
+from kvql.mapping.queues.threads import Keeper, wait_for_job
 from kvql.mapping.queues.wrapping import unwrapped, wrapped
 from kvql.mapping.values import V, waiting_time
 from kvql.values import to_python
@@ -44,30 +45,22 @@ class Queue(Generic[V]):
     as they would be after a crash.
     """
 
-    def __init__(self, host: Host, name: str, kind: Any, lease: float | timedelta) -> None:
-        if not isinstance(name, str):
-            raise TypeError(f"the name of a queue must be str, not {type(name).__name__}")
-        self.name = name
-        self._host = host
-        self._store = store = host.store
-        self._table = in_quotes(name)
+    def __init__(self, table: JobTable[Backend], lease: float | timedelta) -> None:
+        self.name = table.name
+        self._table = table
         self._lease = checked_lease(lease)
         self._exists = False
-        if kind is None:
-            self._coding = Coding(store._encode, store._decode, store._value_encoding)
-        else:
-            self._coding = coding_for(kind, None, None, pickle=False, floats=False)
 
     def __repr__(self) -> str:
-        return f"<queue {self.name!r} of {self._store!r}>"
+        return f"<queue {self.name!r} of {self._table.store!r}>"
 
     def _open(self) -> Self:
-        self._store._call(self._create)
+        self._table.backend.run(self._create)
         return self
 
     def _create(self, connection: Connection) -> None:
         """Create the table if it is missing. Look first, because a user with only WRITE may not even try."""
-        look = f"EXPLAIN TAKE FROM {self._table}"
+        look = f"EXPLAIN TAKE FROM {self._table.quoted_name}"
         try:
             if connection.transaction_state == "none":
                 _fetch(connection, look, ())
@@ -81,7 +74,7 @@ class Queue(Generic[V]):
         else:
             self._found(connection)
             return
-        connection.execute(f"CREATE QUEUE IF NOT EXISTS {self._table}")
+        connection.execute(f"CREATE QUEUE IF NOT EXISTS {self._table.quoted_name}")
         self._found(connection)
 
     def _found(self, connection: Connection) -> None:
@@ -94,13 +87,13 @@ class Queue(Generic[V]):
             raise TypeError(f"max_tries must be int, not {type(max_tries).__name__}")
         if max_tries < 1:
             raise ValueError("max_tries must be at least 1")
-        encoded = self._coding.encode(value)
+        encoded = self._table.coding.encode(value)
         pause = checked_delay(delay)
         if not self._exists:
             self._open()
-        statement = f"INSERT INTO {self._table} (job, due, max_tries) VALUES (?, now() + ?, ?) RETURNING id"
+        statement = f"INSERT INTO {self._table.quoted_name} (job, due, max_tries) VALUES (?, now() + ?, ?) RETURNING id"
         try:
-            rows = self._store._call(_fetch, statement, [wrapped(encoded), pause, max_tries])
+            rows = self._table.backend.run(_fetch, statement, [wrapped(encoded), pause, max_tries])
         except errors.DataError as e:
             if not _is_parameter(encoded):
                 e.hint = _OBJECTS
@@ -119,23 +112,23 @@ class Queue(Generic[V]):
         if not self._exists:
             self._open()
         if wait:
-            rows = self._host.wait(self.name, wait, partial(self._wait_on, length))
+            rows = wait_for_job(self._table.backend, self.name, wait, partial(self._wait_on, length))
         else:
-            rows = self._store._call(_fetch, f"TAKE FROM {self._table} FOR ?", [length], True)
+            rows = self._table.backend.run(_fetch, f"TAKE FROM {self._table.quoted_name} FOR ?", [length], True)
         if not rows:
             return None
         number, stored, tries = rows[0]
-        return Job(self, number, stored, tries, Lease(length))
+        return Job(self._table, number, stored, tries, Lease(length))
 
     def _wait_on(self, lease: timedelta, connection: Connection, wait: timedelta) -> list[Any]:
-        return _fetch(connection, f"TAKE FROM {self._table} FOR ? WAIT ?", [lease, wait], True)
+        return _fetch(connection, f"TAKE FROM {self._table.quoted_name} FOR ? WAIT ?", [lease, wait], True)
 
     def __iter__(self) -> Iterator[Job[V]]:
-        while not self._host.is_closed:
+        while not self._table.backend.is_closed:
             try:
                 job = self.take(timeout=None)
             except errors.Error:
-                if self._host.is_closed:
+                if self._table.backend.is_closed:
                     return
                 raise
             if job is not None:
@@ -153,10 +146,10 @@ class Job(Generic[V]):
     be rolled back.
     """
 
-    def __init__(self, queue: Queue[V], id: int, stored: Any, tries: int, lease: Lease) -> None:
+    def __init__(self, table: JobTable[Backend], id: int, stored: Any, tries: int, lease: Lease) -> None:
         self.id: Final = id
         self.tries: Final = tries
-        self._queue = queue
+        self._table = table
         self._stored = stored
         self._lease = lease
         self._is_settled = False
@@ -164,12 +157,12 @@ class Job(Generic[V]):
         self._keeper: Keeper | None = None
 
     def __repr__(self) -> str:
-        return f"<job {self.id} of queue {self._queue.name!r}, try {self.tries}>"
+        return f"<job {self.id} of queue {self._table.name!r}, try {self.tries}>"
 
     @cached_property
     def value(self) -> V:
         """The value that was pushed. It is decoded on first use, so that decoding errors occur in the job's block."""
-        coding = self._queue._coding
+        coding = self._table.coding
         stored = unwrapped(self._stored)
         value: V = coding.decode(stored if coding.encoding else to_python(stored))
         return value
@@ -191,24 +184,24 @@ class Job(Generic[V]):
         is_kept = self._keeper is not None
         try:
             self._stop_keeping()
-            if is_kept and self._queue._host.is_in_transaction and self._is_ours():
+            if is_kept and self._table.backend.is_in_transaction and self._is_ours():
                 # leave it to the keeper, whose next write would conflict with one of the transaction
                 self._lease = Lease(length)
                 self._lease.extend_at_once()
                 return
-            self._queue._store._call(self._change, _EXTEND, (length,))
+            self._table.backend.run(self._change, _EXTEND, (length,))
             self._lease = Lease(length)
         finally:
             self._keep()
 
     def _is_ours(self) -> bool:
-        query = f"SELECT id FROM {self._queue._table}{_OWN}"
-        return bool(self._queue._host.outside(_fetch, query, (self.id, self.tries)))
+        query = f"SELECT id FROM {self._table.quoted_name}{_OWN}"
+        return bool(self._table.backend.run_urgently(_fetch, query, (self.id, self.tries)))
 
     def _settle(self, statement: str, *parameters: Any) -> None:
         try:
             self._stop_keeping()  # a later extension would conflict with the transaction, or replace a delay
-            self._queue._store._call(self._settle_on, statement, parameters)
+            self._table.backend.run(self._settle_on, statement, parameters)
         finally:
             self._keep()
 
@@ -228,19 +221,19 @@ class Job(Generic[V]):
             with suppress(errors.Error):  # abort the transaction, because the caller might catch our error
                 connection.execute("ASSERT FALSE")
         cause = "done() or retry() was called" if self._is_settled else "it was taken again or deleted"
-        message = f"job {self.id} of queue {self._queue.name} is no longer this worker's: {cause}"
+        message = f"job {self.id} of queue {self._table.name} is no longer this worker's: {cause}"
         hint = None if self._is_settled else "pass a longer lease, or work inside `with job:`, which extends it"
         raise errors.error(errors.NOT_READY, message, hint=hint)
 
     def _matches(self, connection: Connection, statement: str, parameters: tuple[Any, ...]) -> bool:
-        cursor = connection.execute(statement.format(self._queue._table), (*parameters, self.id, self.tries))
+        cursor = connection.execute(statement.format(self._table.quoted_name), (*parameters, self.id, self.tries))
         return cursor.rowcount > 0
 
     # ── the block ─────────────────────────────────────────────────────────────────────────────────────────────────
 
     def _keep(self) -> None:
         if self._is_entered and not self._is_settled and self._keeper is None:
-            self._keeper = Keeper(self._queue._host, self._lease, self._extend_on)
+            self._keeper = Keeper(self._table.backend, self._lease, self._extend_on)
 
     def _extend_on(self, connection: Connection) -> bool:
         return self._matches(connection, _EXTEND, (self._lease.length,))
@@ -258,19 +251,19 @@ class Job(Generic[V]):
     def __exit__(self, kind: type[BaseException] | None, e: BaseException | None, tb: TracebackType | None) -> bool:
         self._is_entered = False
         self._stop_keeping()
-        if self._queue._host.is_in_transaction:
+        if self._table.backend.is_in_transaction:
             # swallow nothing, or the transaction around the block would commit the half of a job
             if e is None and not self._is_settled:
                 self.done()
             return False
         if isinstance(e, Exception):
-            LOG.error("job %s of queue %s failed in try %s", self.id, self._queue.name, self.tries, exc_info=e)
+            LOG.error("job %s of queue %s failed in try %s", self.id, self._table.name, self.tries, exc_info=e)
         try:
             self._end(e)
         except errors.Error as failure:
-            if e is None and failure.sqlstate != errors.NOT_READY and not self._queue._host.is_closed:
+            if e is None and failure.sqlstate != errors.NOT_READY and not self._table.backend.is_closed:
                 raise
-            LOG.warning("could not settle job %s of queue %s: %s", self.id, self._queue.name, failure)
+            LOG.warning("could not settle job %s of queue %s: %s", self.id, self._table.name, failure)
         return isinstance(e, Exception)
 
     def _end(self, e: BaseException | None) -> None:

@@ -7,7 +7,7 @@ import time
 from collections.abc import Callable
 from contextlib import suppress
 from datetime import timedelta
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import TYPE_CHECKING, Final, TypeVar
 from weakref import WeakValueDictionary
 
 from kvql import errors
@@ -16,7 +16,7 @@ from kvql.mapping.queues.leases import LOG, STOP_S, Lease
 
 if TYPE_CHECKING:
     from kvql.dbapi import Connection
-    from kvql.mapping.store import Store
+    from kvql.mapping.backend import Backend
 
 T = TypeVar("T")
 _CANCEL_S: Final = 0.01
@@ -25,53 +25,30 @@ _POLLING: Final[WeakValueDictionary[tuple[int, int, str], threading.RLock]] = We
 """The lock of the worker that polls, by process, store and queue. It ends with the last waiter."""
 
 
-class Host:
-    """The store of a queue."""
+def wait_for_job(backend: Backend, queue: str, timeout: timedelta, take: Callable[[Connection, timedelta], T]) -> T:
+    """Call ``take`` with the time for which it may wait. Closing the store ends the wait.
 
-    def __init__(self, store: Store[Any, Any]) -> None:
-        self.store = store
-
-    @property
-    def is_closed(self) -> bool:
-        return self.store._pool._closed
-
-    @property
-    def is_in_transaction(self) -> bool:
-        if not self.store._held.blocks:
-            return False
-        return bool(self.store._call(lambda connection: connection.transaction_state != "none", writes=False))
-
-    def outside(self, work: Callable[..., T], *arguments: Any) -> T:
-        """Run a statement outside the caller's transaction."""
-        with self.store._pool._lend(None, None, is_urgent=True) as connection:
-            return work(connection, *arguments)
-
-    def wait(self, queue: str, timeout: timedelta, take: Callable[[Connection, timedelta], T]) -> T:
-        """Call ``take`` with the time for which it may wait. Closing the store ends the wait.
-
-        In a folder, a statement waits by polling. So one worker of a queue does that, and the others sleep."""
-        pool = self.store._pool
-        held = self.store._held
-        if pool._parsed.remote or pool._parsed.kind == "memory" or held.blocks or held.undone:
-            with self.store._connection() as connection, pool._waiting(connection):
-                return take(connection, timeout)
-        ends_s = time.monotonic() + timeout.total_seconds()
-        polling = _POLLING.setdefault((process.current(), id(pool), queue), threading.RLock())
-        try:
-            polling.acquire(timeout=min(timeout.total_seconds(), threading.TIMEOUT_MAX))
-            # by now, the busy workers may hold all connections of the pool
-            with pool._lend(None, None, is_urgent=True) as connection, pool._waiting(connection):
-                return take(connection, timedelta(seconds=max(0, ends_s - time.monotonic())))
-        finally:
-            with suppress(RuntimeError):  # after a timeout or Ctrl-C, this thread may not have the lock
-                polling.release()
+    In a folder, a statement waits by polling. So one worker of a queue does that, and the others sleep."""
+    if backend.is_remote or backend.target.kind == "memory" or backend.is_in_block:
+        with backend.connection() as connection, backend.waiting(connection):
+            return take(connection, timeout)
+    ends_s = time.monotonic() + timeout.total_seconds()
+    polling = _POLLING.setdefault((process.current(), id(backend), queue), threading.RLock())
+    try:
+        polling.acquire(timeout=min(timeout.total_seconds(), threading.TIMEOUT_MAX))
+        # by now, the busy workers may hold all connections of the pool
+        with backend.spare_connection() as connection, backend.waiting(connection):
+            return take(connection, timedelta(seconds=max(0, ends_s - time.monotonic())))
+    finally:
+        with suppress(RuntimeError):  # after a timeout or Ctrl-C, this thread may not have the lock
+            polling.release()
 
 
 class Keeper:
     """A thread that calls ``extend`` in time, until it returns False."""
 
-    def __init__(self, host: Host, lease: Lease, extend: Callable[[Connection], bool]) -> None:
-        self._host = host
+    def __init__(self, backend: Backend, lease: Lease, extend: Callable[[Connection], bool]) -> None:
+        self._backend = backend
         self._lease = lease
         self._extend = extend
         self._stopped = threading.Event()
@@ -86,13 +63,12 @@ class Keeper:
             LOG.warning("the lease of a job is not extended: %s; call job.extend", e)
 
     def _run(self) -> None:
-        while not self._stopped.wait(self._lease.extend_in_s) and not self._host.is_closed:
+        while not self._stopped.wait(self._lease.extend_in_s) and not self._backend.is_closed:
             self._lease.begin_again()
             try:
                 # the workers may hold all connections of the pool
-                with self._host.store._pool._lend(None, None, is_urgent=True) as connection:
-                    if not self._extend_on(connection):
-                        return
+                if not self._backend.run_urgently(self._extend_on):
+                    return
             except errors.Error as e:
                 if not self._stopped.is_set():
                     LOG.warning("could not extend the lease of a job: %s", e)
@@ -115,6 +91,6 @@ class Keeper:
         ends_s = time.monotonic() + STOP_S
         with self._changed:
             while self._extending is not None and time.monotonic() < ends_s:
-                if not self._host.store._pool._parsed.remote:
+                if not self._backend.is_remote:
                     self._extending.cancel()
                 self._changed.wait(_CANCEL_S)

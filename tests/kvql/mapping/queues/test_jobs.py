@@ -86,7 +86,7 @@ def test_typed_and_pickled_values(store, tmp_path):
     with kvql.open(tmp_path, pickle=True) as other:
         other.queue("sets").push({1, 2})
         copy = pickle.loads(pickle.dumps(other.queue("sets")))  # noqa: S301 - our own
-        with copy._store:
+        with copy._table.store:
             assert copy.take().value == {1, 2}
 
 
@@ -264,7 +264,7 @@ async def test_the_waiters_of_a_process_share_one_look_after_a_commit(tmp_path, 
         mail = await own.queue("mail")
         other = await own.queue("other")
         take = f"TAKE FROM mail FOR 1h WAIT {WAIT_S:.0f}s"
-        waiters = [asyncio.ensure_future(own._shared.execute(take)) for _ in range(8)]
+        waiters = [asyncio.ensure_future(own._backend.shared.execute(take)) for _ in range(8)]
         await other.push("other", delay=0.1)
         assert (await other.take(timeout=WAIT_S)).value == "other"
         looks.clear()

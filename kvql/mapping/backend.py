@@ -1,0 +1,299 @@
+"""The connections and the current transaction behind a ``Store``.
+
+A dict, its queues and its memoized functions all run their statements through one ``Backend``. It lends each operation
+a connection from the pool, or the connection of the transaction that covers the caller (see ``blocks``).
+``async_backend`` is the counterpart for asyncio.
+"""
+
+from __future__ import annotations
+
+import os
+import threading
+from collections.abc import Callable, Iterator
+from contextlib import AbstractContextManager, ExitStack, contextmanager, nullcontext
+from types import TracebackType
+from typing import TYPE_CHECKING, Any, Final, TypeVar
+
+from kvql import ast, errors
+from kvql.client.opening import access_of
+from kvql.dbapi import Attempts, Connection
+from kvql.hosts import greenlets
+from kvql.mapping.blocks import OUTLIVED, Block, Held, TransactionBlock, undone_error, warn
+from kvql.pool import ConnectionPool
+
+if TYPE_CHECKING:
+    from kvql.replica.local_reads import Replica
+    from kvql.transport.login import Access
+
+T = TypeVar("T")
+_UNANSWERED: Final = (errors.CANNOT_CONNECT, errors.CONNECTION_LOST, errors.OUTCOME_UNKNOWN, errors.LOGIN_FAILED)
+_READING: Final = Block()
+_CONNECT_S: Final = 10.0
+
+
+class Backend:
+    def __init__(self, pool: ConnectionPool) -> None:
+        self._pool = pool
+        self.target: Final = pool._parsed
+        self.is_remote: Final = self.target.remote
+        self.replica: Replica | None = None
+        """A replica that must catch up whenever a connection is returned, so that no later read is older."""
+        self._prepare_for_threads()
+
+    def _prepare_for_threads(self) -> None:
+        """Call this again if ``threading.local`` has changed: gevent has then replaced threads by greenlets."""
+        self._local = threading.local
+        self._held = greenlets.per_thread(Held)
+
+    # ── the store ─────────────────────────────────────────────────────────────────────────────────────────────────
+
+    @property
+    def location(self) -> str:
+        """The real path of the folder, or the address of the server."""
+        return os.path.realpath(self._pool._target) if self.target.kind == "folder" else self.target.address
+
+    @property
+    def timeout_s(self) -> float:
+        return self._pool._timeout
+
+    @property
+    def syncs_lazily(self) -> bool:
+        """Whether the store is a folder that was opened with ``sync="interval"``."""
+        return self.target.kind == "folder" and self._pool._options.get("sync") == "interval"
+
+    def access(self) -> Access:
+        """Return the address and the login for a connection to the server that doesn't belong to the pool."""
+        options = self._pool._options
+        login = {name: options.get(name) for name in ("user", "password", "ca")}
+        insecure = options.get("insecure", False)
+        return access_of(self.target, **login, insecure=insecure, timeout=min(self.timeout_s, _CONNECT_S))
+
+    # ── the caller's transaction ──────────────────────────────────────────────────────────────────────────────────
+
+    @property
+    def holds_connection(self) -> bool:
+        """Whether this thread is inside a ``transaction`` or ``connection`` block, or inside another operation."""
+        return bool(self._held.blocks)
+
+    @property
+    def is_in_block(self) -> bool:
+        """Like ``holds_connection``, but also true in a block whose transaction another task has rolled back."""
+        return bool(self._held.blocks or self._held.undone)
+
+    @property
+    def is_in_transaction(self) -> bool:
+        if not self.holds_connection:
+            return False
+        return self.run(lambda connection: connection.transaction_state != "none", writes=False)
+
+    def transaction(self, *, read_only: bool = False, retries: int = 0) -> Attempts[Connection]:
+        return _Transaction(self, self._held, read_only, retries)
+
+    # ── running statements ────────────────────────────────────────────────────────────────────────────────────────
+
+    def run(self, work: Callable[..., T], *arguments: Any, writes: bool = True) -> T:
+        """Return ``work(connection, *arguments)``, inside the caller's transaction if there is one.
+
+        ``work`` must leave the settings of the connection as it found them.
+        """
+        held = self._held
+        if held.blocks or held.undone or self.replica is not None or self._local is not threading.local:
+            with self.connection(writes=writes) as connection:
+                return work(connection, *arguments)
+        result: T = self._pool._call(self._run_alone, (work, arguments, writes))
+        return result
+
+    def _run_alone(self, connection: Connection, call: tuple[Callable[..., T], tuple[Any, ...], bool]) -> T:
+        """Run an operation outside all blocks. It starts no task, so it needs little of ``_borrow``."""
+        work, arguments, writes = call
+        blocks = self._held.blocks
+        block = Block()
+        blocks[block] = connection  # a finalizer that uses the store must not wait for this connection
+        try:
+            if writes:
+                block.cover_task()
+            return work(connection, *arguments)
+        finally:
+            block.is_open = False
+            del blocks[block]
+
+    def read(self, work: Callable[[Connection, str], T], key: str) -> T:
+        """Do the same as ``run(work, key, writes=False)``, with fewer steps for the most frequent operation."""
+        held = self._held
+        if held.blocks or held.undone or self.replica is not None or self._local is not threading.local:
+            return self.run(work, key, writes=False)
+        result: T = self._pool._call(self._read_alone, (work, key))
+        return result
+
+    def _read_alone(self, connection: Connection, call: tuple[Callable[[Connection, str], T], str]) -> T:
+        work, key = call
+        blocks = self._held.blocks
+        blocks[_READING] = connection
+        try:
+            return work(connection, key)
+        finally:
+            del blocks[_READING]
+
+    def run_outside(self, work: Callable[[Connection, Any], T], argument: Any = None) -> T:
+        """Return ``work(connection, argument)`` on a connection from the pool, outside the caller's transaction."""
+        return self._pool._call(work, argument)
+
+    def run_urgently(self, work: Callable[..., T], *arguments: Any) -> T:
+        """Like ``run_outside``, but exceed the size of the pool instead of waiting for a connection."""
+        with self.spare_connection() as connection:
+            return work(connection, *arguments)
+
+    # ── lending connections ───────────────────────────────────────────────────────────────────────────────────────
+
+    def connection(
+        self, block: Block | None = None, *, writes: bool = True, commits_last: bool = True
+    ) -> AbstractContextManager[Connection]:
+        """Lend the connection of the block that covers the caller, or else one from the pool.
+
+        Pass ``block`` to begin a nested block. ``commits_last`` means that the caller reads nothing after a commit.
+        """
+        if self._local is not threading.local:
+            self._prepare_for_threads()
+        connection = None
+        if self._held.blocks or self._held.undone:
+            connection = self._held.choose(self._pool, writes=writes, begins=block is not None)
+        if connection is None:
+            return self._borrow(block or Block(), commits_last)
+        return nullcontext(connection) if block is None else self._nest(block, connection)
+
+    @contextmanager
+    def _nest(self, block: Block, connection: Connection) -> Iterator[Connection]:
+        blocks = self._held.blocks
+        undone = self._held.undone
+        connection._before_statement = self._held.make_way
+        blocks[block] = connection
+        try:
+            block.cover_task()
+            yield connection
+        finally:
+            block.is_open = False
+            blocks.pop(block, None)
+            undone.discard(block)
+
+    @contextmanager
+    def _borrow(self, block: Block, commits_last: bool) -> Iterator[Connection]:
+        blocks = self._held.blocks
+        beside = next(iter(blocks.values())) if blocks else None
+        replica = self.replica
+        before = 0 if replica is None else replica.revision
+        committed: int | None = None
+        try:
+            with self._pool._lend(None, beside) as connection:
+                earlier = connection._client.last_revision
+                blocks[block] = connection
+                try:
+                    block.cover_task()
+                    yield connection
+                finally:
+                    block.is_open = False
+                    try:
+                        if len(blocks) > 1:  # no nested block may keep a connection that the pool lends again
+                            self._held.forget(block, connection)
+                    finally:
+                        if block in blocks:
+                            del blocks[block]
+                    last = connection._client.last_revision
+                    committed = 0 if last == earlier else last
+        except Exception as e:
+            # a part of the block may have been committed, and an error such as KeyError reveals something, too
+            if replica is not None and committed is not None and getattr(e, "sqlstate", "") not in _UNANSWERED:
+                replica.catch_up(before, 0, is_last=False)
+            raise
+        if replica is not None:
+            replica.catch_up(before, committed or 0, is_last=commits_last)
+
+    def spare_connection(self) -> AbstractContextManager[Connection]:
+        """Lend a connection outside the caller's transaction, even if all those of the pool are in use."""
+        return self._pool._lend(None, None, is_urgent=True)
+
+    def waiting(self, connection: Connection) -> AbstractContextManager[None]:
+        """Return a block for a statement with WAIT. Its connection doesn't count as used, and ``close`` cancels it."""
+        return self._pool._waiting(connection)
+
+    # ── closing ───────────────────────────────────────────────────────────────────────────────────────────────────
+
+    @property
+    def is_closed(self) -> bool:
+        return self._pool._closed
+
+    def check_open(self) -> None:
+        self._pool._check_open()
+
+    @property
+    def has_idle_connections(self) -> bool:
+        return bool(self._pool._idle)
+
+    def close_idle_connections(self) -> None:
+        """Make the pool open the folder again. A connection that is in use now stays open."""
+        self._pool._close_idle()
+
+    def close(self) -> None:
+        self._pool._closed_texts = ("the store is closed", "open it again; the end of its with block closes it, too")
+        self._pool.close()
+
+
+class _Transaction(Attempts[Connection]):
+    """Keeps a connection for the task during each attempt."""
+
+    def __init__(self, backend: Backend, held: Held, read_only: bool, retries: int) -> None:
+        # no reference to ``self``: if a signal keeps ``__exit__`` from running, freeing this object ends the loan
+        self._lent = lent = ExitStack()
+        self._held = held
+        self._blocks = blocks = list[Block]()
+
+        def begin(statement: ast.Begin) -> tuple[Connection, ast.Name | None]:
+            block = TransactionBlock(read_only=read_only)
+            blocks.append(block)
+            connection = lent.enter_context(backend.connection(block, writes=not read_only))
+            _, block.savepoint = connection._begin(statement)
+            return connection, block.savepoint
+
+        super().__init__(begin, retries=retries, read_only=read_only)
+
+    def _end(self, well: bool) -> None:
+        block = self._blocks[-1]
+        if block not in self._held.undone:
+            self._held.undo_after(block)
+            super()._end(well)
+            return
+        self._savepoint = None  # no outer block repeats this one, so its own loop must
+        if well:
+            raise undone_error()
+
+    def _commit(self, connection: Connection) -> None:
+        if self._held.has_written(connection):
+            self._held.refuse_to_wait(connection)  # after this error, the pool rolls back
+        super()._commit(connection)
+
+    def _end_savepoint(self, connection: Connection, savepoint: ast.Name, well: bool) -> None:
+        if self._blocks[-1].is_open:
+            super()._end_savepoint(connection, savepoint, well)
+        else:  # the pool may have lent the connection again
+            warn(OUTLIVED)
+
+    def __enter__(self) -> Connection:
+        try:
+            return super().__enter__()
+        except BaseException as failure:
+            self._lent.__exit__(type(failure), failure, failure.__traceback__)
+            raise
+
+    def __exit__(
+        self, kind: type[BaseException] | None, e: BaseException | None, tb: TracebackType | None
+    ) -> bool | None:
+        try:
+            repeats = super().__exit__(kind, e, tb)
+        except BaseException as failure:
+            # pass the error on to the pool, which would otherwise commit a transaction that is still open
+            self._lent.__exit__(type(failure), failure, failure.__traceback__)
+            self._blocks[-1].report_rollback()
+            raise
+        self._lent.close()
+        if kind is not None or repeats:
+            self._blocks[-1].report_rollback()
+        return repeats

@@ -1,0 +1,31 @@
+"""What a queue and its jobs share: the table, the way to reach it, and the conversion of values."""
+
+from __future__ import annotations
+
+from typing import Any, Generic, Protocol, TypeVar
+
+from kvql.language.names import in_quotes
+from kvql.mapping.coding import Coding
+
+B = TypeVar("B")
+
+
+class _Store(Protocol[B]):
+    _backend: B
+
+
+class JobTable(Generic[B]):
+    """``B`` is the type of the store's backend, which differs between threads and asyncio."""
+
+    def __init__(self, store: _Store[B], name: str, coding: Coding) -> None:
+        if not isinstance(name, str):
+            raise TypeError(f"the name of a queue must be str, not {type(name).__name__}")
+        self.store = store
+        self.backend = store._backend
+        self.name = name
+        self.quoted_name = in_quotes(name)
+        self.coding = coding
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        """Let queues and jobs be sent to other processes, where the copy of the store has its own backend."""
+        return JobTable, (self.store, self.name, self.coding)
