@@ -24,6 +24,7 @@ from kvql_server.model import rules
 from kvql_server.model.key_ranges import denied
 from kvql_server.model.statement_lines import OWN_MEMBERS, read_line
 from kvql_server.request.context import Call, value_limit
+from kvql_server.request.key_rule import rule_of
 from kvql_server.transaction import Transaction
 from kvql_server.transaction.key_pages import FEW_KEYS
 
@@ -337,10 +338,7 @@ class Collection:
                 record, has_collections=True, has_large_hashes=is_hash or record.has_large_hashes
             )
             transaction.put(SYSTEM_NAMESPACE, NAMESPACE + self.namespace, encode(record), None)
-        exists = record.since < transaction.revision  # otherwise this transaction creates the namespace
-        change = f"ALTER NAMESPACE {self.namespace} SET" if exists else f"CREATE NAMESPACE {self.namespace} WITH"
-        remedy = f"{change} (keys = 'text')"
-        rules.check_keys((self.key,), rules.KeyRule(record.options.get("keys") == "text", remedy))
+        rule_of(transaction, self.namespace, record).admit((self.key,), 1)
         storage = transaction.storage(self.namespace)
         self._pairs = member_pairs(transaction, call.work, storage, self.key)
         has_expired = await self._pairs.expiry() is not None

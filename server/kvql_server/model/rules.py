@@ -71,7 +71,7 @@ _BIDI: Final = frozenset("\u061c\u200e\u200f\u202a\u202b\u202c\u202d\u202e\u2066
 
 
 class KeyRule(NamedTuple):
-    """Says which characters the keys of a namespace may contain. This depends on the namespace's option ``keys``."""
+    """The rules for the keys of a namespace. Every statement that creates a key asks ``admits`` or ``admit``."""
 
     text: bool = False
     """Whether keys may contain dots, and spaces between other characters."""
@@ -80,6 +80,26 @@ class KeyRule(NamedTuple):
     new: bool = True
     """Whether the request may create the key. Only existing keys may contain invisible characters, because old releases
     allowed them."""
+
+    def admits(self, keys: Sequence[str], is_new: bool = True, is_derived: bool = False) -> bool:
+        """Return whether all keys may be written. A new rule for keys belongs here, and its message in ``key_error``.
+
+        ``is_derived`` means that KVQL has computed the keys, from a primary key or a counter. Their characters and
+        their length are then valid by construction."""
+        return is_derived or keys_are_valid(keys, self.text, is_new)
+
+    def admit(self, keys: Sequence[str], item: int = 0, is_new: bool = True, is_derived: bool = False) -> None:
+        """Raise 22023 for the first key that may not be written. ``item`` is its position in the statement."""
+        if self.admits(keys, is_new, is_derived):
+            return
+        for key in keys:
+            if (error := key_error(key, item, self._replace(new=is_new))) is not None:
+                raise error
+
+    @property
+    def admits_all_derived_keys(self) -> bool:
+        """Whether a fast path may skip the check of derived keys. This is false as soon as any further field is set."""
+        return self == KeyRule(self.text, self.remedy, self.new)
 
 
 def _forbidden(key: str, text: bool, new: bool) -> re.Match[str] | None:
@@ -95,9 +115,11 @@ def keys_are_valid(keys: Sequence[str], text: bool = False, new: bool = True) ->
     and spaces in the keys; ``new`` forbids invisible characters."""
     if len(keys) == 1:
         key = keys[0]
-        if not 0 < len(key) <= KEY_BYTES_MAX or _forbidden(key, text, new) is not None:
+        if not 0 < len(key) <= KEY_BYTES_MAX:
             return False
-        return key.isascii() or len(key.encode()) <= KEY_BYTES_MAX
+        if key.isascii():
+            return (_FORBIDDEN_IN_TEXT if text else _FORBIDDEN).search(key) is None
+        return _forbidden(key, text, new) is None and len(key.encode()) <= KEY_BYTES_MAX
     if len(keys) > _PART:
         return all(keys_are_valid(keys[at : at + _PART], text, new) for at in range(0, len(keys), _PART))
     lengths = set(map(len, keys))

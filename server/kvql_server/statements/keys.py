@@ -19,7 +19,7 @@ from kvql_server.model import rules
 from kvql_server.model.rules import KeyRule
 from kvql_server.request import expiry
 from kvql_server.request.context import Call
-from kvql_server.statements.key_rule import check_keys, padded, rule_of
+from kvql_server.request.key_rule import check_keys, padded, rule_of
 from kvql_server.statements.returned_pairs import ReturnedPairs
 from kvql_server.transaction import Transaction
 from kvql_server.transaction.key_pages import FEW_KEYS
@@ -204,9 +204,7 @@ async def rename(transaction: Transaction, call: Call) -> Result:
     revision."""
     namespace, record, [key] = await _opened(transaction, call, [call.request.rename.key], writes=True)
     [new_key] = padded(record, [call.request.rename.new_key])
-    wrong = rules.key_error(new_key, 2, rule_of(transaction, namespace, record))
-    if wrong is not None:
-        raise wrong
+    rule_of(transaction, namespace, record).admit((new_key,), 2)
     entry = await transaction.get(namespace, key)
     if entry is None:
         raise missing(key, 1)

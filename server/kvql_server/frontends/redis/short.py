@@ -30,9 +30,9 @@ from kvql_server.frontends.redis.values import key_of
 from kvql_server.model import rules
 from kvql_server.model.facts import KEPT
 from kvql_server.request.context import SHORT_BYTES, Call, Work
+from kvql_server.request.key_rule import padded
 from kvql_server.request.scheduler import TURN_S
 from kvql_server.sql.history import texts
-from kvql_server.statements.key_rule import padded
 from kvql_server.statements.keys import AT_ONCE_MAX
 from kvql_server.statements.write.admission import Admission
 from kvql_server.statements.write.runs import DEFAULT_TTL

@@ -8,19 +8,21 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 from datetime import timedelta
-from typing import Any, Final
+from typing import Final
 
 from msgspec.structs import replace
 
 from kvql import ast
 from kvql.language.dialects import KVQL, Dialect, dialect_of
 from kvql.language.names import RESERVED, VALUE
+from kvql.language.namespace_options import display_option
 from kvql.printer.definitions import collate
 from kvql.printer.words import members_of
 from kvql.result import Notice, Result, ResultColumn, WarningNotice
 from kvql.values import Type, display, from_micros, literal, sql_types, timestamp_text
 from kvql_server.catalog.records import ON_NULL, Field, Index, Namespace, Sequence
 from kvql_server.request.context import Call
+from kvql_server.request.key_rule import KEYS
 from kvql_server.sql import enum_uses
 from kvql_server.sql.definitions.creation import Creation, sequence_options
 from kvql_server.sql.definitions.printing import Printer, dialect_of_view, spelt_type, with_tuning
@@ -28,7 +30,6 @@ from kvql_server.sql.history import retention, room
 from kvql_server.statements.admin import sample
 from kvql_server.statements.admin.tables import constraints, sequences
 from kvql_server.statements.admin.tables.schema import Schema
-from kvql_server.statements.key_rule import KEYS
 from kvql_server.transaction import Transaction
 
 DESCRIPTION: Final = tuple([ResultColumn(name, Type.TEXT) for name in ("kind", "name", "value")])
@@ -49,7 +50,7 @@ async def show_create(transaction: Transaction, call: Call) -> Result:
     record = await call.access.existing(transaction, call.principal, name)
     printer = Printer(name, record, call.dialect)
     creation = Creation(printer, await _sequences(transaction, call, record), await _tables(transaction, call, record))
-    options = {option: _shown(option, value) for option, value in sorted(record.options.items())}
+    options = {option: display_option(option, value) for option, value in sorted(record.options.items())}
     if record.keyed:  # the primary key sets it
         options.pop(KEYS, None)
     rows = [(f"{text};",) for text in creation.statements(options)]
@@ -92,7 +93,7 @@ async def describe(transaction: Transaction, call: Call) -> Result:
     if command.as_declared:
         rows += _as_declared(name, record, tables)
     if record.view is None:
-        rows += [("setting", option, _shown(option, value)) for option, value in sorted(record.options.items())]
+        rows += [("setting", option, display_option(option, value)) for option, value in sorted(record.options.items())]
         rows += await sample.contents(transaction, call, name)
         rows += _cache(transaction, call, name)
         if record.has_collections:
@@ -214,9 +215,3 @@ async def _history(transaction: Transaction, call: Call, name: str, record: Name
         age, period = timedelta(seconds=age_us // 1_000_000), timedelta(microseconds=keep_us)
         rows["reach"] = f"only {display(age)} instead of {display(period)}"
     return rows
-
-
-def _shown(option: str, value: Any) -> str:
-    """Return the value of a namespace option as a user would write it, such as ``1h``. Durations are stored in
-    milliseconds."""
-    return display(timedelta(milliseconds=value) if option in ("default_ttl", "history", "max_age") else value)

@@ -3,7 +3,7 @@
 
 from __future__ import annotations
 
-from typing import Any, Final
+from typing import Any
 
 import msgspec
 
@@ -12,7 +12,6 @@ from kvql.errors import Error
 from kvql.language.full_names import is_temporary
 from kvql.result import Notice, Result, WarningNotice
 from kvql.v1 import kvql_pb2 as pb
-from kvql.values.limits import LARGE_VALUE_BYTES_MAX
 from kvql_server.catalog.auth import CREATES, READ, of_view
 from kvql_server.catalog.records import (
     EVICT,
@@ -28,10 +27,10 @@ from kvql_server.catalog.records import (
 from kvql_server.engines.base import SYSTEM_NAMESPACE
 from kvql_server.model import content_types, rules
 from kvql_server.request.context import Call
+from kvql_server.request.key_rule import KEYS, TEXT, change_rule
 from kvql_server.sql.history import retention
 from kvql_server.statements import formats
 from kvql_server.statements.admin import options
-from kvql_server.statements.key_rule import KEYS, TEXT, WORD, change_rule
 from kvql_server.transaction import Transaction
 
 
@@ -40,7 +39,9 @@ async def create(transaction: Transaction, call: Call) -> Result:
     name."""
     command = call.request.create_namespace
     name = command.namespace
-    given = {option: value for option, value in options.read(command, _READERS).items() if value is not None}
+    given = {
+        option: value for option, value in options.read(command, options.OF_NAMESPACES).items() if value is not None
+    }
     try:
         record, new = await call.access.writable(transaction, call.principal, name, READ, is_table=command.table)
     except errors.Error as e:
@@ -106,7 +107,7 @@ async def alter(transaction: Transaction, call: Call) -> Result:
     command = call.request.alter_namespace
     if command.owner or command.added:
         return await _alter_table(transaction, call, command)
-    name, given = command.namespace, options.read(command, _READERS)
+    name, given = command.namespace, options.read(command, options.OF_NAMESPACES)
     record = await call.access.stored(transaction, call.principal, name)
     await _check_options(transaction, call, given)
     _check_for_table(name, record, given)
@@ -181,22 +182,3 @@ async def use(transaction: Transaction, call: Call) -> Result:
         notices = [Notice(f"namespace {name} does not exist yet", hint)]
     call.lane.namespace = name
     return Result(namespace=name, notices=notices, of_tables=found is not None and bool(found.fields))
-
-
-# ── options ───────────────────────────────────────────────────────────────────────────────────────────────────────
-
-_READERS: Final[dict[str, options.Reader]] = {
-    "values": options.choice("values", "word", "any"),
-    KEYS: options.choice(KEYS, WORD, TEXT),
-    "default_ttl": options.duration_ms("default_ttl", 1),
-    "history": options.duration_ms("history", 0),
-    "history_bytes": options.size("history_bytes"),
-    MAX_KEYS: options.count(MAX_KEYS),
-    MAX_BYTES: options.size(MAX_BYTES),
-    "max_hash_bytes": options.size("max_hash_bytes"),
-    MAX_VALUE_BYTES: options.size(MAX_VALUE_BYTES, 1, LARGE_VALUE_BYTES_MAX),
-    EVICT: options.switch(EVICT),
-    PUBLIC: options.switch(PUBLIC),
-    "max_age": options.duration_ms("max_age", 0),
-    "types": content_types.read_option,
-}

@@ -5,16 +5,17 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Mapping, Sequence
 from datetime import timedelta
-from typing import Any, Final
+from typing import Any, Final, assert_never
 
 from kvql import errors
 from kvql.errors import Error
 from kvql.language.names import nearest
+from kvql.language.namespace_options import OPTIONS, Option
 from kvql.protocol.codec import decode_values
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import parse_interval, quote, to_interval_micros
 from kvql.values.sizes import parse_size
-from kvql_server.model import rules
+from kvql_server.model import content_types, rules
 from kvql_server.request.errors import about
 
 Reader = Callable[[Any], Any]
@@ -135,3 +136,24 @@ def size(name: str, least: int = 0, most: int | None = None) -> Reader:
         return value
 
     return read
+
+
+def _reader_of(option: Option) -> Reader:
+    match option.kind:
+        case "choice":
+            return choice(option.name, *option.choices)
+        case "switch":
+            return switch(option.name)
+        case "count":
+            return count(option.name, option.least)
+        case "size":
+            return size(option.name, option.least, option.most)
+        case "duration":
+            return duration_ms(option.name, option.least)
+        case "content types":
+            return content_types.read_option
+        case _:
+            assert_never(option.kind)
+
+
+OF_NAMESPACES: Final = {name: _reader_of(option) for name, option in OPTIONS.items()}

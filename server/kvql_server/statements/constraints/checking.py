@@ -25,6 +25,7 @@ from kvql_server.engines.base import SYSTEM_NAMESPACE, Delete, Put
 from kvql_server.model.facts import Kind, of_fields
 from kvql_server.model.key_ranges import denied
 from kvql_server.model.rules import value_error
+from kvql_server.request.key_rule import rule_of
 from kvql_server.request.lock_modes import OUTCOME
 from kvql_server.sql.expressions.library.assigning import assigned, of_member
 from kvql_server.sql.expressions.library.environment import OWN, Rules, rules_of
@@ -241,8 +242,10 @@ class _Checker:
         puts: Mapping[str, Any] = {key: own[key] for key in moves} if isinstance(own, dict) else own.copy()
         moved: MutableMapping[str, Any] = {}
         assert table.key is not None
+        rule = rule_of(transaction, table.name, table.record)
         for old, new in moves.items():  # remove all first, because rows may exchange their keys
             await self._turn()
+            rule.admit((new,), is_derived=True)
             change = written[old]
             is_stored = change[0] is not None and not transaction.is_block
             facts = await transaction.writing.facts_of_move(table.name, old, is_stored=is_stored)

@@ -14,7 +14,7 @@ from kvql_server.engines.base import Delete, Put
 from kvql_server.engines.errors import Unusual
 from kvql_server.model import rules
 from kvql_server.request.context import step
-from kvql_server.statements.key_rule import allows_text
+from kvql_server.request.key_rule import allows_text
 from kvql_server.statements.keys import KEY_EXISTS, KEY_VALUE
 from kvql_server.statements.prepared.code import Code, need
 from kvql_server.statements.write.admission import Admission

@@ -190,6 +190,7 @@ class Statements(ByKeys):
         conflicts = Conflicts(transaction, call, namespace, record, transaction.time, plan.conflict)
         deciding = [] if planner is None else list(planner.context.builder.paths.values())
         need(is_one or not conflicts.indexes)
+        need(convert.admission.rule.admits_all_derived_keys)
         need(all(one.not_null or one.identity != ON_NULL for one in convert.counted))
         returning = None if plan.returning is None else Returning(plan.returning)
         need(plan.returning is None or plan.returning.feed.is_direct)

@@ -19,9 +19,9 @@ from kvql_server.model import rules
 from kvql_server.model.facts import Kind
 from kvql_server.model.sameness import is_same_value
 from kvql_server.request.context import value_limit
+from kvql_server.request.key_rule import rule_of, words_only
 from kvql_server.statements.admin.tables.schema import Schema
 from kvql_server.statements.jobs import RevivedJobs
-from kvql_server.statements.key_rule import rule_of, words_only
 from kvql_server.statements.undoing import cells, removals, verdicts
 from kvql_server.statements.undoing.catalogs import Relation, Sides, open_table
 from kvql_server.statements.undoing.commits import Commits
@@ -445,9 +445,9 @@ class PairUndo:
 
     def _admit(self, key: str, value: Any, *, is_new: bool) -> None:
         """Apply today's rules for keys and values."""
+        if is_new:  # an old key may contain invisible characters, which a new one must not
+            self._key_rule.admit((key,), is_new=False)
         error = rules.value_error(value, self._words_only, 0, self.target.fields, self._value_limit)
-        if is_new and not rules.keys_are_valid((key,), self._key_rule.text, False):
-            error = rules.key_error(key, 0, self._key_rule._replace(new=False))
         if error is not None:
             raise error
 

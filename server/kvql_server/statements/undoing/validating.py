@@ -12,12 +12,12 @@ from kvql.errors import Error
 from kvql_server.catalog.auth import rights_on
 from kvql_server.catalog.records import EXPIRING, FOREIGN_KEY, Constraint, Index, Namespace
 from kvql_server.model import content_types
+from kvql_server.request.key_rule import KEYS, allows_text, change_rule
 from kvql_server.statements.admin import indexes
 from kvql_server.statements.admin.tables import constraints, rows, views
 from kvql_server.statements.admin.tables.schema import Schema, token
 from kvql_server.statements.constraints import checking
 from kvql_server.statements.constraints.rows import Table
-from kvql_server.statements.key_rule import KEYS, allows_text, change_rule
 from kvql_server.statements.undoing import cells
 from kvql_server.statements.undoing.catalogs import Id, Relation, open_table
 from kvql_server.statements.undoing.commits import Commits

@@ -13,7 +13,7 @@ from kvql_server.engines.base import Engine
 from kvql_server.model import rules
 from kvql_server.model.key_ranges import denied
 from kvql_server.request.context import Call, value_limit
-from kvql_server.statements.key_rule import rule_of, words_only
+from kvql_server.request.key_rule import rule_of, words_only
 from kvql_server.transaction import Transaction
 
 if TYPE_CHECKING:
@@ -70,10 +70,7 @@ class Admission:
 
     def key(self, key: str, item: int = 0, is_new: bool = True) -> None:
         """Raise 22023 for a key that is not allowed. ``item`` is its position in the statement."""
-        if not rules.keys_are_valid((key,), self.rule.text, is_new):
-            error = rules.key_error(key, item, self.rule._replace(new=is_new))
-            if error is not None:
-                raise error
+        self.rule.admit((key,), item, is_new)
 
     def value(
         self, value: Any, now: int, item: int = 0, *, is_built: bool = False, kept: Container[str] = (), old: Any = None
@@ -97,7 +94,7 @@ class Admission:
         self, key: str, value: Any, now: int, is_new: bool, item: int = 0, kept: Container[str] = (), old: Any = None
     ) -> Any:
         """Check a whole pair, and return the value to store."""
-        if not rules.keys_are_valid((key,), self.rule.text, is_new):
+        if not self.rule.admits((key,), is_new):
             self.key(key, item, is_new)
         value = self.value(value, now, item, kept=kept, old=old)
         if self.reach is not None and not self.reach.may_write(key):
@@ -107,8 +104,4 @@ class Admission:
     def takes_all(self, keys: Sequence[str], values: Sequence[Any], is_new: bool) -> bool:
         """Return whether many pairs can be stored as they are. This is fast, but finds no error."""
         is_free = not self.fields and self.reach is None
-        return (
-            is_free
-            and rules.keys_are_valid(keys, self.rule.text, is_new)
-            and rules.values_are_valid(values, self.words, self.limit)
-        )
+        return is_free and self.rule.admits(keys, is_new) and rules.values_are_valid(values, self.words, self.limit)

@@ -19,6 +19,7 @@ from kvql_server.engines.base import Entry, Put, WholeEntry
 from kvql_server.engines.sizes import entries_bytes, run_bytes
 from kvql_server.request import lock_modes
 from kvql_server.request.context import PIECE_ROWS, Call
+from kvql_server.request.key_rule import rule_of
 from kvql_server.sql.operators.batches import Batch
 from kvql_server.sql.planning.names import Pairs
 from kvql_server.statements.write.assignments import Assignments
@@ -150,11 +151,13 @@ async def _write_rows(
     default: int | None,
 ) -> list[tuple[str, Entry | None]]:
     keys = await keys_for(transaction, call, namespace, [row[0] for row in proposed])
+    rule = rule_of(transaction, namespace, conflicts.record)
     changes: list[tuple[str, Entry | None]] = []
     size = PIECE_ROWS if call.work.yields else 4096
     for at in range(0, len(keys), size):
         await call.work.turn()
         some, rows = keys[at : at + size], proposed[at : at + size]
+        rule.admit(some, is_derived=True)  # the keys that the statement gave were checked with their rows
         await transaction.writing.spill_ahead(len(some), call.work)
         # only DO UPDATE must tell the rows of earlier pages from older ones
         conflicts.seen = {} if conflicts.updates is None else scratch.lightened(transaction.writes, conflicts.seen)

@@ -31,6 +31,7 @@ from kvql_server.model.rules import is_head
 from kvql_server.model.sameness import is_same_value
 from kvql_server.request import time_slices
 from kvql_server.request.context import Call, Work
+from kvql_server.request.key_rule import check_keys, padded
 from kvql_server.sql import expressions
 from kvql_server.sql.costing import count_steps
 from kvql_server.sql.expressions import Builder, Scope
@@ -45,7 +46,6 @@ from kvql_server.sql.reading import pairs
 from kvql_server.sql.reading.explain import Stage, described, explained, with_totals
 from kvql_server.statements import jobs
 from kvql_server.statements.constraints.pages import same_keys
-from kvql_server.statements.key_rule import check_keys, padded
 from kvql_server.statements.keys import RESTORE_HINT, many, missing
 from kvql_server.statements.write import batches
 from kvql_server.statements.write.admission import Admission

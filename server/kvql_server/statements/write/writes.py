@@ -10,8 +10,8 @@ from kvql_server.catalog.records import CHECK, NAMESPACE, Namespace, encode
 from kvql_server.engines.base import SYSTEM_NAMESPACE
 from kvql_server.model.rules import head_error, is_head
 from kvql_server.request.context import Call
+from kvql_server.request.key_rule import padded
 from kvql_server.sql.history import texts
-from kvql_server.statements.key_rule import padded
 from kvql_server.statements.keys import AT_ONCE_MAX, UPDATE_HINT, exists, many, missing
 from kvql_server.statements.write.runs import PUT, UPDATE, UPSERT, Run, access, check, compute, note_replaced, read
 from kvql_server.transaction import Transaction

@@ -28,6 +28,7 @@ from kvql_server.catalog.records import (
     Index,
     Namespace,
 )
+from kvql_server.request.key_rule import KEYS, TEXT
 from kvql_server.sql.expressions import Scope
 from kvql_server.sql.expressions.library.readings import NUMBERS
 from kvql_server.statements.admin.tables import formulas, rows
@@ -50,7 +51,6 @@ from kvql_server.statements.admin.tables.schema import (
     without,
     wrong_kind,
 )
-from kvql_server.statements.key_rule import KEYS, TEXT
 
 CONSTRAINTS_MAX: Final = 200
 _COLUMNS_MAX: Final = 32

@@ -14,6 +14,7 @@ from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json
 from kvql_server.catalog.records import Namespace
 from kvql_server.engines.base import Entry
+from kvql_server.request.key_rule import rule_of
 from kvql_server.request.time_slices import aside
 from kvql_server.sql.expressions.library.ordering import json_python
 from kvql_server.sql.expressions.metering import BATCH_BYTES
@@ -99,6 +100,7 @@ async def rewrite(
         changed = []
         for (key, entry), value in zip(piece, values, strict=True):
             if moves and (new_key := _key_of(record, value)) != key:
+                rule_of(transaction, table, record).admit((new_key,), is_derived=True)
                 facts = await transaction.writing.facts_of_move(table, key)
                 moved[key] = new_key, value, entry.expires_at, transaction.writing.move_from(table, key), facts
             elif value.text != entry.value.text:

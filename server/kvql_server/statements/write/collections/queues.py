@@ -14,9 +14,9 @@ from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog.auth import WRITE
 from kvql_server.collections.lists import List
 from kvql_server.request.context import Call
+from kvql_server.request.key_rule import check_keys
 from kvql_server.request.memory import Unwritten
 from kvql_server.sql.costing import count_steps
-from kvql_server.statements.key_rule import check_keys
 from kvql_server.statements.keys import KEY_VALUE, many
 from kvql_server.statements.write.admission import stored
 from kvql_server.transaction import Transaction
