@@ -17,7 +17,7 @@ import hashlib
 import math
 import re
 from collections.abc import Callable
-from datetime import date, datetime
+from datetime import UTC, date, datetime, timedelta
 from decimal import MAX_EMAX, MAX_PREC, MIN_EMIN, Context, Decimal
 from fractions import Fraction
 from typing import Any, Final
@@ -50,6 +50,8 @@ _CALLS: Final[dict[str, Callable[..., Any]]] = {
     "Fraction": lambda above, below: Fraction(above, below),
     "UUID": UUID,
     "date": date.fromisoformat,
+    "datetime": datetime.fromisoformat,
+    "timedelta": timedelta,
     "frozenset": lambda *members: frozenset(members),
 }
 
@@ -128,7 +130,9 @@ def _literal(key: Any, classes: list[type]) -> str:
             return f"frozenset({','.join(sorted(_literal(item, classes) for item in key))})"
         case UUID():
             return f"UUID('{key}')"
-        case date() if not isinstance(key, datetime):
+        case datetime() | timedelta():
+            return _time(key)
+        case date():
             return f"date('{key.isoformat()}')"
         case type() if "<locals>" not in key.__qualname__:  # the keys of cachetools contain classes
             classes.append(key)
@@ -137,8 +141,19 @@ def _literal(key: Any, classes: list[type]) -> str:
         return _literal(number, classes)
     raise TypeError(
         f"a key cannot be or contain {type(key).__name__}: "
-        "any_keys=True takes texts, numbers, bytes, None, UUIDs and dates, and tuples and frozensets of them"
+        "any_keys=True takes strings, numbers, bytes, None, UUIDs, dates, datetimes and timedeltas, "
+        "and tuples and frozensets of them"
     )
+
+
+def _time(key: datetime | timedelta) -> str:
+    """Return the same text for equal times. Those with a time zone are converted to UTC."""
+    if key != key or getattr(key, "nanosecond", 0) or getattr(key, "nanoseconds", 0):  # values of pandas
+        raise ValueError(f"a key cannot be or contain {key!r}, which Python's datetime module cannot represent")
+    if isinstance(key, timedelta):
+        return f"timedelta({key.days},{key.seconds},{key.microseconds})"
+    moment = key if key.utcoffset() is None else key.astimezone(UTC)
+    return f"datetime('{moment.isoformat(timespec='microseconds')}')"
 
 
 def _number(key: complex | Decimal | Fraction) -> str:

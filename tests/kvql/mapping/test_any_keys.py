@@ -3,7 +3,7 @@
 import queue
 import random
 import shelve
-from datetime import date, timedelta
+from datetime import UTC, date, datetime, timedelta, timezone
 from decimal import Decimal
 from fractions import Fraction
 from uuid import UUID
@@ -177,3 +177,15 @@ def test_get_many_loses_no_key():
         assert store.get_many([long, listed]) == {long: 1, listed: 1}
         with pytest.raises(ValueError, match="both 1 and True"):
             store.get_many([1, True])
+
+
+def test_times_are_keys():
+    noon = datetime(2026, 1, 2, 12)
+    keys = [noon, noon.replace(tzinfo=UTC), noon.date(), timedelta(-1, 2, 3), timedelta(), ("a", noon, timedelta.max)]
+    with kvql.open(":memory:", any_keys=True) as store:
+        store.update({key: at for at, key in enumerate(keys)})
+        assert dict(store) == {key: at for at, key in enumerate(keys)}
+        assert store[noon.replace(hour=14, tzinfo=timezone(timedelta(hours=2)))] == 1
+        with store.connection() as con:
+            stored = {key for (key,) in con.execute("SELECT key")}
+        assert {"datetime('2026-01-02T12:00:00.000000+00:00')~py", "timedelta(-1,2,3)~py"} < stored
