@@ -17,7 +17,7 @@ from kvql.cache.naming import Identity, Rule
 from kvql.cache.texts import Shape, Shows
 from kvql.cache.traits import may_have_data
 from kvql.client.doubts import advise, emit
-from kvql.mapping.coding import Coding
+from kvql.mapping.coding import Coding, Outdated, is_reading_result
 from kvql.mapping.store import Store
 from kvql.mapping.values import MISSING, unchanged
 from kvql.values import Json
@@ -128,7 +128,7 @@ class Function:
         """Return the stored result, or ``MISSING``. Raise the errors of the store."""
         cache = self.cache
         if self._has_own_get and not self._has_own_type:  # a subclass may refuse results, or count them
-            return results.with_large_int(self.coding, cache.get(key, MISSING))
+            return self._read_by_override(key)
         # ``_stored`` has no time limit, and converts the documents that a type needs as they are written
         if self._has_own_type or (self._is_remote and not self.backend.holds_connection):
             stored = self.backend.run(self.home.read_in_time, key, writes=False)
@@ -140,15 +140,26 @@ class Function:
             return stored
         try:
             return results.with_large_int(self.coding, self.coding.decode(stored))
+        except Outdated:  # its class has changed, and the defaults of new fields aren't what the function returns
+            return MISSING
         except Exception as e:  # noqa: BLE001 - a decoder can raise anything, and the warning reports it
             reason = results.reason_of(e)
             self.warn("decoding", f"a result of {self.keys.name} cannot be read, so it is computed again: {reason}")
             return MISSING
 
+    def _read_by_override(self, key: str) -> Any:
+        token = is_reading_result.set(True)
+        try:
+            return results.with_large_int(self.coding, self.cache.get(key, MISSING))
+        except Outdated:
+            return MISSING
+        finally:
+            is_reading_result.reset(token)
+
     # ── warnings ──────────────────────────────────────────────────────────────────────────────────────────────────
 
     def check(self) -> None:
-        """Warn if another function may have stored results under the same keys."""
+        """Warn if another function may have stored results under the same keys, or this one under other keys."""
         identity = self._identity
         records = self.home.records
         name = self.keys.name
@@ -162,6 +173,10 @@ class Function:
         elif self._may_be_first and records.is_refused:
             message = f"memoize cannot record the code of {name}, so an edited function would get the old results"
             self.warn("identity", f"{message}; pass name=, or ask for the right to write to {records.table}")
+        elif identity.capture is not None and records.is_new_capture(identity.capture):
+            message = f"the data that {name} or its decorators have captured differs from the previous run"
+            remedy = "if the results don't depend on it, as with a rate limiter's clock, pass name= to memoize"
+            self.warn("capture", f"{message}, so the results of that run aren't used; {remedy}")
         self.is_checked = True
 
     def _assigned_later(self) -> str:
@@ -187,4 +202,5 @@ class Function:
             while self.warnings:
                 subject, message = self.warnings.pop(0)
                 # under ``-W error``, only a result that is not stored stops the program
-                (emit if subject == "refusal" else advise)(errors.CacheWarning(message))
+                category = errors.DoubtWarning if subject == "capture" else errors.CacheWarning
+                (emit if subject == "refusal" else advise)(category(message))

@@ -100,16 +100,17 @@ class CallKeys:
         return ", ".join(["_" if name in self._ignored else self._text(name, value, shows) for name, value in given])
 
     def _text(self, name: str, value: Any, shows: Shows) -> str:
+        parameter = self._signature.parameters.get(name)
+        is_default = parameter is not None and value is parameter.default
         try:
-            return text_of(value, shows)
+            return text_of(value, shows, with_models=not is_default)
         except NoText as e:
             reason = f"an object of type {e} has no value that is the same in every process"
         except RecursionError:
             reason = "it contains itself, or is nested too deeply"
         if self._choose is not None:
             raise TypeError(f"the result of key= for {self.name} cannot be a key: {reason}; return plain data")
-        parameter = self._signature.parameters.get(name)
-        if parameter is not None and value is parameter.default:
+        if is_default:
             return "default"
         remedy = f"{_CHOOSE}, or ignore=[{name!r}] if the result does not depend on it"
         raise TypeError(f"argument {name} of {self.name} cannot be part of a key: {reason}; {remedy}")

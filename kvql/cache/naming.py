@@ -30,6 +30,14 @@ class Rule(Enum):
     CHANGE_WARNS = auto()
 
 
+class Capture(NamedTuple):
+    """Digests that show whether two runs of a function differ only in the data that it has captured."""
+
+    record: str
+    code: str
+    data: str
+
+
 class Identity(NamedTuple):
     name: str
     suffix: str
@@ -39,6 +47,7 @@ class Identity(NamedTuple):
     unknown: str = ""
     """The class of a captured object that may differ in another process."""
     unassigned: tuple[CellType, ...] = ()
+    capture: Capture | None = None
 
 
 class FunctionNames:
@@ -48,6 +57,7 @@ class FunctionNames:
         self._place = place
         self._first: dict[str, Traits] = {}
         self._later: set[str] = set()
+        self._origins: set[str] = set()
 
     def of(self, function: Callable[..., Any], traits: Traits | None = None) -> str:
         if not hasattr(function, "__qualname__"):
@@ -84,7 +94,18 @@ class FunctionNames:
         # the first release of the cache had neither of these options, so there are no keys to keep
         rule = Rule.NONE if coding.encoding or key is not None else Rule.FIRST_HAS_NO_SUFFIX
         unknown = type(traits.unknown[0]).__name__ if traits.unknown else ""
-        return Identity(name, f"~{text}", rule, f"function:{traits.family()}", text, unknown, tuple(traits.unassigned))
+        record = f"function:{traits.family()}"
+        capture = self._capture(traits, _options(coding, key))
+        return Identity(name, f"~{text}", rule, record, text, unknown, tuple(traits.unassigned), capture)
+
+    def _capture(self, traits: Traits, options: list[str]) -> Capture | None:
+        """Describe only the first closure of a definition. The later ones of the same run differ on purpose."""
+        origin = traits.origin()
+        if self._place is None or origin in self._origins or not (traits.data or traits.constants):
+            return None
+        self._origins.add(origin)
+        code = digest(repr((traits.codes, options)))[:24]
+        return Capture(f"capture:{origin}", code, digest(repr((traits.constants, traits.data)))[:24])
 
 
 def named(name: str, traits: Traits, coding: Coding, key: Callable[..., object] | None) -> Identity:

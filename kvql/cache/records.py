@@ -14,6 +14,7 @@ from functools import partial
 from typing import Final
 
 from kvql import errors
+from kvql.cache.naming import Capture
 from kvql.cache.statements import fetch
 from kvql.cache.texts import digest, printable
 from kvql.dbapi import Connection
@@ -24,6 +25,8 @@ from kvql.mapping.values import pattern_of
 _KNOWN_MAX: Final = 10_000
 _SAMPLED_KEYS: Final = 200
 _SUFFIX: Final = re.compile(r"~[0-9a-f]{24}(/[0-9a-f]{24})?$")
+_CAPTURES_KEPT: Final = 15
+"""A program may alternate between a few settings, and then still finds its results."""
 _LOST: Final = "lost"
 _LAST_KEPT: Final = timedelta(days=90)
 """A program may make up a ``name=`` for each user, and these records only serve a warning."""
@@ -68,6 +71,21 @@ class Records:
             self._make_room()
             self.known[name] = text
         return last or text
+
+    def is_new_capture(self, capture: Capture) -> bool:
+        """Record the data that a function has captured. Return whether the same code has only run with other data."""
+        if self._backend.holds_connection:  # a warning is not worth a conflict
+            return False
+        was_refused = self.is_refused
+        code, *earlier = (self._run(partial(self._read, capture.record)) or "").split(" ")
+        if code != capture.code:
+            earlier = []
+        is_known = capture.data in earlier
+        if not is_known:
+            text = " ".join([capture.code, capture.data, *earlier[:_CAPTURES_KEPT]])
+            self._run(partial(self._set, capture.record, text))
+        self.is_refused = was_refused  # no result depends on this record
+        return bool(earlier) and not is_known
 
     def _has_suffixed_key(self, prefix: str) -> bool:
         def find(connection: Connection) -> str | None:

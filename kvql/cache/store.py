@@ -25,7 +25,7 @@ from kvql.client.opening import options_of
 from kvql.client.rows import Row
 from kvql.dbapi import Attempts, Connection
 from kvql.mapping.backend import Backend
-from kvql.mapping.coding import PICKLE, Coding, coding_for
+from kvql.mapping.coding import PICKLE, Coding, Holder, Place, coding_for
 from kvql.mapping.options import CacheOptions, warn_of_no_effect, warn_of_unused
 from kvql.mapping.store import Store
 from kvql.mapping.values import Coder, K, V, duration, pattern_of
@@ -146,6 +146,7 @@ class Cache(Store[V, K]):
         return self._backend, self._home, self._claims
 
     def _create_namespace(self) -> None:
+        self._adapt_to((), Holder.CACHE)
         self._home.open_unless_damaged(self._max_bytes)
 
     # ── the dict: it raises the error of a lost cache, and creates the cache again for the next operation ─────────
@@ -269,7 +270,7 @@ class Cache(Store[V, K]):
         # the dict could not read such results
         if kind is not None and self._has_decoder and self._value_encoding in ("", PICKLE):
             raise TypeError("memoize(type=…) needs a cache without pickle=True, encoder= and decoder=")
-        return self._coding_for(kind)
+        return self._coding_for(kind).at(Place(Holder.RESULT, self._namespace))
 
     def close(self) -> None:
         self._claims.close()

@@ -15,7 +15,7 @@ import sys
 from collections import Counter, OrderedDict, defaultdict, deque
 from collections.abc import Callable, Iterable
 from contextlib import suppress
-from datetime import date, datetime, time, timedelta, timezone
+from datetime import date, datetime, time, timedelta, timezone, tzinfo
 from decimal import Decimal
 from enum import Enum
 from fractions import Fraction
@@ -53,8 +53,11 @@ def _unfrozen(value: date) -> date:
     )
 
 
-def text_of(value: Any, shows: Shows = None) -> str:
-    """Return a value in printable ASCII. Raise ``NoText``, or ``RecursionError`` if it contains itself."""
+def text_of(value: Any, shows: Shows = None, with_models: bool = False) -> str:
+    """Return a value in printable ASCII. Raise ``NoText``, or ``RecursionError`` if it contains itself.
+
+    pydantic's objects have a text only ``with_models``. Captured models and default arguments must stay without one,
+    or the keys of their functions would change."""
     kind = type(value)
     if kind in _BY_REPR:
         return ascii(value)
@@ -63,29 +66,31 @@ def text_of(value: Any, shows: Shows = None) -> str:
     if kind.__module__ == "freezegun.api" and isinstance(value, date):
         return text_of(_unfrozen(value))
     if kind is tuple:
-        return f"({listed(value, shows)})"
+        return f"({listed(value, shows, with_models)})"
     if kind is list:
-        return f"[{listed(value, shows)}]"
+        return f"[{listed(value, shows, with_models)}]"
     if kind is dict:
-        pairs = [f"{text_of(key, shows)}: {text_of(item, shows)}" for key, item in value.items()]
+        pairs = [
+            f"{text_of(key, shows, with_models)}: {text_of(item, shows, with_models)}" for key, item in value.items()
+        ]
         return "{" + ", ".join(sorted(pairs)) + "}"
     if kind is set or kind is frozenset:
-        return f"{kind.__name__}({', '.join(sorted([text_of(item, shows) for item in value]))})"
+        return f"{kind.__name__}({', '.join(sorted([text_of(item, shows, with_models) for item in value]))})"
     name = _class_name(kind)
-    parts = listed(_parts(value), shows)
+    parts = listed(_parts(value, with_models), shows, with_models)
     if shows is not None and (shape := _shape(value, name)) is not None and shows(shape):
         return f"{name}[{shape.text}]({parts})"
     return f"{name}({parts})"
 
 
-def listed(values: Iterable[Any], shows: Shows = None) -> str:
+def listed(values: Iterable[Any], shows: Shows = None, with_models: bool = False) -> str:
     texts = []
     for value in values:  # each hit comes here, and ``map`` calls a function of Python more slowly
-        texts.append(text_of(value, shows))
+        texts.append(text_of(value, shows, with_models))
     return ", ".join(texts)
 
 
-def _parts(value: Any) -> Iterable[Any]:
+def _parts(value: Any, with_models: bool) -> Iterable[Any]:
     """Return the values that identify an object within its class."""
     kind = type(value)
     if kind is datetime or kind is time:
@@ -110,6 +115,31 @@ def _parts(value: Any) -> Iterable[Any]:
         return [_class_name(value)]
     if str(kind.__module__).partition(".")[0] == "numpy":
         return _parts_of_numpy(value)
+    if with_models:
+        return _parts_of_pydantic(value)
+    raise NoText(kind.__name__)
+
+
+def _parts_of_pydantic(value: Any) -> list[Any]:
+    """Return the state of a model, or of a value that pydantic puts into the fields of models."""
+    kind: Any = type(value)
+    if hasattr(kind, "__pydantic_validator__") and hasattr(kind, "model_fields"):
+        # not ``model_dump``, which leaves out excluded fields and hides secrets
+        fields = {name: item for name, item in vars(value).items() if name in kind.model_fields}
+        # a function can tell a default from the same value, for example with ``exclude_unset``
+        unset = sorted(fields.keys() - value.model_fields_set)
+        rest = {"extra": value.model_extra, "private": value.__pydantic_private__, "unset": unset}
+        return [fields, *[(name, part) for name, part in rest.items() if part]]
+    package = kind.__module__.partition(".")[0]
+    if package in ("pydantic", "pydantic_core"):
+        if hasattr(value, "get_secret_value"):  # keys can be listed
+            return [digest(text_of(value.get_secret_value(), with_models=True))]
+        if hasattr(value, "unicode_string"):  # a URL, which can contain a password
+            return [digest(str(value)) if "@" in str(value) else str(value)]
+        if isinstance(value, tzinfo):
+            return [value.utcoffset(None)]
+    if package == "ipaddress":
+        return [str(value)]
     raise NoText(kind.__name__)
 
 

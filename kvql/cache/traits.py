@@ -55,7 +55,11 @@ class Traits:
 
     def family(self) -> str:
         """Return the name of the record. Closures that differ only in constants share one, so records stay few."""
-        return self.name() if self.data else f"{self.plain_name}@{digest(repr(self._sources))[:24]}"
+        return self.name() if self.data else self.origin()
+
+    def origin(self) -> str:
+        """Return a name that all closures of one definition share, whatever they have captured."""
+        return f"{self.plain_name}@{digest(repr(self._sources))[:24]}"
 
     def identity(self) -> str:
         return digest(repr((self.codes, self.data)))

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Any, Final, NamedTuple
+from contextvars import ContextVar
+from enum import Enum, auto
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from kvql import errors
 from kvql.mapping.options import warn_of_no_effect
@@ -12,6 +14,9 @@ from kvql.support.imports import load
 from kvql.values import from_python
 from kvql.values.texts import quote
 
+if TYPE_CHECKING:
+    from kvql.mapping.typed import Converter
+
 PICKLE: Final = "pickle"
 _PROTOCOL: Final = 5
 """Fixed, so that programs on all supported Pythons can share a store."""
@@ -19,11 +24,62 @@ _ANY_KEYS: Final = "open the store with any_keys=True"
 _OBJECTS: Final = "open the store with type= and the class of its values, or with pickle=True for any object"
 
 
+is_reading_result: Final = ContextVar("kvql_reading_result", default=False)
+"""True while ``memoize`` reads through the ``get`` method of a subclass, which can't be given a ``Place``."""
+
+
+class Outdated(Exception):
+    """A memoized result was stored by a version of its class that had other fields."""
+
+
+class Holder(Enum):
+    """What holds a value."""
+
+    PAIR = auto()
+    CACHE = auto()
+    """A pair in a cache, which may be a memoized result."""
+    LIST = auto()
+    QUEUE = auto()
+    RESULT = auto()
+    """The value is the result of a memoized function."""
+    HISTORY = auto()
+    """The value can't be migrated, so its fields aren't compared with those of its class."""
+
+
+class Place(NamedTuple):
+    """Where the values of a type are stored. This decides how they are migrated when their class changes."""
+
+    holder: Holder
+    name: str
+    """The name of the namespace or queue."""
+    columns: tuple[tuple[str, str], ...] = ()
+    """If the namespace is a table, the name and type of each column."""
+
+    def subject(self, key: str) -> str:
+        """Name a value in a message. In a queue, ``key`` is the ID of the job."""
+        if self.holder is Holder.QUEUE:
+            return f"job {key} of queue {self.name}"
+        return f"the value of {quote(key)}" if key else "a stored value"
+
+
 class Coding(NamedTuple):
     encode: Coder
     decode: Coder
     encoding: str = ""
     """``pickle``, or ``type:`` and a name. Then ``decode`` also takes a ``Json``, and the key for its errors."""
+
+    @property
+    def converter(self) -> Converter | None:
+        """The object that converts the values of ``type=``, or None for the other options."""
+        owner: Any = self.decode
+        return owner.__self__ if self.encoding not in ("", PICKLE) else None
+
+    def at(self, place: Place) -> Coding:
+        """Return the coding for the values in one place. Only ``type=`` depends on the place."""
+        if self.converter is None:
+            return self
+        converter = self.converter.at(place)
+        return Coding(converter.encode, converter.decode, self.encoding)
 
 
 def coding_for(kind: Any, encoder: Coder | None, decoder: Coder | None, *, pickle: bool, floats: bool) -> Coding:

@@ -12,7 +12,7 @@ import sys
 from contextlib import suppress
 from datetime import date, datetime, time, timedelta
 from decimal import Decimal
-from functools import lru_cache
+from functools import cached_property, lru_cache
 from importlib import import_module
 from pathlib import PurePath
 from typing import Any, Final, get_args, get_origin
@@ -21,9 +21,20 @@ import msgspec
 import msgspec.inspect as shapes
 
 from kvql import errors
+from kvql.mapping.layouts import FromMsgspec, FromPydantic, Items, Layout, Leaf, Record, alternatives, parts_of
 from kvql.values import from_python
 from kvql.values.json_text import unrounded
 
+MISFITS: Final = (
+    ValueError,
+    TypeError,
+    AttributeError,
+    ArithmeticError,
+    RecursionError,
+    msgspec.MsgspecError,
+    errors.Error,
+)
+"""The errors with which a conversion can fail."""
 _KEPT: Final = (Decimal, time, datetime)
 _BINARY: Final = (bytes, bytearray, memoryview)
 _BINARY_SHAPES: Final = (shapes.BytesType, shapes.ByteArrayType, shapes.MemoryViewType)
@@ -83,6 +94,10 @@ class Msgspec:
         self._has_bytes = any(isinstance(part, _BINARY_SHAPES) for part in parts)
         self._clean_classes()
 
+    @cached_property
+    def layout(self) -> Layout:
+        return FromMsgspec(_layout_of_other).layout(self._shape)
+
     def dump(self, value: Any) -> Any:
         return msgspec.to_builtins(value, builtin_types=_KEPT + _BINARY, enc_hook=_dump_other)
 
@@ -119,6 +134,10 @@ def _shapes_in(shape: shapes.Type) -> list[Any]:
             if isinstance(part, _CLASS_SHAPES):
                 classes.append(part.cls)
     return [part for part in waiting if isinstance(part, shapes.Type)]
+
+
+def _layout_of_other(kind: Any) -> Layout:
+    return _nested_model(kind).layout if _needs_pydantic(kind) else Leaf()
 
 
 def _dump_other(value: Any) -> Any:
@@ -188,6 +207,27 @@ def _by_position(items: list[Any], fields: tuple[shapes.Field, ...]) -> list[Any
 # ── pydantic ──────────────────────────────────────────────────────────────────────────────────────────────────────
 
 
+_SAME_IN_JSON: Final = frozenset(
+    {"definitions", "definition-ref", "default", "nullable", "tagged-union", "function-after"}
+    | {
+        "model",
+        "model-fields",
+        "dataclass",
+        "dataclass-args",
+        "typed-dict",
+        "list",
+        "tuple",
+        "set",
+        "frozenset",
+        "dict",
+    }
+    | {"none", "str", "int", "float", "bool", "datetime", "date", "time", "timedelta", "uuid", "enum", "literal"}
+)
+"""The kinds of pydantic schemas that give the same result from a JSON text as from the parsed document."""
+_LONG_TEXT: Final = 2_000
+_NUMBERS: Final = frozenset({float, int})
+
+
 def _needs_pydantic(kind: Any) -> bool:
     if hasattr(kind, "__pydantic_validator__"):
         return True
@@ -202,6 +242,24 @@ class Pydantic:
         self._reading = {"by_name": True} if reads_names else {}
         self._writing = {"by_alias": not reads_names, "round_trip": True, "warnings": False}
 
+    @cached_property
+    def _description(self) -> tuple[Layout, set[str]]:
+        builder = FromPydantic(by_alias=self._writing["by_alias"])
+        return builder.layout(self._adapter.core_schema), builder.kinds
+
+    @property
+    def layout(self) -> Layout:
+        return self._description[0]
+
+    @cached_property
+    def _parses_json(self) -> bool:
+        """Whether pydantic can read the text itself. That is much faster, but it would round a Decimal to a float."""
+        return self._description[1] <= _SAME_IN_JSON
+
+    @cached_property
+    def _has_vectors(self) -> bool:
+        return any(map(_is_vector, parts_of(self.layout)))
+
     def dump(self, value: Any) -> Any:
         plain = self._adapter.dump_python(value, mode="json", **self._writing)
         return _with_objects(plain, self._objects(value))
@@ -213,7 +271,14 @@ class Pydantic:
             return value
 
     def parse(self, text: str) -> Any:
-        return self.convert(_plain(text))  # ``validate_json`` would round a Decimal to a float
+        if self._parses_json:
+            try:
+                return self._adapter.validate_json(text, strict=False, **self._reading)
+            except ValueError:
+                pass  # the general path accepts a little more, and gives the usual errors
+        is_long = len(text) > _LONG_TEXT
+        document = _with_vectors(text, self.layout) if is_long and self._has_vectors else _plain(text)
+        return self.convert(document) if "\"x'" in text else self._validate(document)
 
     def convert(self, value: Any) -> Any:
         read = self._validate(value)
@@ -227,6 +292,29 @@ class Pydantic:
 
 
 _nested_model: Final = lru_cache(maxsize=256)(Pydantic)
+
+
+def _is_vector(layout: Layout) -> bool:
+    return isinstance(layout, Items) and isinstance(layout.item, Leaf) and layout.item.kind == "float"
+
+
+def _with_vectors(text: str | msgspec.Raw, layout: Layout) -> Any:
+    """Do the same as ``_plain``, but without a Python call for each number in a list of floats."""
+    members = [one for one in alternatives(layout) if not isinstance(one, Leaf) or one.kind == "any"]
+    if len(text) > _LONG_TEXT and len(members) == 1:
+        with suppress(msgspec.ValidationError):  # the document doesn't fit, which pydantic will report
+            match members[0]:
+                case Items() as vector if _is_vector(vector):
+                    return msgspec.json.decode(text, type=list[float])
+                case Items(item):
+                    return [_with_vectors(one, item) for one in msgspec.json.decode(text, type=list[msgspec.Raw])]
+                case Record(fields):
+                    texts = msgspec.json.decode(text, type=dict[str, msgspec.Raw])
+                    return {
+                        name: _with_vectors(one, fields[name].layout) if name in fields else _plain(one)
+                        for name, one in texts.items()
+                    }
+    return _plain(text)
 
 
 def _with_bytes(plain: Any, objects: Any) -> Any:
@@ -252,6 +340,8 @@ def _with_objects(plain: Any, objects: Any) -> Any:
         return msgspec.to_builtins(objects)  # pydantic writes 365 days as a year, which SQL compares as 360 days
     if isinstance(objects, set | frozenset) and all(isinstance(item, _KEPT) for item in objects):
         return list(objects) if type(plain) is list else plain  # the two dumps may differ in their order
+    if type(plain) is list and len(plain) > 8 and _NUMBERS.issuperset(map(type, plain)):
+        return plain  # a vector would take much longer item by item
     if type(plain) is list and hasattr(objects, "__len__") and len(plain) == len(objects):
         return list(map(_with_objects, plain, objects))
     if type(plain) is dict and isinstance(objects, dict) and len(plain) == len(objects):

@@ -10,6 +10,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from datetime import timedelta
 from decimal import Decimal
+from functools import partial
 from typing import Any, Final, TypeVar, overload
 
 from kvql import ast, errors
@@ -19,8 +20,8 @@ from kvql._sync.transaction import Attempts
 from kvql.client.rows import Row
 from kvql.client.texts import GET, GET_TEXT
 from kvql.compiler import Given
-from kvql.language.names import ABSENT_FIELD, resembles_summary
-from kvql.mapping.coding import PICKLE, Coding, coding_for, explain
+from kvql.language.names import ABSENT_FIELD, RESERVED, resembles_summary
+from kvql.mapping.coding import PICKLE, Coding, Holder, Place, coding_for, explain
 from kvql.mapping.values import (
     MISSING,
     HistoryEntry,
@@ -28,6 +29,8 @@ from kvql.mapping.values import (
     OfTypes,
     V,
     check_condition,
+    check_limit,
+    check_order,
     checked_key,
     checked_prefix,
     duration,
@@ -42,7 +45,7 @@ from kvql.result import Notice, WarningNotice
 from kvql.support.imports import load
 from kvql.values import Json, to_python
 from kvql.values.json_text import length_of
-from kvql.values.limits import LARGE_VALUE_BYTES_MAX
+from kvql.values.limits import INTEGER_MAX, LARGE_VALUE_BYTES_MAX
 from kvql.values.texts import shorten
 
 T = TypeVar("T")
@@ -53,8 +56,8 @@ _RETRIES: Final = 100
 _MAY_NOT_CREATE: Final = (errors.PERMISSION_DENIED, errors.READ_ONLY, errors.NOT_SUPPORTED)
 _ON_CONFLICT: Final = ("keep later", "merge", "do nothing", "do update")
 _REMOVALS: Final = ("DELETE", "EXPIRE")
-_ADD: Final = "INSERT (key, value) VALUES (?, ?) ON CONFLICT DO NOTHING RETURNING key"
-_ADD_WITH_TTL: Final = "INSERT (key, value, key.ttl) VALUES (?, ?, ?) ON CONFLICT DO NOTHING RETURNING key"
+_ADD: Final = "INSERT ({0}, {1}) VALUES (?, ?) ON CONFLICT DO NOTHING RETURNING {2}"
+_ADD_WITH_TTL: Final = "INSERT ({0}, {1}, key.ttl) VALUES (?, ?, ?) ON CONFLICT DO NOTHING RETURNING {0}"
 _INCR: Final = (
     "INSERT (key, value, key.ttl) VALUES (?, ?, ?) "
     "ON CONFLICT DO UPDATE SET value = coalesce(value, 0) + EXCLUDED.value "
@@ -75,7 +78,12 @@ class Pairs(ABC, OfTypes[V, K]):
     _listed_key: Callable[[str], K] = staticmethod(unchanged)
     _is_plain = True
     """False if the namespace may be a view or a table, in which ``key`` and ``value`` can be declared columns."""
+    _was_plain = False
+    """Whether the namespace had no columns when the dict was opened. Only a store in this process tells."""
     _first_page_rows = PAGE_ROWS
+    _key_column = "key"
+    _value_column = "value"
+    """How statements name the key and the value of a pair. A table can have its own columns with these names."""
 
     @abstractmethod
     def transaction(self, *, read_only: bool = False, retries: int = 0) -> Attempts[Connection]: ...
@@ -104,8 +112,10 @@ class Pairs(ABC, OfTypes[V, K]):
         return self._value_rows(statement, parameters)
 
     def _create_namespace(self) -> None:
-        """Create the namespace if it does not exist, and if the user may do so."""
-        if self._call(_is_plain_namespace, self._namespace, writes=False):
+        """Create the namespace if it does not exist, and if the user may do so. Adapt ``type=`` to it."""
+        self._adapt_to(())
+        self._was_plain = self._call(_is_plain_namespace, self._namespace, writes=False)
+        if self._was_plain:
             return
         # a table without columns is a namespace, too, and its name may contain `_`
         kind = "TABLE" if "_" in self._namespace else "NAMESPACE"
@@ -115,6 +125,24 @@ class Pairs(ABC, OfTypes[V, K]):
         except errors.Error as e:
             if e.sqlstate not in _MAY_NOT_CREATE:
                 raise
+        if self._coding_for(None).converter is None:
+            return
+        self._was_plain = self._call(_is_plain_namespace, self._namespace, writes=False)
+        if not self._was_plain:
+            self._adapt_to(self._call(_declared_columns, self._name, writes=False))
+
+    def _adapt_to(self, columns: tuple[tuple[str, str], ...], holder: Holder = Holder.PAIR) -> None:
+        """Tell the converter of ``type=`` where its values are. ``columns`` is empty unless that is a table."""
+        coding = self._coding_for(None).at(Place(holder, self._namespace, columns))
+        self._encode = coding.encode
+        self._decode = coding.decode
+        self._name_columns()
+
+    def _name_columns(self) -> None:
+        converter = self._coding_for(None).converter
+        if converter is not None and any(name.lower() in RESERVED for name, _ in converter.place.columns):
+            self._key_column = "key.key"
+            self._value_column = "key.value"
 
     def _set_coding(self, encoding: str, any_keys: bool) -> None:
         self._value_encoding = encoding
@@ -132,17 +160,24 @@ class Pairs(ABC, OfTypes[V, K]):
             return Coding(self._encode, self._decode, self._value_encoding)
         return coding_for(kind, None, None, pickle=False, floats=False)
 
-    def _value_for(self, key: str, stored: Any) -> V:
-        """Decode the value of a stored key."""
+    def _value_for(self, key: str, stored: Any, holder: Holder | None = None) -> V:
+        """Decode the value of a stored key. Pass ``holder`` if it isn't the current value of the pair."""
         if not self._value_encoding:
             return self._decode(stored)
+        decode = self._decode
+        if holder is not None and (converter := self._coding_for(None).converter) is not None:
+            decode = converter.at(converter.place._replace(holder=holder)).decode
         try:
-            return self._decode(stored, key)
+            return decode(stored, key)
         except errors.DataError:
             summary: V = to_python(stored)
             if resembles_summary(summary):
                 return summary
             raise
+
+    @property
+    def _pair_columns(self) -> str:
+        return f"{self._key_column}, {self._value_column}"
 
     @property
     def _has_decoder(self) -> bool:
@@ -174,13 +209,16 @@ class Pairs(ABC, OfTypes[V, K]):
             done = client.repeat(GET_TEXT, (key,)) if client.is_ready else None
             rows = done.rows if done is not None and not done.of_tables else self._try_get(connection, key)
         if rows is None:
-            rows = self._fetch_own(connection, "SELECT value WHERE key = ?", [key], bool(self._value_encoding))
+            select = f"SELECT {self._value_column} WHERE {self._key_column} = ?"
+            rows = self._fetch_own(connection, select, [key], bool(self._value_encoding))
         value = rows[0][-1] if rows else MISSING
         return value.to_python() if type(value) is Json and not self._value_encoding else value
 
     def _try_get(self, connection: Connection, key: str) -> list[Row] | None:
         """Return the rows of a GET, or None if SELECT could answer differently."""
         self._is_plain = _is_plain_namespace(connection, connection.namespace)
+        if self._was_plain and not self._is_plain and self._coding_for(None).converter is not None:
+            self._adapt_to(_declared_columns(connection, self._name))  # a table has replaced the namespace
         try:
             return _fetch(connection, GET, [key], bool(self._value_encoding)) if self._is_plain else None
         except errors.KeyNotFound:
@@ -190,7 +228,8 @@ class Pairs(ABC, OfTypes[V, K]):
 
     def contains(self, key: K) -> bool:
         """Return whether the key exists."""
-        return bool(self._rows("SELECT key WHERE key = ?", [self._stored_key(key)], writes=False))
+        select = f"SELECT {self._key_column} WHERE {self._key_column} = ?"
+        return bool(self._rows(select, [self._stored_key(key)], writes=False))
 
     def set(self, key: K, value: V, ttl: float | timedelta | None = None) -> None:
         """Store a pair that expires after ``ttl`` seconds, replacing any earlier TTL.
@@ -206,27 +245,28 @@ class Pairs(ABC, OfTypes[V, K]):
 
     def add(self, key: K, value: V, ttl: float | timedelta | None = None) -> bool:
         """Store a pair unless the key exists, and return whether it was stored. Only one caller can get True."""
+        pair = [self._stored_key(key), self._encode(value)]
         if ttl is None:  # a NULL would override the default_ttl of the namespace
-            return bool(self._rows(_ADD, [self._stored_key(key), self._encode(value)]))
-        return bool(self._rows(_ADD_WITH_TTL, [self._stored_key(key), self._encode(value), duration(ttl)]))
+            return bool(self._rows(_ADD.format(self._key_column, self._value_column, self._key_column), pair))
+        return bool(self._rows(_ADD_WITH_TTL.format(self._key_column, self._value_column), [*pair, duration(ttl)]))
 
     def delete(self, key: K) -> bool:
         """Remove a pair, and return whether it existed."""
-        return bool(self._remove_pair(key, "key"))
+        return bool(self._remove_pair(key, self._key_column))
 
     def _remove_pair(self, key: K, returned: str) -> list[Row]:
-        statement = f"DELETE FROM {self._name} WHERE key = ? RETURNING {returned}"
+        statement = f"DELETE FROM {self._name} WHERE {self._key_column} = ? RETURNING {returned}"
         return self._value_rows(statement, [self._stored_key(key)])
 
     def ttl(self, key: K) -> timedelta | None:
         """Return the time until a pair expires as a ``timedelta``, or None if it has no TTL or doesn't exist."""
-        rows = self._rows("SELECT key.ttl WHERE key = ?", [self._stored_key(key)], writes=False)
+        rows = self._rows(f"SELECT key.ttl WHERE {self._key_column} = ?", [self._stored_key(key)], writes=False)
         left: timedelta | None = rows[0][0] if rows else None
         return left
 
     def touch(self, key: K, ttl: float | timedelta | None = None) -> bool:
         """Make a pair expire ``ttl`` seconds from now, or never if ``ttl`` is None. Return whether the key exists."""
-        statement = f"UPDATE {self._name} SET key.ttl = ?2 WHERE key = ?1 RETURNING key"
+        statement = f"UPDATE {self._name} SET key.ttl = ?2 WHERE {self._key_column} = ?1 RETURNING {self._key_column}"
         return bool(self._rows(statement, [self._stored_key(key), duration(ttl)]))
 
     def incr(self, key: K, by: float | Decimal = 1, ttl: float | timedelta | None = None) -> Any:
@@ -276,7 +316,7 @@ class Pairs(ABC, OfTypes[V, K]):
 
     def _take(self, key: K) -> list[V]:
         text = self._stored_key(key)
-        rows = self._remove_pair(key, "value")
+        rows = self._remove_pair(key, self._value_column)
         if rows and resembles_summary(to_python(rows[0][0])):
             from kvql.client.doubts import emit
 
@@ -296,7 +336,7 @@ class Pairs(ABC, OfTypes[V, K]):
 
     def setdefault(self, key: K, default: Any = None) -> V:
         """Store ``default`` unless the key exists, and return the stored value. Concurrent callers get the same one."""
-        insert = "INSERT (key, value) VALUES (?, ?) ON CONFLICT DO NOTHING RETURNING value"
+        insert = _ADD.format(self._key_column, self._value_column, self._value_column)
         text = self._stored_key(key)
         # not ``_stored``: a replica may have a key that no longer exists
         while (stored := self._call(self._read, text, writes=False)) is MISSING:
@@ -328,7 +368,7 @@ class Pairs(ABC, OfTypes[V, K]):
         else:
             rows = self._value_rows("POP ?", [text])
         try:
-            return self._value_for(text, rows[0][1]) if rows else default
+            return self._value_for(text, rows[0][1], Holder.LIST) if rows else default
         except errors.DataError as e:
             if self._value_encoding:
                 self._rows("PUSH ? ?", [text, rows[0][1]])
@@ -351,7 +391,8 @@ class Pairs(ABC, OfTypes[V, K]):
         return {key: self._value_for(text, found[text]) for key, text in wanted.items() if text in found}
 
     def _stored_many(self, keys: list[str]) -> dict[str, Any]:
-        rows = self._value_rows("SELECT key, value WHERE key = ANY(?)", [keys], writes=False)
+        select = f"SELECT {self._pair_columns} WHERE {self._key_column} = ANY(?)"
+        rows = self._value_rows(select, [keys], writes=False)
         return {row[0]: row[1] for row in rows}
 
     def count(self, *, prefix: str = "") -> int:
@@ -364,35 +405,66 @@ class Pairs(ABC, OfTypes[V, K]):
             rows = self._rows("COUNT", writes=False)
         return int(rows[0][0])
 
-    def find(self, condition: str, parameters: Given = None) -> Iterator[tuple[K, V]]:
-        """Yield the keys and values for which a condition holds, in the order of the keys.
+    def find(
+        self,
+        condition: str = "true",
+        parameters: Given = None,
+        *,
+        order_by: str | None = None,
+        limit: int | None = None,
+    ) -> Iterator[tuple[K, V]]:
+        """Yield the keys and values for which a condition holds, but no more than ``limit`` of them.
 
-        Write the condition as after WHERE: ``find("city = ? AND age > ?", ["Ulm", 30])``."""
+        Write the condition as you would after WHERE: ``find("city = ? AND age > ?", ["Ulm", 30])``.
+
+        The pairs are sorted by key, unless you pass ``order_by``. Write that as you would after ORDER BY, for example
+        ``"total DESC, name"``. Ties are sorted by key. Like the condition, it is SQL, so never build it from untrusted
+        input. With ``order_by``, all results are read into memory at once, from one snapshot.
+        """
         if not isinstance(condition, str):
             raise TypeError(f"a condition must be str, not {type(condition).__name__}")
         check_condition(condition)
+        check_limit(limit)
         if self._value_encoding not in ("", PICKLE):
             parameters = load("kvql.mapping.typed").as_in_fields(parameters)
-        rows = self._scan("key, value", f"({condition}\n)", parameters)  # the condition may end with a comment
+        where = f"({condition}\n)"  # the condition may end with a comment
+        if order_by is None:
+            rows = self._scan(self._pair_columns, where, parameters, limit)
+        elif isinstance(order_by, str):
+            check_order(order_by)
+            rows = self._sorted(where, parameters, order_by, limit)
+        else:
+            raise TypeError(f'order_by must be str, such as "total DESC", not {type(order_by).__name__}')
         return ((self._listed_key(key), self._value_for(key, value)) for key, value in rows)
 
+    def _sorted(self, condition: str, parameters: Given, order: str, limit: int | None) -> Iterator[Row]:
+        """Read with one statement. With pages, a write between two of them could repeat or skip a pair."""
+        # without the aliases, ORDER BY would take a table's own column ``value`` for the output column
+        columns = f"{self._key_column} AS kvql_key, {self._value_column} AS kvql_value"
+        statement = f"SELECT {columns} WHERE {condition} ORDER BY {order}\n, {self._key_column}"
+        if limit is not None:
+            statement += f" LIMIT {min(limit, INTEGER_MAX)}"
+        rows = self._call(_fetch_sorted, statement, parameters, bool(self._value_encoding), writes=False)
+        for row in rows:  # noqa: RUF100, UP028 - the version for tasks cannot use ``yield from``
+            yield row
+
     def _keys(self, prefix: str = "") -> Iterator[K]:
-        return (self._listed_key(key) for (key,) in self._scan_prefix("key", prefix))
+        return (self._listed_key(key) for (key,) in self._scan_prefix(self._key_column, prefix))
 
     def _items(self, prefix: str = "") -> Iterator[tuple[K, V]]:
         return (
             (self._listed_key(key), self._value_for(key, value))
-            for key, value in self._scan_prefix("key, value", prefix)
+            for key, value in self._scan_prefix(self._pair_columns, prefix)
         )
 
     def _scan_prefix(self, columns: str, prefix: str) -> Iterator[Row]:
         if not checked_prefix(prefix):
-            return self._scan(columns, "key > ''", None)
+            return self._scan(columns, f"{self._key_column} > ''", None)
         if not self._any_keys:
-            return self._scan(columns, "key LIKE ?", [pattern_of(prefix)])
+            return self._scan(columns, f"{self._key_column} LIKE ?", [pattern_of(prefix)])
         from kvql.mapping.any_keys import stored_prefix
 
-        rows = self._scan(columns, "key LIKE ?", [pattern_of(stored_prefix(prefix))])
+        rows = self._scan(columns, f"{self._key_column} LIKE ?", [pattern_of(stored_prefix(prefix))])
         return (row for row in rows if self._is_below(row[0], prefix))
 
     def _is_below(self, stored_key: str, prefix: str) -> bool:
@@ -400,13 +472,16 @@ class Pairs(ABC, OfTypes[V, K]):
         key = self._listed_key(stored_key)
         return key.startswith(prefix) if isinstance(key, str) else not prefix
 
-    def _scan(self, columns: str, condition: str, parameters: Given) -> Iterator[Row]:
+    def _scan(self, columns: str, condition: str, parameters: Given, total: int | None = None) -> Iterator[Row]:
         """Read a page at a time, so that a slow loop holds no connection and meets no statement timeout."""
         after = ""  # the first page has no parameter of ours, which could take the place of a forgotten one
         given = parameters
         limit = min(self._first_page_rows, PAGE_ROWS)
-        while True:
-            statement = f"SELECT {columns} WHERE {condition}{after} ORDER BY key LIMIT {limit}"
+        left = INTEGER_MAX if total is None else total
+        while left:
+            limit = min(limit, left)
+            left -= limit
+            statement = f"SELECT {columns} WHERE {condition}{after} ORDER BY {self._key_column} LIMIT {limit}"
             rows = self._call(_fetch, statement, given, bool(self._value_encoding), writes=False)
             for row in rows:  # noqa: RUF100, UP028 - the version for tasks cannot use ``yield from``
                 yield row
@@ -416,10 +491,10 @@ class Pairs(ABC, OfTypes[V, K]):
             limit = min(1 + limit * _PAGE_BYTES // (size + 1), 4 * limit, PAGE_ROWS)
             if isinstance(parameters, Mapping):
                 given = {**parameters, "kvql_last_key": rows[-1][0]}
-                after = " AND key > :kvql_last_key"
+                after = f" AND {self._key_column} > :kvql_last_key"
             else:
                 given = [*(parameters or ()), rows[-1][0]]
-                after = f" AND key > ?{len(given)}"
+                after = f" AND {self._key_column} > ?{len(given)}"
 
     def update(self, other: Any = (), /, **more: V) -> None:
         """Store many pairs, committing up to 1,000 at a time.
@@ -452,8 +527,8 @@ class Pairs(ABC, OfTypes[V, K]):
     def history(self, key: K) -> list[HistoryEntry]:
         """Return the committed changes to a pair that are still in the history, oldest first."""
         statement = (
-            "SELECT key.revision, key.updated_at, key.updated_by, key.event, value "
-            f"FROM HISTORY OF {self._name} WHERE key = ? ORDER BY key.revision"
+            f"SELECT key.revision, key.updated_at, key.updated_by, key.event, {self._value_column} "
+            f"FROM HISTORY OF {self._name} WHERE {self._key_column} = ? ORDER BY key.revision"
         )
         text = self._stored_key(key)
         rows = self._value_rows(statement, [text], writes=False)
@@ -465,7 +540,7 @@ class Pairs(ABC, OfTypes[V, K]):
     def _earlier_value(self, key: str, stored: Any) -> Any:
         """Decode a value of the history. One that does not fit must not hide the revision that the user would undo."""
         try:
-            return self._value_for(key, stored)
+            return self._value_for(key, stored, Holder.HISTORY)
         except errors.DataError as e:
             if not self._value_encoding:
                 raise
@@ -507,25 +582,60 @@ class _JsonCursor(Cursor):
 
 
 def _fetch(
-    connection: Connection, statement: str | ast.Statement, parameters: Given, keeps_json: bool = False
+    connection: Connection,
+    statement: str | ast.Statement,
+    parameters: Given,
+    keeps_json: bool = False,
+    *,
+    is_sorted: bool = False,
 ) -> list[Row]:
     cursor = (_JsonCursor(connection) if keeps_json else connection).execute(statement, parameters)
     cursor.row_factory = None  # the program may have set one on the connection that it has borrowed
     rows = [] if cursor.columns is None else cursor.fetchall()
-    if keeps_json and not rows:
+    if (keeps_json and not rows) or is_sorted:
         _warn_of_absent_fields(cursor.notices)
     return rows
 
 
+_fetch_sorted: Final = partial(_fetch, is_sorted=True)
+
+
 def _warn_of_absent_fields(notices: Iterable[Notice]) -> None:
-    """Explain an empty result of ``find``. The objects can have a field that their stored values lack."""
-    hint = "a condition sees neither the default of a new field, nor the inside of a pickle"
+    """Explain an empty or unsorted result of ``find``. The objects can have a field that their stored values lack."""
+    hint = "SQL sees neither the default of a new field, nor the inside of a pickle"
     absent = [one for one in notices if one.message.startswith(ABSENT_FIELD) and one.severity == "NOTICE"]
     warn([Notice(one.message, hint, errors.DOUBT) for one in absent], None)
 
 
 def _is_plain_namespace(connection: Connection, name: str) -> bool:
     return connection._client.is_plain_namespace(name)
+
+
+def _declared_columns(connection: Connection, quoted_name: str) -> tuple[tuple[str, str], ...]:
+    """Return the name and type of each column of a table. Return none for a namespace or a view."""
+    from kvql.syntax.parsing import parse_statement
+    from kvql.values.sql_types import SQL_TYPES
+
+    show = f"SHOW CREATE TABLE {quoted_name}"
+    try:
+        if connection.transaction_state == "none":
+            rows = _fetch(connection, show, ())
+        else:
+            with connection.transaction():  # an error must not abort the caller's transaction
+                rows = _fetch(connection, show, ())
+        definitions = [parse_statement(text) for (text,) in rows]
+    except (
+        errors.ProgrammingError,
+        errors.DataError,
+        errors.NotSupportedError,
+    ):  # it's absent, or the user can't see it
+        return ()
+    fields = [field for one in definitions if isinstance(one, ast.CreateNamespace) for field in one.fields]
+    columns = []
+    for field in fields:
+        type_name = field.type.name.rstrip("[]")  # the items of an array are converted in the same way
+        columns.append((field.name.text, SQL_TYPES[type_name].name if type_name in SQL_TYPES else type_name))
+    return tuple(columns)
 
 
 def _warn_of_loss(key: str, value: object, encoder: object) -> None:

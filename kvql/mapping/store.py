@@ -226,6 +226,7 @@ class Store(Pairs[V, K], MutableMapping[K, V]):
         if state[5:]:
             self._set_coding(*state[5:])
         self._set_up(*state[:4])  # the pickles of earlier releases have no encoder and decoder
+        self._name_columns()
         if state[4:] and state[4] is not None:
             self._add_replica(state[4])  # the first read loads it
 

@@ -8,7 +8,8 @@ object that it writes, so each is read back first.
 from __future__ import annotations
 
 import math
-from collections.abc import Iterator, Mapping
+import re
+from contextlib import suppress
 from datetime import UTC, datetime, time
 from decimal import Decimal
 from enum import Enum
@@ -19,63 +20,120 @@ import msgspec
 
 from kvql import errors
 from kvql.language.names import resembles_summary
-from kvql.mapping.libraries import library_for, reason_of
+from kvql.mapping.coding import Holder, Place
+from kvql.mapping.comparison import field_differences, fill_defaults, inequalities, is_identical
+from kvql.mapping.drift.monitor import DriftMonitor
+from kvql.mapping.libraries import MISFITS, Msgspec, Pydantic, library_for, reason_of
+from kvql.mapping.table_rows import TableRows, is_stored_as_row
 from kvql.values import Json, display, from_python
 from kvql.values.scalars import plain_scalar
-from kvql.values.texts import quote
 
 _PLAIN: Final = frozenset({str, int, bool, type(None)})
-_MISFITS: Final = (
-    ValueError,
-    TypeError,
-    AttributeError,
-    ArithmeticError,
-    RecursionError,
-    msgspec.MsgspecError,
-    errors.Error,
-)
+_FLOAT: Final = frozenset({float})
+_INDEX: Final = re.compile(r"\[[^]]*\]")
+_MISFIT_HINT: Final = "correct it with UPDATE, or give a new field a default; without type=, you can read it as it is"
+_NOWHERE: Final = Place(Holder.HISTORY, "")
 
 
 class Converter:
-    """Converts the values of one type. Raise ``TypeError`` if no library supports it."""
+    """Converts the values of one type that are stored in one place. Raise ``TypeError`` if no library supports it."""
 
-    def __init__(self, kind: Any) -> None:
+    def __init__(self, kind: Any, place: Place = _NOWHERE, library: Msgspec | Pydantic | None = None) -> None:
         self.type: Final = kind
         self._name = kind.__qualname__ if isinstance(kind, type) else repr(kind)
-        self._library = library_for(kind)
+        self._library = library or library_for(kind)
+        if place.columns and not is_stored_as_row(self._library.layout, dict(place.columns)):
+            place = place._replace(columns=())
+        self.place: Final = place
+        self._rows = TableRows(self._library.layout, dict(place.columns)) if place.columns else None
+        self._drift: DriftMonitor | None = None
+        self._others: dict[Place, Converter] = {}
+        self._doubts: set[str] = set()
 
     def __reduce__(self) -> tuple[Any, ...]:
-        return Converter, (self.type,)
+        return Converter, (self.type, self.place)
+
+    def at(self, place: Place) -> Converter:
+        """Return the converter for values of the same type in another place."""
+        if place not in self._others:
+            self._others[place] = Converter(self.type, place, self._library)
+        return self._others[place]
+
+    def _monitor(self) -> DriftMonitor:
+        """Create the monitor on first use: a pydantic model can refer to classes that are defined after ``open``."""
+        if self._drift is None:
+            self._drift = DriftMonitor(self._name, self._library.layout, self.place, self._load, self._dump)
+        return self._drift
 
     def encode(self, value: Any) -> Any:
         """Return the parameter that stores ``value``. Raise 22023 if it would not come back equal."""
         try:
-            read = self._load(self._dump(value))
-            reason = next(_differences(value, read, "$"), "")
-            if not reason:
-                return self._dump(read)  # it has the declared types, such as 5.0 where 5 was given for a float
-        except _MISFITS as e:
-            reason = reason_of(e)
-        raise errors.error(
-            errors.INVALID,
-            f"cannot store this {type(value).__name__} as {self._name}: {reason}",
-            hint="pass a value that fits type=; to store any object, use pickle=True instead",
-        )
+            stored = self._dump(value)
+            read = self._load(stored)
+            if not ((value == read) is True and is_identical(value, read)):
+                stored = self._dump_copy(value, read)
+        except MISFITS as e:
+            raise errors.error(
+                errors.INVALID,
+                f"cannot store this {type(value).__name__} as {self._name}: {reason_of(e)}",
+                hint="pass a value that fits type=; to store any object, use pickle=True instead",
+            ) from None
+        if self._rows is None or type(stored) is not Json:
+            return stored
+        for change in self._rows.zone_changes(read):
+            self._doubt(change)
+        return self._rows.row(stored, read)
+
+    def _dump_copy(self, value: Any, read: Any) -> Any:
+        """Check a copy that isn't identical, and return its document. That has the declared types and all defaults."""
+        # a cache hit must return the same as the call, so a result can't do without its excluded fields
+        allows_excluded = self.place.holder is not Holder.RESULT
+        if reason := next(inequalities(value, read, allows_excluded=allows_excluded), ""):
+            raise ValueError(reason)
+        fill_defaults(read)
+        stored = self._dump(read)
+        with suppress(*MISFITS):  # the fields that == leaves out may be impossible to compare
+            reason = next(field_differences(value, read), "")
+        if reason:
+            hint = "declare the type that the field really has; to store any object, use pickle=True instead"
+            self._doubt(f"this {type(value).__name__} loses data as {self._name}: {reason}\nHINT: {hint}")
+        return stored
+
+    def _doubt(self, message: str) -> None:
+        """Warn once about each field, however many items of a list have it."""
+        from kvql.client.doubts import advise
+
+        subject = _INDEX.sub("", message)
+        if subject not in self._doubts:
+            advise(errors.DoubtWarning(message))
+            self._doubts.add(subject)  # not if the warning is an error, because then every such write must fail
 
     def decode(self, stored: Any, key: str = "") -> Any:
         """Return the object for a ``Json``, or for a value from a cursor. Raise 22P02 if it does not fit."""
         try:
-            value = self._load(stored)
-            if type(stored) is Json and stored.text.startswith('{"collection": '):
+            if type(stored) is not Json:
+                if type(stored) not in (dict, list):
+                    return self._library.convert(stored)
+                stored = Json.dump(stored)
+            if self._rows is not None:
+                stored = self._rows.document(stored)
+            text = stored.text
+            value = self._library.parse(text)
+            if text[2:3] == "c" and text.startswith('{"collection": '):  # the first test is faster
                 self._refuse_summary(stored, value)
+        except MISFITS as e:
+            migration = self._monitor().hint_for_error(stored, key) if type(stored) is Json else None
+            message = f"{self.place.subject(key)} does not fit {self._name}: {reason_of(e)}"
+            raise errors.error(errors.BAD_CAST, message, hint=migration or _MISFIT_HINT) from e
+        drift = self._drift or self._monitor()
+        try:
+            drift.fast_check(text)
+        except msgspec.MsgspecError:
+            pass
+        else:
             return value
-        except _MISFITS as e:
-            subject = f"the value of {quote(key)}" if key else "a stored value"
-            raise errors.error(
-                errors.BAD_CAST,
-                f"{subject} does not fit {self._name}: {reason_of(e)}",
-                hint="correct it with UPDATE, or give a new field a default; without type=, you can read it as it is",
-            ) from e
+        drift.check(stored, value, key)
+        return value
 
     def _refuse_summary(self, stored: Json, value: Any) -> None:
         """A class whose fields all have defaults would accept the summary of a collection."""
@@ -122,6 +180,8 @@ def _document(value: Any, path: str) -> Any:
     if isinstance(value, dict):
         return {_name(name): _document(item, f"{path}.{name}") for name, item in value.items()}
     if isinstance(value, list | tuple):
+        if len(value) > 8 and _FLOAT.issuperset(map(type, value)) and math.isfinite(sum(value)):
+            return value  # a vector would take much longer item by item
         return [_document(item, f"{path}[{at}]") for at, item in enumerate(value)]
     if isinstance(value, datetime):
         if value.utcoffset() is None:
@@ -140,40 +200,3 @@ def _document(value: Any, path: str) -> Any:
 
 def _name(name: Any) -> str:
     return str(_document(name, "") if isinstance(name, datetime | time | bytes) else name)
-
-
-def _differences(given: Any, read: Any, path: str) -> Iterator[str]:
-    """Yield the places at which an object has changed. Classes without ``==`` are compared by their attributes."""
-    if (given == read) is True or _is_equivalent(given, read):
-        return
-    if type(given) is not type(read):
-        yield f"{type(given).__name__} would come back as {type(read).__name__} - at `{path}`"
-        return
-    before = _parts(given)
-    after = _parts(read)
-    if not before:
-        yield f"{type(given).__name__} would come back changed - at `{path}`"
-    for step in before | after:
-        if step in before and step in after:
-            yield from _differences(before[step], after[step], path + step)
-        else:
-            yield f"a part would be {'lost' if step in before else 'added'} - at `{path}{step}`"
-
-
-def _is_equivalent(given: Any, read: Any) -> bool:
-    """Cover what ``==`` misses: NaN, numpy's numbers, and times in the hour that daylight saving repeats (PEP 495)."""
-    if isinstance(given, datetime) and isinstance(read, datetime):
-        return bool(given.tzinfo and read.tzinfo) and not given - read
-    plain = plain_scalar(given)
-    return isinstance(plain, int | float) and (plain == read or (plain != plain and read != read))
-
-
-def _parts(value: Any) -> dict[str, Any]:
-    if isinstance(value, Mapping):
-        return {f"[{name!r}]": item for name, item in value.items()}
-    if isinstance(value, list | tuple):
-        return {f"[{at}]": item for at, item in enumerate(value)}
-    slots = [name for cls in type(value).__mro__ for name in vars(cls).get("__slots__", ())]
-    names = [*getattr(value, "__dict__", ()), *slots]
-    ignored = ("__dict__", "__weakref__", "__orig_class__", "__pydantic_fields_set__")
-    return {f".{name}": getattr(value, name, None) for name in names if name not in ignored}

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable
+from contextlib import suppress
 from datetime import datetime, timedelta
 from decimal import Decimal
 from functools import lru_cache, partial
@@ -113,6 +114,30 @@ def check_condition(condition: str) -> None:
     from kvql.syntax.parsing import parse_expression
 
     parse_expression(condition)
+
+
+@lru_cache(maxsize=64)
+def check_order(order: str) -> None:
+    """Raise 42601 unless the text is a list of sort keys, so that it cannot change the statement around it."""
+    from kvql import ast, errors
+    from kvql.syntax.parsing import parse_statement
+    from kvql.values.texts import shorten
+
+    with suppress(errors.ProgrammingError):
+        query = parse_statement(f"SELECT 1 ORDER BY {order}\n, key")
+        if isinstance(query, ast.Select) and query == ast.Select(query.items, order_by=query.order_by):
+            return
+    hint = 'write what follows ORDER BY, such as "total DESC, name", and pass a limit as limit='
+    raise errors.error(errors.SYNTAX, f"invalid order_by: {shorten(order)}", hint=hint)
+
+
+def check_limit(limit: object) -> None:
+    if limit is None:
+        return
+    if not isinstance(limit, int) or isinstance(limit, bool):
+        raise TypeError(f"limit must be int or None, not {type(limit).__name__}")
+    if limit < 0:
+        raise ValueError("limit must not be negative")
 
 
 def is_number(value: object) -> bool:

@@ -10,7 +10,7 @@ from contextlib import suppress
 from datetime import timedelta
 from functools import cached_property, partial
 from types import TracebackType
-from typing import Any, Final, Generic, Self
+from typing import Any, Final, Generic, Self, cast
 
 from kvql import errors
 from kvql._async.connection import AsyncConnection
@@ -165,6 +165,8 @@ class AsyncJob(Generic[V]):
         """The value that was pushed. It is decoded on first use, so that decoding errors occur in the job's block."""
         coding = self._table.coding
         stored = unwrapped(self._stored)
+        if coding.converter is not None:
+            return cast(V, coding.decode(stored, str(self.id)))
         value: V = coding.decode(stored if coding.encoding else to_python(stored))
         return value
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any, Generic, Protocol, TypeVar
 
 from kvql.language.names import in_quotes
-from kvql.mapping.coding import Coding
+from kvql.mapping.coding import Coding, Holder, Place
 
 B = TypeVar("B")
 
@@ -24,7 +24,7 @@ class JobTable(Generic[B]):
         self.backend = store._backend
         self.name = name
         self.quoted_name = in_quotes(name)
-        self.coding = coding
+        self.coding = coding.at(Place(Holder.QUEUE, name))
 
     def __reduce__(self) -> tuple[Any, ...]:
         """Let queues and jobs be sent to other processes, where the copy of the store has its own backend."""

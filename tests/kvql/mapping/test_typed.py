@@ -178,7 +178,8 @@ def test_the_users_classes_stay_as_they_are():
 def test_a_new_field_needs_only_a_default():
     with kvql.open(":memory:", type=Order) as store, store.connection() as con:
         con.execute("PUT a ?", [{"total": 5}])
-        assert store["a"] == Order(Decimal(5), [])
+        with pytest.warns(kvql.DoubtWarning, match='lacks "counts"'):
+            assert store["a"] == Order(Decimal(5), [])
 
 
 @pytest.mark.parametrize(

@@ -1,0 +1,127 @@
+r"""Adapt the documents of ``type=`` to a table, whose columns convert the values that they receive.
+
+| column      | the row has              | the class needs        |
+|-------------|--------------------------|------------------------|
+| `interval`  | `"1 day 2 hours"`        | `"P1DT7200S"`          |
+| `timestamp` | `"2026-01-02T12:00:00Z"` | no time zone           |
+| `bytea`     | `"\\x6162"`              | `"x'6162'"`            |
+| any         | no field, for NULL       | `null`                 |
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Mapping
+from datetime import datetime, timedelta
+from functools import partial
+from typing import Any, Final
+
+import msgspec
+
+from kvql.language.names import in_quotes
+from kvql.mapping.layouts import Field, Layout, Leaf, Record, Values, alternatives, parts_of
+from kvql.values import Json
+from kvql.values.intervals import spelt_interval
+
+_NULL: Final = msgspec.Raw(b"null")
+_members: Final = msgspec.json.Decoder(dict[str, msgspec.Raw]).decode
+
+
+def _duration(text: str) -> str:
+    interval = spelt_interval(text)
+    return str(msgspec.to_builtins(timedelta(interval.days, interval.seconds, interval.microseconds)))
+
+
+_READERS: Final[dict[tuple[str, str], Callable[[str], str]]] = {
+    ("interval", "timedelta"): _duration,
+    ("timestamp", "datetime"): lambda text: text.removesuffix("Z"),
+    ("bytea", "bytes"): lambda text: "x'" + text.removeprefix("\\x") + "'",
+}
+"""The conversions, by the type of the column and the kind of the field."""
+
+
+def is_stored_as_row(layout: Layout, columns: Mapping[str, str]) -> bool:
+    """Return whether the fields of an object are the columns. Otherwise the object is in a column called ``value``."""
+    names = [name for one in alternatives(layout) if isinstance(one, Record) for name in one.fields]
+    return "value" not in columns or any(name in columns for name in names)
+
+
+class TableRows:
+    """Converts between rows and documents. ``columns`` gives the type of each column, such as ``timestamp``."""
+
+    def __init__(self, layout: Layout, columns: Mapping[str, str]) -> None:
+        members = alternatives(layout)
+        records = [one for one in members if isinstance(one, Record)]
+        self._readers: dict[str, Callable[[Any], Any]] = {}
+        self._zones: dict[str, bool] = {}
+        """For each column of times, whether they come back with a time zone."""
+        self._binary: list[str] = []
+        self._attributes: dict[str, str] = {}
+        self._nulls: dict[str, msgspec.Raw] = {}
+        self._unused: list[str] = []
+        for name, column_type in columns.items():
+            fields = [one.fields[name] for one in records if name in one.fields]
+            fields += [Field(name, one.item, is_omitted=True) for one in members if isinstance(one, Values)]
+            if fields:
+                self._add_column(name, column_type, fields[0], is_shared=len(fields) == len(records))
+            if len(fields) < len(records):
+                self._unused.append(name)
+
+    def _add_column(self, name: str, column_type: str, field: Field, *, is_shared: bool) -> None:
+        kinds = {part.kind for part in parts_of(field.layout) if isinstance(part, Leaf)}
+        self._attributes[name] = str(field.attribute)
+        for kind in kinds:
+            if reader := _READERS.get((column_type, kind)):
+                self._readers[name] = partial(_each_text, reader)
+        if column_type in ("timestamp", "timestamptz") and "datetime" in kinds:
+            self._zones[name] = column_type == "timestamptz"
+        if column_type == "bytea" and "bytes" in kinds:
+            self._binary.append(name)
+        if is_shared and not field.is_omitted and (field.is_required or field.default is None):
+            self._nulls[name] = _NULL
+
+    def document(self, row: Json) -> Json:
+        """Return the document for a row. Its text is only good for parsing, because its spacing differs."""
+        members: dict[str, Any] = self._nulls | _members(row.text)
+        for name in self._unused:
+            if members.get(name) == _NULL:  # there is nothing to lose
+                del members[name]
+        for name, reader in self._readers.items():
+            if name in members:
+                members[name] = reader(msgspec.json.decode(members[name]))
+        return Json(msgspec.json.encode(members).decode())
+
+    def row(self, document: Json, value: Any) -> Json:
+        """Return the row for the document of the object ``value``."""
+        if not self._binary:
+            return document
+        members = document.load()
+        for name in self._binary:
+            if name in members:
+                members[name] = _hex(self._field(value, name))
+        return Json.dump(members)
+
+    def zone_changes(self, value: Any) -> Iterator[str]:
+        """Describe the times in an object that would gain or lose their time zone."""
+        for name, has_zone in self._zones.items():
+            field = self._field(value, name)
+            for moment in field if isinstance(field, list | tuple | set | frozenset) else [field]:
+                if isinstance(moment, datetime) and (moment.utcoffset() is not None) != has_zone:
+                    change = "in UTC, although it has no time zone" if has_zone else "in UTC, without its time zone"
+                    remedy = "timestamp" if has_zone else "timestamptz"
+                    yield f"the time in {in_quotes(name)} will come back {change}; declare the column as {remedy}"
+
+    def _field(self, value: Any, name: str) -> Any:
+        attribute = self._attributes[name]
+        return value.get(attribute) if isinstance(value, Mapping) else getattr(value, attribute, None)
+
+
+def _each_text(convert: Callable[[str], str], stored: Any) -> Any:
+    if type(stored) is list:
+        return [_each_text(convert, item) for item in stored]
+    return convert(stored) if type(stored) is str else stored
+
+
+def _hex(field: Any) -> Any:
+    if isinstance(field, list | tuple | set | frozenset):
+        return list(map(_hex, field))
+    return "\\x" + field.hex() if isinstance(field, bytes | bytearray) else field

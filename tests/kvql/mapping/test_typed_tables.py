@@ -1,0 +1,149 @@
+"""A dict with ``type=`` on a table, and ``find`` with an order and a limit."""
+
+import pickle
+from datetime import UTC, date, datetime, timedelta
+from decimal import Decimal
+
+import pytest
+
+import kvql
+from tests.kvql.mapping.test_changed_classes import LIBRARIES, doubts_of, make, run_advice
+
+NAIVE = datetime(2026, 1, 2, 12, 0, 0, 5)
+COLUMNS = {
+    "key": ("text", str, "own"),
+    "value": ("int", int, 5),
+    "term": ("interval", timedelta, timedelta(400, 3, 5)),
+    "terms": ("interval[]", list[timedelta], [timedelta(-1, 7, 1), timedelta(), timedelta(hours=1)]),
+    "naive": ("timestamp", datetime, NAIVE),
+    "aware": ("timestamptz", datetime, NAIVE.replace(tzinfo=UTC)),
+    "day": ("date", date, NAIVE.date()),
+    "data": ("bytea", bytes, b"a\\b"),
+    "total": ("numeric", Decimal, Decimal("1.50")),
+    "note": ("text", str | None, None),
+}
+
+
+def create(target, columns):
+    with kvql.connect(**target, autocommit=True) as con:
+        con.execute(f"CREATE TABLE things ({columns}) WITH (keys = 'text')")
+
+
+def thing(target, library):
+    create(target, ", ".join(f"{name} {column[0]}" for name, column in COLUMNS.items()))
+    cls = make(library, **{name: column[1] for name, column in COLUMNS.items()})
+    return cls, cls(**{name: column[2] for name, column in COLUMNS.items()})
+
+
+@pytest.mark.long
+@pytest.mark.filterwarnings("error::kvql.DoubtWarning")
+@pytest.mark.parametrize("library", LIBRARIES)
+def test_every_operation_works_on_a_table(target, library):
+    cls, value = thing(target, library)
+    with kvql.open(**target, namespace="things", type=cls) as store:
+        store["a"] = value
+        store.update(b=value, c=value)
+        assert store.add("d", value)
+        assert store.add("e", value, ttl=60)
+        assert not store.add("a", value)
+        assert list(store) == list("abcde")
+        assert "a" in store
+        assert "own" not in store
+        assert store.touch("a", 60)
+        assert store.ttl("a")
+        assert store.count(prefix="a") == 1
+        read = [store["a"], store.setdefault("f", value), store.get_many(["b"])["b"], *store.values(prefix="c")]
+        read += [store.history("a")[0].value, store.pop("b"), store.popitem()[1]]
+        read += dict(store.find("key = 'own' AND term > INTERVAL '1 day'", limit=1)).values()
+        assert read == 8 * [value]
+        assert store.delete("c")
+        with store.connection() as con:
+            assert con.execute("SELECT DISTINCT data FROM things").fetchall() == [(b"a\\b",)]
+            con.execute("UPDATE things SET value = 9, term = '-1 days +02:00:00' WHERE key.key = 'e'")
+        assert store["e"].term == timedelta(hours=-22)
+        assert list(dict(store.find(order_by="value DESC"))) == ["e", "d", "f"]
+
+
+def test_a_pickled_dict_still_knows_its_table(tmp_path):
+    create({"target": tmp_path}, "key timestamp")
+    with kvql.open(tmp_path, namespace="things", type=dict[str, datetime]) as store:
+        store["a"] = {"key": NAIVE}
+        with pickle.loads(pickle.dumps(store)) as copy:  # noqa: S301 - our own bytes
+            assert dict(copy) == {"a": {"key": NAIVE}}
+
+
+async def test_asyncio(target):
+    cls, value = thing(target, "dataclass")
+    async with kvql.aio.open(**target, namespace="things", type=cls) as store:
+        assert await store.add("a", value)
+        assert [pair async for pair in store.find(order_by="term", limit=1)] == [("a", value)]
+
+
+@pytest.mark.parametrize(("column", "moment"), [("timestamp", NAIVE.replace(tzinfo=UTC)), ("timestamptz", NAIVE)])
+def test_a_column_that_changes_the_time_zone_warns(tmp_path, column, moment):
+    create({"target": tmp_path}, f"at {column}")
+    with kvql.open(tmp_path, namespace="things", type=(cls := make("dataclass", at=datetime))) as store:
+        [message] = doubts_of(lambda: store.update(a=cls(moment), b=cls(moment)))
+        assert "time zone" in message
+
+
+def test_a_changed_class_alters_the_table(tmp_path):
+    create({"target": tmp_path}, "n int, phone text, age int, note text")
+    cls = make("dataclass", n=int, mobile=(str, ""), note=(str | None, None), term=(timedelta, timedelta(1)))
+    with kvql.open(tmp_path, namespace="things", type=cls) as store:
+        with store.connection() as con:
+            con.execute("PUT a ?", [{"n": 1, "phone": "5", "age": 3}])
+        [message] = doubts_of(lambda: store["a"])
+        run_advice(store, message)
+    with kvql.open(tmp_path, namespace="things", type=cls) as store:
+        assert not doubts_of(lambda: store.set("a", store["a"]))
+        assert store["a"] == cls(1, "5")
+
+
+def test_objects_in_a_column_called_value_are_still_read(tmp_path):
+    create({"target": tmp_path}, "key text PRIMARY KEY, value jsonb")
+    with kvql.open(tmp_path, namespace="things", type=(cls := make("dataclass", n=int))) as store:
+        assert store.add("a", cls(1))
+        assert dict(store) == {"a": cls(1)}
+
+
+def test_a_table_can_replace_the_namespace_of_an_open_dict():
+    with kvql.open(":memory:", namespace="things", type=(cls := make("dataclass", key=datetime))) as store:
+        with store.connection() as con:
+            con.execute("DROP NAMESPACE things")
+            con.execute("CREATE TABLE things (key timestamp)")
+        store["a"] = cls(NAIVE)
+        assert store["a"] == cls(NAIVE)
+
+
+def test_find_sorts_and_limits(target, monkeypatch):
+    monkeypatch.setattr("kvql.mapping.pairs.PAGE_ROWS", 2)
+    with kvql.open(**target) as store:
+        store.update({key: {"total": total} for key, total in zip("abcde", [3, 10, 3, 1, 7], strict=True)})
+
+        def keys(*arguments, **options):
+            return "".join(key for key, _ in store.find(*arguments, **options))
+
+        assert keys("total > ?", [1], order_by="total DESC -- largest first") == "beac"
+        assert keys("total > :n", {"n": 1}, order_by="abs(total - :n), key DESC", limit=3) == "cae"
+        assert [keys(limit=limit) for limit in (0, 1, 3, 4, 2**70)] == ["", "a", "abc", "abcd", "abcde"]
+        assert keys(order_by="total", limit=0) == ""
+        with pytest.warns(kvql.DoubtWarning, match="no row has a field urgency"):
+            keys(order_by="urgency")
+
+
+@pytest.mark.parametrize(
+    ("options", "error"),
+    [
+        ({"order_by": "total LIMIT 1"}, kvql.ProgrammingError),
+        ({"order_by": "total; DELETE FROM main; SELECT 1"}, kvql.ProgrammingError),
+        ({"order_by": ""}, kvql.ProgrammingError),
+        ({"order_by": ["total"]}, TypeError),
+        ({"limit": "1"}, TypeError),
+        ({"limit": True}, TypeError),
+        ({"limit": -1}, ValueError),
+    ],
+)
+def test_find_checks_its_options_at_once(options, error):
+    with kvql.open(":memory:") as store, pytest.raises(error):
+        store.find("true", **options)
