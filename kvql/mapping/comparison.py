@@ -19,6 +19,7 @@ from kvql.values.scalars import plain_scalar
 _SCALARS: Final = frozenset({str, int, float, bool, type(None)})
 _SEQUENCES: Final = (list, tuple, deque)
 _NOT_STATE: Final = ("__dict__", "__weakref__", "__orig_class__", "__pydantic_fields_set__")
+_EXTRA: Final = "__pydantic_extra__"
 _ABSENT: Final = object()
 
 
@@ -28,7 +29,7 @@ def _declared(cls: Any) -> tuple[str, ...] | None:
     if dataclasses.is_dataclass(cls):
         return tuple(field.name for field in dataclasses.fields(cls))
     if hasattr(cls, "__pydantic_validator__"):
-        return (*cls.model_fields, *(["__pydantic_extra__"] if cls.model_config.get("extra") == "allow" else []))
+        return (*cls.model_fields, *([_EXTRA] if cls.model_config.get("extra") == "allow" else []))
     if hasattr(cls, "__attrs_attrs__"):
         return tuple(field.name for field in cls.__attrs_attrs__)
     fields: tuple[str, ...] | None = getattr(cls, "__struct_fields__", None)
@@ -47,41 +48,54 @@ def _excluded(value: Any) -> list[str]:
 
 def is_identical(given: Any, read: Any) -> bool:
     """Return True if the copy certainly has the same types and values in all fields, which is the usual case."""
+    try:
+        return _is_identical(given, read)
+    except (RecursionError, TypeError, ValueError):  # a field that ``==`` leaves out can hold anything, even a cycle
+        return False
+
+
+def _is_identical(given: Any, read: Any) -> bool:
     kind = type(given)
     if kind is not type(read):
         return False
     if kind in _SCALARS:
         return bool(given == read)
-    if kind is list or kind is tuple:
+    if (names := _declared(kind)) is not None:
+        attributes = getattr(read, "__dict__", None)
+        for name in names:
+            if attributes is not None and name not in attributes and name != _EXTRA:
+                return False  # see ``fill_defaults``
+            if not _is_identical(getattr(given, name, _ABSENT), getattr(read, name, _ABSENT)):
+                return False
+        return True
+    if isinstance(given, _SEQUENCES):
         if len(given) > 8 and _SCALARS.issuperset(types := list(map(type, given))):
             return types == list(map(type, read)) and bool(given == read)
-        return len(given) == len(read) and all(map(is_identical, given, read))
-    if kind is dict:
-        return is_identical(list(given), list(read)) and all(map(is_identical, given.values(), read.values()))
-    names = _declared(kind)
-    if names is None:
-        return not isinstance(given, Mapping | list | tuple | deque | set | frozenset) and (given == read) is True
-    attributes = getattr(read, "__dict__", None)
-    for name in names:
-        if attributes is not None and name not in attributes:
-            return False  # see ``fill_defaults``
-        if not is_identical(getattr(given, name, _ABSENT), getattr(read, name, _ABSENT)):
-            return False
-    return True
+        return len(given) == len(read) and all(map(_is_identical, given, read))
+    if isinstance(given, set | frozenset):
+        twins = {item: item for item in read}
+        return len(given) == len(read) and all(_is_identical(item, twins.get(item, _ABSENT)) for item in given)
+    if isinstance(given, Mapping):
+        return _is_identical(list(given), list(read)) and all(map(_is_identical, given.values(), read.values()))
+    return (given == read) is True
 
 
 def fill_defaults(value: Any) -> None:
     """Copy the defaults that an object only inherits from its class into the object, at every level.
 
     msgspec leaves the default of a missing dataclass field on the class, and then doesn't write that field."""
-    parts = _fields(value)
-    if dataclasses.is_dataclass(value) and hasattr(value, "__dict__"):
-        for step, item in parts.items():
-            if item is not _ABSENT:
-                vars(value).setdefault(step[1:], item)
-    for item in parts.values():
-        if type(item) not in _SCALARS:
-            fill_defaults(item)
+    waiting = [value]
+    seen = {id(value)}  # an excluded field can refer back to its parent
+    for part in waiting:  # the list grows
+        fields = _fields(part)
+        if dataclasses.is_dataclass(part) and not isinstance(part, type) and hasattr(part, "__dict__"):
+            for step, item in fields.items():
+                if item is not _ABSENT:
+                    vars(part).setdefault(step[1:], item)
+        for item in fields.values():
+            if type(item) not in _SCALARS and id(item) not in seen:
+                seen.add(id(item))
+                waiting.append(item)
 
 
 def inequalities(given: Any, read: Any, path: str = "$", *, allows_excluded: bool = True) -> Iterator[str]:
@@ -108,7 +122,7 @@ def inequalities(given: Any, read: Any, path: str = "$", *, allows_excluded: boo
 def field_differences(given: Any, read: Any, path: str = "$") -> Iterator[str]:
     """Yield the places at which the declared fields have changed, whatever the classes' ``==`` says."""
     if _declared(type(given)) is not None:
-        if type(given) is not type(read):
+        if _unparameterized(type(given)) is not _unparameterized(type(read)):
             yield _other_type(given, read, path)
             return
         before = _fields(given)
@@ -129,6 +143,11 @@ def field_differences(given: Any, read: Any, path: str = "$") -> Iterator[str]:
     for step, one, other in pairs:
         if not is_identical(one, other):
             yield from field_differences(one, other, path + step)
+
+
+def _unparameterized(cls: type) -> type:
+    """Return ``Box`` for pydantic's ``Box[int]``, which is a subclass with the same fields."""
+    return getattr(cls, "__pydantic_generic_metadata__", {}).get("origin") or cls
 
 
 def _other_type(given: Any, read: Any, path: str) -> str:

@@ -81,6 +81,7 @@ Layout: TypeAlias = Leaf | Items | Values | Choice | Record
 def parts_of(layout: Layout) -> Iterator[Layout]:
     """Yield the layout and everything inside it, once each."""
     found = [layout]
+    seen = {layout}
     for part in found:  # the list grows
         yield part
         match part:
@@ -92,7 +93,8 @@ def parts_of(layout: Layout) -> Iterator[Layout]:
                 inner = [one.layout for one in fields.values()]
             case _:
                 inner = []
-        found += [one for one in inner if one not in found]
+        found += [one for one in inner if one not in seen]
+        seen.update(inner)
 
 
 def alternatives(layout: Layout) -> list[Layout]:
