@@ -75,7 +75,9 @@ def sentences() -> Iterator[tuple[str, str]]:
 
 @pytest.mark.long
 def test_every_message_is_on_the_page() -> None:
-    prose = re.sub(r"^```.*?^```", "", PAGE, flags=re.MULTILINE | re.DOTALL)
+    # Messages that only etcd or MongoDB can cause are on the page of that engine.
+    engines = [(operations.DOCS / "reference" / name).read_text(encoding="utf-8") for name in ("etcd.md", "mongodb.md")]
+    prose = re.sub(r"^ *```.*?^ *```", "", "\n".join([PAGE, *engines]), flags=re.MULTILINE | re.DOTALL)
     spans = {re.sub(r"\s+", " ", span) for span in re.findall(r"`([^`]+)`", prose)}
     missing = sorted({text for _, text in sentences() if text not in spans})
     assert not missing, "not in the manual:\n" + "\n".join(missing)
