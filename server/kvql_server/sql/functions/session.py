@@ -111,7 +111,10 @@ def _advisory(name: str, call: Call, *key: int) -> Any:
 
 def _define_advisory(name: str, result: str, text: str) -> None:
     """Define a function for exclusive locks, and the same for shared ones."""
-    texts = {name: text, f"{name}_shared": f"Works like `{name}`, but for a lock that several sessions can hold at once."}
+    texts = {
+        name: text,
+        f"{name}_shared": f"Works like `{name}`, but for a lock that several sessions can hold at once.",
+    }
     for own, own_text in texts.items():
         entry = _help(f"{own}(key [, key])", own_text)
         signature = Signature([BIGINT, BIGINT], result, partial(_advisory, own), optional=1)
