@@ -17,31 +17,31 @@ COLUMNS_MAX: Final = 100
 _HEADING_MAX: Final = 28
 COMMANDS: Final = (
     ("help [TOPIC]", "explain a statement, function, type or error code: help put, help upper, help 23505"),
-    ("\\d [NAME]", "list the tables and namespaces with their columns, or describe one"),
-    ("\\di [TABLE]", "list the indexes"),
+    ("\\d [NAME]", "list tables and namespaces with their columns, or describe one"),
+    ("\\di [TABLE]", "list all indexes, or those on one table"),
     ("\\schema [TABLE]", "print the statements that create the tables and views"),
     ("\\diff [NAME] TIME", "show what has changed since an earlier time: \\diff orders 30m"),
-    ("\\comment [TEXT]", "give the next commits a comment, or none"),
-    ("\\e", "edit the last entry in your own editor; Ctrl-X Ctrl-E edits the current one"),
-    ("\\edit KEY", "change the value of a pair in your own editor"),
-    ("\\i FILE", "run the statements of a file"),
-    ("\\o [FILE]", "write the following results to a file; without FILE, show them again"),
-    ("SELECT … \\| PROGRAM", "pass a result to a program: SELECT key \\| sort -r"),
-    ("\\watch [N]", "repeat a query every N seconds until q, as in COUNT \\watch 2; alone, it repeats the last one"),
-    ("SELECT … \\gx", "show one result with a block for each row"),
+    ("\\comment [TEXT]", "attach a comment to your next commits; omit TEXT to stop"),
+    ("\\e", "open the last entry in your editor (Ctrl-X Ctrl-E opens the current one)"),
+    ("\\edit KEY", "edit a pair's value in your editor"),
+    ("\\i FILE", "run the statements in a file"),
+    ("\\o [FILE]", "send results to a file; omit FILE to send them to the screen again"),
+    ("SELECT … \\| PROGRAM", "pipe the result to a program: SELECT key \\| sort -r"),
+    ("\\watch [N]", "rerun a query (by default, the last one) every N seconds until you press q: COUNT \\watch 2"),
+    ("SELECT … \\gx", "show this result vertically, with one column per line"),
     ("\\format [NAME]", "show or set the output format: table, vertical, csv, tsv, json, jsonl, markdown, kvql, raw"),
-    ("\\last [NAME] [> FILE]", "show the last result whole, or in another format, or write it to a file"),
-    ("\\x", "switch between the formats vertical and table"),
-    ("\\timing", "start or stop showing how long each entry takes"),
-    ("\\multiline", "switch on or off that all SQL waits for its ;"),
-    ("\\vi", "switch between the editing keys of vi and Emacs"),
-    ("\\reconnect", "connect again"),
-    ("\\q, exit, Ctrl-D", "leave"),
+    ("\\last [NAME] [> FILE]", "show the last result in full or in another format, or save it to a file"),
+    ("\\x", "switch between the table and vertical formats"),
+    ("\\timing", "toggle whether the shell shows how long each entry takes"),
+    ("\\multiline", "toggle whether SQL statements must end with a semicolon"),
+    ("\\vi", "switch between vi and Emacs key bindings"),
+    ("\\reconnect", "reconnect to the store"),
+    ("\\q, exit, Ctrl-D", "exit the shell"),
 )
 """The commands of the shell."""
 TASKS: Final = (
-    ("see what is there", "\\d   or   \\d orders"),
-    ("use a namespace", "USE orders;"),
+    ("browse your data", "\\d   or   \\d orders"),
+    ("switch namespace", "USE orders;"),
     ("read and write", "PUT a 5; GET a; UPDATE a 6; DELETE a;"),
     ("find rows or pairs", "SELECT * WHERE city = 'Ulm';"),
     ("search all text", "SELECT * WHERE value::text LIKE '%Ulm%';"),
@@ -53,11 +53,11 @@ TASKS: Final = (
     ("watch changes", "WATCH orders;"),
     ("import a file", "IMPORT FROM 'a.csv' INTO orders KEY id;"),
     ("export to a file", "EXPORT orders TO 'orders.csv';"),
-    ("see a result whole", "\\last"),
-    ("cancel, leave", "Ctrl-C, Ctrl-D"),
+    ("see a full result", "\\last"),
+    ("cancel or exit", "Ctrl-C, Ctrl-D"),
     ("", ""),
-    ("explain a word", "help select, help upper, help 23505"),
-    ("list everything", "help statements, help commands,"),
+    ("look up a topic", "help select, help upper, help 23505"),
+    ("list all topics", "help statements, help commands,"),
     ("", "help functions, help types, help errors"),
 )
 """The most frequent tasks, each with the text to type. They fit on a screen of 60 columns and 20 lines."""
@@ -112,7 +112,7 @@ def listing(name: str, columns: int = COLUMNS_MAX) -> str | None:
     width = max(len(heading) for heading, text in entries if len(heading) <= _HEADING_MAX)
     return "\n".join(
         [
-            f"help {example} explains one of these:",
+            f"for details, type help and a name, as in help {example}:",
             *(_cut(f"  {heading:<{width}}  {text}".rstrip(), columns) for heading, text in entries),
         ]
     )

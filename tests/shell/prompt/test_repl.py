@@ -275,7 +275,7 @@ def test_help(shell: Shell) -> None:
         ("jsonb", "JSON\n  A JSON value is an object or array"),
         ("ilike", "[NOT] LIKE, [NOT] ILIKE\n"),
         ("ttl", "key.ttl\n"),
-        ("\\watch", "repeat a query"),
+        ("\\watch", "rerun a query"),
         ("count", "COUNT [FROM ns] [LIKE pattern]\n"),
         ("count", "\n\ncount(*)"),
     ):
