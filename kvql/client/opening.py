@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any, TypedDict
 
 from kvql import errors
 from kvql.protocol.origin import first_claims
+from kvql.support.imports import load
 from kvql.transport.target import Target, parse_target, with_login
 
 if TYPE_CHECKING:
@@ -88,7 +89,8 @@ def connect(
     An error is raised if the client can't connect or doesn't trust the certificate (08001), if the login fails (28P01),
     or if the package for embedded mode isn't installed (0A000). Opening a folder can raise other errors too.
     """
-    from kvql.client.sync import Client  # imported only when a connection is opened, because protobuf is slow to load
+    load("kvql.client.sync")  # only now, because protobuf is slow to load
+    from kvql.client.sync import Client
 
     parsed, folder = parse_target(target), folder_of(files)
     check_folder_options(parsed, read_only, sync, limits)

@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING, Final
 
 from kvql import ast
 from kvql.compiler import Given, compile_statement
+from kvql.support.imports import load
 from kvql.support.recent import Recent
 from kvql.v1 import kvql_pb2 as pb
 
@@ -82,6 +83,7 @@ class Texts:
         """
         if (known := self._known.get(text)) is not None:
             return known
+        load("kvql.parser")  # faster than the import alone, because it defers garbage collection
         from kvql.parser.scripts import only_statement, parse
 
         statement = only_statement(text, parse(text))

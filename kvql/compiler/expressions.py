@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from datetime import datetime
 from decimal import Decimal
-from typing import Any, Final, NamedTuple, assert_never
+from typing import Any, Final, assert_never
 
 from kvql import ast, errors
 from kvql.ast.subscripts import follows_slice, has_open_start
@@ -20,6 +20,7 @@ from kvql.language.names import USER
 from kvql.node import changed
 from kvql.protocol.codec import encode_values
 from kvql.span import Span
+from kvql.support.records import NamedTuple
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json, as_json, from_python
 

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import TYPE_CHECKING, Final
 
 from kvql import ast, errors
 from kvql.language.full_names import BesideWith
+from kvql.support.records import NamedTuple
 
 if TYPE_CHECKING:
     from kvql.language.dialects import Dialect

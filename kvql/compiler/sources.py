@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from typing import Any, Final, NamedTuple, assert_never
+from typing import Any, Final, assert_never
 
 from kvql import ast, errors
 from kvql.compiler.expressions import compile_expression, note_type
 from kvql.compiler.operands import WITH_FILES, name_of, table_of
 from kvql.compiler.parameters import Parameters, encodable
 from kvql.node import found
+from kvql.support.records import NamedTuple
 from kvql.v1 import kvql_pb2 as pb
 
 From = ast.FromItem | ast.Values | ast.Combined | ast.Summary

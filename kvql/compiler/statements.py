@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable
-from typing import Any, Final, NamedTuple, cast
+from typing import Any, Final, cast
 
 from kvql import ast, errors
 from kvql.compiler.expressions import encode_constants
@@ -17,6 +17,7 @@ from kvql.compiler.parameters import Given, Parameters, encodable, key_of, ttl_m
 from kvql.errors import Error
 from kvql.language.dialects import KVQL
 from kvql.node import Node, found
+from kvql.support.records import NamedTuple
 from kvql.v1 import kvql_pb2 as pb
 
 

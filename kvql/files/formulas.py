@@ -9,17 +9,19 @@ from __future__ import annotations
 import re
 from typing import Final
 
+from kvql.support.patterns import lazy_pattern
+
 SIGNS: Final = "=+-@\t\r\n＝＋－＠"
-_FORMULA: Final = re.compile(f"'*[{re.escape(SIGNS)}]").match
+_FORMULA: Final = lazy_pattern(f"'*[{re.escape(SIGNS)}]")
 
 
 def is_formula(text: str) -> bool:
     """Return whether a text needs an apostrophe."""
-    return _FORMULA(text) is not None
+    return _FORMULA.match(text) is not None
 
 
 def unescaped(cell: str) -> str:
-    return cell[1:] if cell[:1] == "'" and _FORMULA(cell) else cell
+    return cell[1:] if cell[:1] == "'" and _FORMULA.match(cell) else cell
 
 
 def is_text_formula(cell: str) -> bool:

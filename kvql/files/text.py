@@ -14,9 +14,10 @@ from typing import BinaryIO, Final
 
 from kvql import errors
 from kvql.errors import Error
+from kvql.support.patterns import lazy_pattern
 
 CHUNK_BYTES: Final = 1 << 18
-_LONE_CR: Final = re.compile("\r(?!\n)")
+_LONE_CR: Final = lazy_pattern("\r(?!\n)")
 _MARKS: Final = (
     (codecs.BOM_UTF32_LE, "UTF-32-LE"),  # it begins with the mark of UTF-16
     (codecs.BOM_UTF32_BE, "UTF-32-BE"),

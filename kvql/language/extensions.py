@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import re
-from typing import Final, NamedTuple
+from typing import Final
 
 from kvql import errors
+from kvql.support.records import NamedTuple
 
 
 class Extension(NamedTuple):

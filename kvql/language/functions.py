@@ -7,7 +7,8 @@ from __future__ import annotations
 
 from enum import StrEnum
 from functools import cache
-from typing import NamedTuple
+
+from kvql.support.records import NamedTuple
 
 
 class Kind(StrEnum):

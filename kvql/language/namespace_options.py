@@ -7,8 +7,9 @@ an export or a copy carries the option. ``docs/internals/recipes.md`` explains h
 from __future__ import annotations
 
 from datetime import timedelta
-from typing import Any, Final, Literal, NamedTuple
+from typing import Any, Final, Literal
 
+from kvql.support.records import NamedTuple
 from kvql.values import display
 from kvql.values.limits import LARGE_VALUE_BYTES_MAX
 

@@ -14,12 +14,13 @@ from __future__ import annotations
 import re
 from collections.abc import Callable
 from functools import cache
-from typing import Any, Final, NamedTuple
+from typing import Any, Final
 
 from kvql.ast import Put, Upsert
 from kvql.parser.matching import known, total
 from kvql.parser.tables import BETWEEN
 from kvql.span import Span
+from kvql.support.records import NamedTuple
 from kvql.values import bare_values, sum_in
 
 WINDOW_MAX: Final = 1 << 16

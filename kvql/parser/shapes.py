@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Sequence
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import TYPE_CHECKING, Any, Final
 
 from kvql.parser import loop
 from kvql.parser.loop import BUILD, BUILD_ONE, LIST, MORE, NONE, PASS, RECIPES, TUPLE
@@ -30,6 +30,7 @@ from kvql.parser.tables import (
     scans_words,
 )
 from kvql.span import Span
+from kvql.support.records import NamedTuple
 
 if TYPE_CHECKING:
     from kvql.parser.trace import Seen

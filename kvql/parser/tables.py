@@ -13,9 +13,10 @@ from __future__ import annotations
 import re
 from collections.abc import Callable
 from functools import cache
-from typing import Any, Final, NamedTuple
+from typing import Any, Final
 
 from kvql._gen import tables as _gen
+from kvql.support.records import NamedTuple
 
 TERMINALS: Final[tuple[tuple[str, str], ...]] = _gen.TERMINALS
 NAMES: Final = [name for name, _ in TERMINALS]

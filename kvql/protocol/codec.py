@@ -6,7 +6,6 @@ inconsistent, for example if it announces three values and contains two. It also
 
 from __future__ import annotations
 
-import re
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from datetime import datetime, timedelta
 from decimal import Decimal
@@ -20,6 +19,7 @@ from kvql.changes import Changes, of_table
 from kvql.errors import Error
 from kvql.result import Notice, ResultColumn, WarningNotice, column_of
 from kvql.span import Span
+from kvql.support.patterns import lazy_pattern
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json, Type, check_decimal, from_micros, interval_of, to_interval_micros, to_micros
 from kvql.values.intervals import SplitInterval
@@ -141,7 +141,7 @@ def _malformed(why: str) -> Error:
     return errors.error(errors.INVALID, f"malformed values: {why}")
 
 
-_DIGITS: Final = re.compile(r"[+-]?(?:[0-9]+(?:\.[0-9]*)?|\.[0-9]+)")
+_DIGITS: Final = lazy_pattern(r"[+-]?(?:[0-9]+(?:\.[0-9]*)?|\.[0-9]+)")
 
 
 def _decimal(text: str) -> Decimal:

@@ -8,9 +8,10 @@ table with the protocol, the syntax trees and the server.
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import TYPE_CHECKING, Final
 
 from kvql.protocol.handled import ENVELOPE, SETTINGS, Handled
+from kvql.support.records import NamedTuple
 
 if TYPE_CHECKING:
     from kvql.v1 import kvql_pb2 as pb

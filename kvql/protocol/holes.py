@@ -8,9 +8,10 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from functools import cache
-from typing import Any, Final, NamedTuple
+from typing import Any, Final
 
 from kvql.protocol.codec import EXPRESSION, decode_values, encode_values
+from kvql.support.records import NamedTuple
 from kvql.v1 import kvql_pb2 as pb
 
 NUMBERS: Final = frozenset({"limit", "offset", "ttl_ms", "lease_ms", "job_wait_ms"})

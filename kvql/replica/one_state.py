@@ -7,7 +7,9 @@ remove a listed key. All of them come from one instruction of the program, and t
 from __future__ import annotations
 
 import sys
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING
+
+from kvql.support.records import NamedTuple
 
 if TYPE_CHECKING:
     from kvql.replica.pairs import Pair

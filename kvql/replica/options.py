@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 from datetime import timedelta
-from typing import Final, NamedTuple
+from typing import Final
 
 from kvql import errors
+from kvql.support.records import NamedTuple
 
 MAX_BYTES: Final = 256 << 20
 

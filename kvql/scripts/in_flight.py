@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from itertools import chain
-from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
+from typing import TYPE_CHECKING, Any, Protocol
 
 from kvql import ast, errors
 from kvql.compiler.statements import has_files, transfers
@@ -18,6 +18,7 @@ from kvql.parser import Parsed
 from kvql.parser.scripts import CopyRows
 from kvql.result import Result
 from kvql.span import Position
+from kvql.support.records import NamedTuple
 
 if TYPE_CHECKING:
     from kvql.language.dialects import Dialect

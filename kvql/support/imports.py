@@ -5,22 +5,26 @@ functions that use it. ``load_all`` finds all modules in the packages, so a new 
 
 A child that is forked during an import in another thread would inherit half a module, and its import lock, which only a
 thread of the parent can release. So a fork waits for the imports of KVQL.
+
+Imports create many objects and almost no garbage, so ``deferring_gc`` postpones garbage collection until they are done.
 """
 
 from __future__ import annotations
 
 import _imp
 import errno
+import gc
 import os
 import sys
 import threading
 import time
+from collections.abc import Callable
 from contextlib import suppress
-from functools import cache
+from functools import cache, wraps
 from importlib import import_module
 from importlib.machinery import PathFinder
 from types import FrameType, ModuleType
-from typing import Any, Final
+from typing import Any, Final, ParamSpec, TypeVar
 
 from kvql.hosts import process
 
@@ -73,9 +77,59 @@ _BLAS_MEBIBYTES: Final = 48
 _M_ARENA_MAX: Final = -8
 _WAIT_S: Final = 30.0
 """How long a fork waits at most, because an import may itself wait for the thread that forks."""
+_RAISED_THRESHOLD: Final = 199_999
+"""More objects than any import creates, and a number that no application is likely to choose."""
+_usual_threshold = 0
+
+_P = ParamSpec("_P")
+_T = TypeVar("_T")
+
+
+def deferring_gc(function: Callable[_P, _T]) -> Callable[_P, _T]:
+    """Decorate a function that imports many modules, so that the garbage collector waits until it returns.
+
+    This raises the collector's first threshold instead of calling ``gc.disable``, because a change of the threshold can
+    be detected. If the application changes a setting meanwhile, in any thread, its change is kept.
+    """
+
+    @wraps(function)
+    def call(*args: _P.args, **kwargs: _P.kwargs) -> _T:
+        global _usual_threshold
+        threshold = gc.get_threshold()[0]
+        if not 0 < threshold < _RAISED_THRESHOLD:  # collection is off, or an outer call or another thread has raised it
+            return function(*args, **kwargs)
+        modules = len(sys.modules)
+        try:
+            _usual_threshold = threshold
+            gc.set_threshold(_RAISED_THRESHOLD)
+            return function(*args, **kwargs)
+        finally:
+            try:
+                # Without the test for new modules, repeated calls could postpone all collections forever.
+                if len(sys.modules) > modules:
+                    _promote_young_objects()
+            finally:
+                _restore_threshold()
+
+    return call
+
+
+def _promote_young_objects() -> None:
+    """Move all objects to the oldest generation in one step, or the next collections would still examine them twice."""
+    if gc.isenabled() and gc.get_count()[0] > _usual_threshold and not gc.get_freeze_count():
+        try:
+            gc.freeze()
+        finally:
+            gc.unfreeze()  # this would also release objects that the application has frozen, but there are none
+
+
+def _restore_threshold() -> None:
+    if _usual_threshold and gc.get_threshold()[0] == _RAISED_THRESHOLD:
+        gc.set_threshold(_usual_threshold)
 
 
 @cache
+@deferring_gc
 def load(name: str) -> ModuleType:
     """Import a module, but its packages first. Two threads that began at different ends would see half a module."""
     notice_freezegun()
@@ -97,6 +151,7 @@ def load_all() -> None:
 
 
 @cache
+@deferring_gc
 def _load_package(top: str) -> None:
     for name in _STANDARD:
         load(name)
@@ -238,4 +293,5 @@ def _before_fork() -> None:
 
 
 process.around_fork(_before_fork, _imp.release_lock)
+process.in_child(_restore_threshold)  # the thread that raised it may not exist in the child
 notice_freezegun()

@@ -5,12 +5,14 @@ from __future__ import annotations
 import re
 from typing import Final
 
-UNSAFE: Final = re.compile(
+from kvql.support.patterns import lazy_pattern
+
+UNSAFE: Final = lazy_pattern(
     "[\x00-\x1f\x7f-\x9f\xad\u061c\u180e\u200b\u200e\u200f\u2028-\u202e\u2060-\u206f\ufeff\ufff9-\ufffb"
     "\ud800-\udfff\U000e0000-\U000e0fff]"
 )
 _NAMED: Final = {"\n": "\\n", "\r": "\\r", "\t": "\\t"}
-_UNSEEN: Final = re.compile("(?![\t\n]|\r\n)" + UNSAFE.pattern)
+_UNSEEN: Final = lazy_pattern("(?![\t\n]|\r\n)" + UNSAFE.pattern)
 
 
 def safe_data(text: str) -> str:

@@ -21,7 +21,7 @@ from kvql.errors import Error
 from kvql.hosts import process
 from kvql.protocol.origin import Claims
 from kvql.result import Result
-from kvql.support.imports import fit_address_space
+from kvql.support.imports import deferring_gc, fit_address_space
 from kvql.transport import Exchange, OnCommit, cancelled, forks, warn_unclosed
 from kvql.transport.fetching import Fetching, Rows
 from kvql.v1 import kvql_pb2 as pb
@@ -133,6 +133,7 @@ class LocalTransport:
         forks.add(self, in_memory=store.reopen is None and self.foreign is None)
 
     @classmethod
+    @deferring_gc
     def open(
         cls,
         target: str,

@@ -26,6 +26,7 @@ from msgspec.structs import replace
 
 from kvql import errors
 from kvql.errors import Error
+from kvql.support.patterns import lazy_pattern
 
 PORT: Final = 7443
 MEMORY: Final = ":memory:"
@@ -33,8 +34,8 @@ SERVER_HINT: Final = "a server is written kvql://user@host:7443/namespace"
 _TARGETS: Final = "write kvql://user@host:7443/namespace, a folder, or :memory:"
 Kind = Literal["server", "unix", "folder", "memory", "redis"]
 
-_SCHEME: Final = re.compile(r"([A-Za-z][A-Za-z0-9+.-]*)://")
-_HOST_AND_PORT: Final = re.compile(
+_SCHEME: Final = lazy_pattern(r"([A-Za-z][A-Za-z0-9+.-]*)://")
+_HOST_AND_PORT: Final = lazy_pattern(
     r"(?:[A-Za-z0-9-]+\.)*[A-Za-z0-9-]+:[0-9]{1,5}(?:/\w*)?|\[[0-9a-fA-F:]+\](?::[0-9]+)?"
 )
 

@@ -6,7 +6,6 @@ An interval has months, days and time. Under KVQL's rules, every 24 hours of the
 
 from __future__ import annotations
 
-import re
 from contextlib import suppress
 from datetime import timedelta
 from decimal import Decimal
@@ -14,6 +13,7 @@ from itertools import chain
 from typing import TYPE_CHECKING, Any, Final
 
 from kvql import errors
+from kvql.support.patterns import lazy_pattern
 from kvql.values.limits import INTEGER_MAX
 from kvql.values.texts import shorten
 
@@ -188,7 +188,7 @@ _MONTHS: Final[dict[str, int]] = {
     "mon": 1, "mons": 1, "month": 1, "months": 1, "y": 12, "yr": 12, "yrs": 12, "year": 12, "years": 12,
     "decade": 120, "decades": 120, "century": 1200, "centuries": 1200,
 }  # fmt: skip
-_INTERVAL_PART: Final = re.compile(
+_INTERVAL_PART: Final = lazy_pattern(
     r"\s*(?:([+-]?[0-9]{1,15}(?:\.[0-9]{1,6})?)\s*([A-Za-z]{1,12})(?![A-Za-z])"
     r"|([+-]?)([0-9]{1,9}):([0-5]?[0-9])(?::([0-5]?[0-9](?:\.[0-9]{1,6})?))?(?!\S))"
 )

@@ -7,13 +7,13 @@ value or raises an error.
 from __future__ import annotations
 
 import json
-import re
 import sys
 from collections.abc import Sequence
 from decimal import Decimal
 from functools import partial
 from typing import Any, Final
 
+from kvql.support.patterns import lazy_pattern
 from kvql.values.limits import DECIMAL_DIGITS_MAX, NESTING_MAX
 
 IMPORT_AFTER: Final = 2_000
@@ -24,10 +24,10 @@ _NAMES: Final = frozenset({str})
 _pieces: Any = json.JSONEncoder(ensure_ascii=False, allow_nan=False, check_circular=False).iterencode
 if _make := getattr(json.encoder, "c_make_encoder", None):  # ``iterencode`` would call it again for each value
     _pieces = _make(None, None, json.encoder.encode_basestring, None, ": ", ", ", False, False, False)
-_LONG_NUMBER: Final = re.compile(rf"[0-9.]{{{DECIMAL_DIGITS_MAX}}}")
+_LONG_NUMBER: Final = lazy_pattern(rf"[0-9.]{{{DECIMAL_DIGITS_MAX}}}")
 _STRIDE: Final = 50
-_SAMPLED_NUMBER: Final = re.compile(rf"[0-9.]{{{DECIMAL_DIGITS_MAX // _STRIDE}}}")
-_LARGE_EXPONENT: Final = re.compile(r"E(?<=[0-9]E)[+-]?[0-9]{3}")
+_SAMPLED_NUMBER: Final = lazy_pattern(rf"[0-9.]{{{DECIMAL_DIGITS_MAX // _STRIDE}}}")
+_LARGE_EXPONENT: Final = lazy_pattern(r"E(?<=[0-9]E)[+-]?[0-9]{3}")
 _TOGETHER_MAX: Final = 1 << 17
 """The number of characters that are read in one step. No other thread can run meanwhile."""
 _DEEP: Final = b"\n" + b" " * NESTING_MAX

@@ -10,6 +10,7 @@ from json.encoder import encode_basestring
 from typing import Any, Final
 
 from kvql.errors import Error
+from kvql.support.patterns import lazy_pattern
 from kvql.values.intervals import SplitInterval, interval_text, stored_text
 from kvql.values.json_text import Json, shown_text
 from kvql.values.limits import DECIMAL_DIGITS_MAX, INTEGER_MAX, INTEGER_MIN
@@ -91,7 +92,7 @@ def _float_text(value: float) -> str:
     return text[:-2] if text.endswith(".0") else text
 
 
-_BARE_NUMBER: Final = re.compile(r"-?(?:0|[1-9][0-9]*)(?:\.[0-9]+)?")
+_BARE_NUMBER: Final = lazy_pattern(r"-?(?:0|[1-9][0-9]*)(?:\.[0-9]+)?")
 
 
 def bare_value(word: str) -> bool | int | Decimal | str:
@@ -121,7 +122,7 @@ def bare_value(word: str) -> bool | int | Decimal | str:
     return word
 
 
-_INTEGERS: Final = re.compile(r"(?:(?:-?[1-9][0-9]{0,16}|0)(?:,|\Z)|(?!))++")
+_INTEGERS: Final = lazy_pattern(r"(?:(?:-?[1-9][0-9]{0,16}|0)(?:,|\Z)|(?!))++")
 
 
 def bare_values(words: list[str]) -> list[bool | int | Decimal | str]:

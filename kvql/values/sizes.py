@@ -5,7 +5,9 @@ from __future__ import annotations
 import re
 from typing import Final
 
-_SIZE: Final = re.compile(r"([0-9]{1,15})\s*(B|kB|MB|GB|TB)", re.IGNORECASE)
+from kvql.support.patterns import lazy_pattern
+
+_SIZE: Final = lazy_pattern(r"([0-9]{1,15})\s*(B|kB|MB|GB|TB)", re.IGNORECASE)
 _UNITS: Final = ("b", "kb", "mb", "gb", "tb")
 
 

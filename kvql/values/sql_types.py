@@ -8,10 +8,11 @@ TEXT in one spelling, and an array is JSON. The list is generated from the recor
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import Final, Literal, NamedTuple, TypeAlias
+from typing import Final, Literal, TypeAlias
 
 from kvql import errors
 from kvql._gen.types import TYPES
+from kvql.support.records import NamedTuple
 from kvql.values.types import Type
 
 Modifier: TypeAlias = Literal["", "length", "precision", "digits"]

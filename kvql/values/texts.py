@@ -5,7 +5,9 @@ from __future__ import annotations
 import re
 from typing import Final
 
-_PLAIN: Final = re.compile(r"[^\x00-\x1f\x7f-\x9f\u2028\u2029]*")
+from kvql.support.patterns import lazy_pattern
+
+_PLAIN: Final = lazy_pattern(r"[^\x00-\x1f\x7f-\x9f\u2028\u2029]*")
 _ESCAPES: Final = {"\n": "\\n", "\t": "\\t", "\r": "\\r", "\\": "\\\\", "'": "''"}
 NULL_MARKERS: Final = frozenset(
     {"NA", "N/A", "n/a", "NULL", "null", "Null", "\\N", "#N/A", "#NV", "NaN", "nan", "None"}

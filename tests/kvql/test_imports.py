@@ -39,10 +39,10 @@ def test_the_first_statement_loads_the_code_for_statements() -> None:
 @pytest.mark.parametrize(
     ("work", "most", "absent"),
     [
-        ("con.get('a')", 219, {"kvql.parser", "kvql_server.sql.expressions", "kvql_server.statements.write"}),
-        ("con.get('b')", 219, {"kvql.parser", "kvql_server.sql.expressions"}),
-        ("con.execute('UPSERT ? ?', ['a', {'n': 1}])", 246, {"kvql.parser.explain", "kvql_server.sql.expressions"}),
-        ("con.execute('SELECT value WHERE key = ?', ['a'])", 386, {"numpy", "kvql_server.statements.write"}),
+        ("con.get('a')", 230, {"kvql.parser", "kvql_server.sql.expressions", "kvql_server.statements.write"}),
+        ("con.get('b')", 230, {"kvql.parser", "kvql_server.sql.expressions"}),
+        ("con.execute('UPSERT ? ?', ['a', {'n': 1}])", 257, {"kvql.parser.explain", "kvql_server.sql.expressions"}),
+        ("con.execute('SELECT value WHERE key = ?', ['a'])", 397, {"numpy", "kvql_server.statements.write"}),
     ],
 )
 def test_a_program_loads_only_the_code_for_its_statement(
@@ -64,6 +64,29 @@ def test_a_dict_that_is_only_read_loads_no_parser_even_at_its_exit(tmp_path: Pat
     loaded = run(f"{code}; store = kvql.open({str(tmp_path)!r}); store['a']; store.get('b')").split()
     assert "kvql.mapping.store" in loaded
     assert not {"kvql.parser", "kvql_server.sql.expressions", "asyncio"} & set(loaded)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("setting", ["pass", "gc.disable()", "gc.set_threshold(0)", "gc.freeze()"])
+def test_starting_rarely_collects_garbage_and_keeps_the_settings(tmp_path: Path, setting: str) -> None:
+    code = f"""if True:
+        import gc, kvql
+        marker = []
+        def settings():
+            is_frozen = not any(one is marker for one in gc.get_objects())
+            return gc.isenabled(), gc.get_threshold(), is_frozen
+        {setting}
+        before = settings()
+        phases = []
+        gc.callbacks.append(lambda phase, info: phases.append(phase))
+        with kvql.connect({str(tmp_path)!r}, autocommit=True) as con:
+            con.execute("SELECT value WHERE value > 0")
+        print(settings() == before, phases.count("start"))
+    """
+    is_kept, collections = run(code).split()
+    assert is_kept == "True"
+    if setting != "gc.freeze()":
+        assert int(collections) < 30  # about 120 if the collector runs during the imports
 
 
 def test_a_timeout_does_not_count_imports() -> None:

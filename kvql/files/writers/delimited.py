@@ -11,12 +11,13 @@ import re
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from itertools import chain, islice
-from typing import Any, Final, NamedTuple
+from typing import Any, Final
 
 from kvql.files.formulas import SIGNS, is_formula
 from kvql.files.writers import Row, Write
 from kvql.language.names import VALUE
 from kvql.result import Notice
+from kvql.support.records import NamedTuple
 from kvql.values import Json, display
 from kvql.values.texts import shorten
 

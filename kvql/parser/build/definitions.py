@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from functools import partial
-from typing import Any, Final, NamedTuple
+from typing import Any, Final
 
 from kvql import ast, errors
 from kvql.ast import Alteration, Constraint, Expression, FieldDef, Name, Select, TypeName
@@ -13,6 +13,7 @@ from kvql.parser.build import tuning
 from kvql.parser.build.expressions import Step, part
 from kvql.parser.build.literals import table_name
 from kvql.span import Span
+from kvql.support.records import NamedTuple
 from kvql.values import INTEGER_MAX, INTEGER_MIN
 
 _Names = tuple[Name, ...]

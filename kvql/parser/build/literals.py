@@ -16,6 +16,7 @@ from kvql.language.full_names import InPublic
 from kvql.node import maker
 from kvql.parser.matching import known
 from kvql.span import Span
+from kvql.support.patterns import lazy_pattern
 from kvql.values import INTEGER_MAX, INTEGER_MIN, Json, bare_value, check_decimal, limits, parse_interval
 from kvql.values.intervals import spelt_interval
 from kvql.values.json_text import item_text
@@ -64,7 +65,7 @@ def text(token: str, *, span: Span) -> Literal:
     return _literal(body, span)
 
 
-_ESCAPE: Final = re.compile(
+_ESCAPE: Final = lazy_pattern(
     r"''|\\(?:(n)|(t)|(r)|(\\)|(')|x([0-9A-Fa-f]{2})|u([0-9A-Fa-f]{4})|U([0-9A-Fa-f]{8})|([\s\S]))"
 )
 _SIMPLE: Final = ("", "\n", "\t", "\r", "\\", "'")
@@ -162,7 +163,7 @@ def float_(digits: str, *, span: Span) -> Literal:
 
 
 _UNITS: Final = {"ms": 1, "s": 1_000, "m": 60_000, "h": 3_600_000, "d": 86_400_000}
-_DURATION: Final = re.compile(r"([0-9]+)(ms|s|m|h|d)")
+_DURATION: Final = lazy_pattern(r"([0-9]+)(ms|s|m|h|d)")
 
 
 def duration(token: str, *, span: Span) -> Literal:

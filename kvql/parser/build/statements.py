@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from functools import partial
-from typing import Any, Final, NamedTuple
+from typing import Any, Final
 
 from kvql import ast, errors
 from kvql.ast import Item, Literal, Name, Pair, Select
@@ -13,6 +13,7 @@ from kvql.node import changed, maker
 from kvql.parser.build.expressions import fixed, further
 from kvql.parser.build.queries import after_only, has_outer_clauses, without_format
 from kvql.span import Span
+from kvql.support.records import NamedTuple
 
 BATCH_PAIRS: Final = 1000
 """The number of pairs in each commit if BATCHES is written without OF."""

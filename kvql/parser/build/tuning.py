@@ -8,12 +8,13 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 from functools import partial
-from typing import Any, Final, NamedTuple
+from typing import Any, Final
 
 from kvql import ast, errors
 from kvql.ast import Alteration, Name, Option
 from kvql.node import changed
 from kvql.span import Span
+from kvql.support.records import NamedTuple
 
 _Options = tuple[Option, ...]
 _OF_TABLES: Final = ("fillfactor", "parallel_workers", "log_autovacuum_min_duration", "user_catalog_table")

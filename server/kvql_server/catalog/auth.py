@@ -12,7 +12,7 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import closing
-from typing import Any, Final, NamedTuple
+from typing import Any, Final
 
 import msgspec
 from msgspec import Struct
@@ -22,6 +22,7 @@ from kvql.errors import Error
 from kvql.language.full_names import is_temporary, schema_of
 from kvql.language.names import is_data_file, nearest, quoted, short
 from kvql.support.recent import Recent
+from kvql.support.records import NamedTuple
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog.records import ADMIN as ADMINISTRATOR
 from kvql_server.catalog.records import (

@@ -19,7 +19,7 @@ from collections import Counter
 from collections.abc import AsyncIterator, Callable, Iterable
 from functools import cached_property
 from itertools import dropwhile
-from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar, cast
+from typing import TYPE_CHECKING, Any, Final, TypeVar, cast
 
 import msgspec
 from msgspec.structs import replace
@@ -27,6 +27,7 @@ from msgspec.structs import replace
 from kvql.language.full_names import is_temporary
 from kvql.language.names import RESERVED
 from kvql.support.recent import Recent
+from kvql.support.records import NamedTuple
 from kvql.values import Json
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Entry, Pause, at_once, members_storage
 from kvql_server.engines.entries import Meta

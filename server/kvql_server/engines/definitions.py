@@ -8,10 +8,11 @@ removed permanently leaves this history, too. ``catalog.records`` describes the 
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Sequence
-from typing import Any, Final, NamedTuple, TypeAlias
+from typing import Any, Final, TypeAlias
 
 import msgspec
 
+from kvql.support.records import NamedTuple
 from kvql.values import Json
 from kvql_server.engines.base import SYSTEM_NAMESPACE
 from kvql_server.engines.journal import Journal

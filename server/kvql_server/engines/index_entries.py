@@ -6,8 +6,9 @@ import re
 from collections import OrderedDict
 from collections.abc import Callable, Hashable, Sequence
 from sys import maxsize
-from typing import Any, Final, Literal, NamedTuple
+from typing import Any, Final, Literal
 
+from kvql.support.records import NamedTuple
 from kvql_server.engines.index_guards import IndexUnchanged
 from kvql_server.engines.row_layouts import Conversion
 from kvql_server.engines.sorted_texts import SortedTexts

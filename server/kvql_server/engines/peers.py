@@ -11,9 +11,10 @@ Such an engine has ``abilities.is_only_server`` false, and differs from the rule
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
-from typing import Any, Final, Literal, NamedTuple, Protocol, TypeAlias, TypeVar, cast
+from typing import Any, Final, Literal, Protocol, TypeAlias, TypeVar, cast
 
 from kvql import errors
+from kvql.support.records import NamedTuple
 from kvql_server.engines.base import Duplicate, Engine, Order, Page, Put, Snapshot, Write
 from kvql_server.engines.index_entries import Search
 from kvql_server.engines.management import ManagedEngine

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable
 from functools import partial
-from typing import Any, Final, Literal, NamedTuple
+from typing import Any, Final, Literal
 
 from msgspec import Struct
 
@@ -15,6 +15,7 @@ from kvql import errors
 from kvql.errors import Error
 from kvql.protocol.commands import COMMANDS
 from kvql.result import Result
+from kvql.support.records import NamedTuple
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.executor import on_demand
 from kvql_server.request.context import Call, Statement

@@ -8,10 +8,11 @@ from __future__ import annotations
 
 from bisect import bisect_right
 from collections.abc import Iterable, Iterator
-from typing import Final, NamedTuple
+from typing import Final
 
 from kvql import errors
 from kvql.errors import Error
+from kvql.support.records import NamedTuple
 from kvql.v1 import kvql_pb2 as pb
 
 Range = tuple[str, str | None]

@@ -12,12 +12,14 @@ from collections.abc import Sequence
 from datetime import datetime
 from decimal import Decimal
 from itertools import repeat
-from typing import Any, Final, NamedTuple, Protocol
+from typing import Any, Final, Protocol
 
 from kvql import errors
 from kvql.errors import Error
 from kvql.language.names import TABLE_NAME, is_data_file
 from kvql.protocol.origin import COMMENT_BYTES_MAX
+from kvql.support.patterns import lazy_pattern
+from kvql.support.records import NamedTuple
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import (
     DECIMAL_DIGITS_MAX,
@@ -53,15 +55,15 @@ _MAYBE_INVISIBLE: Final = f"[{_INVISIBLE}{_JOINERS}]"
 """It is slow to compile, and programs whose keys are ASCII never need it."""
 # in namespaces with keys = 'text', a key must not begin or end with a space, and must not contain other white space,
 # control characters or invisible characters
-_FORBIDDEN_IN_TEXT: Final = re.compile(
+_FORBIDDEN_IN_TEXT: Final = lazy_pattern(
     rf"^ | \Z|[^\S ]|[\x00-\x1f\x7f-\x9f{_INVISIBLE}]"
     # Persian, Hindi and emoji need these invisible characters, which join others. After an ASCII character they are
     # forbidden, because they would only make two different keys look equal.
     rf"|(?<![^\x00-\x7f])[{_JOINERS}]"
 )
-_NAMESPACE: Final = re.compile(r"[A-Za-z0-9]{1,64}")
-_TABLE: Final = re.compile(TABLE_NAME)
-_SPACE: Final = re.compile(r"\s")
+_NAMESPACE: Final = lazy_pattern(r"[A-Za-z0-9]{1,64}")
+_TABLE: Final = lazy_pattern(TABLE_NAME)
+_SPACE: Final = lazy_pattern(r"\s")
 _PART: Final = 4_096
 """The number of keys or values that are checked at a time. Between two parts, other threads can run."""
 _BIDI: Final = frozenset("\u061c\u200e\u200f\u202a\u202b\u202c\u202d\u202e\u2066\u2067\u2068\u2069")

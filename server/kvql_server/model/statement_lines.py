@@ -13,7 +13,9 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from functools import lru_cache
-from typing import Final, NamedTuple
+from typing import Final
+
+from kvql.support.records import NamedTuple
 
 TEXT_MAX: Final = 1_000
 """The number of characters after which the text of a statement is cut."""

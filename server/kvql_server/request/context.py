@@ -9,7 +9,7 @@ from collections.abc import AsyncIterable, AsyncIterator, Awaitable, Callable, I
 from contextlib import AbstractAsyncContextManager
 from contextvars import ContextVar, copy_context
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol, TypeVar
+from typing import TYPE_CHECKING, Any, Final, Protocol, TypeVar
 
 from msgspec import Struct
 
@@ -18,6 +18,7 @@ from kvql.errors import Error
 from kvql.language.dialects import Dialect, dialect_of
 from kvql.protocol.codec import encode_rows
 from kvql.result import Notice, Result
+from kvql.support.records import NamedTuple
 from kvql.support.stepping import step as step
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog.auth import Access, Principal

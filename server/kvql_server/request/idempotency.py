@@ -23,7 +23,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from contextlib import closing
 from hashlib import blake2b
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
 
@@ -44,6 +44,7 @@ from kvql.protocol.codec import (
 )
 from kvql.protocol.commands import takes_item
 from kvql.result import Result
+from kvql.support.records import NamedTuple
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.engines import management
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Entry, Pause, Put

@@ -10,9 +10,10 @@ import os
 from collections.abc import Callable
 from functools import cache
 from operator import attrgetter
-from typing import TYPE_CHECKING, Final, NamedTuple, TypeAlias
+from typing import TYPE_CHECKING, Final, TypeAlias
 
 from kvql.protocol.origin import NO_CLAIMS, Claims
+from kvql.support.records import NamedTuple
 
 try:
     import pwd  # not inside its function, because the first commit can come while Python exits

@@ -5,7 +5,7 @@ from __future__ import annotations
 import time
 from abc import ABC, abstractmethod
 from collections.abc import Iterable, Iterator, Mapping
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import TYPE_CHECKING, Final
 
 from kvql.errors import Error
 from kvql_server.catalog.auth import Principal, Subject
@@ -18,6 +18,7 @@ if TYPE_CHECKING:
     from kvql_server.request.locks import Locker, LockTable, Wait
     from kvql_server.system.gateway_reports import Gateways
     from kvql_server.system.reloading import Reloader
+from kvql.support.records import NamedTuple
 from kvql_server.system.cached import cached
 
 STOPPED: Final = "the session was cancelled, and the transaction has been rolled back"

@@ -10,10 +10,11 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import closing, contextmanager, nullcontext
 from itertools import islice
-from typing import Any, Final, NamedTuple
+from typing import Any, Final
 
 from msgspec import Struct
 
+from kvql.support.records import NamedTuple
 from kvql_server.engines import base
 from kvql_server.engines.base import (
     SYSTEM_NAMESPACE,

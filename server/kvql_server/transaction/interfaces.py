@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import AbstractAsyncContextManager
-from typing import NamedTuple, Protocol, TypeAlias
+from typing import Protocol, TypeAlias
 
+from kvql.support.records import NamedTuple
 from kvql_server.engines import base
 from kvql_server.engines.base import Delete, Entry, Order, Page, Put, Snapshot
 from kvql_server.engines.row_layouts import Conversion

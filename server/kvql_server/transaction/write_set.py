@@ -14,9 +14,10 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from itertools import chain, islice
-from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias
+from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
 from kvql import errors
+from kvql.support.records import NamedTuple
 from kvql.values import encoded_size
 from kvql_server.engines import garbage
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Clear, Delete, Put, Write

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import re
 import sys
 from collections.abc import Iterator
 from contextlib import AbstractContextManager, contextmanager
@@ -13,11 +12,12 @@ from typing import Final
 from kvql.errors import Error
 from kvql.files.text import script
 from kvql.scripts.reading import Text, is_regular, open_file
+from kvql.support.patterns import lazy_pattern
 from kvql_shell.config import MEMORY
 from kvql_shell.exits import Misuse
 
 STANDARD_INPUT: Final = "-"
-_TARGET: Final = re.compile(r"[A-Za-z][A-Za-z0-9+.-]*://|kvql\+file:")
+_TARGET: Final = lazy_pattern(r"[A-Za-z][A-Za-z0-9+.-]*://|kvql\+file:")
 STANDARD_INPUT_NAME: Final = "stdin"
 
 

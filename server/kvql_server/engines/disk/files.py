@@ -8,8 +8,9 @@ from __future__ import annotations
 import errno
 import threading
 from abc import ABC, abstractmethod
-from typing import Final, NamedTuple, Protocol
+from typing import Final, Protocol
 
+from kvql.support.records import NamedTuple
 from kvql_server.engines import base
 from kvql_server.engines.store_lock import Lock
 

@@ -12,10 +12,11 @@ import time
 import warnings
 from collections.abc import Callable
 from contextlib import closing, suppress
-from typing import Any, Final, NamedTuple, TypeVar
+from typing import Any, Final, TypeVar
 from weakref import WeakSet
 
 from kvql.hosts import process
+from kvql.support.records import NamedTuple
 from kvql_server.engines import base
 from kvql_server.engines.disk.files import MeasuredFiles, Space, SparingFiles
 from kvql_server.engines.store_lock import Lock

@@ -7,11 +7,12 @@ import struct
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from decimal import Decimal
 from functools import lru_cache
-from typing import Any, Final, NamedTuple
+from typing import Any, Final
 from zlib import crc32
 
 import msgspec
 
+from kvql.support.records import NamedTuple
 from kvql.values import Json, Type
 from kvql_server.engines import base
 from kvql_server.engines.base import Clear, Delete, Put, Write

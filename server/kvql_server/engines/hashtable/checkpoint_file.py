@@ -11,11 +11,12 @@ import struct
 import zlib
 from collections.abc import Iterator
 from contextlib import closing
-from typing import Any, Final, NamedTuple
+from typing import Any, Final
 from zlib import crc32
 
 import msgspec
 
+from kvql.support.records import NamedTuple
 from kvql_server.engines import base
 from kvql_server.engines.disk.files import File, Reader, write_all
 from kvql_server.engines.entries import Entry, Meta

@@ -11,10 +11,11 @@ from __future__ import annotations
 from array import array
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
 
+from kvql.support.records import NamedTuple
 from kvql_server.engines.base import SYSTEM_NAMESPACE
 from kvql_server.engines.definitions import DEFINITIONS, table_name
 from kvql_server.engines.entries import Entry, Meta

@@ -22,6 +22,7 @@ from typing import TYPE_CHECKING, Any, Final, cast
 
 from kvql import errors
 from kvql.hosts import process
+from kvql.support.imports import deferring_gc
 from kvql_server.engines import base, opening
 from kvql_server.engines.management import ManagedEngine, Sharing
 from kvql_server.frontends.local.shared import Shared, settings
@@ -218,6 +219,7 @@ class LocalStore:
         if not self._closed:
             self._shared.finish_load()
 
+    @deferring_gc
     def session(self) -> LocalSession:
         """Return a new session. Each session has its own current namespace and transaction."""
         from kvql_server.frontends.local.session import LocalSession

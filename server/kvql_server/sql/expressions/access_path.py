@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from typing import Final, NamedTuple
+from typing import Final
 
+from kvql.support.records import NamedTuple
 from kvql_server.model.key_ranges import prefix_end
 
 

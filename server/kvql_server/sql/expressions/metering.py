@@ -17,10 +17,11 @@ reset, not even after an error, and a long expression whose values do not wait c
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
-from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from kvql import errors
 from kvql.errors import Error
+from kvql.support.records import NamedTuple
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json, Type
 from kvql_server.sql.expressions.items import Item

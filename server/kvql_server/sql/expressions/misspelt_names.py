@@ -11,8 +11,9 @@ out which of the results TRUE, FALSE and NULL would have an effect.
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
-from typing import Final, NamedTuple
+from typing import Final
 
+from kvql.support.records import NamedTuple
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.sql.costing import count_steps
 from kvql_server.sql.expressions.decoding import nodes_of

@@ -11,9 +11,11 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from copy import copy
 from datetime import datetime
 from decimal import Decimal
-from typing import Any, Final, NamedTuple
+from typing import Any, Final
 
 from kvql.errors import Error
+from kvql.support.patterns import lazy_pattern
+from kvql.support.records import NamedTuple
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json, Type, type_of
 from kvql.values.json_text import JSON_NULL, is_json_null
@@ -47,7 +49,7 @@ _COMPARABLE: Final = frozenset({int, float, Decimal, str, bool, bytes, datetime,
 
 
 _ITEMS_MAX: Final = 8192
-_NOT_SHORT_SCALAR: Final = re.compile(r"[\[{]|[-.\d]{30,}$|[-.\d]+[eE][-+]?\d+$")
+_NOT_SHORT_SCALAR: Final = lazy_pattern(r"[\[{]|[-.\d]{30,}$|[-.\d]+[eE][-+]?\d+$")
 """Matches the texts of JSON values that ``twins`` may not find."""
 _CONVERTING: Final = ("float4", "float8", "bpchar")
 """The types of columns beside which a constant of another type can change."""

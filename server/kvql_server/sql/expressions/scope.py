@@ -12,7 +12,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import lru_cache
-from typing import Any, Final, NamedTuple, TypeAlias, TypeVar
+from typing import Any, Final, TypeAlias, TypeVar
 
 from kvql import errors
 from kvql.errors import Error
@@ -20,6 +20,7 @@ from kvql.language import names
 from kvql.language.dialects import KVQL, Dialect
 from kvql.language.full_names import means, own_name, without_database
 from kvql.language.names import CLOCKS, RESERVED, listed, nearest, short
+from kvql.support.records import NamedTuple
 from kvql.values import Type
 from kvql.values.sql_types import named
 from kvql_server.catalog.records import Field, Namespace

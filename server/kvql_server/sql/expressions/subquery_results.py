@@ -4,10 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Callable, Hashable, Sequence
 from datetime import datetime
-from typing import Any, NamedTuple
+from typing import Any
 
 from kvql import errors
 from kvql.result import Notice, WarningNotice
+from kvql.support.records import NamedTuple
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json, type_of
 from kvql_server.sql.expressions.library.arrays import items_of

@@ -9,6 +9,7 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Final
 
 from kvql.result import WarningNotice
+from kvql.support.patterns import lazy_pattern
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json, Type
 from kvql_server.sql.expressions.comparands import note
@@ -23,7 +24,7 @@ if TYPE_CHECKING:
     from kvql_server.sql.expressions.builder import Builder
     from kvql_server.sql.expressions.library.operators import Skipped
 
-_ESCAPE: Final = re.compile(r"\\(.)|\[:\^?(alpha|alnum|lower|upper|word|graph|print|space|blank|punct):\]", re.DOTALL)
+_ESCAPE: Final = lazy_pattern(r"\\(.)|\[:\^?(alpha|alnum|lower|upper|word|graph|print|space|blank|punct):\]", re.DOTALL)
 _LETTERS: Final = re.compile(r"[^\W\0-\x7f]")
 _SPACES: Final = re.compile(r"[^\S\0-\xa0]")
 _SIGNS: Final = re.compile(r"[^\w\s\0-\x7f]")
@@ -45,7 +46,7 @@ _ZONE: Final = WarningNotice(
 _BLANK: Final = WarningNotice(
     "the default '{}' is stored as an object, but other pairs have arrays", "for an array, write '[]'"
 )
-_WITHOUT_ZONE: Final = re.compile(r"[0-9-]{10}[T ][0-9:.]+")
+_WITHOUT_ZONE: Final = lazy_pattern(r"[0-9-]{10}[T ][0-9:.]+")
 
 
 def _missed(pattern: Any) -> set[re.Pattern[str]]:

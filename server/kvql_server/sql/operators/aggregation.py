@@ -6,9 +6,10 @@ from collections.abc import Hashable, Sequence
 from contextlib import suppress
 from decimal import Decimal
 from itertools import compress
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import TYPE_CHECKING, Any, Final
 
 from kvql.errors import Error
+from kvql.support.records import NamedTuple
 from kvql_server.engines.peers import Summary
 from kvql_server.request.context import PIECE_ROWS
 from kvql_server.request.memory import Memory, Overflow

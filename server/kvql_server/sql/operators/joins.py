@@ -12,12 +12,13 @@ from collections.abc import AsyncIterator, Callable, Hashable, Iterable, Iterato
 from contextlib import suppress
 from functools import partial
 from itertools import count, islice, repeat, zip_longest
-from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias, cast
+from typing import TYPE_CHECKING, Any, Final, TypeAlias, cast
 
 from kvql import errors
 from kvql.errors import Error
 from kvql.language.names import counted
 from kvql.result import Notice, WarningNotice
+from kvql.support.records import NamedTuple
 from kvql.values import Type, type_of
 from kvql.values.limits import KEY_BYTES_MAX
 from kvql_server.catalog.records import Index

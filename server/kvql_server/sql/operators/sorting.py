@@ -5,8 +5,9 @@ from __future__ import annotations
 import math
 from collections.abc import AsyncIterator, Callable, Iterable, Sequence
 from contextlib import suppress
-from typing import Any, NamedTuple
+from typing import Any
 
+from kvql.support.records import NamedTuple
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.sql.expressions.library.ordering import Descending, order_key
 from kvql_server.sql.expressions.trees import Slot

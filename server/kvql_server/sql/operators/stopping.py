@@ -11,8 +11,9 @@ from collections import Counter
 from collections.abc import Sequence
 from contextlib import suppress
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import TYPE_CHECKING, Any, Final
 
+from kvql.support.records import NamedTuple
 from kvql_server.catalog.records import Index
 from kvql_server.engines.index_entries import Search
 from kvql_server.request.context import Work

@@ -5,9 +5,10 @@ from __future__ import annotations
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterator, Sequence
 from datetime import timedelta
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import TYPE_CHECKING, Any, Final
 
 from kvql.errors import Error
+from kvql.support.records import NamedTuple
 from kvql.values import zones
 from kvql_server.request.context import PIECE_ROWS
 from kvql_server.request.memory import Memory, weight

@@ -5,13 +5,14 @@ from __future__ import annotations
 from collections.abc import Callable, Hashable, Sequence
 from contextlib import suppress
 from dataclasses import replace
-from typing import Any, Final, NamedTuple
+from typing import Any, Final
 
 from kvql import errors
 from kvql.errors import Error
 from kvql.language.dialects import Dialect
 from kvql.language.functions import Volatility
 from kvql.language.names import RESERVED, exact
+from kvql.support.records import NamedTuple
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.sql.costing import count_steps
 from kvql_server.sql.expressions import view_parts, whole_rows

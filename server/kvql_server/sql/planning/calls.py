@@ -7,11 +7,12 @@ from dataclasses import replace
 from datetime import timedelta
 from decimal import Decimal
 from functools import partial
-from typing import Any, Final, NamedTuple
+from typing import Any, Final
 
 from kvql import errors
 from kvql.errors import Error
 from kvql.language.functions import Kind, takes
+from kvql.support.records import NamedTuple
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
 from kvql.values.sql_types import SQL_TYPES, VECTORS, SqlType, named

@@ -7,13 +7,14 @@ from contextlib import contextmanager
 from copy import copy
 from dataclasses import replace
 from functools import partial
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import TYPE_CHECKING, Final
 
 from kvql import errors
 from kvql.errors import Error
 from kvql.language.functions import Volatility
 from kvql.language.names import CLOCKS, exact, short
 from kvql.result import WarningNotice
+from kvql.support.records import NamedTuple
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import INTEGER_MAX, sql_types
 from kvql_server.request import expiry

@@ -11,7 +11,7 @@ from collections import Counter
 from collections.abc import Callable, Collection, Hashable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING
 
 from kvql import errors
 from kvql.errors import Error
@@ -19,6 +19,7 @@ from kvql.language import names
 from kvql.language.dialects import Dialect
 from kvql.language.full_names import means, own_name, without_database
 from kvql.language.names import CLOCKS, RESERVED, exact, listed, nearest, short
+from kvql.support.records import NamedTuple
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
 from kvql_server.catalog.records import Field

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Final, NamedTuple
+from typing import Final
 
+from kvql.support.records import NamedTuple
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.sql.expressions.trees import Node, Slot
 from kvql_server.sql.operators.aggregation import Call

@@ -5,8 +5,9 @@ from __future__ import annotations
 from bisect import bisect_left
 from collections.abc import Sequence
 from functools import partial
-from typing import Final, NamedTuple
+from typing import Final
 
+from kvql.support.records import NamedTuple
 from kvql_server.sql.expressions.constants import Known
 from kvql_server.sql.operators.base import Operator
 from kvql_server.sql.operators.leading import Leading

@@ -6,8 +6,9 @@ The join still checks its conditions, so the index may find too much.
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from typing import Final, NamedTuple
+from typing import Final
 
+from kvql.support.records import NamedTuple
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog.records import Index
 from kvql_server.sql.expressions.index_terms import sortable_terms

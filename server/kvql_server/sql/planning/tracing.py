@@ -7,8 +7,8 @@ others. So a query that needs only some values can narrow the scan.
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Mapping, Sequence
-from typing import NamedTuple
 
+from kvql.support.records import NamedTuple
 from kvql.values import Type
 from kvql_server.sql.expressions.plain_columns import compare_as_stored, uncast
 from kvql_server.sql.expressions.trees import SUBQUERY, VOLATILE, Node, Nodes, Slot, rebuilt

@@ -6,9 +6,10 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import product, takewhile
 from math import inf, prod
 from operator import eq, itemgetter
-from typing import Any, Final, NamedTuple
+from typing import Any, Final
 
 from kvql.language.dialects import dialect_of
+from kvql.support.records import NamedTuple
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
 from kvql.values.sql_types import named

@@ -6,8 +6,9 @@ error, if an earlier one is false. The statement evaluates its whole condition a
 
 from __future__ import annotations
 
-from typing import Final, Literal, NamedTuple
+from typing import Final, Literal
 
+from kvql.support.records import NamedTuple
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type, literal
 from kvql_server.engines.peers import Grouping, Test

@@ -7,8 +7,9 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from contextlib import closing
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import TYPE_CHECKING, Final
 
+from kvql.support.records import NamedTuple
 from kvql.values import from_micros, timestamp_text
 from kvql_server.engines import base
 from kvql_server.engines.definitions import DEFINITIONS, Purge, SystemJournal

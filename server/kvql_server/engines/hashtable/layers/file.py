@@ -12,11 +12,12 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from functools import cached_property, partial
 from itertools import pairwise
-from typing import Annotated, Any, Final, NamedTuple, TypeAlias, TypeVar
+from typing import Annotated, Any, Final, TypeAlias, TypeVar
 from zlib import crc32
 
 import msgspec
 
+from kvql.support.records import NamedTuple
 from kvql.values import Json
 from kvql_server.engines import base
 from kvql_server.engines.disk.files import SEE, File, Reader

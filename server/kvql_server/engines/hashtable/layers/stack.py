@@ -7,11 +7,12 @@ import os
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
 from functools import cached_property
-from typing import TYPE_CHECKING, Final, NamedTuple, TypeAlias
+from typing import TYPE_CHECKING, Final, TypeAlias
 from zlib import crc32
 
 import msgspec
 
+from kvql.support.records import NamedTuple
 from kvql_server.engines import base
 from kvql_server.engines.disk.files import SEE, Reader
 from kvql_server.engines.disk.manifest import Manifest

@@ -5,7 +5,6 @@ A hint must not lose a clause. So for a hint, a request has no tree if it has an
 
 from __future__ import annotations
 
-import re
 from collections.abc import Sequence
 from datetime import timedelta
 from typing import Any, Final
@@ -15,6 +14,7 @@ from kvql.errors import Error
 from kvql.node import changed
 from kvql.printer.words import OMITTED, Verbatim
 from kvql.protocol.handled import Handled
+from kvql.support.patterns import lazy_pattern
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import sql_types
 from kvql_server.sql.costing import count_steps
@@ -51,8 +51,8 @@ SQL_COMMANDS: Final = frozenset({
     "select", "writing_select", "insert", "update_rows", "delete_rows", "merge", "purge_rows", "truncate", "restore",
     "restore_revision",
 })  # fmt: skip
-_PART: Final = re.compile(r'"(?:[^"]|"")*"|[^.]+')
-_NAME: Final = re.compile(r"[\w -]{0,200}")
+_PART: Final = lazy_pattern(r'"(?:[^"]|"")*"|[^.]+')
+_NAME: Final = lazy_pattern(r"[\w -]{0,200}")
 _ON_CONFLICT: Final[dict[int, str]] = {
     pb.RestoreRevisionCommand.MERGE: "MERGE",
     pb.RestoreRevisionCommand.KEEP_LATER: "KEEP LATER",

@@ -15,6 +15,7 @@ import msgspec
 
 from kvql import errors
 from kvql.errors import Error
+from kvql.support.patterns import lazy_pattern
 from kvql.values import NESTING_MAX, Json, as_json, bare_value, display
 from kvql.values.json_text import is_json_null
 from kvql_server.sql.expressions.fields import kvql
@@ -25,9 +26,9 @@ _ITEMS: Final = msgspec.json.Decoder(list[msgspec.Raw]).decode
 _MEMBERS: Final = msgspec.json.Decoder(dict[str, msgspec.Raw]).decode
 _KEPT_LENGTH: Final = 1_000
 """The maximum length of a text whose meaning as JSON is cached. A constant is read again for each row."""
-_LITERAL_PART: Final = re.compile(r'"((?:[^"\\]|\\.|(?!))*+)"|((?:[^{},"\\]|\\.|(?!))++)|(.)', re.DOTALL)
-_ESCAPED: Final = re.compile(r"\\(.)", re.DOTALL)
-_TEXT: Final = re.compile(r'"(?:[^"\\]|\\.|(?!))*+"')
+_LITERAL_PART: Final = lazy_pattern(r'"((?:[^"\\]|\\.|(?!))*+)"|((?:[^{},"\\]|\\.|(?!))++)|(.)', re.DOTALL)
+_ESCAPED: Final = lazy_pattern(r"\\(.)", re.DOTALL)
+_TEXT: Final = lazy_pattern(r'"(?:[^"\\]|\\.|(?!))*+"')
 EMPTY: Final = Json("[]")
 POSITION: Final = re.compile(r"\s*[+-]?[0-9]{1,18}")
 """A step of a path that can mean an item of an array."""

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import TYPE_CHECKING, Final
 
 from kvql.language.dialects import KVQL, Dialect, dialect_of
+from kvql.support.records import NamedTuple
 
 if TYPE_CHECKING:
     from kvql.v1 import kvql_pb2 as pb

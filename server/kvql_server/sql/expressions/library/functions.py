@@ -10,10 +10,11 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import KW_ONLY, dataclass, field, replace
 from functools import partial
-from typing import TYPE_CHECKING, Any, ClassVar, Final, NamedTuple, ParamSpec, Self, TypeVar
+from typing import TYPE_CHECKING, Any, ClassVar, Final, ParamSpec, Self, TypeVar
 
 from kvql.language.functions import Kind, Volatility
 from kvql.support import imports
+from kvql.support.records import NamedTuple
 from kvql.values import Type
 from kvql_server.sql.expressions.library.accumulators import Accumulator, Distinct
 from kvql_server.sql.expressions.library.operand_types import NULL_TYPE, OperandType, Origin

@@ -8,9 +8,10 @@ constant text that spells JSON, or if a function may have put a joined text into
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from typing import Any, NamedTuple
+from typing import Any
 
 from kvql import errors
+from kvql.support.records import NamedTuple
 from kvql.values import Json
 from kvql_server.sql.expressions.fields import MISSING, reach, shown
 from kvql_server.sql.expressions.library import arrays

@@ -6,12 +6,12 @@ it is JSON. JSON's null is ``JSON_NULL``. Under KVQL's rules that is NULL instea
 
 from __future__ import annotations
 
-import re
 from collections.abc import Callable
 from decimal import Decimal
 from typing import TYPE_CHECKING, Any, Final
 
 from kvql import errors
+from kvql.support.patterns import lazy_pattern
 from kvql.values import Json, as_json
 from kvql.values.json_text import JSON_NULL, STORED_NULL, is_json_null
 from kvql.values.sql_types import SqlType
@@ -67,8 +67,8 @@ def required(kind: str, action: str, value: Any) -> Any:
 
 # ── the normal form of jsonb ──────────────────────────────────────────────────────────────────────────────────────
 
-_UNUSUAL: Final = re.compile(r"\{|[0-9][eE]|-0(?!\.0*[1-9])")
-_UNUSUAL_NUMBER: Final = re.compile(r"-?[0-9.]+[eE][-+]?[0-9]{1,3}|-0[.0]*")
+_UNUSUAL: Final = lazy_pattern(r"\{|[0-9][eE]|-0(?!\.0*[1-9])")
+_UNUSUAL_NUMBER: Final = lazy_pattern(r"-?[0-9.]+[eE][-+]?[0-9]{1,3}|-0[.0]*")
 
 
 def normal_piece(piece: str) -> str:

@@ -18,6 +18,7 @@ from weakref import WeakSet
 from kvql import errors
 from kvql.errors import Error
 from kvql.hosts import process
+from kvql.support.patterns import lazy_pattern
 from kvql_server.model import rules
 
 _MEMORY_MAX: Final = 1024 * 1024
@@ -29,13 +30,13 @@ cannot be interrupted."""
 SEARCHES_S: Final = 1.0
 """The limit for the CPU time of all searches in one text, in seconds. Each search can read the whole rest of the text,
 as ``a*b|a`` does in ``aaa…``, so a limit for one search is not enough."""
-_COSTLY: Final = re.compile(r"\\[pP]|\{[0-9,]{3,}")
+_COSTLY: Final = lazy_pattern(r"\\[pP]|\{[0-9,]{3,}")
 _COSTLY_MAX: Final = 200
 """The maximum number of Unicode classes and large repetitions in a regular expression. If it had thousands, the library
 RE2 would need a second and 500 MB only to refuse it."""
 _SHOWN_MAX: Final = 80
-_NOT_SIMPLE: Final = re.compile(r"[][\\(){}|?]")
-_VARIABLE: Final = re.compile(r".[*+]+|[.^$]", re.DOTALL)
+_NOT_SIMPLE: Final = lazy_pattern(r"[][\\(){}|?]")
+_VARIABLE: Final = lazy_pattern(r".[*+]+|[.^$]", re.DOTALL)
 """Finds the parts of a simple regular expression that do not stand for one fixed text, such as ``.*`` or ``a+``."""
 
 

@@ -18,6 +18,7 @@ from typing import Any, Final
 from kvql import errors
 from kvql.errors import Error
 from kvql.result import Notice
+from kvql.support.patterns import lazy_pattern
 from kvql.values import (
     DECIMAL_DIGITS_MAX,
     EXACT,
@@ -41,7 +42,7 @@ NUMBERS: Final = frozenset((int, Decimal, float))
 _INTERVALS: Final = frozenset((timedelta, SplitInterval))
 
 
-_DATE: Final = re.compile(r"\d{4}-\d\d-\d\d(?:T00:00:00Z)?")
+_DATE: Final = lazy_pattern(r"\d{4}-\d\d-\d\d(?:T00:00:00Z)?")
 
 
 class Skipped:

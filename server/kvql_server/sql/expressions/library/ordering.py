@@ -8,7 +8,6 @@ are not. The same rules apply inside JSON.
 from __future__ import annotations
 
 import json
-import re
 from collections.abc import Callable, Hashable, Iterable
 from datetime import datetime, timedelta
 from decimal import MAX_EMAX, MAX_PREC, MIN_EMIN, Context, Decimal
@@ -17,6 +16,7 @@ from typing import Any, Final, TypedDict
 
 import msgspec
 
+from kvql.support.patterns import lazy_pattern
 from kvql.values import Json, type_of
 from kvql.values.intervals import SplitInterval
 from kvql.values.json_text import too_deep
@@ -180,7 +180,7 @@ _WIDEST: Final = Context(prec=MAX_PREC, Emax=MAX_EMAX, Emin=MIN_EMIN, traps=[])
 _DECODE: Final = msgspec.json.Decoder(float_hook=_WIDEST.create_decimal).decode
 _DECODE_REDUCED: Final = msgspec.json.Decoder(float_hook=_reduced).decode
 _ENCODE: Final = msgspec.json.Encoder(order="sorted", decimal_format="number").encode
-_LONG_NUMBER: Final = re.compile("[0-9]{19}")
+_LONG_NUMBER: Final = lazy_pattern("[0-9]{19}")
 _DIGITS_PLAIN_MAX: Final = 4000
 """The maximum number of digits of a JSON integer that is decoded to ``int``. Python and the library msgspec refuse to
 convert 4,300 digits."""

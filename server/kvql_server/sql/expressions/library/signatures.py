@@ -4,10 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from decimal import Decimal
-from typing import Any, Final, NamedTuple, TypeAlias
+from typing import Any, Final, TypeAlias
 
 from kvql import errors
 from kvql.errors import Error
+from kvql.support.records import NamedTuple
 from kvql.values import Json, Type, parse_timestamp, type_of
 from kvql.values.sql_types import named
 from kvql.values.texts import shorten

@@ -13,6 +13,7 @@ from functools import lru_cache
 from typing import Any, Final
 
 from kvql.result import Notice, WarningNotice
+from kvql.support.patterns import lazy_pattern
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import quote
 from kvql.values.texts import shorten
@@ -24,15 +25,15 @@ UNNAMED: Final = "the value"
 """The words of a notice for an operand that is not a column or a field."""
 _ORDERS: Final = ("dmy", "mdy")
 _LENGTH_MAX: Final = 64
-_YEAR: Final = re.compile(r"(?<![0-9])(?:19|20|21)[0-9][0-9](?![0-9])").search
-_STARTS_AS_DATE: Final = re.compile(
+_YEAR: Final = lazy_pattern(r"(?<![0-9])(?:19|20|21)[0-9][0-9](?![0-9])")
+_STARTS_AS_DATE: Final = lazy_pattern(
     r"\s*(?:[0-9]{1,4}[-/. ](?:[0-9]{1,2}(?:[-/.]|\Z)|[a-z]{3})|jan|feb|ma[ry]|apr|ju[nl]|aug|sep|oct|nov|dec"
     r"|mon|tue|wed|thu|fri|sat|sun)",
     re.IGNORECASE,
-).match
+)
 """Rejects most other texts quickly, because a prepared statement checks its constants in each execution."""
 _HARMLESS_MAX: Final = 10_000
-_PERIOD: Final = re.compile("[0-9]{4}-(?:0[1-9]|1[0-2])|(?:19|20|21)[0-9][0-9]").fullmatch
+_PERIOD: Final = lazy_pattern("[0-9]{4}-(?:0[1-9]|1[0-2])|(?:19|20|21)[0-9][0-9]")
 """Matches a month or a year. As a text, it sorts before its days in ISO 8601."""
 
 Readings = tuple[str | None, ...]
@@ -46,7 +47,7 @@ def looks_like_iso(text: str) -> bool:
 
 
 def _readings(text: str) -> Readings:
-    if len(text) > _LENGTH_MAX or not _STARTS_AS_DATE(text):
+    if len(text) > _LENGTH_MAX or not _STARTS_AS_DATE.match(text):
         return _NO_DATE
     return _read(text)
 
@@ -67,46 +68,56 @@ def _read(text: str) -> Readings:
 
 def _of_constant(constant: Any) -> Readings:
     """A constant needs a whole year, because ``1.10.20`` may be a version."""
-    if not isinstance(constant, str) or len(constant) > _LENGTH_MAX or not _YEAR(constant):
+    if not isinstance(constant, str) or len(constant) > _LENGTH_MAX or not _YEAR.search(constant):
         return _NO_DATE
-    return (str(constant),) * len(_ORDERS) if _PERIOD(constant) else _readings(str(constant))
+    return (str(constant),) * len(_ORDERS) if _PERIOD.fullmatch(constant) else _readings(str(constant))
 
 
 def is_date(constant: Any) -> bool:
     """Return whether a constant may be a text with a date in any spelling, or with a month such as ``2026-01``."""
-    if not isinstance(constant, str) or not _STARTS_AS_DATE(constant):
+    if not isinstance(constant, str) or not _STARTS_AS_DATE.match(constant):
         return False
     return looks_like_iso(constant) or any(_of_constant(constant))
 
 
 def is_bound(constant: Any) -> bool:
     """Return whether a constant may be a date beside ``<`` or BETWEEN, where a year is one too."""
-    return is_date(constant) or (isinstance(constant, str) and bool(_PERIOD(constant)))
+    return is_date(constant) or (isinstance(constant, str) and bool(_PERIOD.fullmatch(constant)))
 
 
 def is_in_other_spelling(constant: Any) -> bool:
-    return isinstance(constant, str) and not looks_like_iso(constant) and not _PERIOD(constant) and is_date(constant)
+    return (
+        isinstance(constant, str)
+        and not looks_like_iso(constant)
+        and not _PERIOD.fullmatch(constant)
+        and is_date(constant)
+    )
 
 
 def starts_as_date(value: Any) -> bool:
     """Return quickly whether a stored value may be a date in any spelling."""
-    return type(value) is str and bool(_STARTS_AS_DATE(value))
+    return type(value) is str and bool(_STARTS_AS_DATE.match(value))
 
 
 def is_other_date(value: Any) -> bool:
     """Return whether a stored value is a date that is not spelled as in ISO 8601. Its year may have two digits."""
-    return type(value) is str and bool(_STARTS_AS_DATE(value)) and not looks_like_iso(value) and any(_readings(value))
+    return (
+        type(value) is str
+        and bool(_STARTS_AS_DATE.match(value))
+        and not looks_like_iso(value)
+        and any(_readings(value))
+    )
 
 
 def _of_operand(value: Any) -> Readings:
     if not isinstance(value, str):
         return _NO_DATE
-    return (value,) * len(_ORDERS) if _PERIOD(value) else _readings(value)
+    return (value,) * len(_ORDERS) if _PERIOD.fullmatch(value) else _readings(value)
 
 
 def differs_as_times(value: Any, other: Any, test: Callable[[Any, Any], bool]) -> bool:
     """Return whether a test of two values may give another result for times. One of them ``is_other_date``."""
-    if not (isinstance(value, str) and isinstance(other, str) and (_YEAR(value) or _YEAR(other))):
+    if not (isinstance(value, str) and isinstance(other, str) and (_YEAR.search(value) or _YEAR.search(other))):
         return False
     as_texts = test(value, other)
     times = zip(_of_operand(value), _of_operand(other), strict=True)
@@ -133,7 +144,7 @@ class Dates:
 
     def add(self, values: Iterable[Any]) -> None:
         for value in values:
-            if type(value) is not str or not _STARTS_AS_DATE(value) or value in self._texts:
+            if type(value) is not str or not _STARTS_AS_DATE.match(value) or value in self._texts:
                 continue
             is_other = is_other_date(value)
             if is_other or looks_like_iso(value):

@@ -7,16 +7,17 @@ keeps its result, but a notice reports it. A write fails if the comparison makes
 from __future__ import annotations
 
 import operator
-import re
 from collections.abc import Callable, Container, Hashable, Iterable, Sequence
 from contextlib import suppress
 from datetime import date, datetime, timedelta
 from decimal import Decimal
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import TYPE_CHECKING, Any, Final
 
 from kvql import errors
 from kvql.errors import Error
 from kvql.result import Notice, WarningNotice
+from kvql.support.patterns import lazy_pattern
+from kvql.support.records import NamedTuple
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json, display, type_of
 from kvql.values.texts import shorten
@@ -31,8 +32,8 @@ if TYPE_CHECKING:
 
 _WHOLE: Final = ("value",)
 _LENGTH_MAX: Final = 64
-_NUMBER: Final = re.compile(r"\s*[+-]?(?:[0-9]+\.?[0-9]*|\.[0-9]+)(?:[eE][+-]?[0-9]{1,2})?\s*")
-_DATE: Final = re.compile(r"[0-9]{4}-[0-9]{2}-[0-9]{2}")
+_NUMBER: Final = lazy_pattern(r"\s*[+-]?(?:[0-9]+\.?[0-9]*|\.[0-9]+)(?:[eE][+-]?[0-9]{1,2})?\s*")
+_DATE: Final = lazy_pattern(r"[0-9]{4}-[0-9]{2}-[0-9]{2}")
 _CLASSES: Final[dict[type, type]] = {str: str, Quoted: str, int: int, Decimal: int, float: int, bool: bool}
 _to_decimal: Final = casts.caster("decimal", ())
 

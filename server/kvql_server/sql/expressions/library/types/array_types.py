@@ -9,6 +9,7 @@ from functools import partial
 from typing import Any, Final
 
 from kvql import errors
+from kvql.support.patterns import lazy_pattern
 from kvql.values import Json, Type
 from kvql.values.json_text import is_object
 from kvql.values.sql_types import BY_OID, SQL_TYPES, SqlType
@@ -30,7 +31,7 @@ from kvql_server.sql.expressions.library.types.base import (
 )
 from kvql_server.sql.expressions.library.types.numbers import Signed
 
-_QUOTED: Final = re.compile(r'[{},"\\\s]|^(?:null)?$', re.IGNORECASE | re.ASCII)
+_QUOTED: Final = lazy_pattern(r'[{},"\\\s]|^(?:null)?$', re.IGNORECASE | re.ASCII)
 _HEAD: Final = struct.Struct("!iiI")
 """The number of dimensions, whether there is a NULL, and the OID of the element."""
 _DIMENSIONS_MAX: Final = 6

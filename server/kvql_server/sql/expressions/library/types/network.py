@@ -6,9 +6,10 @@ import re
 from collections.abc import Sequence
 from typing import Any, Final
 
+from kvql.support.patterns import lazy_pattern
 from kvql_server.sql.expressions.library.types.base import Conversion, DataType, Ordered, Spelt, define
 
-_MAC: Final = re.compile(r"HH([:-])HH(?:\1HH){4}|H{6}[:-]?H{6}|H{4}([.-])H{4}\2H{4}".replace("H", "[0-9a-f]"))
+_MAC: Final = lazy_pattern(r"HH([:-])HH(?:\1HH){4}|H{6}[:-]?H{6}|H{4}([.-])H{4}\2H{4}".replace("H", "[0-9a-f]"))
 _MAPPED: Final = r"::ffff:([0-9a-f]{1,4}):([0-9a-f]{1,4})([/%].*)?"
 
 

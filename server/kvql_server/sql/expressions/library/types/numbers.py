@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import math
-import re
 import struct
 from array import array
 from collections.abc import Sequence
@@ -12,6 +11,7 @@ from fractions import Fraction
 from typing import Any, ClassVar, Final
 
 from kvql import errors
+from kvql.support.patterns import lazy_pattern
 from kvql.values import DECIMAL_DIGITS_MAX, EXACT, INTEGER_MAX, INTEGER_MIN, Type, check_decimal
 from kvql.values.limits import decimal_of
 from kvql_server.sql.expressions.library.types.base import Conversion, DataType, all_match, define, invalid, refused
@@ -19,7 +19,7 @@ from kvql_server.sql.expressions.library.types.base import Conversion, DataType,
 _LONG: Final = 1_100
 """The maximum length, in characters, of a text that can be cast to DECIMAL: 1,000 digits, a sign, a point and an
 exponent."""
-_LONG_NUMBER: Final = re.compile(rf"(?=.{{{_LONG + 1}}})[+-]?(?:[0-9]+\.?[0-9]*|\.[0-9]+)(?:[eE][+-]?[0-9]+)?")
+_LONG_NUMBER: Final = lazy_pattern(rf"(?=.{{{_LONG + 1}}})[+-]?(?:[0-9]+\.?[0-9]*|\.[0-9]+)(?:[eE][+-]?[0-9]+)?")
 _PLAIN_SCALE_MAX: Final = 6
 """With more digits after the point, a row stores a small number with an exponent."""
 _NUMERIC_HEAD: Final = struct.Struct("!HhHH")

@@ -8,6 +8,7 @@ from functools import partial
 from typing import Any, Final
 
 from kvql import errors
+from kvql.support.patterns import lazy_pattern
 from kvql.values import Json, Type, type_of
 from kvql.values.sql_types import OF_STORED, SQL_TYPES, SqlType
 from kvql_server.sql.expressions.library import arrays, json_scalars
@@ -15,7 +16,7 @@ from kvql_server.sql.expressions.library.types import composites
 from kvql_server.sql.expressions.library.types.base import INT32, NULL, Conversion, DataType, define, of, sized
 from kvql_server.sql.expressions.library.types.jsons import Nested
 
-_QUOTED: Final = re.compile(r'[(),"\\\s]|^$', re.ASCII)
+_QUOTED: Final = lazy_pattern(r'[(),"\\\s]|^$', re.ASCII)
 
 
 def _with_equal_fields(conversions: Sequence[Conversion | None], row: Any) -> Any:

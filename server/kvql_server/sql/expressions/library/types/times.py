@@ -16,6 +16,7 @@ from typing import Any, ClassVar, Final
 
 from kvql import errors
 from kvql.errors import Error
+from kvql.support.patterns import lazy_pattern
 from kvql.values import Type, from_micros, quote, to_micros, utc
 from kvql.values.literals import spelt_timestamp
 from kvql.values.sql_types import Modifier
@@ -40,7 +41,7 @@ _END_OF_DAY: Final = "24:00:00"
 _SOME_DAY: Final = datetime(9000, 1, 1, tzinfo=UTC)
 """Stands in for the date of a time of day. No real text has the day after it."""
 _INT64: Final = struct.Struct("!q")
-_ISO: Final = re.compile(r"\d{4}-\d\d-\d\d(?:[T ](?!24)\d\d:\d\d:[0-5]\d(?:\.\d{1,6})?(?:Z|[+-]\d\d(?::\d\d)?)?)?")
+_ISO: Final = lazy_pattern(r"\d{4}-\d\d-\d\d(?:[T ](?!24)\d\d:\d\d:[0-5]\d(?:\.\d{1,6})?(?:Z|[+-]\d\d(?::\d\d)?)?)?")
 
 
 class Temporal(DataType):
