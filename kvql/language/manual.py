@@ -33,7 +33,7 @@ COMMANDS: Final = (
     ("\\last [NAME] [> FILE]", "show the last result in full or in another format, or save it to a file"),
     ("\\x", "switch between the table and vertical formats"),
     ("\\timing", "toggle whether the shell shows how long each entry takes"),
-    ("\\multiline", "toggle whether SQL statements must end with a semicolon"),
+    ("\\multiline", "toggle whether queries wait for a closing semicolon"),
     ("\\vi", "switch between vi and Emacs key bindings"),
     ("\\reconnect", "reconnect to the store"),
     ("\\q, exit, Ctrl-D", "exit the shell"),
