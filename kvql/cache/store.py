@@ -214,18 +214,21 @@ class Cache(Store[V, K]):
     ) -> Decorator:
         """Return a decorator that caches the results of a function or coroutine function for ``ttl`` seconds.
 
-        **Arguments** can be plain data, times, paths, enums, dataclasses and NumPy arrays. ``1``, ``1.0`` and ``True``
-        count as different arguments, but the order of a dict is ignored. Any other type raises ``TypeError``. To avoid
-        this, list the parameter in ``ignore``, or pass a ``key`` function that takes the same arguments and returns
-        something that identifies the call. The decorated function's ``cache_key`` method returns the key for a call.
+        **Arguments** can be plain data, times, paths, enums, dataclasses, pydantic models and NumPy arrays. ``1``,
+        ``1.0`` and ``True`` count as different arguments, but the order of a dict is ignored. Two models differ if only
+        one of them has set a field explicitly. Any other type raises ``TypeError``. To avoid this, list the parameter
+        in ``ignore``, or pass a ``key`` function that takes the same arguments and returns something that identifies
+        the call. The decorated function's ``cache_key`` method returns the key for a call.
 
         **The function** is identified by its module or script, its name, its code, and any plain data that it had
         captured when it was decorated. Globals and their code aren't included, and other captured objects cause a
-        warning. Pass ``name`` to use a fixed name instead, for example so that another application can delete results.
+        warning. So does captured data that differs from the previous run of the same code. Pass ``name`` to use a fixed
+        name instead, for example so that another application can delete results.
 
         **Results** that are too large, or that would come back as a different type, are returned without being cached,
         and you get a warning. For your own classes, pass ``type`` as you would to ``kvql.open``, or create the cache
-        with ``pickle=True``. Exceptions are never cached.
+        with ``pickle=True``. A stored result whose fields differ from those of ``type`` is a miss. Exceptions are never
+        cached.
 
         **Concurrent callers** that miss the same key wait for one of them to compute the result, even across processes.
         They warn after waiting for 30 seconds. A caller stops waiting and computes the result itself after ``wait``
@@ -241,7 +244,8 @@ class Cache(Store[V, K]):
         you can't write to ``cache_memoized``, results are still cached, but you get a warning. Only copy or drop that
         namespace together with the cache.
 
-        All these warnings are of the class ``CacheWarning``.
+        All these warnings are of the class ``CacheWarning``, except for the ``DoubtWarning`` about captured data that
+        has changed.
         """
         if callable(cast(object, ttl)):
             raise TypeError("memoize needs parentheses: @cache.memoize()")

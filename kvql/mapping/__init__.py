@@ -2,8 +2,10 @@
 
 ``store`` is the dict of ``kvql.open``, and ``aio_store`` that of ``kvql.aio.open``. Their statements are in
 ``async_pairs``, from which ``make sync`` generates ``pairs``. ``backend`` and ``async_backend`` own the connections and
-the current transaction. ``coding`` chooses how values are converted: ``typed`` and ``libraries`` are for ``type=``.
-``any_keys`` escapes keys.
+the current transaction. ``coding`` chooses how values are converted, and ``any_keys`` escapes keys.
+
+``typed`` converts the objects of ``type=`` with the help of ``libraries``. ``comparison`` checks each write, and
+``drift`` checks each read against the class's description in ``layouts``. ``table_rows`` adapts the objects to a table.
 """
 
 from typing import TYPE_CHECKING

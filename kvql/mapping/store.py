@@ -109,15 +109,21 @@ def open(
       infinite.
     - Timezone-aware datetimes, and times set with SQL, come back in UTC. ``Decimal("5")`` comes back as
       ``Decimal("5.0")``. To compare a ``timedelta`` field in SQL, cast it with ``field::interval``.
-    - You can add a field to the class as long as it has a default, but SQL doesn't see that default. Stored fields that
-      the class doesn't have are ignored.
+    - If an object compares equal but one of its declared fields would change, it is stored with a ``DoubtWarning``.
+    - All fields are stored, including defaults, except those that the class omits on purpose with ``omit_defaults``,
+      ``exclude``, ``UNSET`` or ``NotRequired``.
+    - If a stored document has other fields than the class, unknown fields are ignored and missing ones get their
+      defaults. You get one ``DoubtWarning`` for each such difference, with a statement that migrates the data.
+    - If the namespace is a table, each field is stored in the column of the same name. A ``timestamp`` column returns
+      naive datetimes and a ``timestamptz`` column aware ones, and storing the other kind gives a ``DoubtWarning``.
     - Reading a value that doesn't fit the class raises an error (22P02), and leaves the value in the store. ``history``
       returns such values unconverted.
 
-    **Keys.** With ``any_keys=True``, a key can be any string, a number, bytes, None, a UUID or a date, or a tuple or
-    frozenset of these. Unlike in a ``dict``, ``1``, ``1.0`` and ``True`` are three different keys. SQL sees ordinary
-    strings unchanged, and other keys in an escaped form such as ``(1,'a')~py``. A key that is too long is listed as a
-    prefix followed by a digest, which you can also use to look up the pair.
+    **Keys.** With ``any_keys=True``, a key can be any string, a number, bytes, None, a UUID, a date, a datetime or a
+    timedelta, or a tuple or frozenset of these. Timezone-aware datetimes are listed in UTC. Unlike in a ``dict``,
+    ``1``, ``1.0`` and ``True`` are three different keys. SQL sees ordinary strings unchanged, and other keys in an
+    escaped form such as ``(1,'a')~py``. A key that is too long is listed as a prefix followed by a digest, which you
+    can also use to look up the pair.
 
     **Replicas.** With ``replica=True``, reads are served from a copy of the namespace in this process. The option has
     no effect in embedded mode. Reads raise an error (08006) if the copy is older than ``max_stale``, which is a number
