@@ -120,7 +120,7 @@ class _StrictCopy:
         if isinstance(layout, Choice):
             return self._union(alternatives(layout))
         item = self.of(layout.item)  # type: ignore[union-attr]  # a leaf has no classes
-        return list[item] if isinstance(layout, Items) else dict[str, item]  # type: ignore[valid-type]
+        return list[item] if isinstance(layout, Items) else dict[str, item]  # type: ignore[valid-type]  # built at run time
 
     def _union(self, members: list[Layout]) -> Any:
         """Leave out the members that msgspec can't tell apart. Documents that use them then fail the check."""
