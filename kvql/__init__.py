@@ -58,6 +58,7 @@ if TYPE_CHECKING:
     from kvql.parser import parse as parse
     from kvql.pool import ConnectionPool as ConnectionPool
     from kvql.replica.listeners import Change as Change
+    from kvql.syntax.filters import filter_tables as filter_tables
     from kvql.syntax.lark_grammar import grammar as grammar
     from kvql.syntax.parsing import parse_expression as parse_expression
     from kvql.syntax.parsing import parse_statement as parse_statement
@@ -94,6 +95,7 @@ _HOME: Final = {
         "kvql.values.times": "INFINITY MINUS_INFINITY",
         "kvql.syntax.lark_grammar": "grammar",
         "kvql.syntax.parsing": "parse_expression parse_statement",
+        "kvql.syntax.filters": "filter_tables",
         "kvql.syntax.tables": "replace_tables",
         "kvql.syntax.usages": "usage Usage",
     }.items()

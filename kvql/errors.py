@@ -183,7 +183,8 @@ class Error(Exception):
     - ``source``, ``span``: the text of the statement or script, and the location of the mistake in it, if known.
     - ``statement``: the zero-based index of the row that failed in ``executemany``, or of the statement that failed in
       a batch or script.
-    - ``file``, ``line``: for ``executescript``, the script's path (if it has one) and the line of the mistake.
+    - ``line``, ``column``: the position of the mistake in the statement or script, counted from 1, if known.
+    - ``file``: for ``executescript``, the script's path, if it has one.
     - ``part``, ``item``: two numbers that identify the offending key, value or name. The server uses these because it
       never sees the text of a statement.
     - ``skipped``: the statement wasn't executed, because an earlier one failed.
@@ -222,10 +223,22 @@ class Error(Exception):
 
     @property
     def line(self) -> int | None:
+        place = self._position()
+        return None if place is None else place.line
+
+    @property
+    def column(self) -> int | None:
+        place = self._position()
+        return None if place is None else place.column
+
+    def _position(self) -> Position | None:
+        """Return the position of the mistake in the whole text, or else that of its statement in a script."""
+        if self.span is None or self.source is None:
+            return self.first
+        line, column = position(self.source, self.span.start)
         if self.first is None:
-            return None
-        before = "" if self.span is None or self.source is None else self.source[: self.span.start]
-        return self.first.line + before.count("\n")
+            return Position(line, column)
+        return Position(self.first.line + line - 1, column + (self.first.column - 1 if line == 1 else 0))
 
     def about(self, **facts: Unpack[Facts]) -> Error:
         """Add facts to the error, and return it."""

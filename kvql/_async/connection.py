@@ -208,6 +208,8 @@ class AsyncConnection:
         """
         cursor = AsyncCursor(self)
         try:
+            if type(statement) is not str:
+                statement = self._client.accept(statement)
             cursor.take(await self._run(statement, parameters, timeout, idempotency_key), statement)
         except Error as e:
             raise e.without_frames()

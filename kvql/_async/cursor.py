@@ -147,6 +147,8 @@ class AsyncCursor:
         """
         self._begin()
         try:
+            if type(statement) is not str:
+                statement = self.connection._client.accept(statement)
             self.take(await self.connection._run(statement, parameters, timeout, idempotency_key), statement)
         except Error as e:
             raise e.without_frames()
@@ -192,6 +194,7 @@ class AsyncCursor:
         index is ignored. NaN, ``NaT`` and ``NA`` become NULL.
         """
         self._begin()
+        statement = self.connection._client.accept(statement)
         tally = await self.connection._run_rows(statement, rows, timeout)
         self.connection._client.finish_load()
         self._count = tally.row_count

@@ -209,6 +209,8 @@ class Connection:
         """
         cursor = Cursor(self)
         try:
+            if type(statement) is not str:
+                statement = self._client.accept(statement)
             cursor.take(self._run(statement, parameters, timeout, idempotency_key), statement)
         except Error as e:
             raise e.without_frames()

@@ -148,6 +148,8 @@ class Cursor:
         """
         self._begin()
         try:
+            if type(statement) is not str:
+                statement = self.connection._client.accept(statement)
             self.take(self.connection._run(statement, parameters, timeout, idempotency_key), statement)
         except Error as e:
             raise e.without_frames()
@@ -193,6 +195,7 @@ class Cursor:
         index is ignored. NaN, ``NaT`` and ``NA`` become NULL.
         """
         self._begin()
+        statement = self.connection._client.accept(statement)
         tally = self.connection._run_rows(statement, rows, timeout)
         self.connection._client.finish_load()
         self._count = tally.row_count

@@ -203,6 +203,10 @@ class BaseClient:
         """
         return (self.parse_one(statement), statement) if isinstance(statement, str) else (statement, None)
 
+    def accept(self, statement: str | ast.Statement) -> str | ast.Statement:
+        """Return an application's statement in a form that can be compiled. An invalid tree raises an error."""
+        return statement if isinstance(statement, str) else self._texts.validated(statement)
+
     def single_key(self, statement: str | ast.Statement, parameters: Given) -> SingleKeyStatement | None:
         """Return the short form of a statement on one key, such as ``GET a``. One request can contain many of them.
 
@@ -293,7 +297,7 @@ class BaseClient:
     ) -> AsyncEvents:
         """Return the events of a watch, which begins outside of any open transaction when they are first read."""
         self.check_open()
-        parsed, source = self.read(statement)
+        parsed, source = self.read(self.accept(statement))
         try:
             request = compile_statement(as_watch(parsed, source), parameters)
         except Error as e:

@@ -30,9 +30,18 @@ class Texts:
         self._known: Recent[str, ast.Statement] = Recent(_TEXTS_MAX)
         self._single_keys: Recent[str, SingleKeyTemplate | None] = Recent(_TEXTS_MAX)
         self._last: tuple[ast.Statement, SingleKeyTemplate | None] | None = None
+        self._validated: ast.Statement | None = None
         self.templates: dict[str, Template] = {}
         self._compiled: dict[str, int] = {}
         """How often each text without a template was compiled."""
+
+    def validated(self, tree: ast.Statement) -> ast.Statement:
+        """Validate a tree that an application has passed. Skip the check if the same tree is executed again."""
+        if tree is not self._validated:
+            from kvql.compiler.validation import executable
+
+            self._validated = executable(tree)
+        return self._validated
 
     def single_key(self, text: str | ast.Statement) -> SingleKeyTemplate | None:
         """Return the prepared form of a statement on one key, such as ``GET $1``. Its parameters are added later.

@@ -16,7 +16,7 @@ from kvql.compiler.operands import WITH_FILES, commented, name_of, pair_value, t
 from kvql.compiler.parameters import Given, Parameters, encodable, key_of, ttl_ms_of
 from kvql.errors import Error
 from kvql.language.dialects import KVQL
-from kvql.node import Node, found
+from kvql.node import found
 from kvql.support.records import NamedTuple
 from kvql.v1 import kvql_pb2 as pb
 
@@ -44,9 +44,10 @@ def compile_statement(statement: ast.Statement, parameters: Given | Parameters =
         bound, shared = Parameters.of(parameters), False
     try:
         request = _whole(statement, bound)
-    except (AssertionError, AttributeError, TypeError):
-        _check_made_tree(statement)
-        raise
+    except (AssertionError, AttributeError, LookupError, TypeError, ValueError) as failure:
+        if isinstance(failure, Error):  # some of our errors also inherit from these classes
+            raise
+        request = _compile_corrected(statement, bound, failure)
     if bound.dialect is not KVQL:
         request.postgres = bound.dialect.postgres
         request.language = max(request.language, 3)
@@ -55,15 +56,17 @@ def compile_statement(statement: ast.Statement, parameters: Given | Parameters =
     return request
 
 
-def _check_made_tree(statement: object) -> None:
-    """Name the cause if a program has put a wrong value into a field of a tree."""
-    from kvql.language.node_fields import check_tree
+def _compile_corrected(statement: ast.Statement, bound: Parameters, failure: Exception) -> pb.Request:
+    """Validate a tree that failed to compile, and compile its corrected form. If it was valid, the bug is ours."""
+    from kvql.compiler.validation import executable
 
-    try:
-        if isinstance(statement, Node):
-            check_tree(statement)
-    except TypeError as error:
-        raise errors.InterfaceError(str(error), sqlstate=errors.INVALID) from None
+    if isinstance(failure, UnicodeEncodeError):
+        encodable(failure.object, statement.span)
+    corrected = executable(statement)
+    if corrected is statement:
+        raise failure
+    bound.end_nested()
+    return _whole(corrected, bound)
 
 
 def _whole(statement: ast.Statement, bound: Parameters) -> pb.Request:

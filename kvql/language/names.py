@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Sequence
 from typing import Final
 
@@ -12,6 +13,8 @@ NAME_LENGTH_MAX: Final = 64
 _OWN_NAME: Final = r"\w(?:[\w $-]{0,62}[\w$])?"
 TABLE_NAME: Final = rf"{_OWN_NAME}(?:\.{_OWN_NAME})?"
 """The pattern for the name of a table, view or sequence, with its schema."""
+QUOTED_NAME: Final = re.compile(r'"(?:[^"]|"")*"')
+"""Matches an identifier in double quotes."""
 _DATA_ENDINGS: Final = ("csv", "tsv", "txt", "json", "jsonl", "ndjson", "geojson", "parquet", "xlsx", "xls", "ods")
 MEMBER: Final = "member"
 SCORE: Final = "score"

@@ -1,13 +1,14 @@
 """Check the fields of a syntax tree that a program has made, against the annotations of its classes.
 
 The parser's trees need no check, and constructors must be fast. So ``Node.replace`` and ``Node.transform`` check what
-they change, and a tree that cannot be printed or compiled is checked afterwards, to name the cause.
+they change, and ``compiler.validation`` checks a whole tree when it is executed or printed.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from functools import cache
+from operator import call
 from types import NoneType, UnionType
 from typing import Any, Union, get_args, get_origin, get_type_hints
 
@@ -26,7 +27,7 @@ def unknown_field(cls: Any, names: Iterable[str]) -> TypeError:
 def check_field(cls: Any, name: str, value: object) -> None:
     """Raise ``TypeError`` if a value does not fit a field. The fields of the nodes in it are not checked."""
     wanted = _annotations(cls)[name]
-    if _fits(value, wanted):
+    if _tests(cls)[name](value):
         return
     message = f"{cls.__name__}.{name} must be {cls.__annotations__[name]}, not {_described(value)}"
     hint = _hint(value, wanted)
@@ -40,19 +41,24 @@ def check_tree(tree: Any) -> None:
             check_field(type(node), name, getattr(node, name))
 
 
-def check_texts(tree: Any) -> None:
-    """Raise ``TypeError`` for a text in the place of a tuple, which would pass as a tuple of its letters."""
-    for node in tree.walk():
-        cls: Any = type(node)
-        for name in _tuples(cls):
-            value = getattr(node, name)
-            if isinstance(value, str) and len(value) > 1:
-                check_field(cls, name, value)
+def misfits(node: Any) -> list[str]:
+    """Return the fields of a node whose values don't match their annotations."""
+    return [name for name, fits in _tests(type(node)).items() if not fits(getattr(node, name))]
 
 
 @cache
-def _tuples(cls: Any) -> list[str]:
-    return [name for name in cls._fields if str(cls.__annotations__[name]).startswith("tuple[")]
+def child_fields(cls: Any) -> list[str]:
+    """Return the fields of a class that can contain nodes."""
+    return [name for name in cls._fields if _has_nodes(_annotations(cls)[name])]
+
+
+def _has_nodes(wanted: Any) -> bool:
+    return hasattr(wanted, "walk") or any(map(_has_nodes, get_args(wanted)))
+
+
+@cache
+def _tests(cls: Any) -> dict[str, Callable[[Any], bool]]:
+    return {name: _test(_annotations(cls)[name]) for name in cls._fields}
 
 
 @cache
@@ -65,21 +71,19 @@ def _choices(wanted: Any) -> tuple[Any, ...]:
     return get_args(wanted) if get_origin(wanted) in (Union, UnionType) else (wanted,)
 
 
-def _fits(value: object, wanted: Any) -> bool:
-    return any(_fits_one(value, choice) for choice in _choices(wanted))
-
-
-def _fits_one(value: object, wanted: Any) -> bool:
+def _test(wanted: Any) -> Callable[[Any], bool]:
+    """Return a function that tells whether a value matches an annotation."""
     if wanted is Any:
-        return True
-    if get_origin(wanted) is not tuple:
-        return isinstance(value, wanted)
-    if type(value) is not tuple:
-        return False
-    items = get_args(wanted)
-    if items[-1] is Ellipsis:
-        return all(_fits(one, items[0]) for one in value)
-    return len(value) == len(items) and all(map(_fits, value, items))
+        return lambda _: True
+    if get_origin(wanted) is tuple:
+        tests = [_test(item) for item in get_args(wanted) if item is not Ellipsis]
+        if get_args(wanted)[-1] is Ellipsis:
+            return lambda value: type(value) is tuple and all(map(tests[0], value))
+        return lambda value: type(value) is tuple and len(value) == len(tests) and all(map(call, tests, value))
+    classes = frozenset([one for one in _choices(wanted) if get_origin(one) is not tuple])
+    bases = tuple(classes)
+    tuples = [_test(one) for one in _choices(wanted) if get_origin(one) is tuple]
+    return lambda value: type(value) in classes or isinstance(value, bases) or any(test(value) for test in tuples)
 
 
 def _described(value: object) -> str:
@@ -96,7 +100,7 @@ def _hint(value: object, wanted: Any) -> str:
         item = get_args(choices[0])[0]
         if type(value) is not tuple:
             return f"pass a tuple, such as ({value!r},)" if item is str and type(value) is str else "pass a tuple"
-        return next((_hint(one, item) for one in value if not _fits(one, item)), "")
+        return next((_hint(one, item) for one in value if not _test(item)(one)), "")
     if choices == [ast.Item] and isinstance(value, ast.Expression):
         return "write kvql.ast.Item(expression)"
     if value is None or hasattr(value, "walk"):

@@ -9,7 +9,7 @@ from decimal import Decimal
 from typing import Final
 
 from kvql.ast import Literal, Name, Operand, Param
-from kvql.language.names import in_quotes, is_data_file
+from kvql.language.names import QUOTED_NAME, in_quotes, is_data_file
 from kvql.values import Value, bare_value, display, literal, quote
 
 _BAREWORD: Final = re.compile(r"""(?![?:]|[^\s]*(?:--|/\*))[^\s;,'"()\[\]{}]+""")
@@ -129,7 +129,7 @@ def path(parts: Sequence[str]) -> str:
 
 
 def _part(text: str) -> str:
-    return text if text[:1] == '"' else name(text)
+    return text if text[:1] == '"' and QUOTED_NAME.fullmatch(text) else name(text)
 
 
 _UNITS: Final = (("d", 86_400_000), ("h", 3_600_000), ("m", 60_000), ("s", 1_000), ("ms", 1))

@@ -77,12 +77,14 @@ class Checked:
 
 def _of_trees(script: Any) -> Text:
     """Return syntax trees as a text in which each is one character long."""
+    from kvql.compiler.validation import executable
+
     trees = list(script) if isinstance(script, Iterable) and not isinstance(script, bytes) else [script]
     for tree in trees:
         if not isinstance(tree, Node):
             message = f"a script is text, a path or syntax trees, not {type(tree).__name__}"
             raise errors.InterfaceError(message, sqlstate=errors.INVALID)
-    parsed = [Parsed(tree, None, Span(index, index + 1), "") for index, tree in enumerate(trees)]
+    parsed = [Parsed(executable(tree), None, Span(index, index + 1), "") for index, tree in enumerate(trees)]
     return Text(iter(()), pipelined=True, parsed=parsed)
 
 

@@ -29,11 +29,11 @@ def replace_tables(tree: _N, function: Callable[[ast.Source], ast.FromItem], *, 
     FROM. It is also called for subqueries, and for the current ``namespace`` if a SELECT has no FROM clause. It isn't
     called for names defined by WITH, for the targets of writes, or for short forms such as GET.
     """
-    made: _N = _Replacer(function, namespace).part(tree, _Scope())
+    made: _N = Replacer(function, namespace).part(tree, Scope())
     return made
 
 
-class _Scope(NamedTuple):
+class Scope(NamedTuple):
     named: frozenset[str] = frozenset()
     """The names of WITH, in lower case."""
     has_row: bool = False
@@ -42,16 +42,18 @@ class _Scope(NamedTuple):
     def hides(self, table: ast.Name) -> bool:
         return table.text.lower() in self.named and not isinstance(table.text, BesideWith)
 
-    def with_names(self, *names: ast.Name) -> _Scope:
+    def with_names(self, *names: ast.Name) -> Scope:
         return self._replace(named=self.named.union(name.text.lower() for name in names))
 
 
-class _Replacer:
+class Replacer:
+    """Rebuilds a tree, calling a function for each table that a query reads."""
+
     def __init__(self, function: Callable[[ast.Source], ast.FromItem], namespace: str) -> None:
         self._function = function
         self._in_use = ast.Source(ast.Name(namespace))
 
-    def part(self, part: Any, scope: _Scope) -> Any:
+    def part(self, part: Any, scope: Scope) -> Any:
         if type(part) is tuple:
             return tuple([self.part(one, scope) for one in part])
         if not isinstance(part, Node):
@@ -60,12 +62,12 @@ class _Replacer:
             return self._statement(part, scope)
         return self._fields(part, scope._replace(has_row=scope.has_row or isinstance(part, _WITH_ROWS)))
 
-    def _fields(self, node: Node, scope: _Scope, **done: Any) -> Any:
+    def _fields(self, node: Node, scope: Scope, **done: Any) -> Any:
         """Return a node with the fields in ``done``, and with the tables in its other fields replaced."""
         others = {name: self.part(getattr(node, name), scope) for name in node._fields if name not in done}
         return changed(node, **others, **done)
 
-    def _statement(self, node: ast.Select | ast.RowWrite, scope: _Scope) -> Any:
+    def _statement(self, node: ast.Select | ast.RowWrite, scope: Scope) -> Any:
         with_, scope = self._with(node.with_, scope)
         with_row = scope._replace(has_row=True)
         if isinstance(node, ast.Insert):
@@ -74,12 +76,12 @@ class _Replacer:
             return self._fields(node, with_row, with_=with_, source=self._source(node.source, scope, None))
         if not isinstance(node, ast.Select):
             return self._fields(node, with_row, with_=with_)
-        if scope.has_row or not _reads_namespace_in_use(node):
+        if scope.has_row or not reads_namespace_in_use(node):
             return self._fields(node, scope, with_=with_)
         source = self._call(self._in_use)
         return self._fields(node, with_row, with_=with_, source=None if source == self._in_use else source)
 
-    def _with(self, clause: ast.With | None, scope: _Scope) -> tuple[ast.With | None, _Scope]:
+    def _with(self, clause: ast.With | None, scope: Scope) -> tuple[ast.With | None, Scope]:
         """Return the new clause, and the scope after it."""
         if clause is None:
             return None, scope
@@ -91,10 +93,10 @@ class _Replacer:
             scope = scope.with_names(query.name)
         return changed(clause, queries=tuple(queries)), scope
 
-    def _source(self, node: Any, scope: _Scope, as_of: ast.AsOf | None) -> Any:
+    def _source(self, node: Any, scope: Scope, as_of: ast.AsOf | None) -> Any:
         """Replace the tables after FROM. ``as_of`` is the clause of the join of which the node is a part."""
         if isinstance(node, ast.Source) and node.joins:
-            return _shortened(self._joined(node.in_full(), scope, as_of), node)
+            return shortened(self._joined(node.in_full(), scope, as_of), node)
         if isinstance(node, ast.Source):
             return self._table(node, scope, as_of)
         if isinstance(node, ast.Joined):
@@ -104,7 +106,7 @@ class _Replacer:
         sees_row = isinstance(node, ast.TableFunction) or (isinstance(node, ast.Derived) and node.lateral)
         return self._fields(node, scope._replace(has_row=scope.has_row or sees_row))
 
-    def _table(self, node: ast.Source, scope: _Scope, as_of: ast.AsOf | None) -> ast.FromItem:
+    def _table(self, node: ast.Source, scope: Scope, as_of: ast.AsOf | None) -> ast.FromItem:
         if not (node.history or node.members) and scope.hides(node.namespace):
             return node
         if as_of is None:
@@ -112,7 +114,7 @@ class _Replacer:
         made = self._call(changed(node, as_of=as_of))
         return made.replace(as_of=None) if isinstance(made, ast.Source) else made
 
-    def _joined(self, node: ast.Joined, scope: _Scope, outer: ast.AsOf | None) -> ast.Joined:
+    def _joined(self, node: ast.Joined, scope: Scope, outer: ast.AsOf | None) -> ast.Joined:
         as_of = node.as_of or outer
         first = self._source(node.first, scope, as_of)
         steps = [
@@ -132,7 +134,7 @@ class _Replacer:
         return made
 
 
-def _shortened(node: ast.Joined, before: ast.Source) -> ast.Source | ast.Joined:
+def shortened(node: ast.Joined, before: ast.Source) -> ast.Source | ast.Joined:
     """Return the short form of joins that were plain, as the parser would make it, unless a source does not fit it."""
     sources = [node.first, *[step.source for step in node.steps]]
     plain = [one for one in sources if isinstance(one, ast.Source) and not (one.history or one.joins or one.as_of)]
@@ -145,7 +147,7 @@ def _shortened(node: ast.Joined, before: ast.Source) -> ast.Source | ast.Joined:
     return before.replace(namespace=plain[0].namespace, alias=plain[0].alias, joins=joins)
 
 
-def _has_table(node: ast.FromItem, scope: _Scope) -> bool:
+def _has_table(node: ast.FromItem, scope: Scope) -> bool:
     """Return whether a part of a join is a namespace, without which the join may not have AS OF."""
     if isinstance(node, ast.Joined):
         return any(_has_table(one, scope) for one in (node.first, *[step.source for step in node.steps]))
@@ -154,7 +156,7 @@ def _has_table(node: ast.FromItem, scope: _Scope) -> bool:
     return isinstance(node, ast.Source) and (node.members or not scope.hides(node.namespace))
 
 
-def _reads_namespace_in_use(query: ast.Select) -> bool:
+def reads_namespace_in_use(query: ast.Select) -> bool:
     """Ask the compiler about a SELECT without FROM. Its subqueries and the values of its parameters do not matter."""
     trivial = ast.Select((ast.Item(_ONE),))
     clauses = {name: replaced(getattr(query, name), ast.Select, lambda _: trivial) for name in query._fields}
