@@ -14,7 +14,7 @@ from typing import Any, Final, TypeVar
 
 from kvql import ast, errors
 from kvql.language import node_fields
-from kvql.language.full_names import PUBLIC, InPublic
+from kvql.language.full_names import PUBLIC, BesideWith
 from kvql.language.names import QUOTED_NAME, exact, is_metadata, listed, part, short
 from kvql.node import Node, changed
 from kvql.v1 import kvql_pb2 as pb
@@ -186,10 +186,11 @@ def _keyword(field: str, given: str, choices: Collection[str]) -> str:
 
 
 def _public_schema(node: Any) -> Any:
-    """Read ``Name("public.t")`` as the parser reads ``public.t``."""
-    if node.namespace is None or not node.namespace.text.startswith(f"{PUBLIC}.") or node.namespace.span:
+    """Read ``Name("public.t")`` as the table ``t``, even if WITH defines the same name."""
+    name = node.namespace
+    if name is None or name.span or not isinstance(name.text, str) or not name.text.startswith(f"{PUBLIC}."):
         return node
-    return changed(node, namespace=ast.Name(InPublic(node.namespace.text.partition(".")[2])))
+    return changed(node, namespace=ast.Name(BesideWith(name.text.partition(".")[2])))
 
 
 def _column(node: ast.Column) -> Any:
@@ -221,7 +222,15 @@ def _literal(node: ast.Literal) -> Any:
 
 
 def _row(node: ast.Row) -> Any:
-    return node if len(node.items) > 1 else ast.Call("row", node.items, span=node.span)
+    return ast.Call("row", node.items, span=node.span) if len(node.items) == 1 else node
+
+
+def _comparison(node: ast.Compare | ast.Quantified | ast.In | ast.Between | ast.IsTest) -> Any:
+    """An empty row is only meaningful in GROUP BY."""
+    operands = (node.left, node.right) if isinstance(node, ast.Compare | ast.Quantified) else (node.operand,)
+    if any(isinstance(one, ast.Row) and not one.items for one in operands):
+        raise TypeError(f"Row.items must not be empty inside {type(node).__name__}")
+    return node
 
 
 def _array(node: ast.Array) -> Any:
@@ -244,6 +253,10 @@ def _select(node: ast.Select) -> Any:
 def _on_conflict(node: ast.OnConflict) -> Any:
     """DO NOTHING has no condition."""
     return changed(node, where=None) if node.where is not None and not node.assignments else node
+
+
+def _terms(node: ast.And | ast.Or) -> Any:
+    return _corrected(node.terms[0]) if len(node.terms) == 1 else node
 
 
 def _param(node: ast.Param) -> Any:
@@ -303,6 +316,9 @@ _RULES: Final[dict[type, Callable[[Any], Any]]] = {
     ast.Chain: _chain,
     ast.Literal: _literal,
     ast.Row: _row,
+    ast.And: _terms,
+    ast.Or: _terms,
+    **dict.fromkeys((ast.Compare, ast.Quantified, ast.In, ast.Between, ast.IsTest), _comparison),
     ast.Array: _array,
     ast.Field: _field,
     ast.Select: _select,

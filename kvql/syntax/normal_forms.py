@@ -15,7 +15,6 @@ from itertools import groupby
 from typing import Any, Final, TypeVar
 
 from kvql import ast
-from kvql.language.full_names import PUBLIC, InPublic
 from kvql.language.names import USER, VALUE
 from kvql.language.node_fields import child_fields
 from kvql.node import Node, changed
@@ -28,12 +27,9 @@ _N = TypeVar("_N", bound=Node)
 _ALL_COLUMNS: Final = (ast.Item(ast.Star()),)
 
 
-def with_qualifiers(tree: _N) -> _N:
-    """Mark the names whose spelling matters, although equality of trees ignores it.
-
-    ``public.t`` is never a temporary table, and ``"user"`` in quotes is never the current user.
-    """
-    return _rewritten(tree, _qualified)
+def with_quoted_user(tree: _N) -> _N:
+    """Keep the quotes of ``"user"``, which is never the current user. Only the node's span records them."""
+    return _rewritten(tree, _quoted_user)
 
 
 def printable(tree: _N) -> _N:
@@ -66,9 +62,7 @@ def _rewritten(tree: _N, rule: Callable[[Any], Any]) -> _N:
     return result
 
 
-def _qualified(node: Any) -> Any:
-    if type(node) is ast.Name and isinstance(node.text, InPublic):
-        return ast.Name(words.Verbatim(f"{PUBLIC}.{words.name(str(node.text))}"))
+def _quoted_user(node: Any) -> Any:
     if type(node) is ast.Column and node.parts == (USER,) and node.span and node.span.end - node.span.start > len(USER):
         return ast.Column((words.Quoted(USER),))
     return node
@@ -83,8 +77,6 @@ def _printable(node: Any) -> Any:
             return parse_expression(literal(number))  # a whole number needs a cast to stay a DECIMAL
         case ast.Literal(value=value) if not isinstance(value, timedelta):
             return ast.Literal(from_python(value))
-        case ast.And(terms=(term,)) | ast.Or(terms=(term,)):
-            return term
         case ast.Chain():
             return _chain_by_precedence(node)
         case ast.Combined():

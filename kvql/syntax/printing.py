@@ -17,7 +17,7 @@ from kvql.errors import Error
 from kvql.node import Node, changed, found, replaced
 from kvql.parser.scripts import Reading, parse, read_statements
 from kvql.printer.words import Quoted
-from kvql.syntax.normal_forms import comparable, printable, with_qualifiers
+from kvql.syntax.normal_forms import comparable, printable, with_quoted_user
 
 _STAR: Final = (ast.Item(ast.Star()),)
 _Context = tuple[str, Callable[[Any], ast.Statement]]
@@ -78,15 +78,11 @@ def _verified(given: Any, contexts: tuple[_Context, ...]) -> str:
 
 def _candidates(given: Node, tree: Node) -> Iterator[Any]:
     """Yield the trees to try printing, starting with the one closest to what the application passed."""
-    if given is not tree and _is_unqualified(tree):
+    marked = with_quoted_user(tree)
+    if given is not tree and marked is tree:
         yield given  # keeps the application's spelling, such as != for <>
-    qualified = with_qualifiers(tree)
-    yield qualified
-    yield printable(qualified)
-
-
-def _is_unqualified(tree: Node) -> bool:
-    return with_qualifiers(tree) is tree
+    yield marked
+    yield printable(marked)
 
 
 def _difference(tree: ast.Statement, text: str) -> str:
@@ -160,7 +156,7 @@ def _with_case_kept(pragma: str, tree: Any, plain: str) -> str:
     def quote(name: str) -> str:
         return name if name == name.lower() else Quoted(name)
 
-    tree = printable(with_qualifiers(tree))
+    tree = printable(with_quoted_user(tree))
     tree = replaced(tree, ast.Name, lambda one: changed(one, text=quote(one.text)))
     tree = replaced(tree, ast.Column, lambda one: changed(one, parts=tuple(map(quote, one.parts))))
     text = printer.unparse(tree)
@@ -171,6 +167,6 @@ def _with_case_kept(pragma: str, tree: Any, plain: str) -> str:
 
 def _reads_back(pragma: str, text: str, plain: str | None = None) -> bool:
     """Return whether a text means the same after a PRAGMA as ``plain``, or the text itself, does without one."""
-    _, *items = read_statements((f"{pragma};\n{text}",), reading=Reading())
-    read = [item.statement and comparable(item.statement) for item in items]
+    items = read_statements((f"{pragma};\n{text}",), Reading())
+    read = [item.statement and comparable(item.statement) for item in items if type(item.statement) is not ast.UseRules]
     return read == [comparable(one) for one in parse(plain or text)]

@@ -172,7 +172,10 @@ class Grammar:
         start = rng.choice(
             ["query", "write", "select", "select", "insert", "update", "delete", "prefixed", "statement", "definition"]
         )
-        return " ".join(filter(None, self._walk(NonTerminal(start), rng, rng.randint(6, 22))))
+        return self.from_rule(start, rng, rng.randint(6, 22))
+
+    def from_rule(self, rule: str, rng: random.Random, depth: int) -> str:
+        return " ".join(filter(None, self._walk(NonTerminal(rule), rng, depth)))
 
     def _walk(self, symbol: Symbol, rng: random.Random, budget: int) -> list[str]:
         if isinstance(symbol, Terminal):

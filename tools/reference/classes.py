@@ -21,7 +21,11 @@ VARIANTS: Final = {
         "ALTER TABLE t DROP COLUMN c",
     ),
     "drop_table": ("DROP TABLE t", "DROP TABLE t CASCADE", "DROP TABLE t, u", "DROP VIEW v"),
-    "create_temporary": ("CREATE TEMPORARY TABLE t (c text)", "CREATE TEMPORARY SEQUENCE s"),
+    "create_temporary": (
+        "CREATE TEMPORARY TABLE t (c text)",
+        "CREATE TEMPORARY VIEW v AS SELECT 1",
+        "CREATE TEMPORARY SEQUENCE s",
+    ),
     "grant": ("GRANT READ ON NAMESPACE t TO ann", "GRANT clerks TO ann"),
     "revoke": ("REVOKE READ ON NAMESPACE t FROM ann", "REVOKE clerks FROM ann"),
     "pragma": ("PRAGMA foreign_keys = OFF", "PRAGMA rules = postgres"),
@@ -75,8 +79,8 @@ def page(pages: list[Page]) -> str:
             _table("Example", "Class of `source`", [_source_row(text) for text in _SOURCES]),
             paragraph(
                 "For `Combined`, `Values` and `Summary`, the parser adds a `Select` with a `Star` that isn't in the "
-                "text. To find only the stars that someone has written, check that the text of the star's `span` "
-                "contains `*` and that its query doesn't have one of these sources."
+                "text. It also adds one for `FROM a` without SELECT, and for `a AS x (n)`. The `span` of such a star "
+                "covers the whole query or table, while that of a written `*` starts with this character."
             ),
         ]
     )

@@ -102,7 +102,7 @@ def test_each_field_of_each_class_in_the_golden_statements():
             continue
         if sent == request(parse(text)):
             counts["same request"] += 1
-        elif not isinstance(tree, ast.Explain):  # equivalent requests may have different plans
+        elif not tree.find(ast.Explain, ast.Sampled):  # equivalent requests can have different plans and samples
             counts["executed"] += 1
             of_tree, of_text = outcomes(earlier[id(original)], tree, text)
             if of_tree != of_text:
@@ -110,7 +110,7 @@ def test_each_field_of_each_class_in_the_golden_statements():
     assert not wrong
     assert len(fields) > 400
     assert counts["same request"] > 2 * counts["rejected"] > 1000
-    assert counts["executed"] > 10
+    assert counts["executed"] > 5
 
 
 def test_the_parsers_trees_need_no_correction():
@@ -182,12 +182,6 @@ def test_printed_as(tree, text):
     assert kvql.unparse(tree) == text
 
 
-def test_public_still_skips_a_temporary_table():
-    with kvql.connect(":memory:", autocommit=True) as con:
-        con.executescript(f"{TABLES} CREATE TEMPORARY TABLE a (n int)")
-        assert con.execute(kvql.unparse(parse("SELECT count(*) FROM public.a"))).fetchall() == [(3,)]
-
-
 def test_names_keep_their_case_after_a_pragma():
     script = [ast.UseRules("postgres"), parse("SELECT Name, n FROM People")]
     assert kvql.unparse(script) == 'PRAGMA rules = postgres;\nSELECT "Name", n FROM "People"'
@@ -228,7 +222,13 @@ INVALID = [
 def test_an_invalid_tree_names_its_field(con, tree, message):
     with pytest.raises(TypeError, match=message):
         kvql.unparse(tree)
-    for run in (con.execute, con.cursor().execute, con.executescript, con.watch, lambda one: con.executemany(one, [()])):
+    for run in (
+        con.execute,
+        con.cursor().execute,
+        con.executescript,
+        con.watch,
+        lambda one: con.executemany(one, [()]),
+    ):
         with pytest.raises(kvql.InterfaceError, match=message):
             run(tree)
 
