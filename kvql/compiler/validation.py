@@ -106,7 +106,7 @@ def validated(tree: _N) -> _N:
     for item, node in reversed(visited):  # children come before their parents
         fields = {name: _rebuilt(getattr(node, name), rebuilt) for name in node_fields.child_fields(type(node))}
         rebuilt[id(item)] = changed(node, **fields)
-    result: _N = rebuilt[id(tree)]
+    result: _N = _rebuilt(tree, rebuilt)
     return result
 
 
