@@ -67,7 +67,7 @@ _SYNONYMS: Final = {
 }  # fmt: skip
 _NOT_EMPTY: Final[dict[type, str]] = {
     ast.Column: "parts", ast.And: "terms", ast.Or: "terms", ast.Case: "whens", ast.Select: "items", ast.Values: "rows",
-    ast.With: "queries", ast.Put: "pairs", ast.Upsert: "pairs", ast.Update: "assignments", ast.Merge: "clauses",
+    ast.With: "queries", ast.Update: "assignments", ast.Merge: "clauses",
     ast.Call: "name", ast.Grant: "privileges", ast.Alter: "actions", ast.CreateIndex: "columns",
 }  # fmt: skip
 _SIZED_TYPE: Final = re.compile(r"(\w+(?: \w+)?) ?\(([0-9]{1,9}(?:, ?[0-9]{1,9})?)\)")
