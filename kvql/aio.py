@@ -152,14 +152,20 @@ class Connection(AsyncConnection):
             raise
         client.give_back()
 
+    @contextmanager
+    def _in_own_lane(self) -> Iterator[AsyncConnection]:
+        """Lend a lane that no other task uses, for statements that begin no transaction."""
+        client = AsyncClient(self._shared, self.namespace, self._client.claims)
+        try:
+            yield AsyncConnection(client, autocommit=True)
+        finally:
+            client.give_back()
+
     async def _run_rows(self, statement: str | ast.Statement, rows: Iterable[Given], timeout: float | None) -> Tally:
         if not self._autocommit:
             return await super()._run_rows(statement, rows, timeout)
-        client = AsyncClient(self._shared, self.namespace, self._client.claims)
-        try:
-            return await AsyncConnection(client, autocommit=True)._run_rows(statement, rows, timeout)
-        finally:
-            client.give_back()
+        with self._in_own_lane() as connection:
+            return await connection._run_rows(statement, rows, timeout)
 
     def transaction(self, *, read_only: bool = False, retries: int = 0) -> Attempts[Transaction]:
         """Start a transaction with ``async with con.transaction() as tx``, and execute its statements on ``tx``.
@@ -408,7 +414,7 @@ def open(
                 target, namespace=namespace or parsed.namespace or "main", autocommit=True, **options
             )
         try:
-            store: Store[Any] = Store(connection, parsed.address, coding.encode, coding.decode)
+            store: Store[Any] = Store(connection, parsed, coding.encode, coding.decode)
             store._set_coding(coding.encoding, any_keys)
             await store._create_namespace()
         except BaseException:

@@ -39,6 +39,8 @@ class _Loan:
     """One use of the pool. Signal handlers run at calls, so ``connection`` must change hands without one."""
 
     connection: Connection | None = None
+    gives_up: Callable[[], bool] | None = None
+    """Returns True if the borrower no longer wants to wait for an absent server."""
 
 
 class ConnectionPool:
@@ -128,22 +130,29 @@ class ConnectionPool:
     def __reduce__(self) -> tuple[Any, ...]:
         """Pickle the arguments. The copy connects at its first use, because an error in ``loads`` would hang a pool of
         processes."""
+        return partial(ConnectionPool, **self._options_for_copy()), (self._target,)
+
+    def _copy(self, namespace: str) -> ConnectionPool:
+        """Return a separate pool for another namespace, which connects at its first use."""
+        return ConnectionPool(self._target, **self._options_for_copy() | {"namespace": namespace})
+
+    def _options_for_copy(self) -> dict[str, Any]:
         self._check_open()
         if self._parsed.kind == "memory":
             raise TypeError("cannot pickle a store in :memory:; use a folder")
         options = dict(self._options)
         options |= {"min_size": 0, "max_size": self._max_size, "timeout": self._timeout, "autocommit": self._autocommit}
-        return partial(ConnectionPool, **options), (self._target,)
+        return options
 
-    def _connect(self, timeout: float) -> Connection:
-        connection = self._open(timeout) if self._group is None else self._open_remote(self._group, timeout)
+    def _connect(self, timeout: float, gives_up: Callable[[], bool] | None = None) -> Connection:
+        connection = self._open(timeout) if self._group is None else self._open_remote(self._group, timeout, gives_up)
         self._namespace = connection.namespace
         return connection
 
     def _open(self, timeout: float) -> Connection:
         return connect(self._target, autocommit=self._autocommit, timeout=timeout, **self._options)
 
-    def _open_remote(self, group: Group, timeout: float) -> Connection:
+    def _open_remote(self, group: Group, timeout: float, gives_up: Callable[[], bool] | None) -> Connection:
         """Open a connection. If the server was there before, it may restart now, so try again until the timeout."""
         from kvql.transport import repeats
         from kvql.transport.reconnecting import Reconnector, Wait
@@ -163,7 +172,12 @@ class ConnectionPool:
                 may_return = self._namespace is not None and not group.has_given_up(self._parsed.places)
                 if may_return and is_patient and decision.leaves_server and timeout <= 0:
                     group.note_refusals(self._parsed.places, began_s)
-                if not (may_return and decision.tries_again) or self._closed or timeout <= 0:
+                if (
+                    not (may_return and decision.tries_again)
+                    or self._closed
+                    or timeout <= 0
+                    or (gives_up and gives_up())
+                ):
                     raise
                 time.sleep(decision.pause_s)
 
@@ -215,13 +229,19 @@ class ConnectionPool:
 
     @contextmanager
     def _lend(
-        self, timeout: float | None, beside: Connection | None, *, is_urgent: bool = False
+        self,
+        timeout: float | None,
+        beside: Connection | None,
+        *,
+        is_urgent: bool = False,
+        gives_up: Callable[[], bool] | None = None,
     ) -> Iterator[Connection]:
         """``beside`` is a connection that the thread already holds. Such a thread may exceed ``max_size``, because it
         could wait for itself. So may an urgent one, except for ``:memory:``, where it could not connect."""
         ends = time.monotonic() + (self._timeout if timeout is None else timeout)
         process.notice()
         loan = _Loan()
+        loan.gives_up = gives_up
         try:
             if beside is None and (not is_urgent or self._parsed.kind == "memory"):
                 self._admit(loan, ends)
@@ -312,7 +332,7 @@ class ConnectionPool:
             client.claims = beside._first_claims
             loan.connection = Connection(client, autocommit=self._autocommit)
         else:
-            loan.connection = self._connect(max(ends - time.monotonic(), 1.0))
+            loan.connection = self._connect(max(ends - time.monotonic(), 1.0), loan.gives_up)
         return loan.connection
 
     def _give_back(self, loan: _Loan) -> None:

@@ -2,18 +2,23 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Generator
 from contextlib import AbstractAsyncContextManager
 from datetime import timedelta
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, NoReturn, Self, TypeVar, overload
+from typing import TYPE_CHECKING, Any, Literal, NoReturn, Self, TypeVar, Unpack, overload
 
 from kvql._async import AsyncAttempts, AsyncConnection
+from kvql.client.rows import Row
+from kvql.compiler import Given
 from kvql.language.names import in_quotes
 from kvql.mapping import overrides
-from kvql.mapping.async_backend import AsyncBackend
+from kvql.mapping.async_backend import AsyncBackend, AsyncBorrowedBackend
 from kvql.mapping.async_pairs import AsyncPairs
-from kvql.mapping.values import MISSING, Coder, K, V
+from kvql.mapping.coding import coding_for
+from kvql.mapping.options import ValueOptions
+from kvql.mapping.values import MISSING, Coder, K, V, checked_namespace
+from kvql.transport.target import Target
 
 if TYPE_CHECKING:
     from kvql.aio import Connection
@@ -33,9 +38,12 @@ class Store(AsyncPairs[V, K]):
     (55P03) if they have to wait more than 30 seconds for each other.
     """
 
-    def __init__(self, connection: Connection, place: str, encoder: Coder, decoder: Coder) -> None:
-        self._backend = AsyncBackend(connection, place)
-        self._namespace = connection.namespace
+    def __init__(self, connection: Connection, place: Target | str, encoder: Coder, decoder: Coder) -> None:
+        self._backend = AsyncBackend(connection, Target("folder", place) if isinstance(place, str) else place)
+        self._set_up(connection.namespace, encoder, decoder)
+
+    def _set_up(self, namespace: str, encoder: Coder, decoder: Coder) -> None:
+        self._namespace = namespace
         self._name = in_quotes(self._namespace)
         self._encode = encoder
         self._decode = decoder
@@ -46,7 +54,7 @@ class Store(AsyncPairs[V, K]):
 
     def __repr__(self) -> str:
         state = ", closed" if self._backend.is_closed else ""
-        return f"<kvql.aio.Store {self._namespace!r} in {self._backend.address}{state}>"
+        return f"<kvql.aio.Store {self._namespace!r} in {self._backend.target.address}{state}>"
 
     def connection(self) -> AbstractAsyncContextManager[AsyncConnection]:
         """Lend the connection for statements. Inside ``transaction``, it is that of the transaction."""
@@ -57,6 +65,46 @@ class Store(AsyncPairs[V, K]):
 
         It also covers the tasks that start inside the block, until the block ends."""
         return self._backend.transaction(read_only=read_only, retries=retries)
+
+    @overload
+    def open(
+        self, namespace: str, *, type: type[T], any_keys: Literal[False] = False, **options: Unpack[ValueOptions]
+    ) -> Store[T]: ...
+    @overload
+    def open(
+        self, namespace: str, *, type: type[T], any_keys: bool, **options: Unpack[ValueOptions]
+    ) -> Store[T, Any]: ...
+    @overload
+    def open(
+        self, namespace: str, *, type: object = None, any_keys: Literal[False] = False, **options: Unpack[ValueOptions]
+    ) -> Store[Any]: ...
+    @overload
+    def open(
+        self, namespace: str, *, type: object = None, any_keys: bool, **options: Unpack[ValueOptions]
+    ) -> Store[Any, Any]: ...
+    def open(
+        self,
+        namespace: str,
+        *,
+        type: Any = None,
+        any_keys: bool = False,
+        pickle: bool = False,
+        encoder: Coder | None = None,
+        decoder: Coder | None = None,
+        floats: bool = False,
+    ) -> Store[Any, Any]:
+        """Return a dict for another namespace of the same store, as ``kvql.Store.open`` does.
+
+        You don't need to await this method. The namespace is created on first use, or when you await the result.
+        """
+        coding = coding_for(type, encoder, decoder, pickle=pickle, floats=floats)
+        self._backend.check_open()
+        other: Store[Any, Any] = _Opened.__new__(_Opened)
+        other._set_coding(coding.encoding, any_keys)
+        other._set_up(checked_namespace(namespace), coding.encode, coding.decode)
+        other._adapt_to(())
+        other._backend = AsyncBorrowedBackend(self._backend, namespace, other._prepare_on)
+        return other
 
     @overload
     def queue(self, name: str, *, type: type[T], lease: float | timedelta = 30) -> Queue[T]: ...
@@ -71,6 +119,10 @@ class Store(AsyncPairs[V, K]):
 
     def _call(self, work: Callable[..., Awaitable[T]], *arguments: Any, writes: bool = True) -> Coroutine[Any, Any, T]:
         return self._backend.run(work, *arguments, writes=writes)
+
+    async def _waiting_rows(self, statement: str, parameters: Given) -> list[Row]:
+        keeps_json = bool(self._value_encoding)
+        return await self._backend.run_waiting(lambda con: self._fetch_own(con, statement, parameters, keeps_json))
 
     async def __getitem__(self, key: K) -> V:
         cls = type(self)
@@ -129,3 +181,13 @@ class Store(AsyncPairs[V, K]):
         self, kind: type[BaseException] | None, e: BaseException | None, tb: TracebackType | None
     ) -> None:
         await self.close()
+
+
+class _Opened(Store[Any, Any]):
+    """The result of ``Store.open``. Like a queue, it can be awaited, but doesn't have to be."""
+
+    _backend: AsyncBorrowedBackend
+
+    def __await__(self) -> Generator[Any, None, Self]:
+        yield from self._backend.prepare().__await__()
+        return self

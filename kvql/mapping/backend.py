@@ -12,20 +12,24 @@ import threading
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, ExitStack, contextmanager, nullcontext
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import TYPE_CHECKING, Any, Final, TypeVar, cast
 
 from kvql import ast, errors
 from kvql.client.opening import access_of
 from kvql.dbapi import Attempts, Connection
 from kvql.hosts import greenlets
-from kvql.mapping.blocks import OUTLIVED, Block, Held, TransactionBlock, undone_error, warn
+from kvql.mapping import separate_dicts
+from kvql.mapping.blocks import CLOSED, OUTLIVED, Block, Held, TransactionBlock, undone_error, warn
+from kvql.mapping.cancellation import ANSWER_S
 from kvql.pool import ConnectionPool
 
 if TYPE_CHECKING:
     from kvql.replica.local_reads import Replica
     from kvql.transport.login import Access
+    from kvql.transport.wire import WireTransport
 
 T = TypeVar("T")
+_Lend = Callable[[Connection], AbstractContextManager[Connection]]
 _UNANSWERED: Final = (errors.CANNOT_CONNECT, errors.CONNECTION_LOST, errors.OUTCOME_UNKNOWN, errors.LOGIN_FAILED)
 _READING: Final = Block()
 _CONNECT_S: Final = 10.0
@@ -36,6 +40,7 @@ class Backend:
         self._pool = pool
         self.target: Final = pool._parsed
         self.is_remote: Final = self.target.remote
+        self._places = separate_dicts.places_of(self.target)
         self.replica: Replica | None = None
         """A replica that must catch up whenever a connection is returned, so that no later read is older."""
         self._prepare_for_threads()
@@ -60,6 +65,10 @@ class Backend:
     def syncs_lazily(self) -> bool:
         """Whether the store is a folder that was opened with ``sync="interval"``."""
         return self.target.kind == "folder" and self._pool._options.get("sync") == "interval"
+
+    def pool_for_copy(self) -> ConnectionPool:
+        """Return the pool for a pickled copy of the dict."""
+        return self._pool
 
     def access(self) -> Access:
         """Return the address and the login for a connection to the server that doesn't belong to the pool."""
@@ -87,17 +96,36 @@ class Backend:
         return self.run(lambda connection: connection.transaction_state != "none", writes=False)
 
     def transaction(self, *, read_only: bool = False, retries: int = 0) -> Attempts[Connection]:
-        return _Transaction(self, self._held, read_only, retries)
+        return self.transaction_for(nullcontext, read_only=read_only, retries=retries)
+
+    def transaction_for(self, lend: _Lend, *, read_only: bool, retries: int) -> Attempts[Connection]:
+        """Return a transaction whose block gets the connection that ``lend`` makes of ours."""
+        return _Transaction(self, self._held, lend, read_only, retries)
+
+    def note_transaction(self, block: Block) -> None:
+        separate_dicts.note_transaction(block, self, self._places)
+
+    def check_write(self) -> None:
+        """Warn if the caller is inside the transaction of a separately opened dict on the same store."""
+        separate_dicts.check_write(self, self._places)
 
     # ── running statements ────────────────────────────────────────────────────────────────────────────────────────
 
-    def run(self, work: Callable[..., T], *arguments: Any, writes: bool = True) -> T:
+    def run(self, work: Callable[..., T], *arguments: Any, writes: bool = True, catches_up: bool = True) -> T:
         """Return ``work(connection, *arguments)``, inside the caller's transaction if there is one.
 
-        ``work`` must leave the settings of the connection as it found them.
+        ``work`` must leave the settings of the connection as it found them. Pass ``catches_up=False`` if it doesn't
+        concern the replica.
         """
+        if writes and separate_dicts.TRANSACTIONS.get():
+            self.check_write()
         held = self._held
-        if held.blocks or held.undone or self.replica is not None or self._local is not threading.local:
+        if (
+            held.blocks
+            or held.undone
+            or (catches_up and self.replica is not None)
+            or self._local is not threading.local
+        ):
             with self.connection(writes=writes) as connection:
                 return work(connection, *arguments)
         result: T = self._pool._call(self._run_alone, (work, arguments, writes))
@@ -140,17 +168,23 @@ class Backend:
 
     def run_urgently(self, work: Callable[..., T], *arguments: Any) -> T:
         """Like ``run_outside``, but exceed the size of the pool instead of waiting for a connection."""
-        with self.spare_connection() as connection:
+        with self._pool._lend(None, None, is_urgent=True) as connection:
             return work(connection, *arguments)
 
     # ── lending connections ───────────────────────────────────────────────────────────────────────────────────────
 
     def connection(
-        self, block: Block | None = None, *, writes: bool = True, commits_last: bool = True
+        self,
+        block: Block | None = None,
+        *,
+        writes: bool = True,
+        commits_last: bool = True,
+        gives_up: Callable[[], bool] | None = None,
     ) -> AbstractContextManager[Connection]:
         """Lend the connection of the block that covers the caller, or else one from the pool.
 
         Pass ``block`` to begin a nested block. ``commits_last`` means that the caller reads nothing after a commit.
+        With ``gives_up``, exceed the size of the pool, and wait for an absent server only until it returns True.
         """
         if self._local is not threading.local:
             self._prepare_for_threads()
@@ -158,7 +192,7 @@ class Backend:
         if self._held.blocks or self._held.undone:
             connection = self._held.choose(self._pool, writes=writes, begins=block is not None)
         if connection is None:
-            return self._borrow(block or Block(), commits_last)
+            return self._borrow(block or Block(), commits_last, gives_up)
         return nullcontext(connection) if block is None else self._nest(block, connection)
 
     @contextmanager
@@ -176,14 +210,14 @@ class Backend:
             undone.discard(block)
 
     @contextmanager
-    def _borrow(self, block: Block, commits_last: bool) -> Iterator[Connection]:
+    def _borrow(self, block: Block, commits_last: bool, gives_up: Callable[[], bool] | None) -> Iterator[Connection]:
         blocks = self._held.blocks
         beside = next(iter(blocks.values())) if blocks else None
         replica = self.replica
         before = 0 if replica is None else replica.revision
         committed: int | None = None
         try:
-            with self._pool._lend(None, beside) as connection:
+            with self._pool._lend(None, beside, is_urgent=gives_up is not None, gives_up=gives_up) as connection:
                 earlier = connection._client.last_revision
                 blocks[block] = connection
                 try:
@@ -207,10 +241,6 @@ class Backend:
         if replica is not None:
             replica.catch_up(before, committed or 0, is_last=commits_last)
 
-    def spare_connection(self) -> AbstractContextManager[Connection]:
-        """Lend a connection outside the caller's transaction, even if all those of the pool are in use."""
-        return self._pool._lend(None, None, is_urgent=True)
-
     def waiting(self, connection: Connection) -> AbstractContextManager[None]:
         """Return a block for a statement with WAIT. Its connection doesn't count as used, and ``close`` cancels it."""
         return self._pool._waiting(connection)
@@ -233,17 +263,28 @@ class Backend:
         self._pool._close_idle()
 
     def close(self) -> None:
-        self._pool._closed_texts = ("the store is closed", "open it again; the end of its with block closes it, too")
+        self._pool._closed_texts = CLOSED
         self._pool.close()
+
+
+def cancel_wait(connection: Connection) -> None:
+    """Cancel the statement inside ``Backend.waiting``, even if it hasn't begun. Safe to call from signal handlers."""
+    client = connection._client
+    client.shield.cancels_all = True
+    client.cancel()
+    if not client.is_local:
+        cast("WireTransport", client._transport).give_up_waits(ANSWER_S)
 
 
 class _Transaction(Attempts[Connection]):
     """Keeps a connection for the task during each attempt."""
 
-    def __init__(self, backend: Backend, held: Held, read_only: bool, retries: int) -> None:
+    def __init__(self, backend: Backend, held: Held, lend: _Lend, read_only: bool, retries: int) -> None:
         # no reference to ``self``: if a signal keeps ``__exit__`` from running, freeing this object ends the loan
         self._lent = lent = ExitStack()
+        self._backend = backend
         self._held = held
+        self._lend = lend
         self._blocks = blocks = list[Block]()
 
         def begin(statement: ast.Begin) -> tuple[Connection, ast.Name | None]:
@@ -251,6 +292,8 @@ class _Transaction(Attempts[Connection]):
             blocks.append(block)
             connection = lent.enter_context(backend.connection(block, writes=not read_only))
             _, block.savepoint = connection._begin(statement)
+            if not read_only:
+                backend.note_transaction(block)
             return connection, block.savepoint
 
         super().__init__(begin, retries=retries, read_only=read_only)
@@ -268,7 +311,10 @@ class _Transaction(Attempts[Connection]):
     def _commit(self, connection: Connection) -> None:
         if self._held.has_written(connection):
             self._held.refuse_to_wait(connection)  # after this error, the pool rolls back
+        earlier = connection.last_revision
         super()._commit(connection)
+        if connection.last_revision != earlier and not self._blocks[-1].has_written:
+            self._backend.check_write()  # the block has written with SQL
 
     def _end_savepoint(self, connection: Connection, savepoint: ast.Name, well: bool) -> None:
         if self._blocks[-1].is_open:
@@ -278,7 +324,12 @@ class _Transaction(Attempts[Connection]):
 
     def __enter__(self) -> Connection:
         try:
-            return super().__enter__()
+            connection = super().__enter__()
+            try:
+                return self._lent.enter_context(self._lend(connection))
+            except BaseException:
+                self._abandon()
+                raise
         except BaseException as failure:
             self._lent.__exit__(type(failure), failure, failure.__traceback__)
             raise

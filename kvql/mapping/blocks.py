@@ -31,6 +31,8 @@ OUTLIVED: Final = (
     "this block was not atomic: it was part of another transaction, which has ended before it\n"
     "HINT: do not yield inside a nested store.transaction()"
 )
+CLOSED: Final = ("the store is closed", "open it again; the end of its with block closes it, too")
+"""The message and the hint of the error."""
 _NOT_UNDONE: Final = (
     "the rollback has not undone the writes of tasks that were started outside its block\n"
     "HINT: if they belong to the transaction, start these tasks inside store.transaction()"
@@ -111,7 +113,8 @@ class Held:
     def make_way(self, connection: Connection) -> None:
         """Keep the next statement of the running task's transaction out of the savepoints of other tasks."""
         for block in reversed(self._entered()):
-            if block.is_transaction and self.blocks.get(block) is connection:
+            held = self.blocks.get(block)
+            if block.is_transaction and held is not None and vars(held) is vars(connection):  # it may be an alias
                 self.undo_after(block)
                 return
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from datetime import timedelta
-from typing import Any
+from typing import Any, TypedDict
 
 from kvql import errors
 from kvql.client.opening import ConnectOptions, PoolOptions
@@ -12,14 +12,17 @@ from kvql.mapping.values import Coder
 from kvql.transport.target import Target
 
 
-class AioOptions(ConnectOptions, total=False):
-    """Like the next two, this lacks ``type`` and ``any_keys``, by which the overloads differ."""
+class ValueOptions(TypedDict, total=False):
+    """Like the next three, this lacks ``type`` and ``any_keys``, by which the overloads differ."""
 
-    timeout: float
     pickle: bool
     encoder: Coder | None
     decoder: Coder | None
     floats: bool
+
+
+class AioOptions(ValueOptions, ConnectOptions, total=False):
+    timeout: float
 
 
 class CacheOptions(AioOptions, PoolOptions, total=False):

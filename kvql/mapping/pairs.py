@@ -107,29 +107,33 @@ class Pairs(ABC, OfTypes[V, K]):
             explain(e, list(parameters or ()), is_encoded=bool(self._value_encoding))
             raise
 
+    @abstractmethod
     def _waiting_rows(self, statement: str, parameters: Given) -> list[Row]:
         """Do the same as ``_value_rows``, for a write that may wait for another caller."""
-        return self._value_rows(statement, parameters)
 
     def _create_namespace(self) -> None:
-        """Create the namespace if it does not exist, and if the user may do so. Adapt ``type=`` to it."""
         self._adapt_to(())
-        self._was_plain = self._call(_is_plain_namespace, self._namespace, writes=False)
+        # opening a dict doesn't count as a write, which would get a warning inside the transaction of another dict
+        self._call(self._prepare_on, writes=False)
+
+    def _prepare_on(self, connection: Connection) -> bool:
+        """Create the namespace if the user may do so, and adapt ``type=`` to it. Return False to be called again."""
+        self._was_plain = _is_plain_namespace(connection, self._namespace)
         if self._was_plain:
-            return
+            return True
+        is_settled = _create(connection, self._creation())
+        if self._coding_for(None).converter is not None:
+            self._was_plain = _is_plain_namespace(connection, self._namespace)
+            if not self._was_plain:
+                self._adapt_to(_declared_columns(connection, self._name))
+        return is_settled
+
+    def _creation(self) -> str:
+        """Return the statement that creates the namespace."""
         # a table without columns is a namespace, too, and its name may contain `_`
         kind = "TABLE" if "_" in self._namespace else "NAMESPACE"
         limit = f", max_value_bytes = {LARGE_VALUE_BYTES_MAX}" if self._value_encoding == PICKLE else ""
-        try:
-            self._rows(f"CREATE {kind} IF NOT EXISTS {self._name} WITH (keys = 'text'{limit})")
-        except errors.Error as e:
-            if e.sqlstate not in _MAY_NOT_CREATE:
-                raise
-        if self._coding_for(None).converter is None:
-            return
-        self._was_plain = self._call(_is_plain_namespace, self._namespace, writes=False)
-        if not self._was_plain:
-            self._adapt_to(self._call(_declared_columns, self._name, writes=False))
+        return f"CREATE {kind} IF NOT EXISTS {self._name} WITH (keys = 'text'{limit})"
 
     def _adapt_to(self, columns: tuple[tuple[str, str], ...], holder: Holder = Holder.PAIR) -> None:
         """Tell the converter of ``type=`` where its values are. ``columns`` is empty unless that is a table."""
@@ -605,6 +609,23 @@ def _warn_of_absent_fields(notices: Iterable[Notice]) -> None:
     hint = "SQL sees neither the default of a new field, nor the inside of a pickle"
     absent = [one for one in notices if one.message.startswith(ABSENT_FIELD) and one.severity == "NOTICE"]
     warn([Notice(one.message, hint, errors.DOUBT) for one in absent], None)
+
+
+def _create(connection: Connection, statement: str) -> bool:
+    """Run a CREATE statement if the user may do so. Return False if a read-only transaction prevents it for now."""
+    is_in_transaction = connection.transaction_state != "none"
+    try:
+        if is_in_transaction:
+            with connection.transaction():  # a refusal must not abort the caller's transaction
+                connection.execute(statement)
+        else:
+            connection.execute(statement)
+    except errors.Error as e:
+        if e.sqlstate not in _MAY_NOT_CREATE:
+            explain(e, (), is_encoded=True)
+            raise
+        return not (is_in_transaction and e.sqlstate == errors.READ_ONLY)
+    return True
 
 
 def _is_plain_namespace(connection: Connection, name: str) -> bool:

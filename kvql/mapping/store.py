@@ -28,10 +28,10 @@ from kvql.language.names import in_quotes
 from kvql.mapping import overrides
 from kvql.mapping.backend import Backend
 from kvql.mapping.coding import coding_for
-from kvql.mapping.options import OpenOptions, warn_of_no_effect, warn_of_unused
+from kvql.mapping.options import OpenOptions, ValueOptions, warn_of_no_effect, warn_of_unused
 from kvql.mapping.pairs import PAGE_ROWS as PAGE_ROWS
 from kvql.mapping.pairs import Pairs
-from kvql.mapping.values import MISSING, Coder, K, V, checked_prefix, unchanged
+from kvql.mapping.values import MISSING, Coder, K, V, checked_namespace, checked_prefix, unchanged
 from kvql.pool import ConnectionPool
 from kvql.replica.one_state import Listed, Listing, Place, calling_place
 from kvql.replica.options import MAX_BYTES, Options, checked_options
@@ -222,7 +222,7 @@ class Store(Pairs[V, K], MutableMapping[K, V]):
         return f"<kvql.{type(self).__name__} {self._namespace!r} in {self._backend.target.address}{state}>"
 
     def __getstate__(self) -> tuple[Any, ...]:
-        state = self._pool, self._namespace, self._encode, self._decode
+        state = self._backend.pool_for_copy(), self._namespace, self._encode, self._decode
         limits = None if self._replica is None else self._replica.options
         if self._value_encoding or self._any_keys:
             return *state, limits, self._value_encoding, self._any_keys
@@ -251,6 +251,8 @@ class Store(Pairs[V, K], MutableMapping[K, V]):
         self._replica: Replica | None = None
         self._functions: Functions | None = None
         self._threads: list[Owner] = []
+        self._first: Store[Any, Any] | None = None
+        """For a dict from ``open``, the dict that owns the connections."""
 
     def _add_replica(self, limits: Options) -> Replica:
         from kvql.replica.local_reads import Replica  # it needs gRPC
@@ -264,6 +266,8 @@ class Store(Pairs[V, K], MutableMapping[K, V]):
         if not self._threads:
             weakref.finalize(self, _stop_all, self._threads)
         self._threads.append(owner)
+        if self._first is not None:
+            self._first._own(owner)
 
     @contextmanager
     def connection(self) -> Iterator[Connection]:
@@ -272,13 +276,19 @@ class Store(Pairs[V, K], MutableMapping[K, V]):
         Until the block ends, this thread reads from the server instead of from the replica.
         """
         with self._backend.connection(commits_last=False) as connection:
+            earlier = connection.last_revision
             yield connection
+            if connection.last_revision != earlier:
+                self._backend.check_write()
 
     def transaction(self, *, read_only: bool = False, retries: int = 0) -> Attempts[Connection]:
         """Run this thread's or task's operations in a transaction, in the same way as ``Connection.transaction``.
 
         The transaction also covers asyncio tasks that start inside the block, until the block ends. It never covers
         another thread, even one started by ``asyncio.to_thread``.
+
+        It covers the dicts from ``open`` too, but not those from another call of ``kvql.open``. Writing through such a
+        dict inside the block emits a ``DoubtWarning``, unless the transaction is read-only.
 
         If the block awaits anything, prefer ``kvql.aio.open``, which doesn't have these limitations:
 
@@ -291,6 +301,55 @@ class Store(Pairs[V, K], MutableMapping[K, V]):
           transaction continues or ends first, the inner one is rolled back with a serialization error (40001).
         """
         return self._backend.transaction(read_only=read_only, retries=retries)
+
+    @overload
+    def open(
+        self, namespace: str, *, type: type[T], any_keys: Literal[False] = False, **options: Unpack[ValueOptions]
+    ) -> Store[T]: ...
+    @overload
+    def open(
+        self, namespace: str, *, type: type[T], any_keys: bool, **options: Unpack[ValueOptions]
+    ) -> Store[T, Any]: ...
+    @overload
+    def open(
+        self, namespace: str, *, type: object = None, any_keys: Literal[False] = False, **options: Unpack[ValueOptions]
+    ) -> Store[Any]: ...
+    @overload
+    def open(
+        self, namespace: str, *, type: object = None, any_keys: bool, **options: Unpack[ValueOptions]
+    ) -> Store[Any, Any]: ...
+    def open(
+        self,
+        namespace: str,
+        *,
+        type: Any = None,
+        any_keys: bool = False,
+        pickle: bool = False,
+        encoder: Coder | None = None,
+        decoder: Coder | None = None,
+        floats: bool = False,
+    ) -> Store[Any, Any]:
+        """Return a dict for another namespace of the same store, creating the namespace if necessary.
+
+        The two dicts and their queues share connections and transactions, so a transaction on either one covers both.
+        The options for keys and values are those of ``kvql.open``, and none is inherited from this dict. The result is
+        always a plain ``Store``, without a replica or a size limit.
+
+        Closing the new dict leaves the others open. Closing the dict from ``kvql.open`` closes all of them. A pickled
+        copy has its own connections and transactions.
+        """
+        from kvql.mapping.borrowed_backend import BorrowedBackend
+
+        coding = coding_for(type, encoder, decoder, pickle=pickle, floats=floats)
+        self._backend.check_open()
+        other: Store[Any, Any] = Store.__new__(Store)
+        other._set_coding(coding.encoding, any_keys)
+        other._set_up(self._pool, checked_namespace(namespace), coding.encode, coding.decode)
+        other._first = self if self._first is None else self._first
+        other._adapt_to(())
+        other._backend = BorrowedBackend(self._backend, namespace, other._prepare_on)
+        other._backend.run(lambda _: None, writes=False)  # the first operation creates the namespace
+        return other
 
     @overload
     def queue(self, name: str, *, type: type[T], lease: float | timedelta = 30) -> Queue[T]: ...
@@ -316,6 +375,7 @@ class Store(Pairs[V, K], MutableMapping[K, V]):
         _call = property(attrgetter("_backend.run"))  # a method would add a Python call to every operation
 
     def _waiting_rows(self, statement: str, parameters: Given) -> list[Row]:
+        self._backend.check_write()
         with self._backend.connection(writes=True) as connection, self._backend.waiting(connection):
             return self._fetch_own(connection, statement, parameters, bool(self._value_encoding))
 

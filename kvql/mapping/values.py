@@ -97,6 +97,14 @@ def checked_key(key: object) -> str:
     return key
 
 
+def checked_namespace(namespace: object) -> str:
+    if not isinstance(namespace, str):
+        raise TypeError(f"a namespace must be str, not {type(namespace).__name__}")
+    if not namespace:
+        raise ValueError("the name of a namespace must not be empty")
+    return namespace
+
+
 def checked_prefix(prefix: object) -> str:
     if not isinstance(prefix, str):
         raise TypeError(f"a prefix must be str, not {type(prefix).__name__}")

@@ -113,6 +113,7 @@ class Notices:
     def __init__(self, pool: ConnectionPool, client: Client, listeners: Listeners) -> None:
         """Begin to watch with ``client``, which this object closes. A forked child gets another one from ``pool``."""
         self._pool = pool
+        self._namespace = client.namespace
         self._listeners = listeners
         self.lock = threading.RLock()
         self._is_stopped = False
@@ -148,6 +149,7 @@ class Notices:
                     if client is None:
                         with self._pool.connection() as connection:
                             client = connection._client.sibling()
+                        client.namespace = self._namespace
                     self._follow(watch or self._watch(client, self._position))
                 except Error as e:
                     self._fail(e)

@@ -212,6 +212,11 @@ class Conversation:
         for exchange in [*self._held, *self._outbox, *self._flight.values()]:
             self.cancel(exchange)
 
+    def cancel_lane(self, lane: int) -> None:
+        for exchange in [*self._held, *self._outbox, *self._flight.values()]:
+            if exchange.request.lane == lane:
+                self.cancel(exchange)
+
     def give_up_waits(self) -> None:
         """Fail the cancelled waits that the server has not answered."""
         for exchange in self._flight.values():

@@ -204,11 +204,15 @@ class WireTransport:
     def cancel(self) -> None:
         self._call_soon(self._cancel_now)
 
-    def give_up_waits(self) -> None:
-        """End cancelled waits without the server's answer. Safe to call from other threads."""
-        self._call_soon(self._conversation.give_up_waits)
+    def cancel_lane(self, lane: int) -> None:
+        """Cancel the statements of one lane, which still get their answers. Call this in the event loop."""
+        self._conversation.cancel_lane(lane)
 
-    def _call_soon(self, function: Callable[[], None]) -> None:
+    def give_up_waits(self, after_s: float = 0.0) -> None:
+        """End cancelled waits without the server's answer. Safe to call from other threads."""
+        self._call_soon(lambda: self._loop.call_later(after_s, self._conversation.give_up_waits))
+
+    def _call_soon(self, function: Callable[[], object]) -> None:
         process.notice()
         if not self.forked:
             with contextlib.suppress(RuntimeError):  # there is nothing to end, because the event loop is closed

@@ -5,19 +5,25 @@ A job's ``tries`` is its receipt: the next TAKE changes it, and then the stateme
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import AsyncIterator
 from contextlib import suppress
 from datetime import timedelta
 from functools import cached_property, partial
+from time import monotonic
 from types import TracebackType
-from typing import Any, Final, Generic, Self, cast
+from typing import Any, Final, Generic, Literal, Self, cast, overload
 
 from kvql import errors
 from kvql._async.connection import AsyncConnection
+from kvql._async.cursor import AsyncCursor
+from kvql.client.rows import Row
 from kvql.mapping.async_backend import AsyncBackend
 from kvql.mapping.async_pairs import _fetch  # sync: from kvql.mapping.pairs import _fetch
+from kvql.mapping.cancellation import Cancellation
 from kvql.mapping.coding import _is_parameter
-from kvql.mapping.queues.leases import LOG, Lease, checked_delay, checked_lease, pause_after
+from kvql.mapping.queues.leases import LOG, Lease, SweepSchedule, checked_delay, checked_lease, pause_after
+from kvql.mapping.queues.outages import PAUSE_S, OutageLog, is_outage
 from kvql.mapping.queues.table import JobTable
 from kvql.mapping.queues.tasks import AsyncKeeper, wait_for_job
 from kvql.mapping.queues.wrapping import unwrapped, wrapped
@@ -32,16 +38,32 @@ _DONE: Final = "DELETE FROM {}" + _OWN
 _EXTEND: Final = "UPDATE {} SET due = now() + ?" + _OWN
 # after its last try, a job is dead at once
 _POSTPONE: Final = "UPDATE {} SET due = CASE WHEN tries < max_tries THEN now() + ? ELSE now() END"
-_RETRY: Final = _POSTPONE + _OWN
-_FAIL: Final = _POSTPONE + ", error = ?" + _OWN
+_IS_DEAD: Final = " RETURNING tries >= max_tries"
+_RETRY: Final = _POSTPONE + _OWN + _IS_DEAD
+_FAIL: Final = _POSTPONE + ", error = ?" + _OWN + _IS_DEAD
+_WITH_EARLIER: Final = "? || coalesce('; the previous error was: ' || error, '')"
+_RETRY_OR_EXPLAIN: Final = (
+    f"{_POSTPONE}, error = CASE WHEN tries < max_tries THEN error ELSE {_WITH_EARLIER} END{_OWN}{_IS_DEAD}"
+)
+_NO_ATTEMPT_LEFT: Final = "retry() was called, but no attempts are left"
+# A worker that reports a failure sets ``due`` to the time of that write. A later ``due`` is the end of a lease.
+_ABANDONED: Final = "tries >= max_tries AND due <= now() AND (error IS NULL OR due > key.updated_at)"
+_LEASE_EXPIRED: Final = "the lease expired during the last attempt, so the worker may have crashed"
+_SWEPT_MAX: Final = 100
+_FOLDER_WAIT: Final = timedelta(seconds=1)
+"""The longest wait of a loop in embedded mode, where a statement that is just beginning can miss a cancellation."""
 _GIVE_BACK: Final = "UPDATE {} SET due = now(), max_tries = max_tries + 1" + _OWN
 
 
 class AsyncQueue(Generic[V]):
-    """A queue of jobs, as returned by ``store.queue``. Iterating over it waits for jobs until the store is closed.
+    """A queue of jobs, as returned by ``store.queue``.
 
-    Let busy workers leave their loops before you close the store. Otherwise their jobs are treated as interrupted, just
-    as they would be after a crash.
+    Iterating over the queue waits for jobs until you call ``stop`` or close the store. If the server is unreachable for
+    more than 30 seconds, the loop logs a warning to the ``kvql.queue`` logger, and continues when the server is back.
+    Permanent errors, such as a revoked privilege, are raised.
+
+    To shut down, call ``stop`` and let the workers leave their loops before you close the store. Otherwise their jobs
+    are treated as interrupted, just as they would be after a crash.
     """
 
     def __init__(self, table: JobTable[AsyncBackend], lease: float | timedelta) -> None:
@@ -49,12 +71,14 @@ class AsyncQueue(Generic[V]):
         self._table = table
         self._lease = checked_lease(lease)
         self._exists = False
+        self._stop = Cancellation()
+        self._sweeps = SweepSchedule(self._lease)
 
     def __repr__(self) -> str:
         return f"<queue {self.name!r} of {self._table.store!r}>"
 
     async def _open(self) -> Self:
-        await self._table.backend.run(self._create)
+        await self._table.backend.run(self._create, writes=False)  # it is no write that deserves a warning
         return self
 
     async def _create(self, connection: AsyncConnection) -> None:
@@ -80,8 +104,24 @@ class AsyncQueue(Generic[V]):
         self._exists = True
         connection._on_rollback(lambda: setattr(self, "_exists", False))
 
-    async def push(self, value: V, delay: float | timedelta = 0, max_tries: int = 5) -> int:
-        """Add a job that is due in ``delay`` seconds, and return its ID. It is attempted up to ``max_tries`` times."""
+    @overload
+    async def push(
+        self, value: V, delay: float | timedelta = 0, max_tries: int = 5, *, on_conflict: None = None
+    ) -> int: ...
+    @overload
+    async def push(
+        self, value: V, delay: float | timedelta = 0, max_tries: int = 5, *, on_conflict: Literal["skip"] | None
+    ) -> int | None: ...
+    async def push(
+        self, value: V, delay: float | timedelta = 0, max_tries: int = 5, *, on_conflict: Literal["skip"] | None = None
+    ) -> int | None:
+        """Add a job that is due in ``delay`` seconds, and return its ID. It is attempted up to ``max_tries`` times.
+
+        A job that violates a unique index of the table raises an error (23505). With ``on_conflict="skip"``, this
+        method returns None instead, and an open transaction can continue.
+        """
+        if on_conflict not in (None, "skip"):
+            raise ValueError(f'on_conflict must be "skip" or None, not {on_conflict!r}')
         if type(max_tries) is not int:
             raise TypeError(f"max_tries must be int, not {type(max_tries).__name__}")
         if max_tries < 1:
@@ -90,14 +130,15 @@ class AsyncQueue(Generic[V]):
         pause = checked_delay(delay)
         if not self._exists:
             await self._open()
-        statement = f"INSERT INTO {self._table.quoted_name} (job, due, max_tries) VALUES (?, now() + ?, ?) RETURNING id"
+        insert = f"INSERT INTO {self._table.quoted_name} (job, due, max_tries) VALUES (?, now() + ?, ?)"
+        statement = f"{insert} ON CONFLICT DO NOTHING RETURNING id" if on_conflict else f"{insert} RETURNING id"
         try:
             rows = await self._table.backend.run(_fetch, statement, [wrapped(encoded), pause, max_tries])
         except errors.DataError as e:
             if not _is_parameter(encoded):
                 e.hint = _OBJECTS
             raise
-        number: int = rows[0][0]
+        number: int | None = rows[0][0] if rows else None
         return number
 
     async def take(
@@ -109,31 +150,100 @@ class AsyncQueue(Generic[V]):
         can't take a job inside a transaction (25001).
         """
         length = self._lease if lease is None else checked_lease(lease)
-        wait = waiting_time(timeout)
-        if not self._exists:
-            await self._open()
+        return await self._take(length, waiting_time(timeout), Cancellation())
+
+    async def _take(self, lease: timedelta, wait: timedelta, stop: Cancellation) -> AsyncJob[V] | None:
+        backend = self._table.backend
         if wait:
-            rows = await wait_for_job(self._table.backend, self.name, wait, partial(self._wait_on, length))
+            rows = await wait_for_job(backend, self.name, wait, partial(self._take_on, lease), stop)
         else:
-            rows = await self._table.backend.run(_fetch, f"TAKE FROM {self._table.quoted_name} FOR ?", [length], True)
+            rows = await backend.run(partial(self._take_on, lease), wait)
         if not rows:
             return None
         number, stored, tries = rows[0]
-        return AsyncJob(self._table, number, stored, tries, Lease(length))
+        return AsyncJob(self._table, number, stored, tries, Lease(lease))
 
-    async def _wait_on(self, lease: timedelta, connection: AsyncConnection, wait: timedelta) -> list[Any]:
-        return await _fetch(connection, f"TAKE FROM {self._table.quoted_name} FOR ? WAIT ?", [lease, wait], True)
+    async def _take_on(self, lease: timedelta, connection: AsyncConnection, wait: timedelta) -> list[Any]:
+        if not self._exists:
+            await self._create(connection)
+        if self._sweeps.is_due(is_idle=False):
+            await self._sweep(connection)
+        take = f"TAKE FROM {self._table.quoted_name} FOR ?"
+        if wait:
+            rows = await _fetch(connection, f"{take} WAIT ?", [lease, wait], True)
+        else:
+            rows = await _fetch(connection, take, [lease], True)
+        if not rows and self._sweeps.is_due(is_idle=True):
+            await self._sweep(connection)
+        return rows
+
+    async def _sweep(self, connection: AsyncConnection) -> None:
+        """Record and log the end of the jobs whose workers vanished during their last attempt."""
+        if connection.transaction_state != "none":
+            return
+        table = self._table.quoted_name
+        began_s = monotonic()
+        try:
+            # look first, because an UPDATE that reads the whole table would conflict with the other workers
+            found = await _fetch(connection, f"SELECT id FROM {table} WHERE {_ABANDONED} LIMIT {_SWEPT_MAX}", ())
+            self._sweeps.note_sweep(began_s)
+            for (number,) in found:
+                update = f"UPDATE {table} SET error = {_WITH_EARLIER} WHERE id = ? AND {_ABANDONED} RETURNING tries"
+                for (tries,) in await _fetch(connection, update, [_LEASE_EXPIRED, number]):
+                    _log_death(self.name, number, tries, _LEASE_EXPIRED)
+        except errors.Error as e:
+            if e.sqlstate == errors.CANCELLED or is_outage(e, is_remote=self._table.backend.is_remote):
+                raise
+            self._sweeps.note_sweep(began_s)  # the table may have no column ``error``, which must not stop its workers
+
+    async def count(self) -> int:
+        """Return the number of jobs that are waiting, delayed or running. Finished and dead jobs aren't counted."""
+        if not self._exists:
+            await self._open()
+        query = f"SELECT count(*) FROM {self._table.quoted_name} WHERE tries < max_tries OR due > now()"
+        rows = await self._table.backend.run(_fetch, query, (), writes=False)
+        return int(rows[0][0])
+
+    def stop(self) -> None:
+        """End all loops over this queue object: idle ones immediately, and busy ones after their current job.
+
+        This is permanent, so later loops over this object end at once. ``push``, ``take`` and other objects for the
+        same queue keep working. This is a plain method, even with asyncio, and is safe to call from a signal handler or
+        another thread. It doesn't wait for the loops to end.
+        """
+        self._stop.set()
+
+    @property
+    def _has_ended(self) -> bool:
+        return self._stop.is_set or self._table.backend.is_closed
 
     async def __aiter__(self) -> AsyncIterator[AsyncJob[V]]:
-        while not self._table.backend.is_closed:
+        is_remote = self._table.backend.is_remote
+        wait = self._sweeps.period if is_remote else _FOLDER_WAIT
+        outages = OutageLog(self.name)
+        while not self._has_ended:
             try:
-                job = await self.take(timeout=None)
-            except errors.Error:
-                if self._table.backend.is_closed:
+                job = await self._take(self._lease, wait, self._stop)
+            except errors.Error as e:
+                if self._has_ended:
                     return
-                raise
-            if job is not None:
-                yield job
+                if not is_outage(e, is_remote=is_remote):
+                    raise
+                await self._pause(outages.note_failure(e))
+                continue
+            outages.note_success()
+            if job is None:
+                continue
+            job._survives_outages = True
+            if self._stop.is_set:  # the job arrived before the cancellation reached the store
+                await job._give_back()
+                return
+            yield job
+
+    async def _pause(self, steps: int) -> None:
+        for _ in range(steps):
+            if not self._has_ended:
+                await asyncio.sleep(PAUSE_S)
 
 
 class AsyncJob(Generic[V]):
@@ -155,6 +265,8 @@ class AsyncJob(Generic[V]):
         self._lease = lease
         self._is_settled = False
         self._is_entered = False
+        self._survives_outages = False
+        """True for a job from a loop, which must go on even if the job can't be settled."""
         self._keeper: AsyncKeeper | None = None
 
     def __repr__(self) -> str:
@@ -175,11 +287,36 @@ class AsyncJob(Generic[V]):
         await self._settle(_DONE)
 
     async def retry(self, delay: float | timedelta = 0, error: object = None) -> None:
-        """Return the job to the queue, to run in ``delay`` seconds. ``error`` is a string or exception to record."""
-        if error is None:
-            await self._settle(_RETRY, checked_delay(delay))
+        """Return the job to the queue, to run in ``delay`` seconds. ``error`` is a string or exception to record.
+
+        Every retry uses up an attempt. If this was the last one, the job is dead, which is logged and
+        recorded as its error.
+        """
+        pause = checked_delay(delay)
+        reason = _NO_ATTEMPT_LEFT if error is None else _text_of(error)
+        if error is not None:
+            rows = await self._settle(_FAIL, pause, reason)
+        elif await self._has_error_column():
+            rows = await self._settle(_RETRY_OR_EXPLAIN, pause, reason)
         else:
-            await self._settle(_FAIL, checked_delay(delay), _text_of(error))
+            rows = await self._settle(_RETRY, pause)
+        if rows[0][0]:
+            _log_death(self._table.name, self.id, self.tries, reason)
+
+    async def _has_error_column(self) -> bool:
+        table = self._table
+        if table.has_error_column is None:
+            query = f"SELECT * FROM {table.quoted_name} LIMIT 0"
+            cursor = await table.backend.run(AsyncConnection.execute, query, writes=False)
+            table.has_error_column = any(column[0] == "error" for column in cursor.description or ())
+        return table.has_error_column
+
+    async def _give_back(self) -> None:
+        """Return the job without using up an attempt."""
+        try:
+            await self._settle(_GIVE_BACK)
+        except errors.Error as e:
+            LOG.warning("could not settle job %s of queue %s: %s", self.id, self._table.name, e)
 
     async def extend(self, lease: float | timedelta) -> None:
         """Renew the lease so that it expires ``lease`` seconds from now."""
@@ -201,25 +338,31 @@ class AsyncJob(Generic[V]):
         query = f"SELECT id FROM {self._table.quoted_name}{_OWN}"
         return bool(await self._table.backend.run_urgently(_fetch, query, (self.id, self.tries)))
 
-    async def _settle(self, statement: str, *parameters: Any) -> None:
+    async def _settle(self, statement: str, *parameters: Any) -> list[Row]:
         try:
             await self._stop_keeping()  # a later extension would conflict with the transaction, or replace a delay
-            await self._table.backend.run(self._settle_on, statement, parameters)
+            return await self._table.backend.run(self._settle_on, statement, parameters)
         finally:
             self._keep()
 
-    async def _settle_on(self, connection: AsyncConnection, statement: str, parameters: tuple[Any, ...]) -> None:
-        await self._change(connection, statement, parameters)
+    async def _settle_on(self, connection: AsyncConnection, statement: str, parameters: tuple[Any, ...]) -> list[Row]:
+        rows = await self._change(connection, statement, parameters)
         self._is_settled = True
         connection._on_rollback(self._unsettle)
+        return rows
 
     def _unsettle(self) -> None:
         self._is_settled = False
         self._keep()
 
-    async def _change(self, connection: AsyncConnection, statement: str, parameters: tuple[Any, ...]) -> None:
-        if not self._is_settled and await self._matches(connection, statement, parameters):
-            return
+    async def _change(self, connection: AsyncConnection, statement: str, parameters: tuple[Any, ...]) -> list[Row]:
+        """Run a statement on the job's row, and return its rows. Raise 55000 if the job is no longer this worker's."""
+        if not self._is_settled:
+            cursor = await self._execute(connection, statement, parameters)
+            cursor.row_factory = None  # the program may have set one on the connection of its transaction
+            rows = [] if cursor.columns is None else await cursor.fetchall()
+            if rows or cursor.rowcount > 0:
+                return rows
         if connection.transaction_state == "open":
             with suppress(errors.Error):  # abort the transaction, because the caller might catch our error
                 await connection.execute("ASSERT FALSE")
@@ -228,9 +371,8 @@ class AsyncJob(Generic[V]):
         hint = None if self._is_settled else "pass a longer lease, or work inside `async with job:`, which extends it"
         raise errors.error(errors.NOT_READY, message, hint=hint)
 
-    async def _matches(self, connection: AsyncConnection, statement: str, parameters: tuple[Any, ...]) -> bool:
-        cursor = await connection.execute(statement.format(self._table.quoted_name), (*parameters, self.id, self.tries))
-        return cursor.rowcount > 0
+    async def _execute(self, connection: AsyncConnection, statement: str, parameters: tuple[Any, ...]) -> AsyncCursor:
+        return await connection.execute(statement.format(self._table.quoted_name), (*parameters, self.id, self.tries))
 
     # ── the block ─────────────────────────────────────────────────────────────────────────────────────────────────
 
@@ -239,7 +381,8 @@ class AsyncJob(Generic[V]):
             self._keeper = AsyncKeeper(self._table.backend, self._lease, self._extend_on)
 
     async def _extend_on(self, connection: AsyncConnection) -> bool:
-        return await self._matches(connection, _EXTEND, (self._lease.length,))
+        cursor = await self._execute(connection, _EXTEND, (self._lease.length,))
+        return cursor.rowcount > 0
 
     async def _stop_keeping(self) -> None:
         if (keeper := self._keeper) is not None:
@@ -266,10 +409,17 @@ class AsyncJob(Generic[V]):
         try:
             await self._end(e)
         except errors.Error as failure:
-            if e is None and failure.sqlstate != errors.NOT_READY and not self._table.backend.is_closed:
+            if e is None and not self._may_ignore(failure):
                 raise
             LOG.warning("could not settle job %s of queue %s: %s", self.id, self._table.name, failure)
         return isinstance(e, Exception)
+
+    def _may_ignore(self, failure: errors.Error) -> bool:
+        """Return whether the worker should go on after it has failed to delete a finished job."""
+        backend = self._table.backend
+        if failure.sqlstate == errors.NOT_READY or backend.is_closed:
+            return True
+        return self._survives_outages and is_outage(failure, is_remote=backend.is_remote)
 
     async def _end(self, e: BaseException | None) -> None:
         if self._is_settled:
@@ -280,6 +430,10 @@ class AsyncJob(Generic[V]):
             await self.retry(pause_after(self.tries), e)
         else:  # Ctrl-C or a cancelled task, which is not the job's fault
             await self._settle(_GIVE_BACK)
+
+
+def _log_death(queue: str, number: int, tries: int, reason: str) -> None:
+    LOG.error("job %s of queue %s has used its last attempt (%s), and is dead: %s", number, queue, tries, reason)
 
 
 def _text_of(error: object) -> str:

@@ -35,6 +35,30 @@ class Lease:
         return max(0.0, self._begun_s + self.length.total_seconds() / 3 - time.monotonic())
 
 
+class SweepSchedule:
+    """When a worker looks for abandoned jobs, whose lease has expired in their last attempt.
+
+    It looks whenever it finds no job, and otherwise once in each ``period``. Because this reads the whole table, it
+    spends at most a tenth of its time on it.
+    """
+
+    def __init__(self, lease: timedelta) -> None:
+        self.period: Final = min(max(lease, timedelta(seconds=1)), timedelta(minutes=1))
+        self._last_s = time.monotonic()
+        self._took_s = 0.0
+        self._pause_s = 0.0
+
+    def is_due(self, *, is_idle: bool) -> bool:
+        passed_s = abs(time.monotonic() - self._last_s)  # a pickled queue may come from another machine
+        return passed_s >= self._pause_s and (is_idle or passed_s >= self.period.total_seconds())
+
+    def note_sweep(self, began_s: float) -> None:
+        self._last_s = time.monotonic()
+        took_s = self._last_s - began_s
+        self._pause_s = 9 * min(took_s, self._took_s)  # one slow sweep doesn't mean that the table is large
+        self._took_s = took_s
+
+
 def pause_after(tries: int) -> timedelta:
     """Return the delay after a failure: 1, 4, 16 and 64 seconds, and so on up to an hour."""
     return timedelta(seconds=min(4 ** min(tries - 1, 6), _PAUSE_MAX_S))

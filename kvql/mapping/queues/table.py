@@ -25,6 +25,8 @@ class JobTable(Generic[B]):
         self.name = name
         self.quoted_name = in_quotes(name)
         self.coding = coding.at(Place(Holder.QUEUE, name))
+        self.has_error_column: bool | None = None
+        """None until it is needed. A table that CREATE QUEUE didn't make can lack this column."""
 
     def __reduce__(self) -> tuple[Any, ...]:
         """Let queues and jobs be sent to other processes, where the copy of the store has its own backend."""

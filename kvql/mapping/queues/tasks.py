@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Final, TypeVar
 from weakref import WeakValueDictionary
 
 from kvql import errors
+from kvql.mapping.cancellation import Cancellation
 from kvql.mapping.queues.leases import LOG, STOP_S, Lease
 
 if TYPE_CHECKING:
@@ -22,20 +23,28 @@ _POLLING: Final[WeakValueDictionary[tuple[int, int, str], asyncio.Lock]] = WeakV
 
 
 async def wait_for_job(
-    backend: AsyncBackend, queue: str, timeout: timedelta, take: Callable[[AsyncConnection, timedelta], Awaitable[T]]
+    backend: AsyncBackend,
+    queue: str,
+    timeout: timedelta,
+    take: Callable[[AsyncConnection, timedelta], Awaitable[T]],
+    stop: Cancellation,
 ) -> T:
     """Call ``take`` with the time for which it may wait, as ``threads.wait_for_job`` does."""
     if backend.is_remote or backend.is_in_transaction:
-        return await backend.run(take, timeout)
+        return await backend.run_waiting(lambda connection: take(connection, timeout), stop)
     loop = asyncio.get_running_loop()
     ends_s = loop.time() + timeout.total_seconds()
     polling = _POLLING.setdefault((id(loop), id(backend), queue), asyncio.Lock())
-    async with AsyncExitStack() as stack:
-        with suppress(TimeoutError):
-            async with asyncio.timeout_at(ends_s):
-                await stack.enter_async_context(polling)
-        taken = await backend.run(take, timedelta(seconds=max(0, ends_s - loop.time())))
-    return taken
+
+    async def take_in_turn(connection: AsyncConnection) -> T:
+        async with AsyncExitStack() as stack:
+            with suppress(TimeoutError):
+                async with asyncio.timeout_at(ends_s):
+                    await stack.enter_async_context(polling)
+            taken = await take(connection, timedelta(seconds=max(0, ends_s - loop.time())))
+        return taken
+
+    return await backend.run_waiting(take_in_turn, stop)
 
 
 class AsyncKeeper:

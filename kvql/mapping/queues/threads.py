@@ -7,41 +7,55 @@ import time
 from collections.abc import Callable
 from contextlib import suppress
 from datetime import timedelta
+from functools import partial
 from typing import TYPE_CHECKING, Final, TypeVar
 from weakref import WeakValueDictionary
 
 from kvql import errors
 from kvql.hosts import process
+from kvql.mapping.backend import Backend, cancel_wait
+from kvql.mapping.cancellation import Cancellation
 from kvql.mapping.queues.leases import LOG, STOP_S, Lease
 
 if TYPE_CHECKING:
     from kvql.dbapi import Connection
-    from kvql.mapping.backend import Backend
 
 T = TypeVar("T")
 _CANCEL_S: Final = 0.01
 """The interval at which an extension is cancelled again, because its statement may not have begun."""
+_LOOK_S: Final = 0.1
+"""The interval at which a sleeping worker checks whether it was stopped."""
 _POLLING: Final[WeakValueDictionary[tuple[int, int, str], threading.RLock]] = WeakValueDictionary()
 """The lock of the worker that polls, by process, store and queue. It ends with the last waiter."""
 
 
-def wait_for_job(backend: Backend, queue: str, timeout: timedelta, take: Callable[[Connection, timedelta], T]) -> T:
-    """Call ``take`` with the time for which it may wait. Closing the store ends the wait.
-
-    In a folder, a statement waits by polling. So one worker of a queue does that, and the others sleep."""
+def wait_for_job(
+    backend: Backend, queue: str, timeout: timedelta, take: Callable[[Connection, timedelta], T], stop: Cancellation
+) -> T:
+    """Call ``take`` with the time for which it may wait. ``stop`` and closing the store end the wait with an error."""
+    backend.check_write()
     if backend.is_remote or backend.target.kind == "memory" or backend.is_in_block:
-        with backend.connection() as connection, backend.waiting(connection):
-            return take(connection, timeout)
+        return _take(backend, timeout, take, stop)
+    # In a folder, a statement waits by polling. So one worker of a queue does that, and the others sleep.
     ends_s = time.monotonic() + timeout.total_seconds()
     polling = _POLLING.setdefault((process.current(), id(backend), queue), threading.RLock())
     try:
-        polling.acquire(timeout=min(timeout.total_seconds(), threading.TIMEOUT_MAX))
-        # by now, the busy workers may hold all connections of the pool
-        with backend.spare_connection() as connection, backend.waiting(connection):
-            return take(connection, timedelta(seconds=max(0, ends_s - time.monotonic())))
+        while not (stop.is_set or backend.is_closed) and (left_s := ends_s - time.monotonic()) > 0:
+            if polling.acquire(timeout=min(left_s, _LOOK_S)):
+                break
+        return _take(backend, timedelta(seconds=max(0, ends_s - time.monotonic())), take, stop)
     finally:
         with suppress(RuntimeError):  # after a timeout or Ctrl-C, this thread may not have the lock
             polling.release()
+
+
+def _take(backend: Backend, timeout: timedelta, take: Callable[[Connection, timedelta], T], stop: Cancellation) -> T:
+    with (
+        backend.connection(gives_up=lambda: stop.is_set) as connection,
+        backend.waiting(connection),
+        stop.calling(partial(cancel_wait, connection)),
+    ):
+        return take(connection, timeout)
 
 
 class Keeper:
