@@ -3,6 +3,7 @@
 import argparse
 import os
 import re
+import signal
 import threading
 import tomllib
 from collections.abc import Callable
@@ -111,7 +112,7 @@ class Shop:
                     job.done()
 
     def work(self) -> None:
-        """Send mails until the shop is closed."""
+        """Send mails until ``self.mail.stop()`` is called."""
         for job in self.mail:
             self.confirm(job)
 
@@ -145,6 +146,18 @@ def create_app(shop: Shop | None = None) -> flask.Flask:
     return app
 
 
+def serve(shop: Shop, port: int) -> None:
+    """Run the web service and a worker until Ctrl-C or SIGTERM, and then let the worker finish its current mail."""
+    signal.signal(signal.SIGTERM, signal.default_int_handler)
+    worker = threading.Thread(target=shop.work)
+    worker.start()
+    try:
+        create_app(shop).run(port=port)
+    finally:
+        shop.mail.stop()
+        worker.join()
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description="Run the shop and a worker for its mails, on KVQL_URL or ./store.")
     parser.add_argument("--port", type=int, default=8000)
@@ -152,10 +165,10 @@ def main() -> None:
     options = parser.parse_args()
     with closing(Shop(TARGET)) as shop, suppress(KeyboardInterrupt):
         if options.worker:
+            signal.signal(signal.SIGTERM, lambda *_: shop.mail.stop())
             shop.work()
         else:
-            threading.Thread(target=shop.work).start()
-            create_app(shop).run(port=options.port)
+            serve(shop, options.port)
 
 
 if __name__ == "__main__":

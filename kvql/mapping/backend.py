@@ -93,7 +93,7 @@ class Backend:
     def is_in_transaction(self) -> bool:
         if not self.holds_connection:
             return False
-        return self.run(lambda connection: connection.transaction_state != "none", writes=False)
+        return bool(self.run(lambda connection: connection.transaction_state != "none", writes=False))
 
     def transaction(self, *, read_only: bool = False, retries: int = 0) -> Attempts[Connection]:
         return self.transaction_for(nullcontext, read_only=read_only, retries=retries)

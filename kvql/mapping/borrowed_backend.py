@@ -59,7 +59,8 @@ class BorrowedBackend(Backend):
         if self._closing.is_set:
             self.check_open()
         catches_up = catches_up or self._is_first_namespace
-        return self._owner.run(self._run_on_alias, work, *arguments, writes=writes, catches_up=catches_up)
+        result: T = self._owner.run(self._run_on_alias, work, *arguments, writes=writes, catches_up=catches_up)
+        return result
 
     def read(self, work: Callable[[Connection, str], T], key: str) -> T:
         return self.run(work, key, writes=False)

@@ -248,16 +248,20 @@ class Store(Pairs[V, K], MutableMapping[K, V]):
         self._registering = threading.Lock()
         self._local = threading.local
         self._name = in_quotes(self._namespace)
-        self._replica: Replica | None = None
         self._functions: Functions | None = None
         self._threads: list[Owner] = []
         self._first: Store[Any, Any] | None = None
         """For a dict from ``open``, the dict that owns the connections."""
 
+    if TYPE_CHECKING:
+        _replica: Replica | None
+    else:
+        _replica = property(attrgetter("_backend.replica"), lambda self, new: setattr(self._backend, "replica", new))
+
     def _add_replica(self, limits: Options) -> Replica:
         from kvql.replica.local_reads import Replica  # it needs gRPC
 
-        self._replica = self._backend.replica = Replica(self._backend.access(), self._namespace, limits)
+        self._replica = Replica(self._backend.access(), self._namespace, limits)
         self._own(self._replica)
         return self._replica
 

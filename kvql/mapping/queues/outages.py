@@ -34,7 +34,7 @@ class OutageLog:
     def note_failure(self, error: errors.Error) -> int:
         """Return how many times to sleep for ``PAUSE_S`` before the next attempt."""
         if not self._failures:
-            LOG.warning("queue %s cannot reach its server, and keeps trying: %s", self._queue, error)
+            LOG.warning("queue %s cannot reach its server, and keeps trying: %s", self._queue, error.message)
         self._failures += 1
         return min(self._failures, _STEPS_MAX)
 

@@ -325,7 +325,6 @@ def test_a_write_whose_event_never_arrives(
     proxy = Proxy(own.port)
     with opened(own, "shop", replica=False) as store, opened(own, "shop", port=proxy.port) as cut_off:
         monkeypatch.setattr(store, "_replica", cut_off._replica)
-        monkeypatch.setattr(store._backend, "replica", cut_off._replica)
         monkeypatch.setattr(repeats, "RETURN_S", 0.3)
         proxy.answers.clear()
         assert store.incr("a", 4) == 5

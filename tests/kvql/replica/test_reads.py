@@ -218,7 +218,6 @@ def test_own_writes_are_seen_at_once(shared: Server, monkeypatch: pytest.MonkeyP
     with opened(shared, "shop", replica=False) as store, opened(shared, "shop", port=proxy.port) as slow:
         proxy.delay_s = 0.01
         monkeypatch.setattr(store, "_replica", slow._replica)
-        monkeypatch.setattr(store._backend, "replica", slow._replica)
 
         def in_transaction(key: str, n: int) -> None:
             with store.transaction():

@@ -17,7 +17,7 @@ on_a_server = pytest.mark.parametrize("place", [pytest.param("server", marks=pyt
 
 @pytest.fixture(scope="module")
 def server(tmp_path_factory):
-    made = Server(tmp_path_factory.mktemp("server")).start()
+    made = Server(tmp_path_factory.mktemp("server"), keeps_port=True).start()
     yield made
     made.stop()
 
@@ -149,7 +149,7 @@ def test_asyncio(place, caplog):
 def test_loops_wait_out_an_outage(server, place, mail, threads, monkeypatch, caplog):
     async def main():
         async with kvql.aio.open(**place) as store:
-            queues.append(store.queue("tasks"))
+            queues.append(await store.queue("tasks"))
             await work_async(queues[-1], done)
 
     def kill_once():
