@@ -116,7 +116,10 @@ def named(name: str, traits: Traits, coding: Coding, key: Callable[..., object] 
     parts: list[object] = [traits.codes, _options(coding, None)]
     if key is None:  # otherwise the user has said which data counts
         attributes = [value for one in traits.unknown for value in list(getattr(one, "__dict__", {}).values())]
-        parts += [traits.constants, traits.data, [exact_text(one) for one in attributes if isinstance(one, Hashable)]]
+        # a decorator's clock differs in every run, which is the very reason to pass a name
+        constants = [one for one in traits.constants if one not in traits.clocks]
+        data = [one for one in traits.data if one not in traits.clocks]
+        parts += [constants, data, [exact_text(one) for one in attributes if isinstance(one, Hashable)]]
     record = f"name:{digest(name + suffix)[:24]}"  # a name may contain personal data, and a record outlives PURGE
     return Identity(name, suffix, Rule.CHANGE_WARNS, record, digest(repr(parts))[:24])
 

@@ -12,8 +12,11 @@ import functools
 import inspect
 import os
 import re
+import time
+from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
+from datetime import datetime
 from types import CellType, CodeType, FunctionType
 from typing import Any, Final
 
@@ -23,6 +26,7 @@ from kvql.cache.wrappers import LRU_CACHE, is_memoized
 _SCRIPTS: Final = ("__main__", "__mp_main__")
 _WITHOUT_DATA: Final = frozenset({"_thread", "threading", "asyncio.locks", "logging"})
 """The modules of locks and loggers, on which no result depends."""
+_RECENT_S: Final = 60
 _ASIDE: Final = "kvql.cache.memoizing.Memoized._awaiting.<locals>.aside"
 
 
@@ -35,6 +39,8 @@ class Traits:
         self.codes: list[str] = []
         self.constants: list[str] = []
         self.data: list[str] = []
+        self.clocks: list[str] = []
+        """Those constants and data in which a decorator keeps the current time, as rate limiters do."""
         self.objects: list[object] = []
         """The captured values that can change, or have no text."""
         self.unknown: list[object] = []
@@ -127,6 +133,8 @@ class Traits:
                     self.objects.append(cell)
                     self.unassigned.append(cell)
                 continue
+            if hasattr(function, "__wrapped__") and _has_current_time(value):
+                self._add_clock(value)
             if variable in assigned:
                 self.objects.append(cell)
                 self._add_data(value)
@@ -134,6 +142,10 @@ class Traits:
                 self._add_value(value)
             elif not is_memoized(value):  # otherwise it is the last round of a loop that defines this function
                 self._add_data(value)
+
+    def _add_clock(self, value: object) -> None:
+        if (text := exact_text(value)) is not None:
+            self.clocks += [text, digest(text)]  # as a constant, and as data
 
     def _add_value(self, value: Any) -> None:
         if inspect.isroutine(value) and hasattr(value, "__qualname__"):
@@ -180,6 +192,21 @@ class Traits:
 def may_have_data(value: object) -> bool:
     kind = type(value)
     return kind is not object and (kind.__module__ not in _WITHOUT_DATA or kind.__name__ == "_local")
+
+
+def _has_current_time(value: object) -> bool:
+    """Return whether a value is a recent reading of a clock, or a container with one."""
+    items = [value]
+    if isinstance(value, dict | list | deque):
+        items = list(value.values() if isinstance(value, dict) else value)
+    clocks = (time.time(), time.monotonic(), time.perf_counter())
+    for item in items:
+        if isinstance(item, datetime) and abs(datetime.now(item.tzinfo) - item).total_seconds() < _RECENT_S:
+            return True
+        # a setting such as 30.0 could be close to the monotonic clock, but a reading has many digits
+        if type(item) is float and round(item, 3) != item and any(abs(item - now) < _RECENT_S for now in clocks):
+            return True
+    return False
 
 
 def exact_text(value: object) -> str | None:

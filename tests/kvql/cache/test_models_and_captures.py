@@ -1,6 +1,7 @@
 """pydantic models as arguments, and the warning about captured data that changes with every run."""
 
 import functools
+import time
 import warnings
 from datetime import datetime
 
@@ -100,3 +101,16 @@ def test_a_change_of_only_the_captured_data_warns(tmp_path, limited):
     assert not run(tmp_path, limited(price, 1.5))  # these results are still there
     assert not run(tmp_path, limited(edited_price, 3.5))
     assert not run(tmp_path, limited(price, 4.5), name="price")
+
+
+@pytest.mark.parametrize("limited", [limited_by_state, limited_by_constant])
+def test_a_name_ends_the_warnings_about_a_clock(tmp_path, limited):
+    def warnings_with(now):
+        with kvql.Cache(tmp_path) as cache, warnings.catch_warnings(record=True) as caught:
+            warnings.simplefilter("always")
+            cache.memoize(name="price")(limited(price, now))("tea")
+        return caught
+
+    assert not warnings_with(int(time.time()) + 0.12345)
+    assert not warnings_with(int(time.time()) + 0.54321)
+    assert warnings_with(1.5)  # other data may change the results
