@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Generator
 from contextlib import AbstractAsyncContextManager
 from datetime import timedelta
+from functools import wraps
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Literal, NoReturn, Self, TypeVar, Unpack, overload
 
@@ -99,7 +100,8 @@ class Store(AsyncPairs[V, K]):
         """
         coding = coding_for(type, encoder, decoder, pickle=pickle, floats=floats)
         self._backend.check_open()
-        other: Store[Any, Any] = _Opened.__new__(_Opened)
+        cls = _Opened if coding.converter is None else _OpenedWithType
+        other: Store[Any, Any] = cls.__new__(cls)
         other._set_coding(coding.encoding, any_keys)
         other._set_up(checked_namespace(namespace), coding.encode, coding.decode)
         other._adapt_to(())
@@ -191,3 +193,54 @@ class _Opened(Store[Any, Any]):
     def __await__(self) -> Generator[Any, None, Self]:
         yield from self._backend.prepare().__await__()
         return self
+
+
+def _prepared(method: Callable[..., Awaitable[Any]]) -> Any:
+    @wraps(method)
+    async def call(store: _OpenedWithType, /, *arguments: Any, **options: Any) -> Any:
+        await store._read_columns()
+        return await method(store, *arguments, **options)
+
+    return call
+
+
+def _prepared_iterator(method: Callable[..., AsyncIterator[Any]]) -> Any:
+    @wraps(method)
+    def call(store: _OpenedWithType, /, *arguments: Any, **options: Any) -> AsyncIterator[Any]:
+        async def deferred() -> AsyncIterator[Any]:
+            await store._read_columns()
+            async for item in method(store, *arguments, **options):
+                yield item
+
+        items = method(store, *arguments, **options)  # this checks the arguments at once, but reads nothing yet
+        return items if store._knows_columns else deferred()
+
+    return call
+
+
+class _OpenedWithType(_Opened):
+    """With ``type=`` on a table, the columns decide how an operation writes its statement and converts its values.
+
+    ``Store.open`` can't wait for the server, so these operations first read the columns."""
+
+    _knows_columns = False
+
+    async def _read_columns(self) -> None:
+        if not self._knows_columns:
+            await self._backend.prepare()
+            self._knows_columns = True
+
+    add = _prepared(Store.add)
+    contains = _prepared(Store.contains)
+    delete = _prepared(Store.delete)
+    get_many = _prepared(Store.get_many)
+    history = _prepared(Store.history)
+    pop = _prepared(Store.pop)
+    set = _prepared(Store.set)
+    setdefault = _prepared(Store.setdefault)
+    touch = _prepared(Store.touch)
+    ttl = _prepared(Store.ttl)
+    update = _prepared(Store.update)
+    find = _prepared_iterator(Store.find)
+    _items = _prepared_iterator(Store._items)
+    _keys = _prepared_iterator(Store._keys)

@@ -147,3 +147,20 @@ def test_find_sorts_and_limits(target, monkeypatch):
 def test_find_checks_its_options_at_once(options, error):
     with kvql.open(":memory:") as store, pytest.raises(error):
         store.find("true", **options)
+
+
+async def test_the_first_operation_after_store_open_knows_the_columns(target):
+    cls, value = thing(target, "dataclass")
+    async with kvql.aio.open(**target) as first:
+
+        def things():
+            return first.open("things", type=cls)
+
+        assert await things().add("a", value)
+        await things().set("b", value)
+        assert await things().contains("a")
+        assert [pair async for pair in things().items()] == [("a", value), ("b", value)]
+        assert [key async for key, _ in things().find("value = 5", limit=1)] == ["a"]
+        assert await things().pop("a") == await things().get("b") == value
+    with kvql.open(**target) as first:
+        assert dict(first.open("things", type=cls)) == {"b": value}
