@@ -13,16 +13,15 @@ from typing import Final
 from kvql import ast, errors
 from kvql.compiler.parameters import Parameters, value_of
 from kvql.compiler.writes import row_write
+from kvql.language.names import QUEUE_COLUMNS
 from kvql.node import changed
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import parse_interval
 
 LANGUAGE: Final = 6
-COLUMNS: Final = ("id", "job", "due", "tries", "max_tries")
-"""A table with these columns is a queue."""
 _LEASE: Final = timedelta(seconds=30)
 _MILLISECOND: Final = timedelta(milliseconds=1)
-_ID, _JOB, _DUE, _TRIES, _MAX_TRIES = [ast.Column((name,)) for name in COLUMNS]
+_ID, _JOB, _DUE, _TRIES, _MAX_TRIES = [ast.Column((name,)) for name in QUEUE_COLUMNS]
 _NOW: Final = ast.Call("now")
 _IS_ALIVE: Final = ast.Compare("<", _TRIES, _MAX_TRIES)
 _FIELDS: Final = (

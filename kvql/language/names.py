@@ -20,6 +20,8 @@ MEMBER: Final = "member"
 SCORE: Final = "score"
 OF_MEMBERS: Final = (KEY, MEMBER, SCORE, VALUE)
 """The columns of ``MEMBERS OF``."""
+QUEUE_COLUMNS: Final = ("id", "job", "due", "tries", "max_tries")
+"""A table with these columns is a queue."""
 RESERVED: Final = frozenset({KEY, VALUE})
 """The column names ``key`` and ``value``, which never mean a field of a JSON value. Without quotes this is also true
 for ``Key`` or ``VALUE``. In double quotes, only the lower-case names are reserved: ``"Value"`` is a field."""

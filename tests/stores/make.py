@@ -93,7 +93,7 @@ def main(name: str) -> None:
                 expected = content(program)
         subprocess.run([BIN / "kvql-server", "backup", server.data, folder / "backup"], check=True)
         shutil.move(server.data / "users.json", folder / "users.json")
-        without_data = shutil.ignore_patterns("LOCK", "SHARED", "WRITE", "MERGE", "BALLAST")
+        without_data = shutil.ignore_patterns("LOCK", "SHARED", "WRITE", "MERGE", "BALLAST", "CLOCK")
         shutil.copytree(server.data, folder / "store", ignore=without_data)
     lines = ",\n".join(f"  {json.dumps(pair, ensure_ascii=False)}" for pair in expected)
     (folder / "expected.json").write_text(f"[\n{lines}\n]\n", encoding="utf-8")

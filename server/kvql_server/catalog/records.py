@@ -25,7 +25,7 @@ import msgspec
 from msgspec.structs import replace
 
 from kvql.language.full_names import is_temporary
-from kvql.language.names import RESERVED
+from kvql.language.names import QUEUE_COLUMNS, RESERVED
 from kvql.support.recent import Recent
 from kvql.support.records import NamedTuple
 from kvql.values import Json
@@ -372,6 +372,11 @@ class Namespace(msgspec.Struct, frozen=True, omit_defaults=True, dict=True):
     @cached_property
     def fields_by_name(self) -> dict[str, Field]:
         return {field.name: field for field in self.fields}
+
+    @property
+    def is_queue(self) -> bool:
+        """Whether it stores the jobs of a queue. A view of a queue does not."""
+        return self.query is None and all(name in self.fields_by_name for name in QUEUE_COLUMNS)
 
     @cached_property
     def retired_names(self) -> frozenset[str]:

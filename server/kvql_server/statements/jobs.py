@@ -6,9 +6,9 @@ from contextlib import closing
 from typing import Any
 
 from kvql import ast, errors
-from kvql.compiler import Parameters, compile_statement, queues
+from kvql.compiler import Parameters, compile_statement
 from kvql.language.dialects import copy_rules
-from kvql.language.names import counted
+from kvql.language.names import QUEUE_COLUMNS, counted
 from kvql.result import Notice
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json
@@ -23,7 +23,7 @@ from kvql_server.transaction import Transaction
 def missing_columns(record: Namespace) -> list[str]:
     """Return the columns that a table lacks for being a queue."""
     names = {field.name for field in record.fields}
-    return [name for name in queues.COLUMNS if name not in names]
+    return [name for name in QUEUE_COLUMNS if name not in names]
 
 
 async def check_take(transaction: Transaction, call: Call, namespace: str) -> None:

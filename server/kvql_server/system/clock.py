@@ -6,9 +6,10 @@ import time
 from collections.abc import Callable
 from datetime import timedelta
 from functools import partial
-from typing import Final, Protocol
+from typing import Final, NamedTuple, Protocol
 
 from kvql.support.imports import notice_freezegun
+from kvql_server.system import uptime
 from kvql_server.system.logs import logger
 
 COMPARE_US: Final = 100_000
@@ -22,6 +23,7 @@ JUMP_US: Final = 60_000_000
 long before it follows."""
 LOGGED_US: Final = 5_000_000
 """If the store's time and the system's clock differ by more than this (5 s, in microseconds), a warning is logged."""
+_REAL_TIME: Final = time.time_ns
 
 
 class Clock(Protocol):
@@ -48,15 +50,72 @@ def _steady_clock() -> Callable[[], int]:
     return time.monotonic_ns
 
 
+class Reading(NamedTuple):
+    """A time, and the machine's uptime at that moment. Both are in microseconds."""
+
+    time: int
+    uptime: int
+
+    def at(self, uptime: int) -> int:
+        """Return what the same clock shows at another uptime, if nobody sets it."""
+        return self.time + uptime - self.uptime
+
+
+class SavedClock(NamedTuple):
+    """The state that one process passes on to the next during the same boot."""
+
+    trusted: Reading
+    """The store's time."""
+    doubted: Reading | None = None
+    """The system's clock when it was first seen to have jumped ahead, if the store has not followed it yet."""
+
+
+def _is_behind(saved: SavedClock, system: Reading, newest: int) -> bool:
+    """Return whether the store's files prove that the system's clock was set back, so that ``saved`` is better."""
+    # if the saved time is later than all files, these were restored or reset since
+    return system.time < newest - JUMP_US and saved.trusted.time <= newest + LOGGED_US
+
+
+def _continued(saved: SavedClock, system: Reading, newest: int) -> SavedClock:
+    """Return the state at the opening of a store, as if its clock had kept running. ``newest`` is the latest time in
+    the store's files."""
+    expected = saved.trusted.at(system.uptime)
+    doubted = saved.doubted
+    if doubted is not None and newest > saved.trusted.at(doubted.uptime) + JUMP_US + LOGGED_US:
+        doubted = None  # another process has written since the minute ended, and its clock shows in ``newest``
+    if doubted is not None and system.uptime - doubted.uptime >= JUMP_US:
+        # Follow the jump as far as both readings confirm it. The clock may have jumped again meanwhile, as it does
+        # whenever a virtual machine is resumed.
+        expected = max(expected, doubted.at(system.uptime))
+        doubted = None
+    if system.time > max(expected, newest) + JUMP_US:
+        if doubted is None or abs(doubted.at(system.uptime) - system.time) > JUMP_US:
+            doubted = system
+        return SavedClock(Reading(max(expected, newest), system.uptime), doubted)
+    if _is_behind(saved, system, newest):
+        passed = system.uptime - saved.trusted.uptime
+        return SavedClock(Reading(max(expected - passed // SLOWER, newest), system.uptime))
+    return SavedClock(Reading(max(system.time, newest), system.uptime))
+
+
 class SystemClock:
     """A clock that follows the system's clock, but never goes back.
 
     If the system's clock is set back, this clock continues with the monotonic clock, 1 % slower, until both agree. If
     the system's clock is set ahead, this clock follows. But if it jumps by more than a minute, this clock waits for a
     minute first, because the store would keep a wrong future time after a single commit.
+
+    With :meth:`resume`, these rules also hold from one process to the next.
     """
 
-    def __init__(self, system: Callable[[], int] = time.time_ns, steady: Callable[[], int] | None = None) -> None:
+    def __init__(self, system: Callable[[], int] = _REAL_TIME, steady: Callable[[], int] | None = None) -> None:
+        self.can_resume = system is _REAL_TIME or steady is not None
+        """False after :meth:`resume`, and for a simulated time without a matching uptime."""
+        self._has_real_uptime = steady is None
+        self._uptime_offset = 0
+        """The machine's uptime minus the monotonic clock."""
+        self._saved: SavedClock | None = None
+        self._save: Callable[[SavedClock], None] | None = None
         self._system = system
         self._steady = steady or _steady_clock()
         self._last = self._then = system() // 1000
@@ -84,6 +143,45 @@ class SystemClock:
             self._compare_at = 0
             self.now()  # call this now, because it logs a warning if the store's time differs from the system's clock
 
+    def resume(self, saved: SavedClock | None, newest: int, save: Callable[[SavedClock], None]) -> None:
+        """Continue the clock of an earlier process. Call this instead of :meth:`advance_to` when the store is opened,
+        before anything depends on the time. ``save`` gets the state now, and whenever it changes."""
+        self.can_resume = False
+        steady = self.steady()
+        real_uptime = uptime.from_kernel() if self._has_real_uptime else None
+        self._uptime_offset = 0 if real_uptime is None else real_uptime - steady
+        system = Reading(self._system() // 1000, steady + self._uptime_offset)
+        if saved is None or saved.trusted.uptime > system.uptime + LOGGED_US:
+            state = SavedClock(Reading(max(system.time, newest), system.uptime))
+        else:
+            state = _continued(saved, system, newest)
+        self._last = self._then = state.trusted.time
+        self._at = steady
+        self._compare_at = 0
+        self._jumped_at = None if state.doubted is None else state.doubted.uptime - self._uptime_offset
+        self._save = save
+        # A process whose clock is far behind must not slow the store's time down for its successors, which would then
+        # take the right time for a jump. So it leaves the saved state alone.
+        is_behind = saved is not None and _is_behind(saved, system, newest)
+        self._saved = state if is_behind else None
+        self.now()
+
+    def _save_changes(self, now: int, system: int, steady: int) -> None:
+        """Save the state if the next process could not compute it from the last one."""
+        assert self._save is not None
+        trusted = Reading(now, steady + self._uptime_offset)
+        is_doubting = self._jumped_at is not None and now != system
+        saved = self._saved
+        if saved is not None:
+            is_predicted = now > system or abs(saved.trusted.at(trusted.uptime) - now) <= LOGGED_US
+            if is_predicted and is_doubting == (saved.doubted is not None):
+                return
+        doubted = None
+        if is_doubting and self._jumped_at is not None:
+            doubted = Reading(system - (steady - self._jumped_at), self._jumped_at + self._uptime_offset)
+        self._saved = SavedClock(trusted, doubted)
+        self._save(self._saved)
+
     def _compare(self, system: int) -> int:
         """Compare the system's clock with the monotonic clock (which nobody can set), and return the store's time."""
         steady = self.steady()
@@ -103,6 +201,8 @@ class SystemClock:
         # if too little time has passed, do not set the clock, because the correction of 1 % would be rounded to 0
         if now == system or passed >= COMPARE_US:
             self._then, self._at = now, steady
+        if self._save is not None:
+            self._save_changes(now, system, steady)
         if (abs(now - system) > LOGGED_US) != self._differs:
             self._differs = not self._differs
             self._log_difference(now - system)

@@ -312,8 +312,12 @@ def reset_time(folder: str, yes: bool) -> None:
         if not yes and not _agreed("reset-time", "is the system's clock right, and do you want to reset the store?"):
             click.echo("nothing was changed")
             return
+        stranded = reset_time.stranded_queues(found)
         copies = reset_time.reset(files, folder, now)
     click.echo(f"reset; the original files are kept as {', '.join(copies)}")
+    for queue in stranded:
+        click.echo(f"queue {queue.name} has {counted(queue.jobs, 'job')} stranded in the future; to fix this, run:")
+        click.echo(queue.statement)
 
 
 # ── copies ────────────────────────────────────────────────────────────────────────────────────────────────────────

@@ -18,7 +18,7 @@ from msgspec.structs import replace
 
 from kvql_server.catalog import records as catalog
 from kvql_server.engines.base import SYSTEM_NAMESPACE
-from kvql_server.engines.disk import manifest
+from kvql_server.engines.disk import clock_file, manifest
 from kvql_server.engines.disk.files import Files, Reader
 from kvql_server.engines.disk.folder import Folder
 from kvql_server.engines.disk.manifest import Manifest
@@ -34,7 +34,8 @@ from kvql_server.engines.hashtable.store import Store
 from kvql_server.engines.journal import Journal
 from kvql_server.engines.journal_records import steps_in
 from kvql_server.engines.store_lock import Lock
-from kvql_server.system.clock import ManualClock
+from kvql_server.system.clock import ManualClock, SystemClock
+from kvql_server.tools import stranded_jobs
 from kvql_server.tools.repair import copy_all
 from kvql_server.tools.status import read_manifest
 
@@ -58,6 +59,13 @@ def read(files: Reader, folder: str, now: int) -> Found:
     return Found(folder, found, store, state.revision, state.time, now)
 
 
+def stranded_queues(found: Found) -> list[stranded_jobs.StrandedQueue]:
+    """Return the queues whose jobs a reset of this store would leave in the future."""
+    found.store.start(found.revision)
+    first_wrong = min((time for time in _times(found.store) if time > found.now), default=found.time)
+    return list(stranded_jobs.find(found.store, found.now, first_wrong, found.time - found.now))
+
+
 def reset(files: Files, folder: str, now: int) -> list[str]:
     """Write a stopped store again, and move all times that are later than now to the present. Return the names of the
     copies of the old files."""
@@ -66,7 +74,9 @@ def reset(files: Files, folder: str, now: int) -> list[str]:
     assembly.with_checkpoints(folder, files=files, clock=ManualClock(now)).close_now()
     lock = files.lock(folder)
     try:
-        return _replace(files, read(files, folder, now))
+        copies = _replace(files, read(files, folder, now))
+        clock_file.start(SystemClock(), files, folder, now, may_write=True)  # replace the saved time, too
+        return copies
     finally:
         lock.release()
 

@@ -248,7 +248,7 @@ def test_a_stopped_store_and_its_copy_can_both_be_used(open_folder: Opener, stor
     assert before == {path.name: (path.read_bytes(), path.stat().st_mtime_ns) for path in store.iterdir()}
     assert done.revision == RECORDS + 1 and done.size == sum(path.stat().st_size for path in to.iterdir())
     assert to.stat().st_mode & 0o777 == 0o700
-    assert {path.name for path in to.iterdir()} == {path.name for path in store.iterdir()} - {"LOCK"}
+    assert {path.name for path in to.iterdir()} == {path.name for path in store.iterdir()} - {"LOCK", "CLOCK"}
     assert all(path.stat().st_mode & 0o777 == 0o600 for path in to.iterdir())
     engine = open_folder(to)
     assert state_of(engine) == expected(RECORDS)

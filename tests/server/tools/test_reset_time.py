@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shutil
 import time
 from contextlib import closing
 from pathlib import Path
@@ -19,6 +20,7 @@ from kvql_server.system.clock import ManualClock
 from kvql_server.tools import reset_time
 from kvql_server.tools.examine import examine
 
+import kvql
 from kvql.errors import Error
 from kvql.values import from_micros
 from tests.folders import Opener, as_server
@@ -199,3 +201,30 @@ def test_an_expiry_moves_with_the_commit_that_set_it(right: str, wrong: str, min
     with closing(reset_after(tmp_path, right, wrong)) as store:
         ends = from_micros(store.clock.now() + minutes * 60 * SECOND)
         assert store("SELECT key.expires_at FROM shop") == [(ends,)]
+
+
+@pytest.mark.long
+def test_stranded_jobs_are_listed_with_a_statement_that_fixes_them(tmp_path: Path) -> None:
+    store = TimedStore("hashtable", tmp_path)
+    store.clock = type(store.clock)(time.time_ns() // 1000 - 60 * SECOND)
+    store.engine.close_now()
+    shutil.rmtree(tmp_path / "store")
+    store.open()
+    queue = '"mail -- Out"'
+    insert = f"INSERT INTO {queue} (job, due) VALUES"
+    store(f"CREATE QUEUE calm; INSERT INTO calm (job) VALUES (1); CREATE QUEUE {queue}")
+    store(f"{insert} ('taken', now()), ('scheduled', now() + 405d), ('deleted', now())")
+    store.clock.advance(400 * DAY_S)
+    store(f"TAKE FROM {queue} FOR 1h; DELETE FROM {queue} WHERE id = 3")
+    store(f"{insert} ('pushed', now()), ('delayed', now() + 10d)")
+    store.engine.close_now()
+
+    done = run("reset-time", tmp_path / "store", "--yes")
+    *_, heading, statement = done.output.splitlines()
+    assert heading == "queue mail -- Out has 3 jobs stranded in the future; to fix this, run:"
+    assert "calm" not in done.output
+    with kvql.connect(tmp_path / "store", autocommit=True) as con:
+        assert [con.execute(statement).rowcount for _ in range(2)] == [3, 0]
+        days = f"SELECT job, round(extract(epoch FROM due - now()) / 86400)::int FROM {queue} ORDER BY id"
+        assert con.execute(days).fetchall() == [("taken", 0), ("scheduled", 405), ("pushed", 0), ("delayed", 10)]
+        assert {con.execute(f"TAKE FROM {queue}").fetchone()[1] for _ in range(2)} == {"taken", "pushed"}

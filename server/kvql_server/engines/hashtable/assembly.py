@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any
 from msgspec.structs import replace
 
 from kvql_server.engines import base
-from kvql_server.engines.disk import manifest
+from kvql_server.engines.disk import clock_file, manifest
 from kvql_server.engines.disk.files import Files, Reader, SparingFiles, cannot_open
 from kvql_server.engines.disk.folder import Folder
 from kvql_server.engines.disk.log import Log, SyncMode
@@ -250,7 +250,7 @@ def _recover_once(source: Follower, lock: Lock, clock: Clock, sync: SyncMode) ->
     begun_s = monotonic()
     state = source.recover()
     store = source.store
-    clock.advance_to(state.time)
+    clock_file.start(clock, source.files, source.folder, state.time, may_write=True)
     store.start(state.revision)
     folder = Folder(source.files, source.folder, manifest.opened_again(state.manifest), lock)
     segment = folder.new_segment()

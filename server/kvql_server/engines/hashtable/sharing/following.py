@@ -13,7 +13,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from kvql_server.engines import base
-from kvql_server.engines.disk import manifest, record
+from kvql_server.engines.disk import clock_file, manifest, record
 from kvql_server.engines.disk.files import SEE, File, Files, cannot_open
 from kvql_server.engines.disk.folder import Folder
 from kvql_server.engines.disk.log import Log, Segment, SyncMode
@@ -269,7 +269,7 @@ def load(
     end = state.scans[-1].end if state.scans else file.size()
     segment = Segment(file, os.path.join(lock.folder, last.file), last.number, end)
     store.start(state.revision, is_known=not is_new)
-    clock.advance_to(state.time)
+    clock_file.start(clock, files, lock.folder, state.time, may_write=not lock.read_only)
     log = Log(segment, last.epoch, state.crc, state.revision, sync, lock, store.watchers.durable)
     if end > START:
         log.begun = -1  # the file has commits, so a save must begin a new one
