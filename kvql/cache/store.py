@@ -240,9 +240,9 @@ class Cache(Store[V, K]):
         it, for up to the cache's ``timeout`` (30 seconds by default). Dictionary methods and transactions still raise
         errors.
 
-        **Privileges.** Memoizing also creates and writes to the ``cache_claims`` and ``cache_memoized`` namespaces. If
-        you can't write to ``cache_memoized``, results are still cached, but you get a warning. Only copy or drop that
-        namespace together with the cache.
+        **Privileges.** Memoizing also creates and writes to the ``cache_claims`` and ``cache_memoized`` namespaces,
+        whose privileges follow those on the cache. If you can't create or write to ``cache_memoized``, results are
+        still cached, but you get a warning. Only copy or drop that namespace together with the cache.
 
         All these warnings are of the class ``CacheWarning``, except for the ``DoubtWarning`` about captured data that
         has changed.

@@ -24,6 +24,7 @@ from kvql.language.names import is_data_file, nearest, quoted, short
 from kvql.support.recent import Recent
 from kvql.support.records import NamedTuple
 from kvql.v1 import kvql_pb2 as pb
+from kvql_server.catalog import cache_helpers
 from kvql_server.catalog.records import ADMIN as ADMINISTRATOR
 from kvql_server.catalog.records import (
     BUILT_IN,
@@ -36,6 +37,7 @@ from kvql_server.catalog.records import (
     Namespace,
     Role,
     User,
+    encode,
 )
 from kvql_server.engines.base import SYSTEM_NAMESPACE
 from kvql_server.model import rules
@@ -244,6 +246,25 @@ class Access:
 
     # ── namespaces ────────────────────────────────────────────────────────────────────────────────────────────────
 
+    async def follow_cache(
+        self, transaction: Transaction, principal: Principal, name: str, record: Namespace, revoked_from: str = ""
+    ) -> None:
+        """Pass the new owner or grants of a namespace on to its helper namespaces, if it is a cache."""
+        subject = await self.subject(transaction, principal)
+        await cache_helpers.follow(
+            self.catalog, transaction, name, record, lambda one: rights_on(subject, one).right >= ADMIN, revoked_from
+        )
+
+    async def give_to_cache(self, transaction: Transaction, principal: Principal, name: str) -> None:
+        """If a new namespace is a helper of a cache, give it the cache's owner and grants. Raises error 42501 unless
+        the user may write all keys of the cache."""
+        record = await self.catalog.namespace(transaction, name)
+        if record is None or (cache := await cache_helpers.cache_of(self.catalog, transaction, name, record)) is None:
+            return
+        if rights_on(await self.subject(transaction, principal), cache).reach is not None:
+            raise refused(name, "the name is taken; ask its owner for a GRANT, or choose another name", "table")
+        transaction.put(SYSTEM_NAMESPACE, NAMESPACE + name, encode(cache_helpers.following(record, cache)), None)
+
     async def with_pairs(self, transaction: Transaction, principal: Principal, name: str) -> Namespace:
         """Return the namespace ``name`` for reading, as ``existing`` does. Raises error 0A000 if it is a view."""
         record = await self.find(transaction, principal, name)
@@ -335,6 +356,9 @@ class Access:
             current = await self.catalog.namespace(newest, name)
             if current is not None and current.storage_of(name) == storage:
                 return self._rights_by(subject, name, current)
+            is_own_write = NAMESPACE + name in transaction.writes.of(SYSTEM_NAMESPACE)
+            if current is None and is_own_write and cache_helpers.looks_like_helper(name, record):
+                return rights_on(subject, record)  # its creator is not its owner, but has the cache's grants
             # This transaction has created the namespace, or another one has dropped it. In both cases, only the owner
             # and administrators have rights on it.
             async for _, dropped in self.catalog.dropped(newest, name):

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any, Final
 
+from kvql import errors
 from kvql.values import zones
 from kvql_server.catalog.records import Field
 from kvql_server.request.context import Call
@@ -113,6 +114,9 @@ async def of_sequence(
     schema = await load(transaction, call)
     for oid, one in schema.sequences.items():
         if schema.relations[oid].full_name == name:
+            if not schema.relations[oid].reads_all:
+                hint = "it counts rows that you may not read; SHOW GRANTS lists your rights"
+                raise errors.error(errors.PERMISSION_DENIED, f"permission denied for sequence {name}", hint=hint)
             await schema.add_counters(transaction, [oid])
             counter = schema.counters.get(oid, str(one.start))
             last = one.last(counter)

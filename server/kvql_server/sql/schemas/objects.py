@@ -101,6 +101,8 @@ class Relation:
     right: int = READ
     writes_all: bool = False
     """Whether the user may write all keys of a table, or take numbers from a sequence."""
+    reads_all: bool = True
+    """Whether the user may read all keys of a table, or the counter of a sequence."""
     method: str = ""
     tuning: tuple[str, ...] = ()
     unlogged: bool = False
@@ -353,7 +355,8 @@ class Schema:
             )
             table.record, table.right = record if record.fields else _with_key(table.name, record), rights.right
             table.writes_all = rights.reach is None
-            if transaction.abilities.is_near and (rights.reach is None or rights.reach.reads is None):
+            table.reads_all = rights.reach is None or rights.reach.reads is None
+            if transaction.abilities.is_near and table.reads_all:
                 self._storages[table.oid] = storage
             self.tables[name] = self._add(table)
 
@@ -406,6 +409,7 @@ class Schema:
                         schema=schema_of(name),
                         right=right,
                         writes_all=table is None or table.writes_all,
+                        reads_all=table is None or table.reads_all,
                     )
                 )
 
@@ -441,9 +445,9 @@ class Schema:
             self.role(name)
 
     async def add_counters(self, transaction: Transaction, oids: Iterable[int]) -> None:
-        """Read the last number of these sequences."""
+        """Read the last number of these sequences, unless it would reveal how many hidden rows were added."""
         with transaction.looking():
-            for oid in oids:
+            for oid in [oid for oid in oids if self.relations[oid].reads_all]:
                 [own] = await transaction.reading.written(SYSTEM_NAMESPACE, [key := self.sequences[oid].counter])
                 if (entry := own or await transaction.reading.get_newest(SYSTEM_NAMESPACE, key)) is not None:
                     self.counters[oid] = entry.value

@@ -20,6 +20,7 @@ from kvql.printer.definitions import collate
 from kvql.printer.words import members_of
 from kvql.result import Notice, Result, ResultColumn, WarningNotice
 from kvql.values import Type, display, from_micros, literal, sql_types, timestamp_text
+from kvql.values.json_text import is_head
 from kvql_server.catalog.records import ON_NULL, Field, Index, Namespace, Sequence
 from kvql_server.request.context import Call
 from kvql_server.request.key_rule import KEYS
@@ -96,11 +97,23 @@ async def describe(transaction: Transaction, call: Call) -> Result:
         rows += [("setting", option, display_option(option, value)) for option, value in sorted(record.options.items())]
         rows += await sample.contents(transaction, call, name)
         rows += _cache(transaction, call, name)
-        if record.has_collections:
+        if record.has_collections and await _sees_collections(transaction, call, name):
             rows.append(("collections", None, f"FROM {members_of(ast.Name(name))}"))
         if transaction.abilities.has_history:
             rows += [("history", *row) for row in (await _history(transaction, call, name, record)).items()]
     return Result(DESCRIPTION, rows, len(rows))
+
+
+async def _sees_collections(transaction: Transaction, call: Call, name: str) -> bool:
+    """Return False if the user may read only some keys, and none of these is a collection."""
+    reach = transaction.reach(name)
+    if reach is None or reach.reads is None:
+        return True
+    async for page in transaction.look(name):
+        await call.work.turn()
+        if any(is_head(entry.value) for entry in page.entries):
+            return True
+    return False
 
 
 def _cache(transaction: Transaction, call: Call, name: str) -> list[Row]:

@@ -64,6 +64,7 @@ async def grant(transaction: Transaction, call: Call) -> Result:
         )
     record = msgspec.structs.replace(record, grants=changed)
     transaction.put(SYSTEM_NAMESPACE, NAMESPACE + name, encode(record), None)
+    await call.access.follow_cache(transaction, call.principal, name, record, command.grantee if command.revoke else "")
     return Result(notices=await _left(transaction, call, record, rights) if command.revoke else [])
 
 

@@ -77,7 +77,9 @@ async def create(transaction: Transaction, call: Call) -> Result:
         return _with_doubt(Result(), call, record, given)
     from kvql_server.statements.admin.tables import creating
 
-    return _with_doubt(await creating.table(transaction, call), call, record, given)
+    result = await creating.table(transaction, call)
+    await call.access.give_to_cache(transaction, call.principal, name)
+    return _with_doubt(result, call, record, given)
 
 
 def _with_doubt(result: Result, call: Call, record: Namespace, given: dict[str, Any]) -> Result:

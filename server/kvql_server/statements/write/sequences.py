@@ -21,11 +21,13 @@ from kvql_server.catalog.records import Index, Namespace, Sequence
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Put
 from kvql_server.engines.errors import Unusual
 from kvql_server.engines.index_entries import Definition
+from kvql_server.model.key_ranges import Keys, denied, prefix_end
 from kvql_server.request import lock_modes
 from kvql_server.request.context import Call, Pages, pages_of
 from kvql_server.request.errors import Restart
 from kvql_server.request.memory import Memory
 from kvql_server.sql.expressions.index_terms import part
+from kvql_server.sql.reading.row_keys import key_of
 from kvql_server.statements import formats
 from kvql_server.statements.constraints.rows import table_of
 from kvql_server.transaction import Transaction
@@ -106,13 +108,40 @@ async def _await_changes(transaction: Transaction, call: Call, name: str) -> Non
         raise Restart
 
 
+async def _writable_keys(transaction: Transaction, call: Call, sequence: Sequence) -> Keys | None:
+    """Return the keys that the user may write, if some rows are hidden and all keys begin with a number of this
+    sequence. Otherwise return None."""
+    reach = transaction.reach(sequence.table) if sequence.table else None
+    if reach is None or reach.reads is None:
+        return None
+    record = await call.access.catalog.namespace(transaction, sequence.table)
+    key = record.primary_key if record is not None and record.keyed else None
+    return reach.writes if key is not None and key.columns[0] == sequence.column else None
+
+
+def _may_begin_with(keys: Keys, number: int) -> bool:
+    start = key_of([number])
+    return any(keys.within(start, prefix_end(start)))
+
+
 async def fill(transaction: Transaction, call: Call, name: str, column: list[Any], missing: object) -> None:
     """Replace ``missing`` in the values of a column by the next numbers of its sequence."""
     numbers: Numbers | None = call.lane.numbers
     counter = await (_counter(transaction, call, name) if numbers is None else numbers.load(name))
     floor = counter.floor
+    table = counter.sequence.table
+    writable = await _writable_keys(transaction, call, counter.sequence)
 
     def filled() -> list[Any]:
+        out = numbered()
+        # Refuse a hidden key now. Later errors and ``lastval`` would show the number, and so count others' rows.
+        if writable is not None:
+            taken = [number for given, number in zip(column, out, strict=True) if given is missing]
+            if not all(_may_begin_with(writable, number) for number in taken):
+                raise denied(table)
+        return out
+
+    def numbered() -> list[Any]:
         if all(value is missing for value in column):
             return counter.take(len(column))
         out, counter.floor = list[Any](), floor

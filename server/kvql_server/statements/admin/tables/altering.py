@@ -293,6 +293,7 @@ async def give(schema: Schema, name: str, owner: str) -> None:
         sequences.put(schema, one, replace(sequence, owner=owner, owner_id=user.id))
     if not is_sequence:
         await schema.change(name, owner=owner, owner_id=user.id)
+        await call.access.follow_cache(transaction, call.principal, name, await schema.get(name))
 
 
 async def comment(transaction: Transaction, call: Call) -> Result:
