@@ -295,13 +295,23 @@ class AsyncJob(Generic[V]):
         pause = checked_delay(delay)
         reason = _NO_ATTEMPT_LEFT if error is None else _text_of(error)
         if error is not None:
-            rows = await self._settle(_FAIL, pause, reason)
+            rows = await self._retry_with_error(_FAIL, pause, reason)
         elif await self._has_error_column():
-            rows = await self._settle(_RETRY_OR_EXPLAIN, pause, reason)
+            rows = await self._retry_with_error(_RETRY_OR_EXPLAIN, pause, reason)
         else:
             rows = await self._settle(_RETRY, pause)
         if rows[0][0]:
             _log_death(self._table.name, self.id, self.tries, reason)
+
+    async def _retry_with_error(self, statement: str, pause: timedelta, reason: str) -> list[Any]:
+        try:
+            return await self._settle(statement, pause, reason)
+        except errors.Error as e:
+            if e.sqlstate != errors.LIMIT or self._table.backend.is_in_transaction:
+                raise
+            # the queue is far beyond its limit, and the retry matters more than the text
+            LOG.warning("could not store the error of job %s of queue %s: %s", self.id, self._table.name, e)
+        return await self._settle(_RETRY, pause)
 
     async def _has_error_column(self) -> bool:
         table = self._table
@@ -442,4 +452,4 @@ def _text_of(error: object) -> str:
         import traceback
 
         error = "".join(traceback.format_exception_only(error)).strip()
-    return str(error)[:_ERROR_MAX].replace("\0", "\\0").encode(errors="backslashreplace").decode()
+    return str(error)[:_ERROR_MAX].replace("\0", "\\0").encode(errors="backslashreplace").decode()[:_ERROR_MAX]

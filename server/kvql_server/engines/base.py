@@ -225,6 +225,9 @@ class Transaction(msgspec.Struct, frozen=True, gc=False, array_like=True):
     history: when that ends, the description must leave the disk, even if the pairs of the commit stay."""
     origin: str = ""
     """A description of the session that made the commit. The engine treats it as it treats ``statements``."""
+    makes_room: bool = False
+    """Whether the commit helps to empty a full store although it writes values, so it may use the disk's spare
+    space (``executor.growth``)."""
 
 
 class PutRun(msgspec.Struct, frozen=True, gc=False):

@@ -94,8 +94,9 @@ class Rewriting(Protocol):
     async def vacuum(self, pause: Pause) -> None:
         """Rewrite the files while other requests run, so that values whose history has ended leave the disk."""
 
-    def check_purge(self) -> None:
-        """Raise :class:`StoreFull` if upkeep has no room to erase the namespaces that were just purged."""
+    async def finish_purge(self, pause: Pause) -> None:
+        """Raise :class:`StoreFull` if upkeep has no room to erase the namespaces that were just purged. If the disk is
+        full, wait until their space is free."""
 
 
 def rewriting(engine: Engine) -> Rewriting | None:
@@ -142,6 +143,15 @@ class Archiving(Protocol):
 
     def is_disk_full(self) -> bool:
         """Return whether little more than the spare space of the disk is free."""
+
+    def keep_log_savable(self) -> None:
+        """Refuse ordinary writes before the log gets too large to be saved. Repeat this call after each opening.
+
+        A store with a queue needs this. Other stores can get out of that state by deleting what the log has added, but
+        workers write each job once more before they delete it."""
+
+    async def free_spare(self, size: int, pause: Pause) -> None:
+        """Wait for a save and for merges if the log would take too much of the spare space with ``size`` more bytes."""
 
     def needs_space_of(self, namespace: str) -> bool:
         """Return whether the disk would be full even without all history, and a dropped namespace should give way."""

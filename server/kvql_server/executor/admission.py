@@ -19,13 +19,15 @@ from typing import Any
 
 from kvql.errors import Error
 from kvql_server.engines.base import MEMBERS, SYSTEM_NAMESPACE, Clear, Put, PutRun, Write
-from kvql_server.engines.management import ManagedEngine, file_reading
+from kvql_server.engines.management import ManagedEngine, archiving, file_reading
+from kvql_server.engines.sizes import pair_bytes
 from kvql_server.executor import on_demand
 from kvql_server.executor.space import Space
 from kvql_server.executor.write_block import Hold
 from kvql_server.request.context import Call
 from kvql_server.request.errors import NotAdmitted
 from kvql_server.request.sessions import Sessions
+from kvql_server.transaction.interfaces import FullDisk, Work
 from kvql_server.transaction.write_set import WriteSet
 
 
@@ -50,7 +52,7 @@ class Admission:
     @asynccontextmanager
     async def admitted(
         self, call: Call, writes: Sequence[Write] | PutRun | WriteSet, *, has_locks: bool = True
-    ) -> AsyncIterator[None]:
+    ) -> AsyncIterator[FullDisk]:
         """Check some writes. Commit them inside the ``with`` block, and let no other request run before that.
 
         Pass a large transaction as its ``WriteSet``. With ``has_locks``, raise 53400 if there is no space. A fast path
@@ -65,17 +67,26 @@ class Admission:
             locks.unlocked.add(call)  # a transaction that locks these rows now waits for this commit
         try:
             if not self._space.is_limited:
-                yield
+                yield self
             elif isinstance(writes, WriteSet):
                 async with self._space.admitted(writes.pages, call.work.pause):
-                    yield
+                    yield self
             else:
                 await self._check_space(writes, has_locks)
                 async with self._space.evicting(writes, call.work.pause):
-                    yield
+                    yield self
         finally:
             if locks is not None:
                 locks.unlocked.discard(call)
+
+    async def prepare_spare(self, writes: Sequence[Write], work: Work) -> bool:
+        """See ``FullDisk``."""
+        if not await self._space.makes_room(writes):
+            return False
+        if (disk := archiving(self._engine)) is not None:
+            size = sum([pair_bytes(write.key, write.value) for write in writes if isinstance(write, Put)])
+            await disk.free_spare(size, work.turn)
+        return True
 
     async def check_quotas(self, call: Call, writes: WriteSet) -> None:
         await self._space.check_quotas(writes.pages(), call.work.pause)

@@ -1,7 +1,8 @@
 """Enforce the options ``max_keys`` and ``max_bytes`` of namespaces.
 
-A commit that adds pairs or bytes to a full namespace is refused. Deletions, updates that do not grow, and expiry always
-work. A namespace with ``evict = TRUE`` refuses only a commit that exceeds a limit alone: see ``eviction``.
+A commit that adds pairs or bytes to a full namespace is refused. Deletions, updates that do not grow, expiry and the
+bookkeeping of jobs (``growth``) always work. A namespace with ``evict = TRUE`` refuses only a commit that exceeds a
+limit alone: see ``eviction``.
 """
 
 from __future__ import annotations
@@ -26,6 +27,8 @@ if TYPE_CHECKING:
     from kvql_server.executor.eviction import Evictor
     from kvql_server.executor.growth import Growth
 
+ERRORS_FACTOR: Final = 2
+"""The error texts of jobs may take a queue or a store to this multiple of its limit, but no further."""
 _EXPIRY_STEPS: Final = 4
 """How often the engine is asked to remove expired pairs before a write to a full namespace is refused. Each time takes
 about a millisecond."""
@@ -164,6 +167,9 @@ class Quotas:
             if growth.pairs[storage] > 0 and max_keys is not None and pairs + growth.pairs[storage] > max_keys:
                 return _full(quota, pairs, max_keys, "rows" if quota.is_table else "keys", "max_keys")
             if growth.bytes[storage] > 0 and max_bytes is not None and size + growth.bytes[storage] > max_bytes:
+                return _full(quota, size, max_bytes, "bytes", "max_bytes")
+            error_bytes = growth.error_bytes[storage]
+            if error_bytes > 0 and max_bytes is not None and size + error_bytes > ERRORS_FACTOR * max_bytes:
                 return _full(quota, size, max_bytes, "bytes", "max_bytes")
         return None
 

@@ -23,15 +23,12 @@ from kvql_server.engines.base import MEMBERS, SYSTEM_NAMESPACE, Pause, Put, PutR
 from kvql_server.engines.management import ManagedEngine
 from kvql_server.engines.sizes import pair_bytes, run_bytes
 from kvql_server.executor import on_demand
-from kvql_server.executor.quotas import Quotas
+from kvql_server.executor.quotas import ERRORS_FACTOR, Quotas
 from kvql_server.system.logs import logger
 
 if TYPE_CHECKING:
     from kvql_server.executor.growth import Growth
 
-RECORD_BYTES: Final = 1024
-"""The number of bytes that a DELETE or DROP may add for the server's own records when the store is full. Otherwise,
-users could not make space."""
 PAGE_BYTES: Final = 1 << 20
 PAGE_NAMESPACES: Final = 64
 """The limits for one step of deleting old data: a mebibyte, and 64 namespaces. Other requests run between two steps."""
@@ -81,12 +78,19 @@ class Space:
             await self._remove_expired_members({write.namespace for write in writes})
         is_near, concerns = self._is_near(_size(writes) if self._max_bytes else 0), self._quotas.concern(writes)
         if is_near or concerns:
-            growth = on_demand.growth.Growth()
+            growth = on_demand.growth.Growth(self._catalog.records)
             await growth.add(self._engine, writes)
             if is_near:
                 self._check(growth)
             if concerns:
                 self._quotas.check(growth)
+
+    async def makes_room(self, writes: Sequence[Write]) -> bool:
+        """Return whether a commit of these writes helps to empty a full store."""
+        growth = on_demand.growth.Growth(self._catalog.records)
+        await growth.add(self._engine, writes)
+        is_room: bool = growth.makes_room
+        return is_room
 
     async def _remove_expired_members(self, storages: Iterable[str]) -> None:
         """Free a little space in the namespaces with quotas. In a program, the next sweep may be far away."""
@@ -106,7 +110,7 @@ class Space:
         if not self._is_near(size) and not concerns:
             yield
             return
-        growth = on_demand.growth.Growth()
+        growth = on_demand.growth.Growth(self._catalog.records)
         for page in pages():
             await growth.add(self._engine, page)
             await pause()
@@ -122,7 +126,7 @@ class Space:
         quotas = self._catalog.quotas
         if not quotas:
             return
-        growth = on_demand.growth.Growth()
+        growth = on_demand.growth.Growth(self._catalog.records)
         for page in pages:
             limited = [write for write in page if write.namespace.removesuffix(MEMBERS) in quotas]
             await growth.add(self._engine, limited)
@@ -159,7 +163,7 @@ class Space:
         is_near = self._is_near(size)
         if not is_near and self._quotas.admits(run.namespace, len(run.keys), size):
             return
-        growth = on_demand.growth.Growth()
+        growth = on_demand.growth.Growth(self._catalog.records)
         await growth.add_most(self._engine, run)
         if is_near:
             self._check(growth)
@@ -193,13 +197,15 @@ class Space:
 
     def _has_room(self, growth: Growth) -> bool:
         total = growth.user_bytes + growth.system_bytes
-        if total <= 0:
+        error_bytes = growth.error_bytes.total()
+        if error_bytes > 0 and self._live + total + error_bytes > ERRORS_FACTOR * self._pairs_max:
+            return False
+        if total <= 0 or growth.makes_room:
             return True
-        if growth.user_bytes > 0 or total > RECORD_BYTES:
+        if growth.user_bytes > 0 or total > on_demand.growth.RECORD_BYTES:
             return self._live + total <= self._pairs_max
-        # A commit that deletes pairs is always allowed. A commit that only adds a small record of the server may exceed
-        # the limit a little.
-        return growth.removes or self._live + total <= self._pairs_max + self._max_bytes // 20
+        # a commit that only adds a small record of the server may exceed the limit a little
+        return self._live + total <= self._pairs_max + self._max_bytes // 20
 
     # ── upkeep ────────────────────────────────────────────────────────────────────────────────────────────────
 

@@ -33,6 +33,7 @@ from kvql_server.system.accounts import Account, Held
 from kvql_server.system.clock import Clock
 from kvql_server.system.settings import Settings
 from kvql_server.transaction import Transaction
+from kvql_server.transaction.interfaces import FullDisk
 from kvql_server.transaction.write_set import WriteSet
 
 if TYPE_CHECKING:
@@ -399,7 +400,7 @@ class Admission(Protocol):
 
     def admitted(
         self, call: Call, writes: Sequence[Write] | PutRun | WriteSet, *, has_locks: bool
-    ) -> AbstractAsyncContextManager[None]: ...
+    ) -> AbstractAsyncContextManager[FullDisk]: ...
 
     async def check_quotas(self, call: Call, writes: WriteSet) -> None: ...
 
@@ -472,7 +473,7 @@ class Call(Struct, eq=False):
 
     def admitted(
         self, writes: Sequence[Write] | PutRun | WriteSet, *, has_locks: bool = True
-    ) -> AbstractAsyncContextManager[None]:
+    ) -> AbstractAsyncContextManager[FullDisk]:
         """Check writes before their commit, as ``Admission.admitted`` does."""
         return self._admission.admitted(self, writes, has_locks=has_locks)
 

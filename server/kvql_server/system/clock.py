@@ -6,9 +6,10 @@ import time
 from collections.abc import Callable
 from datetime import timedelta
 from functools import partial
-from typing import Final, NamedTuple, Protocol
+from typing import Final, Protocol
 
 from kvql.support.imports import notice_freezegun
+from kvql.support.records import NamedTuple
 from kvql_server.system import uptime
 from kvql_server.system.logs import logger
 
@@ -91,11 +92,11 @@ def _continued(saved: SavedClock, system: Reading, newest: int) -> SavedClock:
     if system.time > max(expected, newest) + JUMP_US:
         if doubted is None or abs(doubted.at(system.uptime) - system.time) > JUMP_US:
             doubted = system
-        return SavedClock(Reading(max(expected, newest), system.uptime), doubted)
+        return SavedClock(Reading(expected, system.uptime), doubted)
     if _is_behind(saved, system, newest):
         passed = system.uptime - saved.trusted.uptime
-        return SavedClock(Reading(max(expected - passed // SLOWER, newest), system.uptime))
-    return SavedClock(Reading(max(system.time, newest), system.uptime))
+        return SavedClock(Reading(expected - passed // SLOWER, system.uptime))
+    return SavedClock(system)
 
 
 class SystemClock:
@@ -152,19 +153,20 @@ class SystemClock:
         self._uptime_offset = 0 if real_uptime is None else real_uptime - steady
         system = Reading(self._system() // 1000, steady + self._uptime_offset)
         if saved is None or saved.trusted.uptime > system.uptime + LOGGED_US:
-            state = SavedClock(Reading(max(system.time, newest), system.uptime))
+            state = SavedClock(system)
         else:
             state = _continued(saved, system, newest)
         self._last = self._then = state.trusted.time
         self._at = steady
         self._compare_at = 0
         self._jumped_at = None if state.doubted is None else state.doubted.uptime - self._uptime_offset
+        self.advance_to(newest)
         self._save = save
         # A process whose clock is far behind must not slow the store's time down for its successors, which would then
         # take the right time for a jump. So it leaves the saved state alone.
         is_behind = saved is not None and _is_behind(saved, system, newest)
         self._saved = state if is_behind else None
-        self.now()
+        self._compare(self._system() // 1000)  # this saves the state
 
     def _save_changes(self, now: int, system: int, steady: int) -> None:
         """Save the state if the next process could not compute it from the last one."""

@@ -336,7 +336,7 @@ class Transaction:
             elif work is not None and work.yields and self.is_large:
                 outcome = await commit.in_pages(work)
             else:
-                outcome = await commit.at_once()
+                outcome = await commit.at_once(work)
         finally:
             if built:
                 self.indexes.end_building(built, committed=type(outcome) is int)

@@ -7,6 +7,7 @@ from itertools import chain
 from typing import TYPE_CHECKING, cast
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from kvql_server.engines import base
 from kvql_server.engines.base import CommitOutcome, Guard
@@ -34,10 +35,19 @@ class Commit(Struct):
     close: Callable[[], None]
     """Closes the snapshot. Call it before the commit: while it is open, the engine must keep all replaced values."""
 
-    async def at_once(self) -> CommitOutcome:
+    async def at_once(self, work: Work | None) -> CommitOutcome:
+        """Commit all writes in one call. On a full disk, try again with the spare space if the commit makes room."""
         writes = list(chain.from_iterable(self.writes.pages()))
+        async with self.admit(writes) as disk:
+            commit = await self._whole(writes)
+            try:
+                return (await self.snapshots.engine.commit_many([commit]))[0]
+            except base.StoreFull:
+                if disk is None or work is None or not await disk.prepare_spare(writes, work):
+                    raise
+        # other requests may have run meanwhile, so the admission and the time of the snapshot are out of date
         async with self.admit(writes):
-            return await self._send(writes)
+            return (await self.snapshots.engine.commit_many([replace(commit, time=0, makes_room=True)]))[0]
 
     async def in_pages(self, work: Work) -> CommitOutcome:
         """Commit many writes page by page, so that other requests can run in between."""
@@ -69,12 +79,16 @@ class Commit(Struct):
             remove_file(self.snapshots, writes)
 
     async def _send(self, writes: list[base.Write]) -> CommitOutcome:
+        return (await self.snapshots.engine.commit_many([await self._whole(writes)]))[0]
+
+    async def _whole(self, writes: list[base.Write]) -> base.Transaction:
+        """Return the commit with all its guards and writes, and close the snapshot."""
         if self.guards.reads_committed and self.guards.reads.parents:
             await self.guards.renew_parents_last()
         guards = list(chain.from_iterable(self.guards.pages()))
         commit = self._message(guards, writes, self.time)
         self.close()
-        return (await self.snapshots.engine.commit_many([commit]))[0]
+        return commit
 
     async def _send_pages(self, work: Work) -> CommitOutcome:
         head = await self._head(work, 0)

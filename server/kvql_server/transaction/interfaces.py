@@ -12,7 +12,15 @@ from kvql_server.engines.base import Delete, Entry, Order, Page, Put, Snapshot
 from kvql_server.engines.row_layouts import Conversion
 from kvql_server.transaction.write_set import Own, WriteSet
 
-Admit: TypeAlias = Callable[[Sequence[base.Write] | WriteSet], AbstractAsyncContextManager[None]]
+
+class FullDisk(Protocol):
+    """Gives a second chance to a commit that the disk has refused."""
+
+    async def prepare_spare(self, writes: Sequence[base.Write], work: Work) -> bool:
+        """Return whether these writes may use the disk's spare space. If so, first wait until it has room for them."""
+
+
+Admit: TypeAlias = Callable[[Sequence[base.Write] | WriteSet], AbstractAsyncContextManager[FullDisk | None]]
 """Checks the writes of a commit, which is then made inside the ``with`` block (``executor.admission``)."""
 
 

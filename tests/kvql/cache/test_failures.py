@@ -231,6 +231,8 @@ def test_a_cache_on_a_server(server, monkeypatch):
         with cache.connection() as con:
             con.execute(f"CREATE USER guest PASSWORD '{PASSWORD}'")
             con.execute("GRANT WRITE ON NAMESPACE cache TO guest")
+            con.execute("REVOKE WRITE ON NAMESPACE cache_memoized FROM guest")
+            con.execute("REVOKE WRITE ON NAMESPACE cache_claims FROM guest")
     with kvql.Cache(f"kvql://guest@localhost:{server.port}", **login) as cache:
         function = cache.memoize()(page)
         with pytest.warns(kvql.CacheWarning, match="cannot record the code"):

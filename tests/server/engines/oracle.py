@@ -463,7 +463,7 @@ class Oracle:
         """Always None, because this engine writes no files that could fail."""
         return None
 
-    def check_purge(self) -> None:
+    async def finish_purge(self, pause) -> None:
         """Do nothing, because there are no files."""
 
     async def vacuum(self, pause: base.Pause) -> None:

@@ -57,13 +57,17 @@ class Segment:
         self.end = end
         self.allocated = end
 
-    def reserve(self, length: int, *, is_tight: bool = False) -> None:
+    def reserve(self, length: int, *, is_tight: bool = False, limit: Callable[[], int] | None = None) -> None:
         """Reserve disk space for ``length`` more bytes, and for later records unless it ``is_tight``. Raises
         :class:`base.StoreFull` if there is not enough."""
         if self.end + length <= self.allocated:
             return
         step = min(max(ALLOCATE_MIN, self.end), ALLOCATE_MAX)
         want = length if is_tight else max(length, step)
+        if limit is not None and not is_tight:
+            want = min(want, limit())
+            if want < length:
+                raise _full(self.path, OSError(errno.ENOSPC, os.strerror(errno.ENOSPC)))
         try:
             self.file.allocate(self.end, want)
         except OSError as e:
@@ -161,10 +165,16 @@ class Log:
         if self.has_timer and not self._started:
             self._start()
 
-    def reserve(self, size: int) -> None:
-        """Reserve disk space for ``size`` more bytes. Raises :class:`base.StoreFull` if there is not enough."""
+    def reserve(self, size: int, limit: Callable[[], int] | None = None) -> None:
+        """Reserve disk space for ``size`` more bytes. Raises :class:`base.StoreFull` if there is not enough.
+
+        ``limit`` returns the most by which the log may grow. It does not apply while the spare space is in use."""
         spare = _GROUP_SPARE if self._group == [] else 0
-        self.segment.reserve(self._group_bytes + size + spare, is_tight=self.is_tight)
+        self.segment.reserve(self._group_bytes + size + spare, is_tight=self.is_tight, limit=limit)
+
+    @property
+    def is_in_group(self) -> bool:
+        return self._group is not None
 
     def begin_group(self) -> None:
         """Collect all records until ``end_group``."""

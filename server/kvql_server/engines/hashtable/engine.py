@@ -266,8 +266,14 @@ class HashTableEngine:
         """Whether a namespace was removed permanently since the last call of :meth:`shorten_log`."""
         return self._store.purged and not (self.sharing is not None and self.sharing.read_only)
 
-    def check_purge(self) -> None:
-        self.runner.check_purge()
+    def keep_log_savable(self) -> None:
+        self._wal.keeps_log_savable = True
+
+    async def free_spare(self, size: int, pause: base.Pause) -> None:
+        await self.runner.free_spare(size, pause)
+
+    async def finish_purge(self, pause: base.Pause) -> None:
+        await self.runner.finish_purge(pause)
 
     def shorten_log(self) -> None:
         self._store.purged = False

@@ -6,7 +6,7 @@ It uses no file and starts no thread, so it also works on Windows and in a forke
 from __future__ import annotations
 
 import os
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from typing import Final, cast
 
 from kvql_server.engines import base
@@ -33,7 +33,7 @@ class _NoLog(Log):
         self.synced_revision = revision
         self._on_synced(revision)
 
-    def reserve(self, size: int) -> None: ...
+    def reserve(self, size: int, limit: Callable[[], int] | None = None) -> None: ...
 
     def flush(self, *, sync: bool = True) -> None: ...
 
@@ -78,7 +78,10 @@ class MemoryRunner:
     def bulk_host(self) -> None:
         return None
 
-    def check_purge(self) -> None: ...
+    async def free_spare(self, size: int, pause: base.Pause) -> None:
+        """Do nothing: there is no disk."""
+
+    async def finish_purge(self, pause: base.Pause) -> None: ...
 
     def before_close(self) -> None: ...
 

@@ -23,8 +23,8 @@ from functools import partial
 from typing import TYPE_CHECKING, Final, Protocol, TypeVar
 from zlib import crc32
 
-from kvql.values.json_text import is_head
 from kvql_server.engines import base
+from kvql_server.engines.additions import Additions
 from kvql_server.engines.base import Clear, CommitOutcome, Conflict, IndexUnchanged, NoDuplicates, RangeUnchanged
 from kvql_server.engines.disk import record
 from kvql_server.engines.disk.files import SparingFiles
@@ -54,33 +54,6 @@ class WriteLock(Protocol):
     """Whether this process may append to the log."""
 
 
-class Additions:
-    """Finds out whether writes store values of users. Others, as those of DELETE, DROP and POP, help to free a disk."""
-
-    def __init__(self, writes: Iterable[base.Write] = ()) -> None:
-        self._has_value = False
-        self._heads = 0
-        self._removed_members = 0
-        self.count(writes)
-
-    def count(self, writes: Iterable[base.Write]) -> None:
-        for write in writes:
-            if self._has_value:
-                return
-            if type(write) is not base.Put:
-                if write.namespace.endswith(base.MEMBERS):
-                    self._removed_members += 1
-            elif is_head(write.value):
-                self._heads += 1
-            elif write.namespace != base.SYSTEM_NAMESPACE:
-                self._has_value = True
-
-    @property
-    def found(self) -> bool:
-        # the removal of a member also writes the head of its collection again
-        return self._has_value or self._heads > self._removed_members
-
-
 class WriteAheadLog:
     """Keeps the tables of an open store and its log in step. Call the methods in the engine's thread."""
 
@@ -102,6 +75,10 @@ class WriteAheadLog:
         """Frees so many bytes, and calls the function that has failed for lack of them. It raises ``StoreFull``."""
         self.on_growth: Callable[[int, int], None] | None = None
         """Gets the bytes and revisions that were reserved. The revisions are 0 for the records of other programs."""
+        self.savable_growth: Callable[[], int] | None = None
+        """Returns the number of bytes by which the log may grow and still be saved."""
+        self.keeps_log_savable = False
+        """Whether ordinary commits must stay within that."""
         self.removals = 0
         """The number of pairs that this process has removed by expiry or eviction."""
         self._syncs_always = log.mode == "always"
@@ -153,8 +130,8 @@ class WriteAheadLog:
             try:
                 self.reserve(size, len(payloads))
             except base.StoreFull:
-                is_removal = not any(Additions(one.writes).found for one in transactions)
-                if not (is_removal and self._reserve_spare(size, len(payloads))):
+                makes_room = all(one.makes_room or not Additions(one.writes).found for one in transactions)
+                if not (makes_room and self._reserve_spare(size, len(payloads))):
                     raise
             try:
                 with self.fail_stop:
@@ -345,7 +322,7 @@ class WriteAheadLog:
         try:
             if not self._syncs_always and self.store.revision + revisions > self.reserved:
                 self._reserve_revisions(revisions)
-            self.log.reserve(size)
+            self.log.reserve(size, self.savable_growth if self.keeps_log_savable else None)
         except OSError as e:
             raise base.StoreFull(f"no space could be reserved for the log: {e.strerror or e}") from None
 
@@ -360,7 +337,7 @@ class WriteAheadLog:
         self.reserved = until
 
     def _reserve_spare(self, size: int, revisions: int) -> bool:
-        """Reserve a part of the spare space, for a commit that removes values. Return False if there is none."""
+        """Reserve a part of the spare space, for a commit that makes room. Return False if there is none."""
         if not isinstance(self.folder.files, SparingFiles):
             return False
         with self.using_spare():

@@ -33,7 +33,7 @@ from kvql_server.catalog.records import (
 from kvql_server.engines import base
 from kvql_server.engines.base import MEMBERS, SYSTEM_NAMESPACE, Put, Write, members_storage
 from kvql_server.engines.index_entries import Definition
-from kvql_server.engines.management import ManagedEngine, scrubbing
+from kvql_server.engines.management import ManagedEngine, archiving, scrubbing
 from kvql_server.model.key_ranges import prefix_end
 from kvql_server.request.context import Call, step
 from kvql_server.system.logs import logger
@@ -101,6 +101,8 @@ def _keep(engine: ManagedEngine, catalog: Catalog, storage: str, record: Namespa
     catalog.has_collections |= record.has_collections
     keep_us, bytes_max = of(record, engine.history_defaults)
     _keep_history(engine, storage, record, keep_us, bytes_max)
+    if record.is_queue and (disk := archiving(engine)) is not None:
+        disk.keep_log_savable()
     if (files := scrubbing(engine)) is not None:
         files.scrub(storage, record.scrubs(keep_us if bytes_max else 0))
 

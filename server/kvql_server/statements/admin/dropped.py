@@ -245,7 +245,7 @@ async def finish_purge(call: Call) -> None:
         await call.work.pause()
     try:
         if (files := management.rewriting(call.engine)) is not None:
-            files.check_purge()
+            await files.finish_purge(call.work.pause)
     except base.StoreFull as e:
         message = f"the namespace was dropped, but its values are still in the files: {e}"
         raise errors.error(errors.DISK_FULL, message, hint="free some space; the server then removes them") from e

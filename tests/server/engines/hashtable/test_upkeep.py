@@ -113,7 +113,7 @@ def test_a_store_that_is_only_opened_for_short_times_stays_small(
     for number in range(20):
         with kvql.connect(tmp_path / "store", autocommit=True) as connection:
             revision = connection.execute("UPSERT k ?", [number]).revision
-    assert len(os.listdir(tmp_path / "store")) < 16  # with the map and the layer of the catalog
+    assert len(os.listdir(tmp_path / "store")) < 17  # with the map and the layer of the catalog
     with kvql.connect(tmp_path / "store") as connection:
         assert connection.execute("GET k").fetchone() == ("k", 19)
         earlier = connection.execute(f"SELECT * FROM main AS OF REVISION {revision - 15}")

@@ -241,10 +241,10 @@ def test_purge_fails_if_the_log_has_no_space_for_the_removal(
     connection.execute("INSERT INTO cards VALUES ('ann', 'a secret')")
     last = engine(connection)._store.revision + 1
 
-    def until_full(self: log.Log, size: int) -> None:
+    def until_full(self: log.Log, size: int, limit: None) -> None:
         if engine(connection)._store.revision >= last:
             raise base.StoreFull("no space")
-        reserve(self, size)
+        reserve(self, size, limit)
 
     with monkeypatch.context() as patch:
         patch.setattr(log.Log, "reserve", until_full)

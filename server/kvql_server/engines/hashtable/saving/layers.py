@@ -9,7 +9,7 @@ from __future__ import annotations
 import os
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import closing, contextmanager, suppress
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
@@ -17,7 +17,7 @@ from msgspec.structs import replace
 
 from kvql_server.engines import base
 from kvql_server.engines.disk import manifest, record
-from kvql_server.engines.disk.log import FULL
+from kvql_server.engines.disk.log import ALLOCATE_MIN, FULL
 from kvql_server.engines.entries import Meta
 from kvql_server.engines.hashtable import recovery
 from kvql_server.engines.hashtable.archive.keeper import Keeper, Unsaved
@@ -65,6 +65,8 @@ class LayerSaver:
         """The time of the last erasure before the opening, or else that of the first commit."""
         self.owes_erasure = False
         """Whether values of a purged namespace are still in the files."""
+        self.unsavable_bytes = 0
+        """The size of the log if ``merges.free_spare`` has failed to save it, or else 0."""
         self.unfinished: BulkLayer | None = None
         """The bulk commit whose files must stay, although MANIFEST does not name them yet."""
         self.gradual: GradualStep | None = None
@@ -82,6 +84,7 @@ class LayerSaver:
         self._merger: Merger | None = None
         self.keeper.space.allowed_for_floor = partial(self.room.for_saves, 0)
         wal.on_full = self.keeper.space.attempt
+        wal.savable_growth = self._savable_growth
 
     # ── the state ─────────────────────────────────────────────────────────────────────────────────────────────
 
@@ -342,6 +345,35 @@ class LayerSaver:
         while (missing := written + size - self.room.for_saves(written)) > 0:
             if not self.keeper.space.give_way(missing):
                 raise room.NoRoom(missing)
+
+    def _savable_growth(self) -> int:
+        """Return the bytes by which the log may grow. Each of them is needed twice: in the log, and in its layer."""
+        segment = self.wal.log.segment
+        allocated = max(0, segment.allocated - segment.end)
+        # a save begins with a new log file, which allocates space at once
+        return (self.room.for_saves(allocated) - ALLOCATE_MIN - self.measure_log()) // 2
+
+    def measure_log(self) -> int:
+        """Return the size of the unsaved log. Unlike ``log_bytes``, this includes the files of a program's failed
+        saves."""
+        current = self.wal.log.segment
+        size = current.end
+        for segment in self.folder.manifest.segments:
+            if segment.number < current.number:
+                path = os.path.join(self.folder.path, segment.file)
+                # another program may have saved the file and removed it
+                with suppress(OSError), closing(self.folder.files.open(path)) as file:
+                    size += file.size()
+        return size
+
+    def is_crowded(self, size: int) -> bool:
+        """Return whether the log must be saved before it takes ``size`` more bytes of the spare space.
+
+        The updates of jobs write whole rows, and could otherwise use up the room that the save needs."""
+        log_bytes = self.measure_log()
+        if self.revision == self.store.revision or self.unsavable_bytes <= log_bytes < self.unsavable_bytes * 5 // 4:
+            return False  # there is nothing to save, or this has just failed
+        return self.room.has_less_than(3 * (log_bytes + size))
 
     def make_room(self) -> None:
         """Remove the files that the store does not need, such as spare log files."""

@@ -7,6 +7,8 @@ from typing import TYPE_CHECKING, Final
 
 from msgspec.structs import replace
 
+from kvql_server.engines.hashtable.saving.room import WORTH_BYTES
+
 if TYPE_CHECKING:
     from kvql_server.engines.disk.manifest import Volume
     from kvql_server.engines.hashtable.layers.merging import Job
@@ -106,3 +108,24 @@ def free_space(saver: LayerSaver, size: int) -> None:
     while saver.is_converted and saver.room.allowed() < size + saver.merger.budget:
         if not step(saver, saver.merger.freeing_job(saver.stack), saver.merger.budget):
             break
+
+
+def free_spare(saver: LayerSaver) -> None:
+    """Return the spare space that the log has taken: save the log, and remove the rows that it has replaced."""
+    log_bytes = saver.unsavable_bytes = saver.measure_log()
+    _give_up_floors(saver)
+    # a save that may use all the spare space also puts history there, so allow that only if it is necessary
+    with saver.wal.using_spare(saver.room.for_saves(0) < log_bytes * 5 // 4):
+        saver.save()
+    saver.unsavable_bytes = 0
+    saver.release_replaced()
+    keep_room(saver)
+    free_space(saver, 0)
+    _give_up_floors(saver)
+
+
+def _give_up_floors(saver: LayerSaver) -> None:
+    """Let large histories give way completely. Otherwise the next save might not fit, and nothing could be freed."""
+    sizes = [history.bytes for history in saver.keeper.archive.histories.values()]
+    if (size := min(saver.room.missing_spare(), sum(size for size in sizes if size >= WORTH_BYTES))) > 0:
+        saver.keeper.space.give_way(size, keeps_floors=False)

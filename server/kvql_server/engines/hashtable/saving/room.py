@@ -1,8 +1,8 @@
 """Keep upkeep out of the disk space that writes need.
 
-Programs and servers have one rule: only work that removes values may use the spare space of the disk. This is erasure,
-and a commit that adds no value (``WriteAheadLog.using_spare``). Saves and merges may borrow a part, because they free
-about as much as they write.
+Programs and servers have one rule: only work that makes room may use the spare space of the disk. This is erasure, a
+commit that helps to empty the store (``executor.growth``), and the save of such commits. Other saves and merges may
+borrow a part, because they free about as much as they write.
 """
 
 from __future__ import annotations
@@ -77,6 +77,21 @@ class Room:
         if (space := self._space()) is None:
             return UNLIMITED
         return max(0, space.free + written - self._reserved(space) // 2)
+
+    def is_tight(self) -> bool:
+        """Return whether little more than the spare space is free, so that writes fail or soon will."""
+        space = self._space()
+        return space is not None and space.free < 2 * space.spare
+
+    def missing_spare(self) -> int:
+        """Return the number of bytes of the spare space that are in use."""
+        space = self._space()
+        return 0 if space is None else max(0, space.spare - space.free)
+
+    def has_less_than(self, size: int) -> bool:
+        """Return whether fewer bytes are free, including the spare space."""
+        space = self._space()
+        return space is not None and space.free < size
 
     def figures(self) -> dict[str, int]:
         return {} if (space := self._space()) is None else space.figures()

@@ -60,7 +60,10 @@ class Runner(Protocol):
     async def erase_rows(self, pause: base.Pause) -> None:
         """See ``management.Erasing``."""
 
-    def check_purge(self) -> None:
+    async def free_spare(self, size: int, pause: base.Pause) -> None:
+        """See ``management.Archiving``."""
+
+    async def finish_purge(self, pause: base.Pause) -> None:
         """See ``management.Rewriting``."""
 
     def before_close(self) -> None:

@@ -77,7 +77,10 @@ class CheckpointRunner:
     def bulk_host(self) -> None:
         return None
 
-    def check_purge(self) -> None:
+    async def free_spare(self, size: int, pause: base.Pause) -> None:
+        """Do nothing: there is no spare space."""
+
+    async def finish_purge(self, pause: base.Pause) -> None:
         """Do nothing: the size of the next checkpoint is not known."""
 
     def before_close(self) -> None:

@@ -430,5 +430,14 @@ class ProgramRunner:
         """Leave it to the end of the statement, when other programs can write again."""
         self._saver.store.purged = True
 
-    def check_purge(self) -> None:
+    async def free_spare(self, size: int, pause: base.Pause) -> None:
+        """See ``management.Archiving``."""
+        if self._saver.wal.log.is_in_group or not self._saver.is_crowded(size):
+            return
+        with self.optional():
+            self._saver.check_whole()
+            with self._access.changing(saves=True, waits=True):
+                merges.free_spare(self._saver)
+
+    async def finish_purge(self, pause: base.Pause) -> None:
         """Do nothing: a program erases at the end of the statement, and reports a failure then."""

@@ -5,7 +5,9 @@ Once the store is open, only the worker and the last step of a bulk commit chang
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Iterator, Sequence
+from contextlib import suppress
 from functools import partial
 from typing import Final
 
@@ -31,6 +33,7 @@ BULK_REST: Final = 0.25
 """The same during a bulk commit, for which the writers of its tables wait."""
 _HISTORY_JOB_BYTES: Final = 16 << 20
 _FULL_BYTES: Final = 1 << 20
+_POLL_S: Final = 0.005
 _ERASURES_MAX: Final = 3
 """A merge between two steps of an erasure can copy a purged key as a removed one, which needs a further erasure. If
 layers are still left after so many, they belong to later statements."""
@@ -68,6 +71,10 @@ class ServerRunner:
         self._vacuumed_revision = -1
         self._vacuumed_until = 0
         """Until this steady time, a VACUUM at the same revision need not repeat the work of the last one."""
+        # The jobs that free space for waiting requests have numbers: the last one that is wanted, begun and ended.
+        self._freeings_wanted = 0
+        self._freeings_begun = 0
+        self._freeings_ended = 0
         self._waits = 0
         self._waited_at = 0
         """The number of reads that requests had waited for at the last commit, and the time when it last grew."""
@@ -139,7 +146,7 @@ class ServerRunner:
         is_behind = log.exceeds(BEHIND * self._load_bytes) and self._saver.attempts.error is None
         self._is_overrun = is_behind and log.exceeds(2 * BEHIND * self._load_bytes)
         rest: float = REST
-        if is_behind:
+        if is_behind or self._freeings_ended < self._freeings_wanted:
             rest = 0
         elif self._host.has_worker:
             rest = BULK_REST
@@ -163,6 +170,10 @@ class ServerRunner:
             self._is_erasing = False
             self._worker.end_rewrite()
             self._forget()
+        self._freeings_ended = self._freeings_begun  # the worker is idle
+        if self._freeings_wanted > self._freeings_begun:
+            self._freeings_begun += 1
+            return partial(merges.free_spare, self._saver)
         steady = self._clock.steady()
         state = self._observe(steady)
         job = rules.next_job(state, rules.SERVER)
@@ -285,11 +296,32 @@ class ServerRunner:
     def erase_purged(self) -> None:
         self.rewrite()
 
-    def check_purge(self) -> None:
+    async def finish_purge(self, pause: base.Pause) -> None:
         has_purged = self._store.purged
         self._store.purged = False
         if has_purged and (lack := self._saver.merger.purge_lack(self._saver.stack)) is not None:
             raise base.StoreFull(lack.strerror)
+        if has_purged and self._saver.room.is_tight() and self._store.threads.may_wait:
+            # Upkeep would erase the namespace a little later, or after its pause if a save has failed for lack of
+            # space. But the user expects the next write to succeed.
+            with suppress(base.DiskFailed):  # this is logged, and upkeep tries again
+                await self._worker.vacuum(self._drive, pause)
+            await self._free_space(pause)
+
+    async def free_spare(self, size: int, pause: base.Pause) -> None:
+        """See ``management.Archiving``."""
+        if self._store.threads.may_wait and self._saver.is_crowded(size):
+            await self._free_space(pause)
+
+    async def _free_space(self, pause: base.Pause) -> None:
+        """Wait until the worker has saved the log and removed dead rows, or has failed to."""
+        wanted = self._freeings_wanted = self._freeings_begun + 1
+        # the worker of a bulk commit may be waiting for the caller's locks
+        while self._freeings_ended < wanted and not self._host.has_worker:
+            self._wal.check()
+            self._drive()
+            await asyncio.sleep(_POLL_S)
+            await pause()
 
     def before_close(self) -> None:
         self._wal.stop_threads()
