@@ -307,9 +307,9 @@ class AsyncJob(Generic[V]):
         try:
             return await self._settle(statement, pause, reason)
         except errors.Error as e:
-            if e.sqlstate != errors.LIMIT or self._table.backend.is_in_transaction:
+            if e.sqlstate not in (errors.LIMIT, errors.DISK_FULL) or self._table.backend.is_in_transaction:
                 raise
-            # the queue is far beyond its limit, and the retry matters more than the text
+            # the store has no room for the text, and the retry matters more
             LOG.warning("could not store the error of job %s of queue %s: %s", self.id, self._table.name, e)
         return await self._settle(_RETRY, pause)
 
