@@ -9,7 +9,6 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any, Final
 
-from kvql import errors
 from kvql.values import zones
 from kvql_server.catalog.records import Field
 from kvql_server.request.context import Call
@@ -114,9 +113,7 @@ async def of_sequence(
     schema = await load(transaction, call)
     for oid, one in schema.sequences.items():
         if schema.relations[oid].full_name == name:
-            if not schema.relations[oid].reads_all:
-                hint = "it counts rows that you may not read; SHOW GRANTS lists your rights"
-                raise errors.error(errors.PERMISSION_DENIED, f"permission denied for sequence {name}", hint=hint)
+            # A hidden counter looks unused. An error would break ``pg_dump --enable-row-security``.
             await schema.add_counters(transaction, [oid])
             counter = schema.counters.get(oid, str(one.start))
             last = one.last(counter)

@@ -63,7 +63,7 @@ def test_the_number_of_hidden_jobs_stays_hidden(server, admin):
                 answers.append(str(refusal.value))
         assert answers[:3] == answers[3:]
         assert ann.execute(last_value).fetchall() == [(None,)]
-        assert sqlstate(ann, "SELECT last_value FROM jobs_id_seq") == "42501"
+        assert ann.execute("SELECT last_value, is_called FROM jobs_id_seq").fetchall() == [(1, False)]
         assert sqlstate(ann, "SELECT lastval()") == "55000"
         assert bob.execute(last_value).fetchall() == [(6,)]
         admin.execute("INSERT INTO jobs (job) VALUES (1), (2), (3)")
