@@ -6,7 +6,6 @@ from collections.abc import Iterable
 from typing import Any, Final
 
 from kvql import ast, errors
-from kvql.compiler.expressions import compile_expression, constant_array
 from kvql.compiler.parameters import Parameters, encodable, text_of
 from kvql.language import names
 from kvql.language.dialects import KVQL, POSTGRES, Dialect
@@ -53,9 +52,11 @@ def pair_value(node: ast.Expression, bound: Parameters, *, timed: bool = False) 
         value = node.value
     elif type(node) is ast.Param:
         value = bound.get(node)
-    elif type(node) is ast.Array and (array := constant_array(node)) is not None:
-        return array
     else:
+        from kvql.compiler.expressions import compile_expression, constant_array
+
+        if type(node) is ast.Array and (array := constant_array(node)) is not None:
+            return array
         return compile_expression(node, bound)
     if type(value) in _PLAIN or timed:
         return value
@@ -82,6 +83,8 @@ def commented(request: pb.Request, comment: ast.Operand | None, bound: Parameter
 def projections(items: Iterable[ast.Item], bound: Parameters, into: Any) -> None:
     """Compile the list of expressions after SELECT or RETURNING, and append them to the list ``into`` of a request."""
     for item in items:
+        from kvql.compiler.expressions import compile_expression  # here, because most writes have no items
+
         projection = into.add(name=column_name(item, bound.dialect), aliased=item.alias is not None)
         compile_expression(item.expression, bound, projection.expression)
         if type(star := item.expression) is ast.Star and (star.path or star.excluded):

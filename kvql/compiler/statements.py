@@ -11,7 +11,6 @@ from collections.abc import Callable
 from typing import Any, Final, cast
 
 from kvql import ast, errors
-from kvql.compiler.expressions import encode_constants
 from kvql.compiler.operands import WITH_FILES, commented, name_of, pair_value, table_of, user_of
 from kvql.compiler.parameters import Given, Parameters, encodable, key_of, ttl_ms_of
 from kvql.errors import Error
@@ -269,6 +268,8 @@ def write_request(model: PairWrite, keys: list[str], values: list[Any], bound: P
     request = pb.Request()
     write = request.write
     write.mode = MODES[type(model)]
+    from kvql.compiler.expressions import encode_constants
+
     write.keys.extend(keys)
     encode_constants(values, write.values)
     if (ttl := getattr(model, "ttl", None)) is not None:

@@ -83,8 +83,9 @@ def _recipe(rule: int, preferred: dict[str, build.Builder]) -> Recipe:
     return symbol << 10, 3 * size, mode, extra
 
 
-RECIPES: Final[list[Recipe]] = [_recipe(rule, {}) for rule in range(len(RULES))]
-_passes: Final = [r[2] == PASS and r[1] == 3 for r in RECIPES]
+RECIPES: Final[list[Recipe | None]] = [None] * len(RULES)
+"""The recipes that ``recipe`` has made. A program needs few of them."""
+_passes: Final = [what == "+pass" and size == 1 for _, size, what, _ in RULES]
 _rows: Final[list[dict[int, int]]] = [{}] * STATES
 """The rows of the states that ``_jump`` has returned. A list is faster than ``ROWS``."""
 _jumps: Final[list[dict[int, int]]] = [{} for _ in range(STATES)]
@@ -92,8 +93,16 @@ _jumps: Final[list[dict[int, int]]] = [{} for _ in range(STATES)]
 Its keys combine the symbol of a complete grammar rule with the kind of the next token."""
 
 
+def recipe(rule: int) -> Recipe:
+    """Return the recipe for a grammar rule, and make it if this is its first use."""
+    made = RECIPES[rule]
+    if made is None:
+        made = RECIPES[rule] = _recipe(rule, {})
+    return made
+
+
 @cache
-def postgres_recipes() -> list[Recipe]:
+def postgres_recipes() -> list[Recipe | None]:
     """Return the recipes for a text under PostgreSQL's rules."""
     from kvql.parser.build.postgres import BUILDERS
 
@@ -110,7 +119,7 @@ def _jump(below: int, symbol: int, term: int) -> int:
         action = ROWS[state].get(term, 0)
         if action >= 0 or not _passes[~action]:
             break
-        state = GOTOS[below][RECIPES[~action][0] >> 10]
+        state = GOTOS[below][RULES[~action][0]]
     _rows[state] = ROWS[state]
     _jumps[below][symbol | term] = state
     return state
@@ -172,7 +181,7 @@ def run(
                 raise Refused
         action = row[term]
         while action < 0:
-            symbol, size, mode, extra = recipes[~action]
+            symbol, size, mode, extra = recipes[~action] or recipe(~action)
             if mode == BUILD_ONE:
                 builder, child = extra
                 start = stack[2 - size]

@@ -245,7 +245,7 @@ class _Program:
             action = ROWS[stack[-1][0]][term]
             if action >= 0:
                 return
-            shifted, cells, mode, extra = self._recipes[~action]
+            shifted, cells, mode, extra = self._recipes[~action] or loop.recipe(~action)
             size = cells // 3
             children = stack[len(stack) - size :]
             del stack[len(stack) - size :]

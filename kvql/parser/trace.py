@@ -9,7 +9,7 @@ from typing import Final, NamedTuple
 
 from kvql import errors
 from kvql.parser.json_scan import scan_json
-from kvql.parser.loop import RECIPES, STACK_MAX, Check, paced
+from kvql.parser.loop import RECIPES, STACK_MAX, Check, paced, recipe
 from kvql.parser.matching import total
 from kvql.parser.tables import (
     DEPENDS,
@@ -130,7 +130,7 @@ def feed(stack: list[int], term: int) -> list[int] | None:
         if action >= 0:
             states.append(action - JSON if action >= JSON else action)
             return states
-        shifted, cells, _, _ = RECIPES[~action]
+        shifted, cells, _, _ = RECIPES[~action] or recipe(~action)
         if cells:
             del states[-(cells // 3) :]
         states.append(GOTOS[states[-1]][shifted >> 10])

@@ -69,7 +69,7 @@ _NEEDED: Final = (
     "kvql_server.frontends.shared.text",
 )
 """The parts of these that statements need all the same."""
-_STANDARD: Final = ("asyncio", "difflib", "hashlib", "logging", "random", "tempfile", "urllib.parse")
+_STANDARD: Final = ("asyncio", "difflib", "fractions", "hashlib", "logging", "random", "tempfile", "urllib.parse")
 """The modules of Python's library that our functions import."""
 _BLAS_THREADS: Final = "OPENBLAS_NUM_THREADS"
 _BLAS_MEBIBYTES: Final = 48

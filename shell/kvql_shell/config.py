@@ -13,7 +13,7 @@ The file is TOML. Its path is ``KVQL_CONFIG``, or ``config.toml`` in the user's 
     [targets]               # kvql @prod
     prod = "kvql://ann@db.example.com/shop"
 
-``tomllib`` is imported only if the file exists, so that short commands start fast.
+``tomllib`` and ``pathlib`` are imported only if they are needed, so that short commands start fast.
 """
 
 from __future__ import annotations
@@ -23,17 +23,19 @@ import stat
 import sys
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
-from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
 from kvql import errors
 from kvql_shell.exits import Misuse
 
 if TYPE_CHECKING:
+    from pathlib import Path
+
     from kvql.transport.target import Target as ParsedTarget
 
 MEMORY: Final = ":memory:"
 EDITING_MODES: Final = ("emacs", "vi")
+_DEFAULT_FOLDER: Final = ".config/kvql"
 
 
 @dataclass(frozen=True, slots=True)
@@ -65,14 +67,22 @@ def in_home(find_folder: Callable[[], Path], name: str) -> Path | None:
     return None if folder.parts[:1] == ("~",) else folder / name
 
 
+def _has_default_folder(environ: Mapping[str, str]) -> bool:
+    """Return whether this is Linux, and no environment variable moves the configuration."""
+    is_moved = bool(environ.get("KVQL_CONFIG")) or "XDG_CONFIG_HOME" in environ
+    return not is_moved and os.name == "posix" and os.path.exists("/proc")
+
+
 def config_path(environ: Mapping[str, str]) -> Path | None:
     """Return the path of the configuration file, which need not exist. A user without a home has none."""
+    from pathlib import Path
+
     named = environ.get("KVQL_CONFIG")
     if named:
         return Path(named)
-    if os.name == "posix" and "XDG_CONFIG_HOME" not in environ and Path("/proc").exists():
+    if _has_default_folder(environ):
         # do not use the package platformdirs: it returns the same path, but importing it takes time
-        return in_home(Path.home, ".config/kvql/config.toml")
+        return in_home(Path.home, f"{_DEFAULT_FOLDER}/config.toml")
     import platformdirs
 
     return in_home(lambda: platformdirs.user_config_path("kvql"), "config.toml")
@@ -80,6 +90,8 @@ def config_path(environ: Mapping[str, str]) -> Path | None:
 
 def load(environ: Mapping[str, str]) -> Config:
     """Read the configuration file. It may be missing, unless ``KVQL_CONFIG`` names it."""
+    if _has_default_folder(environ) and not os.path.isdir(os.path.expanduser(f"~/{_DEFAULT_FOLDER}")):
+        return Config()
     path = config_path(environ)
     # HOME may be /dev/null, or the closed folder of another user
     if path is None or not (environ.get("KVQL_CONFIG") or os.path.isdir(path.parent)):

@@ -6,7 +6,6 @@ import os
 import sys
 from collections.abc import Iterator
 from contextlib import AbstractContextManager, contextmanager
-from pathlib import Path
 from typing import Final
 
 from kvql.errors import Error
@@ -60,5 +59,4 @@ def standard_input(*, pipelined: bool = False) -> Iterator[Text]:
 
 def size(name: str) -> int | None:
     """Return the size of a file in bytes, or None if it is unknown."""
-    path = Path(name)
-    return path.stat().st_size if name != STANDARD_INPUT and path.is_file() else None
+    return os.path.getsize(name) if name != STANDARD_INPUT and os.path.isfile(name) else None

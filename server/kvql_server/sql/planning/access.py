@@ -31,7 +31,7 @@ from kvql_server.sql.operators.rows import Filter
 from kvql_server.sql.operators.sorting import Sort
 from kvql_server.sql.operators.sources import Scan
 from kvql_server.sql.operators.subqueries import Subquery
-from kvql_server.sql.planning import awaited, implied
+from kvql_server.sql.planning import implied
 from kvql_server.sql.planning.flow import Flow, share
 from kvql_server.sql.reading import index_choice, pushdown
 from kvql_server.sql.reading.index_choice import FOUND_MAX, TERMS_MAX, Lookup, Ordering
@@ -169,6 +169,8 @@ def choose_by_subqueries(scan: Scan, conditions: Sequence[Node]) -> None:
             if is_few and (index := index_for(scan, column)) is not None:
                 scan.chosen, scan.chosen_by = values, index
     if is_worth and scan.chosen is None and scan.path.keys is None and table.record.fields:
+        from kvql_server.sql.planning import awaited
+
         scan.awaited = awaited.of_conditions(scan, conditions) or scan.awaited
 
 

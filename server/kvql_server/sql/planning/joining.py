@@ -33,7 +33,7 @@ from kvql_server.sql.operators.joined_dates import JoinedDates
 from kvql_server.sql.operators.joins import Equality, HashJoin, Join, KeyJoin, Probe, Test
 from kvql_server.sql.operators.rows import Compute
 from kvql_server.sql.operators.sources import Given, Listed, OneRow, Scan
-from kvql_server.sql.planning import access, implied, narrowing, numbered, spans
+from kvql_server.sql.planning import access, implied, narrowing
 from kvql_server.sql.planning.flow import Flow, share
 from kvql_server.sql.planning.names import Nest
 
@@ -256,6 +256,8 @@ class Joiner:
             flow = self._full(unit)
         flow.filter(unit.filters)
         if unit.source is not None and unit.listed is None:
+            from kvql_server.sql.planning import numbered
+
             narrowing.narrow(unit.source, unit.filters)
             numbered.by_conditions(unit.source, unit.filters)
         return flow
@@ -295,6 +297,8 @@ class Joiner:
             join.detail = f"by the key of namespace {scan.table.shown}: {self._context.text([link.condition])}"
             rest = [*[one for one in conditions if one is not link.condition], *unit.filters]
         else:
+            from kvql_server.sql.planning import spans
+
             right, either = self._read(unit), {} if links else _either(conditions, unit)
             probes = [*map(Probe, either.values(), flow.slots([link.known for link in either]))]
             span = spans.of_join(scan, conditions) if isinstance(scan, Scan) and not (links or either) else None

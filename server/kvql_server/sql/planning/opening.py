@@ -31,7 +31,6 @@ from kvql_server.sql.expressions.trees import Node
 from kvql_server.sql.history import as_of
 from kvql_server.sql.operators.listings import Listing
 from kvql_server.sql.operators.tables import Table
-from kvql_server.sql.planning import samples
 from kvql_server.transaction import Transaction
 from kvql_server.transaction.interfaces import Decided
 
@@ -339,6 +338,8 @@ async def _table(
     if is_known and (len(query.sources) > 1 or query.has_others):
         table.take_figures()
     if is_known and len(query.sources) > 1:
+        from kvql_server.sql.planning import samples
+
         table.sampled = await samples.distinct(transaction, namespace, size, may_wait=not call.makes_function)
     table.scan_size = transaction.reading.scan_size(namespace) if call.request.mode else ""
     return table

@@ -18,7 +18,7 @@ from kvql_server.sql.operators.rows import Compute, Distinct, Filter, Limit, Pas
 from kvql_server.sql.operators.sorting import Sort, SortKey
 from kvql_server.sql.operators.sources import OneRow, Scan
 from kvql_server.sql.operators.subqueries import Apply
-from kvql_server.sql.planning import access, calls, dependent, leading, narrowing, numbered, paging, stopping
+from kvql_server.sql.planning import access, calls, dependent, narrowing, paging
 from kvql_server.sql.planning.clauses import Clauses, Order
 from kvql_server.sql.planning.flow import Flow
 from kvql_server.sql.planning.joining import Joiner
@@ -311,6 +311,10 @@ def _stop_early(flow: Flow, clauses: Clauses, each: Sequence[Slot]) -> bool:
     command, last = clauses.command, flow.last
     count = command.offset + command.limit if command.HasField("limit") else 0
     takes_any = clauses.names.nest.has_unread_list
+    if not (count or takes_any):
+        return False
+    from kvql_server.sql.planning import leading, numbered, stopping
+
     is_numbered = False
     if not each:
         if count and not (flow.context.is_prepared or flow.context.describes):
@@ -332,6 +336,8 @@ def _stop_at_extreme(flow: Flow, number: Slot) -> None:
         return
     [call] = group.calls
     if call.name in ("min", "max") and call.condition is None and not call.order:
+        from kvql_server.sql.planning import stopping
+
         keys = [SortKey(call.arguments[0], call.name == "max", False)]
         group.inputs = [stopping.first_rows(group.inputs[0], number, keys, 1)]
 

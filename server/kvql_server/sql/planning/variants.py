@@ -18,7 +18,7 @@ from kvql_server.sql.operators.base import Context
 from kvql_server.sql.operators.rows import Append, Limit, Side
 from kvql_server.sql.operators.sources import Given, Scan
 from kvql_server.sql.operators.subqueries import Question, Subquery
-from kvql_server.sql.planning import access, narrowing, stopping
+from kvql_server.sql.planning import access, narrowing
 from kvql_server.sql.planning.clauses import Clauses
 from kvql_server.sql.planning.flow import Flow
 from kvql_server.sql.planning.joining import Group, Joiner, Unit
@@ -93,6 +93,8 @@ class Variants:
         for test in tests:
             side = self._flow([*self._conditions, test], nest)
             slots = side.slots([column])
+            from kvql_server.sql.planning import stopping
+
             first = Limit(stopping.first_rows(side.last, number, None, 1), pb.SelectCommand(limit=1), number)
             sides.append((first, [*slots, number]))
         last = Append(context, sides)

@@ -12,7 +12,6 @@ from collections import defaultdict
 from collections.abc import Callable, Hashable, Iterable
 from datetime import datetime, timedelta
 from decimal import ROUND_DOWN, ROUND_HALF_UP, Context, Decimal, DecimalException
-from fractions import Fraction
 from typing import Any, Final
 
 from kvql import errors
@@ -344,6 +343,8 @@ def divide(a: Any, b: Any) -> Any:
         quotient = abs(a) // abs(b)
         return _integer(quotient if (a < 0) is (b < 0) else -quotient)
     if ka in _INTERVALS:
+        from fractions import Fraction
+
         return _scaled(a, 1 / b if kb is float else 1 / Fraction(b))
     a, b = _numbers(a, b)
     if b == 0:  # a tiny DECIMAL has become zero as a FLOAT
@@ -510,6 +511,8 @@ def division_by_zero() -> Error:
 
 
 def _scaled(interval: timedelta, factor: Any) -> timedelta:
+    from fractions import Fraction
+
     months, micros = months_and_micros(interval)
     try:
         exact = Fraction(factor)

@@ -7,7 +7,6 @@ import struct
 from array import array
 from collections.abc import Sequence
 from decimal import ROUND_HALF_EVEN, ROUND_HALF_UP, Decimal, InvalidOperation
-from fractions import Fraction
 from typing import Any, ClassVar, Final
 
 from kvql import errors
@@ -337,6 +336,8 @@ class Float(Packed):
 def _off_the_middle(number: Decimal, bits: int) -> Decimal:
     """Add digits while a large number lies halfway between two floats. PostgreSQL prints no such number, although it
     is read as the even one."""
+    from fractions import Fraction
+
     whole = int(number)
     gap = 2 ** (whole.bit_length() - bits)
     nearest = float(round(Fraction(whole, gap)) * gap)
