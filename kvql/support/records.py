@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING, Any
 
 @cache
 def _template(size: int) -> Any:
-    return namedtuple("Template", [f"field{index}" for index in range(size)])  # type: ignore[misc]  # not a literal
+    return namedtuple("Template", [f"field{index}" for index in range(size)])
 
 
 def _make(cls: Any, values: Iterable[Any]) -> Any:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import subprocess
 import sys
 from pathlib import Path
@@ -36,13 +37,18 @@ def test_the_first_statement_loads_the_code_for_statements() -> None:
     )
 
 
+def count_ours(loaded: set[str]) -> int:
+    """Count KVQL's modules. Each adds about 0.5 ms to the start, so try a local import before you raise a budget."""
+    return sum(name.startswith("kvql") for name in loaded)
+
+
 @pytest.mark.parametrize(
     ("work", "most", "absent"),
     [
-        ("con.get('a')", 230, {"kvql.parser", "kvql_server.sql.expressions", "kvql_server.statements.write"}),
-        ("con.get('b')", 230, {"kvql.parser", "kvql_server.sql.expressions"}),
-        ("con.execute('UPSERT ? ?', ['a', {'n': 1}])", 257, {"kvql.parser.explain", "kvql_server.sql.expressions"}),
-        ("con.execute('SELECT value WHERE key = ?', ['a'])", 397, {"numpy", "kvql_server.statements.write"}),
+        ("con.get('a')", 221, {"kvql.parser", "kvql_server.sql.expressions", "kvql_server.statements.write"}),
+        ("con.get('b')", 221, {"kvql.parser", "kvql_server.sql.expressions"}),
+        ("con.execute('UPSERT ? ?', ['a', {'n': 1}])", 252, {"kvql.parser.explain", "kvql_server.sql.expressions"}),
+        ("con.execute('SELECT value WHERE key = ?', ['a'])", 384, {"numpy", "kvql_server.statements.write"}),
     ],
 )
 def test_a_program_loads_only_the_code_for_its_statement(
@@ -53,7 +59,7 @@ def test_a_program_loads_only_the_code_for_its_statement(
     code = f"import kvql, sys; con = kvql.connect({str(tmp_path)!r}, autocommit=True); {work}; con.close()"
     loaded = set(run(f"{code}; print(*sys.modules)").split())
     assert not {"asyncio", "ssl", "grpc", "logging", "urllib.parse", *absent} & loaded
-    assert sum(name.startswith("kvql") for name in loaded) <= most
+    assert count_ours(loaded) <= most
 
 
 @pytest.mark.long
@@ -63,7 +69,42 @@ def test_a_dict_that_is_only_read_loads_no_parser_even_at_its_exit(tmp_path: Pat
     code = "import atexit, sys; atexit.register(lambda: print(*sys.modules)); import kvql"
     loaded = run(f"{code}; store = kvql.open({str(tmp_path)!r}); store['a']; store.get('b')").split()
     assert "kvql.mapping.store" in loaded
-    assert not {"kvql.parser", "kvql_server.sql.expressions", "asyncio"} & set(loaded)
+    assert not {"kvql.parser", "kvql.compiler.expressions", "kvql_server.sql.expressions", "asyncio"} & set(loaded)
+    assert count_ours(set(loaded)) <= 240
+
+
+def loaded_by_shell(home: Path, *arguments: str) -> tuple[str, set[str]]:
+    """Return the output of the ``kvql`` command, and the modules that it has loaded."""
+    code = """if True:
+        import os, sys
+        os._exit = lambda code: None
+        from kvql_shell.start import main
+        main()
+        print(*sys.modules, file=sys.stderr)
+    """
+    kept = {name: value for name, value in os.environ.items() if not name.startswith(("KVQL_", "XDG_"))}
+    command = [sys.executable, "-c", code, *arguments]
+    done = subprocess.run(command, env=kept | {"HOME": str(home)}, check=True, capture_output=True, text=True)
+    return done.stdout, set(done.stderr.split())
+
+
+@pytest.mark.long
+def test_the_shell_loads_only_the_code_for_reading_a_key(tmp_path: Path) -> None:
+    with kvql.open(tmp_path / "store") as store:
+        store["a"] = 1
+    output, loaded = loaded_by_shell(tmp_path, str(tmp_path / "store"), "-c", "GET a")
+    assert output == "key\tvalue\na\t1\n"
+    assert not {"asyncio", "grpc", "logging", "prompt_toolkit", "kvql_server.sql.expressions"} & loaded
+    assert sys.platform != "linux" or "pathlib" not in loaded
+    assert count_ours(loaded) <= 258
+
+
+@pytest.mark.long
+def test_printing_the_version_loads_almost_nothing(tmp_path: Path) -> None:
+    output, loaded = loaded_by_shell(tmp_path, "--version")
+    assert output == f"kvql {kvql.__version__}\n"
+    assert not {"msgspec", "kvql.ast", "kvql_shell.main"} & loaded
+    assert count_ours(loaded) <= 15
 
 
 @pytest.mark.long
