@@ -115,9 +115,8 @@ class Store(AsyncPairs[V, K]):
     def queue(self, name: str, *, type: Any = None, lease: float | timedelta = 30) -> Queue[Any]:
         """Return the queue of jobs in the table ``name``, as ``kvql.Store.queue`` does. You need not await this."""
         from kvql.mapping.queues.awaitable import Queue
-        from kvql.mapping.queues.table import JobTable
 
-        return Queue(JobTable(self, name, self._coding_for(type)), lease)
+        return Queue(self, name, type, lease)
 
     def _call(self, work: Callable[..., Awaitable[T]], *arguments: Any, writes: bool = True) -> Coroutine[Any, Any, T]:
         return self._backend.run(work, *arguments, writes=writes)

@@ -367,9 +367,8 @@ class Store(Pairs[V, K], MutableMapping[K, V]):
         number of seconds after which a crashed worker's job becomes available again.
         """
         from kvql.mapping.queues.jobs import Queue
-        from kvql.mapping.queues.table import JobTable
 
-        return Queue(JobTable(self, name, self._coding_for(type)), lease)._open()
+        return Queue(self, name, type, lease)._open()
 
     if TYPE_CHECKING:
 

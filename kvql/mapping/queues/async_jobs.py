@@ -24,7 +24,7 @@ from kvql.mapping.cancellation import Cancellation
 from kvql.mapping.coding import _is_parameter
 from kvql.mapping.queues.leases import LOG, Lease, SweepSchedule, checked_delay, checked_lease, pause_after
 from kvql.mapping.queues.outages import PAUSE_S, OutageLog, is_outage
-from kvql.mapping.queues.table import JobTable
+from kvql.mapping.queues.table import Host, JobTable
 from kvql.mapping.queues.tasks import AsyncKeeper, wait_for_job
 from kvql.mapping.queues.wrapping import unwrapped, wrapped
 from kvql.mapping.values import V, waiting_time
@@ -66,9 +66,9 @@ class AsyncQueue(Generic[V]):
     are treated as interrupted, just as they would be after a crash.
     """
 
-    def __init__(self, table: JobTable[AsyncBackend], lease: float | timedelta) -> None:
-        self.name = table.name
-        self._table = table
+    def __init__(self, host: Host[AsyncBackend], name: str, kind: Any, lease: float | timedelta) -> None:
+        self.name = name
+        self._table = JobTable.of_type(host, name, kind)
         self._lease = checked_lease(lease)
         self._exists = False
         self._stop = Cancellation()
@@ -257,10 +257,10 @@ class AsyncJob(Generic[V]):
     be rolled back.
     """
 
-    def __init__(self, table: JobTable[AsyncBackend], id: int, stored: Any, tries: int, lease: Lease) -> None:
+    def __init__(self, queue: JobTable[AsyncBackend], id: int, stored: Any, tries: int, lease: Lease) -> None:
         self.id: Final = id
         self.tries: Final = tries
-        self._table = table
+        self._table = queue
         self._stored = stored
         self._lease = lease
         self._is_settled = False

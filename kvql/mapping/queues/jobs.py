@@ -25,7 +25,7 @@ from kvql.mapping.coding import _is_parameter
 from kvql.mapping.pairs import _fetch
 from kvql.mapping.queues.leases import LOG, Lease, SweepSchedule, checked_delay, checked_lease, pause_after
 from kvql.mapping.queues.outages import PAUSE_S, OutageLog, is_outage
-from kvql.mapping.queues.table import JobTable
+from kvql.mapping.queues.table import Host, JobTable
 from kvql.mapping.queues.threads import Keeper, wait_for_job
 from kvql.mapping.queues.wrapping import unwrapped, wrapped
 from kvql.mapping.values import V, waiting_time
@@ -67,9 +67,9 @@ class Queue(Generic[V]):
     are treated as interrupted, just as they would be after a crash.
     """
 
-    def __init__(self, table: JobTable[Backend], lease: float | timedelta) -> None:
-        self.name = table.name
-        self._table = table
+    def __init__(self, host: Host[Backend], name: str, kind: Any, lease: float | timedelta) -> None:
+        self.name = name
+        self._table = JobTable.of_type(host, name, kind)
         self._lease = checked_lease(lease)
         self._exists = False
         self._stop = Cancellation()
@@ -254,10 +254,10 @@ class Job(Generic[V]):
     be rolled back.
     """
 
-    def __init__(self, table: JobTable[Backend], id: int, stored: Any, tries: int, lease: Lease) -> None:
+    def __init__(self, queue: JobTable[Backend], id: int, stored: Any, tries: int, lease: Lease) -> None:
         self.id: Final = id
         self.tries: Final = tries
-        self._table = table
+        self._table = queue
         self._stored = stored
         self._lease = lease
         self._is_settled = False

@@ -10,14 +10,18 @@ from kvql.mapping.coding import Coding, Holder, Place
 B = TypeVar("B")
 
 
-class _Store(Protocol[B]):
+class Host(Protocol[B]):
+    """The dict that a queue belongs to."""
+
     _backend: B
+
+    def _coding_for(self, kind: object) -> Coding: ...
 
 
 class JobTable(Generic[B]):
     """``B`` is the type of the store's backend, which differs between threads and asyncio."""
 
-    def __init__(self, store: _Store[B], name: str, coding: Coding) -> None:
+    def __init__(self, store: Host[B], name: str, coding: Coding) -> None:
         if not isinstance(name, str):
             raise TypeError(f"the name of a queue must be str, not {type(name).__name__}")
         self.store = store
@@ -27,6 +31,11 @@ class JobTable(Generic[B]):
         self.coding = coding.at(Place(Holder.QUEUE, name))
         self.has_error_column: bool | None = None
         """None until it is needed. A table that CREATE QUEUE didn't make can lack this column."""
+
+    @classmethod
+    def of_type(cls, store: Host[B], name: str, kind: object) -> JobTable[B]:
+        """``kind`` is the argument ``type`` of ``store.queue``."""
+        return cls(store, name, store._coding_for(kind))
 
     def __reduce__(self) -> tuple[Any, ...]:
         """Let queues and jobs be sent to other processes, where the copy of the store has its own backend."""

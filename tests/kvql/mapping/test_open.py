@@ -165,7 +165,7 @@ def test_pickles_and_changes_keep_the_namespace(orders):
     changes = queue.SimpleQueue()
     stock.on_change(changes.put)
     orders["order"] = 1
-    with pickle.loads(pickle.dumps(stock)) as copy:  # noqa: S301
+    with pickle.loads(pickle.dumps(stock)) as copy:  # noqa: S301 - the test has just pickled it
         copy["tea"] = Stock(1)
     assert (changes.get(timeout=WAIT_S).keys, dict(stock)) == ({"tea"}, {"tea": Stock(1)})
 
