@@ -105,7 +105,7 @@ def test_a_lazy_pattern_is_compiled_at_its_first_use():
 
 @pytest.mark.long
 def test_every_lazy_pattern_compiles():
-    import kvql_server  # noqa: F401 - ``load_all`` then loads it too
+    import kvql_server  # noqa: F401 - so that load_all includes the server
 
     imports.load_all()
     lazy = type(lazy_pattern(""))
