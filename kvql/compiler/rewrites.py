@@ -6,6 +6,7 @@ from itertools import accumulate, compress, product
 from typing import Any, Final
 
 from kvql import ast, errors
+from kvql.language.names import sql_name
 from kvql.node import changed, found, replaced
 
 _STRICT: Final = {"<": "<", "<=": "<", ">": ">", ">=": ">"}
@@ -173,5 +174,5 @@ def without_named_windows(select: ast.Select) -> ast.Select:
 
 
 def unknown_window(name: ast.Name) -> errors.Error:
-    hint = f"define it before ORDER BY: WINDOW {name.text} AS (PARTITION BY …)"
+    hint = f"define it before ORDER BY: WINDOW {sql_name(name.text)} AS (PARTITION BY …)"
     return errors.error(errors.NO_SUCH_OBJECT, f'window "{name.text}" does not exist', hint=hint, span=name.span)

@@ -21,7 +21,7 @@ from kvql.files.nulls import with_nulls
 from kvql.files.results import DIALECTS, text_file
 from kvql.files.spool import Batch, Spool, batches
 from kvql.files.writers import bare
-from kvql.language.names import KEY, VALUE, counted, listed, part, short
+from kvql.language.names import KEY, VALUE, counted, listed, part, short, sql_table
 from kvql.result import Notice, Result, ResultColumn
 from kvql.values import Type, as_json, dates
 
@@ -89,7 +89,7 @@ def _of_nothing(host: Host, statement: ast.Export, destination: Destination) -> 
     if counts.get(name) or statement.namespace is not None:
         return []
     if destination.replaces and os.path.getsize(destination.name):
-        hint = "; ".join(filter(None, [hint, f"to replace the file all the same, write EXPORT {name} TO …"]))
+        hint = "; ".join(filter(None, [hint, f"to replace the file all the same, write EXPORT {sql_table(name)} TO …"]))
         raise errors.error(errors.INVALID, f"namespace {name} is empty, so {destination.name} was kept", hint=hint)
     return [Notice(f"namespace {name} is empty", hint)] if others else []
 

@@ -22,7 +22,7 @@ from kvql.files.rejected import Rejected
 from kvql.files.source import Source
 from kvql.files.target import GENERATED_DIGITS, Target
 from kvql.files.writes import Statement, Writer
-from kvql.language.names import KEY, counted, listed, quoted
+from kvql.language.names import KEY, counted, listed, quoted, sql_table
 from kvql.result import Result, ResultColumn
 from kvql.values import Json, Type, display, literal, quote, type_of
 from kvql.values.differences import ABSENT
@@ -201,7 +201,7 @@ class _Import:
             return None
         if not self._target.declared or len(self._findings.types) != len(self._target.declared):
             return None
-        insert = f"INSERT INTO {self._target.name} SELECT * FROM {quote(self._source.name)}"
+        insert = f"INSERT INTO {sql_table(self._target.name)} SELECT * FROM {quote(self._source.name)}"
         return f"to fill the columns by their positions, write {insert}"
 
     def _state(self, writer: Writer, error: Error) -> str:
@@ -216,7 +216,7 @@ class _Import:
         if writer.generated:
             first, last = writer.generated
             where = f"key BETWEEN '{first}' AND '{last}' AND length(key) = {GENERATED_DIGITS}"
-            return f"{done}; to begin again, first DELETE FROM {self._target.name} WHERE {where}"
+            return f"{done}; to begin again, first DELETE FROM {sql_table(self._target.name)} WHERE {where}"
         return f"{done}; ON CONFLICT DO NOTHING goes on there" if writer.count else ""
 
     def _note_outcome(self, generated: list[str]) -> None:

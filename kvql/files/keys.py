@@ -9,7 +9,7 @@ from kvql import ast, errors
 from kvql.errors import Error
 from kvql.files.options import Options
 from kvql.files.pages import NAME, Findings, Origin, Page
-from kvql.language.names import KEY, RESERVED, VALUE, exact, listed, nearest, quoted, short
+from kvql.language.names import KEY, RESERVED, VALUE, exact, listed, nearest, quoted, short, sql_name
 from kvql.node import found, replaced
 from kvql.values import Json, display
 
@@ -197,7 +197,7 @@ class Keys:
         where = f" in the first {self._looked_at:,} rows" if self._looked_at < self._count else ""
         return (
             f"; column {short(quoted(name))} is unique{where}",
-            f"to use it as the key, add KEY {short(quoted(name))}",
+            f"to use it as the key, add KEY {short(sql_name(name))}",
         )
 
 

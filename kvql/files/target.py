@@ -12,7 +12,7 @@ from kvql.files.definition import Definition
 from kvql.files.host import Session
 from kvql.files.pages import Findings
 from kvql.language.dialects import KVQL
-from kvql.language.names import TABLE_NAME, quoted
+from kvql.language.names import TABLE_NAME, sql_table
 from kvql.node import found
 from kvql.values import display
 from kvql.values.sql_types import TYPE_NAMES
@@ -140,7 +140,7 @@ class Target:
 
 
 def _is_view(name: str, verb: str) -> Error:
-    hint = f"name its table, or write INSERT INTO {quoted(name)} SELECT … FROM 'file'"
+    hint = f"name its table, or write INSERT INTO {sql_table(name)} SELECT … FROM 'file'"
     return errors.error(errors.NOT_SUPPORTED, f'cannot {verb} view "{name}"', hint=hint)
 
 

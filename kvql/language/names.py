@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Sequence
 from typing import Final
+
+from kvql.support.patterns import lazy_pattern
 
 KEY: Final = "key"
 VALUE: Final = "value"
@@ -13,7 +14,7 @@ NAME_LENGTH_MAX: Final = 64
 _OWN_NAME: Final = r"\w(?:[\w $-]{0,62}[\w$])?"
 TABLE_NAME: Final = rf"{_OWN_NAME}(?:\.{_OWN_NAME})?"
 """The pattern for the name of a table, view or sequence, with its schema."""
-QUOTED_NAME: Final = re.compile(r'"(?:[^"]|"")*"')
+QUOTED_NAME: Final = lazy_pattern(r'"(?:[^"]|"")*"')
 """Matches an identifier in double quotes."""
 _DATA_ENDINGS: Final = ("csv", "tsv", "txt", "json", "jsonl", "ndjson", "geojson", "parquet", "xlsx", "xls", "ods")
 MEMBER: Final = "member"
@@ -54,6 +55,31 @@ EVENT: Final = "event"
 """The column ``key.event``, which exists only in the history of a namespace. It says how the pair was changed."""
 ABSENT_FIELD: Final = "no row has a field "
 """The beginning of the notice about a field that no row has. Released clients recognise the notice by it."""
+RESERVED_NAMES: Final = frozenset(
+    {"IF", "WHERE", "FROM", "WITH", "TO", "HISTORY", "READ", "WRITE", "ADMIN", "SET", "TIMESTAMP", "ONLY"}
+)
+RESERVED_COLUMNS: Final = frozenset(
+    {
+        "ALL", "CASE", "CAST", "DISTINCT", "DOUBLE", "FALSE", "INTERVAL", "NOT", "NULL", "SELECT", "TIMESTAMP", "TRUE",
+        "WHEN",
+    }
+)  # fmt: skip
+CLAUSE_WORDS: Final = frozenset(
+    {
+        "AS", "COMMENT", "CROSS", "EXCEPT", "FETCH", "FOR", "FROM", "FULL", "GROUP", "HAVING", "INNER",
+        "INTERSECT", "INTO", "JOIN", "LEFT", "LIMIT", "NATURAL", "OFFSET", "ON", "ORDER", "QUALIFY", "RETURNING",
+        "RIGHT", "SET", "TO", "TTL", "UNION", "USING", "WHERE", "WINDOW", "WITH",
+    }
+)  # fmt: skip
+"""Before these words, ``remove`` and ``of`` can be names: see ``_REMOVE`` and ``_MEMBERS`` in the grammar."""
+_KEYWORDS: Final = (
+    RESERVED_NAMES - {"READ", "WRITE", "ADMIN"}  # these only need quotes as the role in GRANT role TO user
+    | RESERVED_COLUMNS
+    | CLAUSE_WORDS
+    | {"ARRAY", "AUTHORIZATION", "CONCURRENTLY", "DEFAULT", "EXISTS", "LATERAL", "NAMESPACE", "OF", "REMOVE", "VALUES"}
+)
+"""The words that can't be an unquoted name in at least one place."""
+_SIMPLE_NAME: Final = lazy_pattern(r"[^\W\d]\w*")
 
 
 def metadata_meant(message: str, hint: str | None) -> str | None:
@@ -87,8 +113,31 @@ def exact(part: str) -> str:
 
 
 def quoted(name: str) -> str:
-    """Return the name of a user or role as a statement needs it: in double quotes, unless it is a simple word."""
+    """Quote a name for display, unless it is a simple word. To put a name into a statement, use ``sql_name``."""
     return name if name.isascii() and name.isidentifier() else in_quotes(name)
+
+
+def sql_name(name: str) -> str:
+    """Quote the name of a user, role, schema, column or alias for use anywhere in a statement, such as one in a hint.
+
+    Only a simple lowercase word that isn't a keyword is left as it is. Uppercase letters need quotes because the
+    PostgreSQL port would fold them.
+    """
+    is_simple = _SIMPLE_NAME.fullmatch(name) and name == name.lower() and name.upper() not in _KEYWORDS
+    return name if is_simple else in_quotes(name)
+
+
+def sql_table(name: str) -> str:
+    """Do the same for the name of a table, view, sequence or type, which may begin with its schema."""
+    parts = name.split(".")
+    if len(parts) > 2 or not all(parts) or is_data_file(name):
+        return in_quotes(name)
+    return ".".join(map(sql_name, parts))
+
+
+def sql_path(parts: Sequence[str]) -> str:
+    """Do the same for the parts of a column reference, as they appear in ``ast.Column``."""
+    return ".".join([one if one.lower() in RESERVED else sql_name(exact(one)) for one in parts])
 
 
 def joined(parts: Sequence[str]) -> str:

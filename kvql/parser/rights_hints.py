@@ -1,6 +1,7 @@
 """Find the hint for a syntax error in a statement about users and rights, for example one in PostgreSQL's form.
 
-The hint is the statement as KVQL writes it. It never contains a password.
+The hint is the statement as KVQL writes it. It never contains a password. KVQL has fewer privileges than PostgreSQL, so
+if the suggested statement grants or revokes more than the user asked for, the hint says so.
 """
 
 from __future__ import annotations
@@ -9,15 +10,19 @@ import re
 from collections.abc import Callable
 from typing import Final
 
-from kvql.language.names import quoted
+from kvql.language.names import sql_name
 
 _LENGTH_MAX: Final = 200
 """Only this many characters at the start of a statement are searched for a mistake.
 
 So the hints stay short, and a long statement takes no more time than a short one.
 """
-_NAME: Final = r""""(?:[^"]|"")+"|'[^']+'|[^\s;,'"()\[\]{}]+"""
-_LIKE: Final = r"WHERE\s+KEY\s+LIKE\s+'[^']*'"
+_NAME: Final = r""""(?:[^"]|"")+"|'(?:[^']|'')+'|[^\s;,'"()\[\]{}]+"""
+_LIKE: Final = r"WHERE\s+KEY\s+LIKE\s+'(?:[^']|'')*'"
+_TABLE: Final = r"""(?:"(?:[^"]|"")+"|[\w.$@-])+|'(?:[^']|'')+'"""
+_END: Final = re.compile(r"(?:\s|--[^\n]*|WITH\s+GRANT\s+OPTION|CASCADE|RESTRICT)*+(?:;|\Z)", re.IGNORECASE)
+"""Matches the rest of a GRANT or REVOKE if the suggested statement can safely leave it out."""
+_ROW_CHANGES: Final = frozenset({"INSERT", "UPDATE", "DELETE"})
 _RIGHTS: Final = {
     "READ": "READ", "SELECT": "READ", "USAGE": "READ", "WRITE": "WRITE", "INSERT": "WRITE", "UPDATE": "WRITE",
     "DELETE": "WRITE", "ALL": "WRITE", "ADMIN": "ADMIN", "CREATE": "ADMIN", "TRUNCATE": "ADMIN",
@@ -37,8 +42,7 @@ def correction(statement: str) -> str | None:
 def _named(written: str) -> str:
     """Return a name as KVQL writes it. ``written`` may stand in quotes."""
     if written[0] in "'\"":
-        written = written[1:-1].replace('""', '"')
-        return quoted(written)
+        return sql_name(written[1:-1].replace(written[0] * 2, written[0]))
     return written
 
 
@@ -49,31 +53,67 @@ def _grant(m: re.Match[str]) -> str | None:
     if m["more"]:
         return "write one statement for each user, or create a role for them"
     verb = m["verb"].upper()
+    link = "TO" if verb == "GRANT" else "FROM"
+    kind = (m["kind"] or "").upper()
+    if m["all"] and m["all"].upper() not in ("TABLES", "NAMESPACES"):
+        return f"privileges apply to tables and namespaces, not to {m['all'].lower()}"
+    if kind == "DATABASE":
+        return f"a store has no databases; {verb.lower()} privileges on a table, or ON ALL TABLES IN SCHEMA"
+    if kind == "SCHEMA":
+        return "a schema has the privileges USAGE and CREATE; for its tables, write ON ALL TABLES IN SCHEMA"
+    if not _END.match(m.string, m.end()) or (m["where"] and m["late"]):
+        return f"the only condition that {verb} accepts is WHERE KEY LIKE 'prefix%', which comes before {link}"
     write = "write one statement for each table:" if m["others"] else "write"
     namespace = "*" if m["all"] else m["namespace"]
+    if namespace.startswith("'"):
+        namespace = _named(namespace)
     where = m["where"] or m["late"]
     rights = sorted({_RIGHTS[name] for name in names})
     if verb == "REVOKE" and "ALL" in names:
         rights = ["READ", "WRITE"] if where else ["READ", "WRITE", "ADMIN"]
+    scope = f"{namespace} {where}" if where else namespace
+    statement = f"{verb} {', '.join(rights)} ON NAMESPACE {scope} {link} {_named(m['who'])}"
+    return "; ".join([*_excess(verb, set(names)), f"{write} {statement}"])
+
+
+def _excess(verb: str, asked: set[str]) -> list[str]:
+    """Explain what the nearest privileges of KVQL cover beyond those that were asked for."""
+    if "ADMIN" in asked or (verb == "REVOKE" and "ALL" in asked):
+        return []
+    if beyond := sorted(asked & {"CREATE", "TRUNCATE"}):
+        return [f"{beyond[0]} needs ADMIN, which also allows changing all rows, dropping the table and granting rights"]
+    if asked & {"WRITE", "ALL"}:
+        return []
+    changes = asked & _ROW_CHANGES
+    if changes and changes != _ROW_CHANGES:
+        return ["separate rights for INSERT, UPDATE and DELETE are not supported: WRITE covers all three, and reading"]
+    if asked & {"READ", "SELECT"}:
+        return []
     return (
-        f"{write} {verb} {', '.join(rights)} ON NAMESPACE {namespace}{f' {where}' if where else ''}"
-        f" {'TO' if verb == 'GRANT' else 'FROM'} {_named(m['who'])}"
+        ["WRITE also covers reading"] if changes else ["a table has no USAGE privilege: READ covers reading its rows"]
     )
 
 
 def _grant_nowhere(m: re.Match[str]) -> str:
     right = m["right"].upper()
     namespace = "*" if right == "ADMIN" else "…"
-    return f"write {m['verb'].upper()} {right} ON NAMESPACE {namespace} {m['to'].upper()} {_named(m['who'])}"
+    scope = "for all tables and the whole store, " if right == "ADMIN" else ""
+    return f"{scope}write {m['verb'].upper()} {right} ON NAMESPACE {namespace} {m['to'].upper()} {_named(m['who'])}"
+
+
+def _compiled(pattern: str) -> re.Pattern[str]:
+    for placeholder, meaning in (("NAME_", _NAME), ("TABLE_", _TABLE), ("LIKE_", _LIKE)):
+        pattern = pattern.replace(placeholder, f"(?:{meaning})")
+    return re.compile(pattern, re.IGNORECASE)
 
 
 _MISTAKES: Final[tuple[tuple[re.Pattern[str], Callable[[re.Match[str]], str | None]], ...]] = tuple(
-    (re.compile(pattern.replace("NAME_", f"(?:{_NAME})").replace("LIKE_", _LIKE), re.IGNORECASE), hint)
+    (_compiled(pattern), hint)
     for pattern, hint in (
         (
             r"(?P<verb>GRANT|REVOKE)\s+(?P<rights>\w[\w\s,]*?)\s+ON\s+"
-            r"(?:(?P<all>ALL\s+\w+)|(?:(?:NAMESPACE|TABLE|DATABASE|SCHEMA)\s+)?(?P<namespace>\*|\w+))"
-            r"(?P<others>(?:\s*,\s*\w+)*)"
+            r"(?:ALL\s+(?P<all>\w+)|(?:(?P<kind>NAMESPACE|TABLE|DATABASE|SCHEMA)\s+)?(?P<namespace>\*|TABLE_))"
+            r"(?P<others>(?:\s*,\s*TABLE_)*)"
             r"(?:\s+(?P<where>LIKE_))?\s+(?:TO|FROM)\s+(?:(?:USER|ROLE|GROUP)\s+(?=[^\s;]))?(?P<who>NAME_)"
             r"(?P<more>\s*,)?(?:\s+(?P<late>LIKE_))?",
             _grant,
@@ -105,7 +145,7 @@ _MISTAKES: Final[tuple[tuple[re.Pattern[str], Callable[[re.Match[str]], str | No
             lambda m: f"write SHOW GRANTS FOR {_named(m['who'])}",
         ),
         (
-            r"ALTER\s+(?P<kind>NAMESPACE|TABLE)\s+(?P<namespace>\w+)\s+"
+            r"ALTER\s+(?P<kind>NAMESPACE|TABLE)\s+(?P<namespace>TABLE_)\s+"
             r"(?:SET\s+)?OWNER\s+(?:(?:TO|=)\s+)?(?P<who>NAME_)",
             lambda m: f"write ALTER {m['kind'].upper()} {m['namespace']} OWNER TO {_named(m['who'])}",
         ),

@@ -9,7 +9,8 @@ from decimal import Decimal
 from typing import Final
 
 from kvql.ast import Literal, Name, Operand, Param
-from kvql.language.names import QUOTED_NAME, in_quotes, is_data_file
+from kvql.language.names import CLAUSE_WORDS as CLAUSE_WORDS
+from kvql.language.names import QUOTED_NAME, RESERVED_COLUMNS, RESERVED_NAMES, in_quotes, is_data_file
 from kvql.values import Value, bare_value, display, literal, quote
 
 _BAREWORD: Final = re.compile(r"""(?![?:]|[^\s]*(?:--|/\*))[^\s;,'"()\[\]{}]+""")
@@ -17,23 +18,6 @@ _NAME: Final = re.compile(r"[^\W\d]\w*")
 _PLAIN_NAME: Final = re.compile(r"[A-Za-z0-9_@][A-Za-z0-9_@.+-]*")
 
 _RESERVED_WORDS: Final = frozenset({"FROM", "NAMESPACE", "SET", "TIMESTAMP"})
-_RESERVED_NAMES: Final = frozenset(
-    {"IF", "WHERE", "FROM", "WITH", "TO", "HISTORY", "READ", "WRITE", "ADMIN", "SET", "TIMESTAMP", "ONLY"}
-)
-_RESERVED_COLUMNS: Final = frozenset(
-    {
-        "ALL", "CASE", "CAST", "DISTINCT", "DOUBLE", "FALSE", "INTERVAL", "NOT", "NULL", "SELECT", "TIMESTAMP", "TRUE",
-        "WHEN",
-    }
-)  # fmt: skip
-CLAUSE_WORDS: Final = frozenset(
-    {
-        "AS", "COMMENT", "CROSS", "EXCEPT", "FETCH", "FOR", "FROM", "FULL", "GROUP", "HAVING", "INNER",
-        "INTERSECT", "INTO", "JOIN", "LEFT", "LIMIT", "NATURAL", "OFFSET", "ON", "ORDER", "QUALIFY", "RETURNING",
-        "RIGHT", "SET", "TO", "TTL", "UNION", "USING", "WHERE", "WINDOW", "WITH",
-    }
-)  # fmt: skip
-"""Before these words, ``remove`` and ``of`` can be names: see ``_REMOVE`` and ``_MEMBERS`` in the grammar."""
 
 
 class Quoted(str):
@@ -97,7 +81,7 @@ def namespace(node: Name, *keywords: str) -> str:
         and not isinstance(text, Quoted)
         and "--" not in text
         and not is_data_file(text)
-        and text.upper() not in _RESERVED_NAMES
+        and text.upper() not in RESERVED_NAMES
         and first not in keywords
     ):
         return text
@@ -119,7 +103,7 @@ def name(text: str, *keywords: str) -> str:
 def column(parts: Sequence[str]) -> str:
     """Return the name of a column as it is written in an expression, where some keywords need quotes."""
     first = parts[0]
-    is_keyword = first.upper() in _RESERVED_COLUMNS and not isinstance(first, Verbatim)
+    is_keyword = first.upper() in RESERVED_COLUMNS and not isinstance(first, Verbatim)
     return ".".join([in_quotes(first) if is_keyword else _part(first), *map(_part, parts[1:])])
 
 

@@ -41,7 +41,7 @@ from kvql.files.readers.json_times import MemberTimes
 from kvql.files.settings.json_members import remark_on_member
 from kvql.files.settings.remarks import Remarks
 from kvql.files.source import Source
-from kvql.language.names import KEY, VALUE, counted, listed, nearest, quoted, short
+from kvql.language.names import KEY, VALUE, counted, listed, nearest, short, sql_name
 from kvql.values import Json, Type, from_micros, quote, timestamp_text
 from kvql.values.json_text import too_deep
 
@@ -163,7 +163,7 @@ class JsonRows:
 
     def _how_to_keep_objects(self, key_name: str | None) -> str:
         if key_name is not None:
-            key = short(key_name if key_name == KEY else quoted(key_name))
+            key = short(key_name if key_name == KEY else sql_name(key_name))
             return f"to keep all rows as objects, write KEY ({key}::text)"
         options = f" WITH (path = {quote('.'.join(self._shape.path))})" if self._shape.path else ""
         query = f"SELECT row_number() OVER ()::text, to_jsonb(f) FROM {quote(self._source.name)}{options} AS f"

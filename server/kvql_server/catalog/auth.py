@@ -20,7 +20,7 @@ from msgspec import Struct
 from kvql import errors
 from kvql.errors import Error
 from kvql.language.full_names import is_temporary, schema_of
-from kvql.language.names import is_data_file, nearest, quoted, short
+from kvql.language.names import is_data_file, nearest, short, sql_name, sql_table
 from kvql.support.recent import Recent
 from kvql.support.records import NamedTuple
 from kvql.v1 import kvql_pb2 as pb
@@ -569,7 +569,7 @@ def _rights_changed(name: str) -> Error:
 
 def lacking(name: str, record: Namespace, user: str, right: int) -> Error:
     """Return the error 42501 for a user who has rights on the namespace, but not the one that is needed."""
-    grant = f"GRANT {NAMES[right]} ON NAMESPACE {name} TO {quoted(user)}"
+    grant = f"GRANT {NAMES[right]} ON NAMESPACE {sql_table(name)} TO {sql_name(user)}"
     return refused(name, f"ask {record.owner} for the right: {grant}", record.noun)
 
 
@@ -582,12 +582,12 @@ def is_of_catalog(name: str) -> bool:
 def of_view(name: str) -> Error:
     """Return the error 0A000 for a statement that needs the pairs of a view."""
     message = f"{name} is a view, and stores no rows"
-    hint = f"read it with SELECT * FROM {quoted(name)}; for this statement, name one of its tables"
+    hint = f"read it with SELECT * FROM {sql_table(name)}; for this statement, name one of its tables"
     return errors.error(errors.NOT_SUPPORTED, message, hint=hint, part=pb.PART_NAMESPACE)
 
 
 def of_materialized(name: str) -> Error:
-    hint = f"write to its tables, and then run REFRESH MATERIALIZED VIEW {quoted(name)}"
+    hint = f"write to its tables, and then run REFRESH MATERIALIZED VIEW {sql_table(name)}"
     return errors.error(
         errors.WRONG_OBJECT, f'cannot change materialized view "{name}"', hint=hint, part=pb.PART_NAMESPACE
     )
@@ -599,7 +599,7 @@ def _check_view_write(principal: Principal, name: str, record: Namespace) -> Non
         message = f'cannot write to view "{name}" with this statement'
         hint = (
             "only INSERT, UPDATE and DELETE without BATCHES write through a simple view; in MERGE, COPY and other "
-            f"writes, name its table, which SHOW CREATE VIEW {quoted(name)} shows"
+            f"writes, name its table, which SHOW CREATE VIEW {sql_table(name)} shows"
         )
         raise errors.error(errors.NOT_SUPPORTED, message, hint=hint, part=pb.PART_NAMESPACE).about(written_view=name)
     if principal.writes_into != name:
@@ -608,8 +608,7 @@ def _check_view_write(principal: Principal, name: str, record: Namespace) -> Non
 
 def restoring(name: str, new: str = "") -> str:
     """Return the text of the RESTORE statement for a dropped namespace, to show it in a hint."""
-    name, new = (one if one.isalnum() or not one else quoted(one) for one in (name, new))
-    return f"RESTORE NAMESPACE {name}" + (f" AS {new}" if new else "")
+    return f"RESTORE NAMESPACE {sql_table(name)}" + (f" AS {sql_table(new)}" if new else "")
 
 
 def refused(name: str, hint: str, noun: str = "namespace") -> Error:

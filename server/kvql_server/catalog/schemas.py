@@ -16,7 +16,7 @@ import msgspec
 from kvql import errors
 from kvql.errors import Error
 from kvql.language.full_names import PG_CATALOG, PUBLIC, full_name, is_temporary, schema_of
-from kvql.language.names import quoted, short
+from kvql.language.names import short, sql_name
 from kvql.values import Json
 from kvql.values.enum_types import EnumType
 from kvql.values.sql_types import SqlType, named
@@ -178,7 +178,7 @@ async def check_creation(transaction: Transaction, subject: Subject, name: str) 
         raise no_schema(name)
     record = await schema(transaction, name)
     if record is None or not record.gives(subject, CREATE):
-        grant = f"GRANT CREATE ON SCHEMA {quoted(name)} TO {quoted(subject.name)}"
+        grant = f"GRANT CREATE ON SCHEMA {sql_name(name)} TO {sql_name(subject.name)}"
         hint = None if record is None else f"ask {record.owner} for the right: {grant}"
         raise errors.error(errors.PERMISSION_DENIED, f"permission denied for schema {name}", hint=hint)
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from kvql import errors
-from kvql.language.names import counted
+from kvql.language.names import counted, sql_table
 from kvql.result import Notice
 from kvql.values import Json, quote
 from kvql_server.collections import layout
@@ -23,7 +23,7 @@ _JOBS: Final = (layout.ITEM, layout.ELEMENT, layout.SCORE)
 
 def returned_notice(namespace: str, count: int) -> Notice:
     message = "the undo brings back popped or removed members, so those jobs may run again"
-    hint = f"to see them, run: SELECT * FROM MEMBERS OF {namespace}"
+    hint = f"to see them, run: SELECT * FROM MEMBERS OF {sql_table(namespace)}"
     return Notice(f"{message} ({counted(count, 'member')} back in all)", hint, errors.DOUBT)
 
 

@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Final
 
 from kvql import errors
 from kvql.errors import Error
+from kvql.language.names import sql_table
 from kvql.support.records import NamedTuple
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog.records import Catalog, Quota
@@ -183,7 +184,7 @@ def _too_large(quota: Quota, pairs: int, size: int) -> Error:
     return errors.error(
         errors.LIMIT,
         f"namespace {quota.name} has room for {room}",
-        hint=f"write less at a time, or raise the limit: ALTER NAMESPACE {quota.name} SET ({option} = …)",
+        hint=f"write less at a time, or raise the limit: ALTER NAMESPACE {sql_table(quota.name)} SET ({option} = …)",
         part=pb.PART_NAMESPACE,
     )
 
@@ -194,6 +195,6 @@ def _full(quota: Quota, used: int, most: int, what: str, option: str) -> Error:
     return errors.error(
         errors.LIMIT,
         f"namespace {quota.name} has {used:,} of {most:,} {what}",
-        hint=f"delete some {items}, or raise the limit: ALTER NAMESPACE {quota.name} SET ({option} = …)",
+        hint=f"delete some {items}, or raise the limit: ALTER NAMESPACE {sql_table(quota.name)} SET ({option} = …)",
         part=pb.PART_NAMESPACE,
     )

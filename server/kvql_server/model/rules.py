@@ -16,7 +16,7 @@ from typing import Any, Final, Protocol
 
 from kvql import errors
 from kvql.errors import Error
-from kvql.language.names import TABLE_NAME, is_data_file
+from kvql.language.names import TABLE_NAME, is_data_file, sql_table
 from kvql.protocol.origin import COMMENT_BYTES_MAX
 from kvql.support.patterns import lazy_pattern
 from kvql.support.records import NamedTuple
@@ -196,7 +196,7 @@ def _key_hint(key: str, rule: KeyRule) -> str | None:
         hints.append(f"to allow it: {rule.remedy}")
     namespace, _, name = key.partition(".")
     if _NAMESPACE.fullmatch(namespace) and name and not _FORBIDDEN.search(name):
-        hints.append(f"for key {name} of namespace {namespace}: USE {namespace}")
+        hints.append(f"for key {name} of namespace {namespace}: USE {sql_table(namespace)}")
     return "; ".join(hints) or None
 
 
@@ -274,7 +274,8 @@ def check_savepoint(name: str) -> None:
 def head_error(namespace: str = "", item: int = 0) -> Error:
     """Return the error 42809 for a write that treats the summary of a collection as its content."""
     message = "the value of a collection is only a summary, and cannot be written: use MEMBERS OF"
-    hint = f"SELECT, UPDATE and DELETE reach the members: SELECT * FROM MEMBERS OF {namespace or 'namespace'}"
+    table = sql_table(namespace) if namespace else "namespace"
+    hint = f"SELECT, UPDATE and DELETE reach the members: SELECT * FROM MEMBERS OF {table}"
     return errors.error(errors.WRONG_OBJECT, message, hint=hint, item=item, part=pb.PART_VALUE if item else 0)
 
 

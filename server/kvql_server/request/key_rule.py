@@ -10,6 +10,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from kvql import errors
+from kvql.language.names import sql_table
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type, quote
 from kvql_server.catalog.records import Namespace
@@ -48,7 +49,9 @@ def rule_of(transaction: Transaction, namespace: str, record: Namespace) -> KeyR
     # ``since`` is the revision before the namespace was created. So if it is the revision of this transaction, the
     # namespace does not exist yet, and this statement will create it.
     exists = record.since < transaction.revision
-    change = f"ALTER NAMESPACE {namespace} SET" if exists else f"CREATE NAMESPACE {namespace} WITH"
+    change = (
+        f"ALTER NAMESPACE {sql_table(namespace)} SET" if exists else f"CREATE NAMESPACE {sql_table(namespace)} WITH"
+    )
     return KeyRule(allows_text(record), f"{change} (keys = 'text')")
 
 
@@ -73,7 +76,7 @@ async def change_rule(transaction: Transaction, call: Call, namespace: str, reco
         if not page.keys or rules.keys_are_valid(page.keys, text):
             continue
         key = next(key for key in page.keys if not rules.keys_are_valid((key,), text))
-        listing = f"SELECT key FROM {namespace} WHERE key LIKE '%.%' OR key LIKE '% %'"
+        listing = f"SELECT key FROM {sql_table(namespace)} WHERE key LIKE '%.%' OR key LIKE '% %'"
         raise errors.error(
             errors.INVALID,
             f"option keys cannot be '{TEXT if text else WORD}' while key {quote(key)} exists",

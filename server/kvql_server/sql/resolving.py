@@ -21,6 +21,7 @@ from kvql.language.full_names import (
     schema_of,
     spelt,
 )
+from kvql.language.names import sql_name
 from kvql.node import Node, changed
 from kvql.protocol.codec import decode_values, encode_values
 from kvql.result import Notice
@@ -89,7 +90,7 @@ async def resolve(transaction: Transaction, call: Call) -> None:
 
 def _hidden(name: str) -> Notice:
     message = f"{PUBLIC}.{name} means the temporary table {name} here, and not a permanent one"
-    hint = f"give the temporary table another name; if it is meant, write {TEMPORARY}.{spelt(name)}"
+    hint = f"give the temporary table another name; if it is meant, write {TEMPORARY}.{sql_name(name)}"
     return Notice(message, hint, errors.DOUBT)
 
 

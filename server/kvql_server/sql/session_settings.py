@@ -13,7 +13,7 @@ from typing import Final, NamedTuple
 
 from kvql import errors
 from kvql.language.dialects import POSTGRES
-from kvql.language.names import quoted
+from kvql.language.names import quoted, sql_name
 from kvql.language.tuning_settings import TUNING
 from kvql.protocol.origin import APPLICATION_MAX
 from kvql.result import Notice
@@ -282,7 +282,8 @@ class SessionSettings:
         if self.time_limit_s(key) < self.asked_s(key):
             user = quoted(self._account.user)
             message = f"{key} stays at {self.get(key)}, which is the limit of user {user}"
-            hint = f"an administrator can raise it: ALTER USER {user} SET ({key} = '{self.values[key]}')"
+            statement = f"ALTER USER {sql_name(self._account.user)} SET ({key} = '{self.values[key]}')"
+            hint = f"an administrator can raise it: {statement}"
             self.warnings[Notice(message, hint, sqlstate=errors.WARNING)] = None
 
     def _spelt(self, key: str, text: str) -> str:

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Final
 
 from kvql import errors
 from kvql.errors import Error
-from kvql.language.names import quoted
+from kvql.language.names import sql_name
 
 if TYPE_CHECKING:
     from kvql_server.system.settings import Settings
@@ -138,7 +138,7 @@ class Account:
             errors.LIMIT,
             f"user {self.user} uses {self.used:,} of {self.bytes_max:,} bytes of memory, and this needs more",
             hint="SHOW SESSIONS shows what uses it; an administrator can allow more: "
-            f"ALTER USER {quoted(self.user)} SET (memory = '…')",
+            f"ALTER USER {sql_name(self.user)} SET (memory = '…')",
         )
 
 

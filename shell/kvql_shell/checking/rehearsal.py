@@ -16,6 +16,7 @@ from kvql.compiler.places import span_of
 from kvql.errors import Error
 from kvql.language.dialects import KVQL, Dialect
 from kvql.language.full_names import schema_of
+from kvql.language.names import sql_table
 from kvql.node import Node, changed, found
 from kvql_shell.checking import mentions, queries
 from kvql_shell.checking.certainty import breaks_options, is_certain
@@ -182,8 +183,8 @@ class Rehearsal:
             error = self._error_in(name, queries.with_values(statement, dialect), dialect)
             if error is not None and breaks_options(error, found(statement, Node)):
                 if error.hint and self._level(name) is _Known.NOTHING:  # only its stand-in exists
-                    altering = f"ALTER NAMESPACE {name.text} SET"
-                    error.hint = error.hint.replace(altering, f"CREATE NAMESPACE {name.text} WITH")
+                    altering = f"ALTER NAMESPACE {sql_table(name.text)} SET"
+                    error.hint = error.hint.replace(altering, f"CREATE NAMESPACE {sql_table(name.text)} WITH")
                 raise error
 
     def _error_in(self, name: ast.Name, statement: ast.Statement, dialect: Dialect) -> Error | None:

@@ -13,6 +13,7 @@ from typing import Final
 from kvql import ast, errors
 from kvql.client import Client
 from kvql.errors import Error
+from kvql.language.names import sql_table
 
 _NAMESPACES_MAX: Final = 20
 _SEARCH_S: Final = 0.5
@@ -70,5 +71,5 @@ def _namespace_of(client: Client, missing: Error) -> str | None:
             with suppress(Error):  # the namespace does not allow such a key
                 ((_, exists),) = other.run(statement, timeout=max(end - time.monotonic(), 0.001)).rows
                 if exists and name != client.namespace:
-                    return f"namespace {name} has this key; to go there, write USE {name}"
+                    return f"namespace {name} has this key; to go there, write USE {sql_table(name)}"
     return None

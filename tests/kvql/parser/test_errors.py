@@ -75,7 +75,7 @@ TYPOS = [
     ("EXPIRE k 60", "60", "a duration needs a unit: 60s"),
     ("INSERT INTO ns VALUE (1)", "VALUE", "did you mean VALUES?"),
     ("GRANT READ TO ann", "TO", "write GRANT READ ON NAMESPACE … TO ann"),
-    ("GRANT SELECT, INSERT ON shop TO ann", ",", "write GRANT READ, WRITE ON NAMESPACE shop TO ann"),
+    ("GRANT SELECT, INSERT ON shop TO ann", ",", "separate rights for INSERT, UPDATE and DELETE are not supported"),
     ("GRANT SELECT ON a, b TO ann", "ON", "write one statement for each table: GRANT READ ON NAMESPACE a TO ann"),
     ("RESTORE TABLE t", "t", "for a dropped table, write RESTORE NAMESPACE t; for its rows, RESTORE FROM t AS OF …"),
     ("GRANT READ ON shop TO 'a b'", "shop", 'write GRANT READ ON NAMESPACE shop TO "a b"'),

@@ -19,7 +19,7 @@ from kvql.errors import Error
 from kvql.language import names
 from kvql.language.dialects import KVQL, Dialect
 from kvql.language.full_names import means, own_name, without_database
-from kvql.language.names import CLOCKS, RESERVED, listed, nearest, short
+from kvql.language.names import CLOCKS, RESERVED, listed, nearest, short, sql_name, sql_path
 from kvql.support.records import NamedTuple
 from kvql.values import Type
 from kvql.values.sql_types import named
@@ -284,11 +284,11 @@ class Scope:
 
     def hidden(self, parts: Sequence[str]) -> Error:
         """Return the error 42P01 for a column of a namespace that has another name in the statement."""
-        shown = ".".join([self.renamed[parts[0]], *parts[1:]])
+        shown = ".".join([sql_name(self.renamed[parts[0]]), sql_path(parts[1:])]).removesuffix(".")
         return errors.error(
             errors.UNKNOWN_TABLE,
             f"invalid reference to namespace {parts[0]}",
-            hint=f"write {short(shown)}; for a field of that name value.{short('.'.join(parts))}",
+            hint=f"write {short(shown)}; for a field of that name value.{short(sql_path(parts))}",
         )
 
     def declares(self, name: str) -> bool:

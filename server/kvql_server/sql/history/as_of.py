@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Any, Final, Protocol
 
 from kvql import errors
 from kvql.errors import Error
+from kvql.language.names import sql_table
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import display, from_micros, parse_past, timestamp_text, to_micros, type_of
 from kvql_server.catalog import layouts
@@ -397,15 +398,14 @@ def compacted(call: Call, namespace: str, record: Namespace, what: str, oldest: 
     revision or time in the message."""
     keep_us, bytes_max = retention.of(record, call.engine.history_defaults)
     if not keep_us or not bytes_max:
-        hint = (
-            f"{record.noun} {namespace} keeps no history; to keep it: ALTER NAMESPACE {namespace} SET (history = '1h')"
-        )
+        statement = f"ALTER NAMESPACE {sql_table(namespace)} SET (history = '1h')"
+        hint = f"{record.noun} {namespace} keeps no history; to keep it: {statement}"
     else:
         first = max(oldest, record.since + 1 if record.since else 0)
         size = "as far as its share of the disk allows" if bytes_max == base.BY_DISK else f"{bytes_max:,} bytes at most"
         kept = f"{display(timedelta(microseconds=keep_us))}, {size}"
         hint = (
             f"the oldest revision kept is {first}; {record.noun} {namespace} keeps {kept}; to change that: "
-            f"ALTER NAMESPACE {namespace} SET (history = …, history_bytes = …)"
+            f"ALTER NAMESPACE {sql_table(namespace)} SET (history = …, history_bytes = …)"
         )
     return errors.error(errors.COMPACTED, f"{what} has been compacted", hint=hint)

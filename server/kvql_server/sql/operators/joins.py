@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Any, Final, TypeAlias, cast
 
 from kvql import errors
 from kvql.errors import Error
-from kvql.language.names import counted
+from kvql.language.names import counted, sql_table
 from kvql.result import Notice, WarningNotice
 from kvql.support.records import NamedTuple
 from kvql.values import Type, type_of
@@ -612,7 +612,7 @@ class KeyJoin(Join):
             return
         self._others.update(types)
         shown, notes = sql.text(self._node), self.context.builder.notes
-        hint = f"keys are TEXT; write CAST({shown} AS TEXT) = {self._source}.key"
+        hint = f"keys are TEXT; write CAST({shown} AS TEXT) = {sql_table(self._source)}.key"
         notes[:] = [notice for notice in notes if notice not in self._notices]
         self._notices = [
             WarningNotice(

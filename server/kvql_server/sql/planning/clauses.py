@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Final
 from kvql import errors
 from kvql.errors import Error
 from kvql.language.functions import Volatility
-from kvql.language.names import CLOCKS, exact, short
+from kvql.language.names import CLOCKS, exact, short, sql_path, sql_table
 from kvql.result import WarningNotice
 from kvql.support.records import NamedTuple
 from kvql.v1 import kvql_pb2 as pb
@@ -374,7 +374,8 @@ class ClauseBinder:
             owner = next((one for one in self._names.members if field.reference.slot in one.slots), None)
             if owner is None:
                 continue
-            written = f"value.{name}" if found.path and len(self._names.members) == 1 else f"{owner.name}.{name}"
+            qualifier = "value" if found.path and len(self._names.members) == 1 else sql_table(owner.name)
+            written = f"{qualifier}.{sql_path([name])}"
             hint = f"for the field, write {written}; to avoid this notice, choose another name after AS"
             notice = WarningNotice(f"{name} in {clause} means the result column, not the field of that name", hint)
             if not owner.has_documents or any(one.identity == field.identity for one in walk([alias], bool)):

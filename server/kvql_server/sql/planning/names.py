@@ -18,7 +18,7 @@ from kvql.errors import Error
 from kvql.language import names
 from kvql.language.dialects import Dialect
 from kvql.language.full_names import means, own_name, without_database
-from kvql.language.names import CLOCKS, RESERVED, exact, listed, nearest, short
+from kvql.language.names import CLOCKS, RESERVED, exact, listed, nearest, short, sql_name, sql_table
 from kvql.support.records import NamedTuple
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
@@ -580,7 +580,11 @@ class Names:
                 return self.nest.imported(outer.nest, member.column(parts[1:], parts))
             if member.may_have(parts[1]):
                 message = f"{short('.'.join(parts))} means a field of the column {first}, not a column of the source"
-                note(self.nest.outer.context.builder, message, f"give the source another name: {first} AS other")
+                note(
+                    self.nest.outer.context.builder,
+                    message,
+                    f"give the source another name: {sql_name(exact(first))} AS other",
+                )
             return None
         if self._dialect.prefers_sources and all(one.declared and not can_have_fields(one) for one in types):
             self._check_source(parts)
@@ -778,7 +782,7 @@ class Names:
 
 def _ambiguous(parts: Sequence[str], owners: Sequence[Member]) -> Error:
     shown = short(".".join(parts))
-    hint = "write " + " or ".join([f"{member.name}.{shown}" for member in owners if member.name])
+    hint = "write " + " or ".join([f"{sql_table(one.name)}.{names.sql_path(parts)}" for one in owners if one.name])
     if any(member.name == shown for member in owners):
-        hint = f"for the whole document, write {shown}.value"
+        hint = f"for the whole document, write {sql_table(shown)}.value"
     return errors.error(errors.AMBIGUOUS_COLUMN, f'column reference "{shown}" is ambiguous', hint=hint)

@@ -11,6 +11,7 @@ from functools import cached_property, partial
 from typing import TYPE_CHECKING, Any, Final
 
 from kvql import errors
+from kvql.language.names import sql_name
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
 from kvql.values.sql_types import SqlType
@@ -188,7 +189,8 @@ class Planner:
         definition, nest = self._definitions.setdefault(index, _Definition()), self.nest_in(parent)
         if definition.is_open:
             if definition.last is None or definition.is_recursive:
-                hint = f"write {name} AS (SELECT … UNION ALL SELECT … FROM {name} …), and use it once after UNION"
+                query = sql_name(name)
+                hint = f"write {query} AS (SELECT … UNION ALL SELECT … FROM {query} …), and use it once after UNION"
                 message = f'invalid recursive reference to query "{name}"'
                 raise errors.error(errors.INVALID_RECURSION, message, hint=hint)
             (last, first), definition.is_recursive = definition.last, True

@@ -10,6 +10,8 @@ from typing import TYPE_CHECKING, Any, Final
 from kvql import errors
 from kvql.errors import Error
 from kvql.language import names
+from kvql.language.full_names import own_name
+from kvql.language.names import sql_name, sql_table
 from kvql.support.records import NamedTuple
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
@@ -120,11 +122,11 @@ class From:
     def _check_name(self, member: Member, at: int) -> None:
         if member.name and any(one.name == member.name for side in self._stack[:-1] for one in side.members):
             item = len([source for source in self._query.sources[: at + 1] if source.name or source.kind in READ])
-            own = member.table.namespace if isinstance(member, Pairs) else "…"
+            own = sql_table(member.table.namespace) if isinstance(member, Pairs) else "…"
             raise errors.error(
                 errors.DUPLICATE_ALIAS,
                 f'table name "{member.name}" specified more than once',
-                hint=f"give it another name: JOIN {own} AS {member.name}{item}",
+                hint=f"give it another name: JOIN {own} AS {sql_name(f'{own_name(member.name)}{item}')}",
                 part=pb.PART_NAMESPACE,
                 item=item if self._nest.parent is None else 0,
             )
@@ -179,7 +181,7 @@ class From:
     def _check_only_planned(self, name: str) -> None:
         """Raise 55000 if the statement would read a materialized view that has no data."""
         if not self._context.describes and self._context.call.request.mode != pb.MODE_EXPLAIN:
-            hint = f"run REFRESH MATERIALIZED VIEW {names.quoted(name)}"
+            hint = f"run REFRESH MATERIALIZED VIEW {sql_table(name)}"
             raise errors.error(errors.NOT_READY, f'materialized view "{name}" has not been populated', hint=hint)
 
     def _sample(self, at: int, source: pb.Source) -> None:

@@ -9,7 +9,7 @@ from typing import Any, Final, TypeAlias
 
 from kvql import errors
 from kvql.language.dialects import Dialect
-from kvql.language.names import SCORE, exact, quoted, short
+from kvql.language.names import SCORE, exact, short, sql_name
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import NESTING_MAX, type_of
 from kvql_server.catalog.records import Field
@@ -123,7 +123,7 @@ class Target:
 
 
 def not_removable(field: Field) -> errors.Error:
-    name = quoted(field.name)
+    name = sql_name(field.name)
     hint = f"write SET {name} = NULL, or drop it from all rows with ALTER TABLE … DROP COLUMN {name}"
     return errors.error(errors.INVALID, f"column {name} is declared and cannot be removed", hint=hint)
 

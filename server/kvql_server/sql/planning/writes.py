@@ -16,7 +16,7 @@ from typing import Final, NamedTuple, TypeAlias
 from kvql import errors
 from kvql.errors import Error
 from kvql.language.full_names import own_name
-from kvql.language.names import part, short
+from kvql.language.names import part, short, sql_name, sql_table
 from kvql.protocol import codec
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.request import expiry
@@ -205,8 +205,8 @@ class WriteBinder:
             while joined := [sides for sides in equalities if len(sides - equal) == 1 and sides & equal]:
                 equal.update(*joined)
             if other.identity not in equal and not other.slots.isdisjoint(target.slots):
-                shown = short(name)
-                hint = f"write {target.name}.{shown}, or the name of another source before {shown}"
+                shown = short(sql_name(name))
+                hint = f"write {sql_table(target.name)}.{shown}, or the name of another source before {shown}"
                 raise errors.error(errors.AMBIGUOUS_COLUMN, f'column reference "{shown}" is ambiguous', hint=hint)
 
     def value(self, expression: pb.Expression) -> Node:

@@ -21,6 +21,7 @@ import msgspec
 from kvql import errors
 from kvql.errors import Error
 from kvql.language.full_names import is_temporary
+from kvql.language.names import sql_table
 from kvql.result import Notice, Result, WarningNotice
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import NAMESPACE_LENGTH_MAX, Json, display
@@ -187,7 +188,7 @@ async def restore(transaction: Transaction, call: Call) -> Result:
     if PUBLIC in record.options:
         options = {name: value for name, value in record.options.items() if name != PUBLIC}
         record = msgspec.structs.replace(record, options=options)
-        hint = f"ALTER NAMESPACE {new} SET (public = TRUE)"
+        hint = f"ALTER NAMESPACE {sql_table(new)} SET (public = TRUE)"
         notices = [Notice(f"{record.noun} {new} is not public any more", hint)]
     transaction.put(SYSTEM_NAMESPACE, NAMESPACE + new, encode(record), None)
     if record.fields or "." in new:

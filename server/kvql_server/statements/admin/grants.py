@@ -13,7 +13,7 @@ from typing import Final
 import msgspec
 
 from kvql import errors
-from kvql.language.names import quoted
+from kvql.language.names import sql_name, sql_table
 from kvql.result import Notice, Result
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import KEY_BYTES_MAX, quote
@@ -124,10 +124,10 @@ def written(grant: Grant, name: str, record: Namespace, holder: str) -> str:
     """Return the GRANT statement that gives a right, to show it to a user. ``holder`` is the name after TO if ``grant``
     contains no name."""
     if grant is BY_GATEWAY:
-        return f"GRANT {grant.to} TO {quoted(holder)}"
-    namespace = name if grant in record.grants else "*"
+        return f"GRANT {sql_name(grant.to)} TO {sql_name(holder)}"
+    namespace = sql_table(name) if grant in record.grants else "*"
     where = f" WHERE KEY LIKE {quote(pattern_of(grant.prefix))}" if grant.prefix else ""
-    return f"GRANT {NAMES[grant.right]} ON NAMESPACE {namespace}{where} TO {quoted(grant.to or holder)}"
+    return f"GRANT {NAMES[grant.right]} ON NAMESPACE {namespace}{where} TO {sql_name(grant.to or holder)}"
 
 
 # ── patterns ──────────────────────────────────────────────────────────────────────────────────────────────────────

@@ -11,7 +11,7 @@ import msgspec
 from kvql import errors
 from kvql.errors import Error
 from kvql.language.full_names import own_name
-from kvql.language.names import NAME_LENGTH_MAX, VALUE, exact, short
+from kvql.language.names import NAME_LENGTH_MAX, VALUE, exact, short, sql_table
 from kvql.result import Notice, Result
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog.auth import of_view
@@ -142,7 +142,10 @@ async def drop(transaction: Transaction, call: Call) -> Result:
     if index := named(record.shown_indexes, command.name):
         await constraints.drop_index(schema, namespace, index, cascade=False)
     else:
-        message, hint = f"index {short(command.name)} does not exist", f"DESCRIBE {namespace} lists the indexes"
+        message, hint = (
+            f"index {short(command.name)} does not exist",
+            f"DESCRIBE {sql_table(namespace)} lists the indexes",
+        )
         error = errors.error(errors.NO_SUCH_OBJECT, message, hint=hint, item=1, part=pb.PART_NAME)
         schema.skip(error, allowed=command.if_exists)
     return schema.result()

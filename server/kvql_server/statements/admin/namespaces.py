@@ -10,6 +10,7 @@ import msgspec
 from kvql import errors
 from kvql.errors import Error
 from kvql.language.full_names import is_temporary
+from kvql.language.names import sql_table
 from kvql.result import Notice, Result, WarningNotice
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog.auth import CREATES, READ, of_view
@@ -129,7 +130,7 @@ async def alter(transaction: Transaction, call: Call) -> Result:
     transaction.put(SYSTEM_NAMESPACE, NAMESPACE + name, encode(record), None)
     notices: list[Notice] = []
     if had_history and EVICT in kept and retention.HISTORY not in kept:
-        hint = f"to keep history from now on: ALTER NAMESPACE {name} SET (history = '1h')"
+        hint = f"to keep history from now on: ALTER NAMESPACE {sql_table(name)} SET (history = '1h')"
         notices.append(WarningNotice(f"the history of {record.noun} {name} ends, because it evicts", hint))
     return _with_doubt(Result(notices=notices), call, record, given)
 

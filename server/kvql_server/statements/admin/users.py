@@ -9,7 +9,7 @@ import msgspec
 
 from kvql import errors
 from kvql.language.full_names import is_temporary
-from kvql.language.names import quoted, short
+from kvql.language.names import short, sql_name, sql_table
 from kvql.result import Notice, Result
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog import schemas
@@ -42,7 +42,7 @@ async def create(transaction: Transaction, call: Call) -> Result:
         raise errors.error(
             errors.DUPLICATE_USER,
             f"user {command.user} existed before, and needs a new password instead of an old hash",
-            hint=f"write CREATE USER {quoted(command.user)} PASSWORD '…'",
+            hint=f"write CREATE USER {sql_name(command.user)} PASSWORD '…'",
         )
     roles.put_user(transaction, command.user, User(hashed, id=id, generation=_generation()))
     return Result()
@@ -74,7 +74,8 @@ async def _check_owns_nothing(transaction: Transaction, user: str, number: int) 
         if (record.owner, record.owner_id) == (user, number):
             kind, _, name = what.partition(" ")
             message = f"user {user} cannot be dropped because {kind.lower()} {name} belongs to it"
-            raise errors.error(errors.STILL_NEEDED, message, hint=f"drop it, or write ALTER {what} OWNER TO …")
+            hint = f"drop it, or write ALTER {kind} {sql_table(name)} OWNER TO …"
+            raise errors.error(errors.STILL_NEEDED, message, hint=hint)
 
 
 async def drop(transaction: Transaction, call: Call) -> Result:
@@ -96,7 +97,7 @@ async def drop(transaction: Transaction, call: Call) -> Result:
         raise errors.error(
             errors.STILL_NEEDED,
             f"user {name} cannot be dropped because some namespaces belong to it: {listed}",
-            hint=f"give them to another user, or drop them: ALTER NAMESPACE {owned[0]} OWNER TO …",
+            hint=f"give them to another user, or drop them: ALTER NAMESPACE {sql_table(owned[0])} OWNER TO …",
             item=1,
             part=pb.PART_NAME,
         )

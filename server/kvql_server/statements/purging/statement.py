@@ -12,7 +12,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from kvql import ast, errors
-from kvql.language.names import counted, listed, metadata_meant, short
+from kvql.language.names import counted, listed, metadata_meant, short, sql_table
 from kvql.printer.words import members_of
 from kvql.result import Notice, Result, WarningNotice
 from kvql.v1 import kvql_pb2 as pb
@@ -254,7 +254,7 @@ class _Purge:
                 )
             else:
                 message = f"materialized view {name} may have copies of the rows"
-                hint = f"refresh it, and erase its history with PURGE FROM {name} WHERE …"
+                hint = f"refresh it, and erase its history with PURGE FROM {sql_table(name)} WHERE …"
             notices.append(WarningNotice(message, hint))
         return notices
 
@@ -312,7 +312,9 @@ class _Purge:
                 dropped.add(name)
         for name in sorted(dropped):
             message = f"a dropped table with the name {name} may still contain these rows, or references to them"
-            notices.append(WarningNotice(message, f"to reach it, run: RESTORE NAMESPACE {name} AS another_name"))
+            notices.append(
+                WarningNotice(message, f"to reach it, run: RESTORE NAMESPACE {sql_table(name)} AS another_name")
+            )
         if copies := self._engine.repair_copies():
             message = f"the copies that a repair has left may still contain these rows: {listed(copies)}"
             notices.append(WarningNotice(message, "remove them from the folder"))

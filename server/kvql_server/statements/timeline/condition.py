@@ -14,7 +14,7 @@ from itertools import compress
 from typing import Any, Final
 
 from kvql.errors import Error
-from kvql.language.names import quoted
+from kvql.language.names import sql_name
 from kvql.result import Notice
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json, from_micros, to_micros
@@ -152,7 +152,7 @@ def _unpadded(path: Path, fields: Sequence[Field]) -> list[Notice]:
     if len(fields) == 1 and class_of(named(fields[0].type)).plain is int:
         for key in sorted(path.keys or ()):
             if key.isdecimal() and len(key) < len(key_of([0])):
-                return [Notice(f"no row has the key '{key}'", f"write {quoted(fields[0].name)} = {int(key)}")]
+                return [Notice(f"no row has the key '{key}'", f"write {sql_name(fields[0].name)} = {int(key)}")]
     return []
 
 

@@ -10,8 +10,8 @@ from typing import Final
 
 from kvql import errors
 from kvql.errors import Error
-from kvql.language.full_names import own_name, schema_of
-from kvql.language.names import counted, in_quotes, quoted
+from kvql.language.full_names import own_name
+from kvql.language.names import counted, sql_name, sql_table
 from kvql.values import NAMESPACE_LENGTH_MAX
 from kvql_server.catalog.records import NAMESPACE, TYPE
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Entry
@@ -66,18 +66,8 @@ def beside(commits: Commits, report: Report) -> str:
         stem = table.name[: len(table.name) - len(own_name(table.name)) + NAMESPACE_LENGTH_MAX - 10]
         names = (f"{stem}_old{number if number > 1 else ''}" for number in count(1))
         free = next(name for name in names if name not in now.named and name not in now.sequences)
-        statements.append(f"RESTORE NAMESPACE {spelt(table.name)} AS {spelt(free)}")
+        statements.append(f"RESTORE NAMESPACE {sql_table(table.name)} AS {sql_table(free)}")
     return "; ".join(statements)
-
-
-def _name(name: str) -> str:
-    """PostgreSQL's rules read a name without quotes in lower case."""
-    return in_quotes(name) if name != name.lower() else quoted(name)
-
-
-def spelt(table: str) -> str:
-    parts = (schema_of(table), own_name(table)) if "." in table else (table,)
-    return ".".join([_name(part) for part in parts])
 
 
 async def _fitting(commits: Commits, report: Report) -> str:
@@ -91,7 +81,7 @@ async def _fitting(commits: Commits, report: Report) -> str:
         if (table, column) not in columns and await _is_counter(commits, column, conflict):
             columns.append((table, column))
     if columns:
-        named = [f"{spelt(table)}.{_name(column)}" for table, column in columns]
+        named = [f"{sql_table(table)}.{sql_name(column)}" for table, column in columns]
         statement += f" COUNTERS ({', '.join(named)})"
     return f"{statement} ON CONFLICT MERGE"
 

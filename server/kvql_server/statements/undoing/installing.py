@@ -6,6 +6,7 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
+from kvql.language.names import sql_table
 from kvql.result import Notice
 from kvql.values import Json
 from kvql_server.catalog import layouts
@@ -150,7 +151,7 @@ class Installation:
         self._report.notices += jobs.notices_after_drop(name, record)
         lost = [grants.written(grant, name, record, "") for grant in record.grants]
         if PUBLIC in record.options:
-            lost.append(f"ALTER NAMESPACE {name} SET (public = TRUE)")
+            lost.append(f"ALTER NAMESPACE {sql_table(name)} SET (public = TRUE)")
         if lost:
             self._report.notices.append(Notice(f"the rights of others on {name} do not come back", "; ".join(lost)))
         options = {option: value for option, value in record.options.items() if option != PUBLIC}

@@ -10,12 +10,12 @@ from collections import Counter
 from collections.abc import AsyncIterator, Hashable, Mapping
 
 from kvql.errors import DOUBT
-from kvql.language.names import counted, listed
+from kvql.language.names import counted, listed, sql_table
 from kvql.result import Notice
 from kvql_server.catalog import layouts
 from kvql_server.engines.base import Summary
 from kvql_server.sql.history.recorded import statements_of
-from kvql_server.statements.undoing import advice, cells, readers
+from kvql_server.statements.undoing import cells, readers
 from kvql_server.statements.undoing.catalogs import Id, Relation
 from kvql_server.statements.undoing.commits import Commits
 from kvql_server.statements.undoing.rows import PairUndo
@@ -76,7 +76,7 @@ def outdated_views(commits: Commits, target: Mapping[Id, Relation]) -> dict[Hash
             continue
         if commits.may_read(table):
             message = f"{table.title} may be outdated: it keeps the rows of a later REFRESH"
-            found[table.id] = Notice(message, f"REFRESH MATERIALIZED VIEW {advice.spelt(name)}", DOUBT)
+            found[table.id] = Notice(message, f"REFRESH MATERIALIZED VIEW {sql_table(name)}", DOUBT)
         else:
             found[None] = Notice("a materialized view of another user may be outdated", "tell an administrator", DOUBT)
     return found

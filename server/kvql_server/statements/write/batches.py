@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Any, Final
 from kvql import errors
 from kvql.changes import Changes
 from kvql.errors import Error
-from kvql.language.names import counted
+from kvql.language.names import counted, sql_table
 from kvql.result import Notice, Result
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog.records import Namespace
@@ -81,12 +81,13 @@ def suggest(call: Call, command: Command | pb.RestoreCommand, record: Namespace,
         or command.HasField("batch_size")
     ):
         return
+    table = sql_table(command.namespace)
     if isinstance(command, pb.RestoreCommand):
-        error.hint = f"to restore the {record.item_noun}s in many commits: RESTORE FROM {command.namespace} … BATCHES"
+        error.hint = f"to restore the {record.item_noun}s in many commits: RESTORE FROM {table} … BATCHES"
     elif isinstance(command, pb.UpdateRowsCommand):
-        error.hint = f"to update the {record.item_noun}s in many commits: UPDATE {command.namespace} SET … BATCHES"
+        error.hint = f"to update the {record.item_noun}s in many commits: UPDATE {table} SET … BATCHES"
     else:
-        error.hint = f"to delete the {record.item_noun}s in many commits: DELETE FROM {command.namespace} … BATCHES"
+        error.hint = f"to delete the {record.item_noun}s in many commits: DELETE FROM {table} … BATCHES"
 
 
 def alias_notices(call: Call, command: pb.UpdateRowsCommand | pb.DeleteRowsCommand) -> list[Notice]:

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any, Final, Protocol, TypeAlias
 from kvql import errors
 from kvql.errors import Error
 from kvql.language.dialects import KVQL, Dialect, dialect_of
-from kvql.language.names import counted, exact, is_slip, listed, short
+from kvql.language.names import counted, exact, is_slip, listed, short, sql_table
 from kvql.protocol.codec import decode_values
 from kvql.result import Notice, Result
 from kvql.v1 import kvql_pb2 as pb
@@ -739,5 +739,5 @@ def _with_object(command: pb.InsertCommand) -> str | None:
     key = row.pop("key", values[0])
     if type(key) not in (str, int) or not all(type(value) in _IN_JSON for value in row.values()):
         return None
-    into = f"INTO {command.namespace} " * bool(command.namespace)
+    into = f"INTO {sql_table(command.namespace)} " * bool(command.namespace)
     return f"write INSERT {into}VALUES ({literal(str(key))}, {Json.dump(row).text})"

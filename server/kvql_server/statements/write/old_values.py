@@ -12,6 +12,7 @@ from functools import partial
 from typing import Final
 
 from kvql.errors import Error
+from kvql.language.names import sql_table
 from kvql.result import Notice, WarningNotice
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json, Value, literal, sum_in, type_of
@@ -103,6 +104,6 @@ def _lost_fields(namespace: str, key: str, expression: pb.Expression, old: Value
     return [
         WarningNotice(
             f"the value of key {key} was JSON and is now {type_of(new).name}",
-            f"to change one field: UPDATE {namespace} {change} WHERE key = {literal(key)}",
+            f"to change one field: UPDATE {sql_table(namespace)} {change} WHERE key = {literal(key)}",
         )
     ]

@@ -14,7 +14,7 @@ from hashlib import sha1
 from typing import Any, Final
 
 from kvql import errors
-from kvql.values import Json
+from kvql.values import Json, quote
 from kvql_server.engines.base import Absent, Delete, Put, Unchanged
 from kvql_server.engines.foreign import EXPIRES_AT
 from kvql_server.engines.foreign.redis.edits import edited
@@ -233,7 +233,7 @@ def _fields(key: bytes, name: str, entry: Any, new: Any, escapes: Escapes) -> It
         raise errors.error(
             errors.TYPE_MISMATCH,
             f"the value of key {name} is a hash of Redis, and the new value is not an object with fields",
-            hint=f"to change a field: UPDATE … SET field = … WHERE key = '{name}'",
+            hint=f"to change a field: UPDATE … SET field = … WHERE key = {quote(name)}",
         )
     before = entry.value.load()
     items = entry.state[1]

@@ -12,6 +12,7 @@ from typing import Any, Final, NamedTuple
 from msgspec.structs import replace
 
 from kvql import errors
+from kvql.language.names import sql_table
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json
 from kvql_server.catalog import layouts
@@ -48,7 +49,8 @@ def check_table(name: str, record: Namespace) -> None:
         raise errors.error(
             errors.INVALID,
             f"namespace {name} has no declared fields",
-            hint=f"documents need no declaration; to give all of them a field, write UPDATE {name} SET field = …",
+            hint=f"documents need no declaration; to give all of them a field, "
+            f"write UPDATE {sql_table(name)} SET field = …",
             part=pb.PART_NAMESPACE,
         )
 

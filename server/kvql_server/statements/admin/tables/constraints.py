@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from kvql import errors
 from kvql.errors import Error
 from kvql.language.full_names import is_temporary
-from kvql.language.names import short
+from kvql.language.names import short, sql_name, sql_table
 from kvql.result import Notice
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type, sql_types
@@ -340,7 +340,7 @@ async def replace_child(schema: Schema, keys: Iterable[Constraint], child: str, 
 
 def unknown(table: str, name: str) -> Error:
     message = f'constraint "{short(name)}" of relation "{table}" does not exist'
-    return errors.error(errors.NO_SUCH_OBJECT, message, hint=f"DESCRIBE {table} lists the constraints")
+    return errors.error(errors.NO_SUCH_OBJECT, message, hint=f"DESCRIBE {sql_table(table)} lists the constraints")
 
 
 async def rename(schema: Schema, table: str, constraint: Constraint | None, index: Index | None, new: str) -> None:
@@ -373,7 +373,8 @@ async def drop_index(schema: Schema, table: str, index: Index, *, cascade: bool)
     record = await schema.get(table)
     if index.constraint and named(record.constraints, index.name):
         message = f"cannot drop index {index.name} because constraint {index.name} on table {table} requires it"
-        raise errors.error(errors.STILL_NEEDED, message, hint=f"write ALTER TABLE {table} DROP CONSTRAINT {index.name}")
+        hint = f"write ALTER TABLE {sql_table(table)} DROP CONSTRAINT {sql_name(index.name)}"
+        raise errors.error(errors.STILL_NEEDED, message, hint=hint)
     schema.put(table, replace(record, indexes=tuple([one for one in record.indexes if one != index])))
     for child, key in await referencing(schema, table) if index.unique else ():
         if record.unique_index(key.parent_columns) == index:

@@ -17,7 +17,7 @@ from kvql import errors
 from kvql.changes import of_table
 from kvql.language.dialects import copy_rules, dialect_of
 from kvql.language.full_names import is_temporary
-from kvql.language.names import quoted
+from kvql.language.names import sql_table
 from kvql.result import Result
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog import view_names
@@ -195,7 +195,7 @@ async def restored(schema: Schema, name: str, kept: Dropped) -> None:
     for at, was in enumerate(view.reads):
         if (found := living.get(kept.parents.get(was, ("", 0)))) is None:
             message = f"cannot restore materialized view {name}: it reads {was}, which no longer exists"
-            raise errors.error(WRONG_STATE, message, hint=f"restore {quoted(was)} first")
+            raise errors.error(WRONG_STATE, message, hint=f"restore {sql_table(was)} first")
         reads.append(found[0])
         view = view_names.with_columns(view, at, {}, view_names.numbered(found[1].fields))
     await schema.change(name, materialized=view_names.with_tables(view, reads))

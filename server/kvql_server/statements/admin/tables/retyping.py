@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from kvql import errors
 from kvql.language.dialects import Dialect, dialect_of
-from kvql.language.names import exact
+from kvql.language.names import exact, sql_name
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values.sql_types import SqlType, named
 from kvql_server.catalog.records import CHECK, FOREIGN_KEY, ON_NULL, Field, Namespace
@@ -127,7 +127,7 @@ def _using(old: Field, target: SqlType, action: pb.Alteration) -> pb.Expression:
     is_alike = is_alike and not target.has_labels
     if not (is_alike or is_assignable(source, target)):
         message = f'column "{old.name}" cannot be cast automatically to type {target.title}'
-        raise errors.error(errors.TYPE_MISMATCH, message, hint=f"add USING {old.name}::{target.title}")
+        raise errors.error(errors.TYPE_MISMATCH, message, hint=f"add USING {sql_name(old.name)}::{target.title}")
     return formulas.of_column(old)
 
 

@@ -10,6 +10,7 @@ import msgspec
 
 from kvql import errors
 from kvql.errors import Error
+from kvql.language.names import sql_name, sql_table
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json
 from kvql_server.catalog.records import Namespace
@@ -61,7 +62,8 @@ async def require(schema: Schema, table: str, column: str) -> None:
     async for _, entry in _each(schema, table):
         if bytes(members_of(entry.value.text).get(column, b"null")) == b"null":
             error = has_nulls(table, column)
-            error.hint = f"give them a value first: UPDATE {table} SET {column} = … WHERE {column} IS NULL"
+            name = sql_name(column)
+            error.hint = f"give them a value first: UPDATE {sql_table(table)} SET {name} = … WHERE {name} IS NULL"
             raise error
     await schema.change_field(table, column, not_null=True)
 

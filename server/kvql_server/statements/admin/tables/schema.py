@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from kvql import errors
 from kvql.errors import Error
 from kvql.language.full_names import full_name, is_temporary, own_name, schema_of
-from kvql.language.names import NAME_LENGTH_MAX, exact, listed, nearest, quoted, short
+from kvql.language.names import NAME_LENGTH_MAX, exact, listed, nearest, short, sql_table
 from kvql.result import Notice, Result
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog.auth import ADMIN, READ, Subject, is_of_catalog, rights_on
@@ -182,7 +182,7 @@ class Schema:
         tables, own = await self.with_index(name), await self.with_index(name, ADMIN)
         table, *others = [table for table in tables if table in own] or tables[:1]
         if others:
-            hint = f"{listed([table, *others])} have such an index; drop one with DROP INDEX … ON {quoted(table)}"
+            hint = f"{listed([table, *others])} have such an index; drop one with DROP INDEX … ON {sql_table(table)}"
             raise errors.error(errors.AMBIGUOUS_COLUMN, f'index name "{name}" is ambiguous', hint=hint)
         await self.own(table)
         return table
