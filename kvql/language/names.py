@@ -76,7 +76,8 @@ _KEYWORDS: Final = (
     RESERVED_NAMES - {"READ", "WRITE", "ADMIN"}  # these only need quotes as the role in GRANT role TO user
     | RESERVED_COLUMNS
     | CLAUSE_WORDS
-    | {"ARRAY", "AUTHORIZATION", "CONCURRENTLY", "DEFAULT", "EXISTS", "LATERAL", "NAMESPACE", "OF", "REMOVE", "VALUES"}
+    | {"ARRAY", "AUTHORIZATION", "CONCURRENTLY", "DEFAULT", "EXISTS", "LATERAL", "NAMESPACE", "OF", "RECURSIVE"}
+    | {"REMOVE", "TABLESAMPLE", "VALUES"}
 )
 """The words that can't be an unquoted name in at least one place."""
 _SIMPLE_NAME: Final = lazy_pattern(r"[^\W\d]\w*")
@@ -123,8 +124,7 @@ def sql_name(name: str) -> str:
     Only a simple lowercase word that isn't a keyword is left as it is. Uppercase letters need quotes because the
     PostgreSQL port would fold them.
     """
-    is_simple = _SIMPLE_NAME.fullmatch(name) and name == name.lower() and name.upper() not in _KEYWORDS
-    return name if is_simple else in_quotes(name)
+    return name if _is_simple(name) and name.upper() not in _KEYWORDS else in_quotes(name)
 
 
 def sql_table(name: str) -> str:
@@ -136,8 +136,12 @@ def sql_table(name: str) -> str:
 
 
 def sql_path(parts: Sequence[str]) -> str:
-    """Do the same for the parts of a column reference, as they appear in ``ast.Column``."""
-    return ".".join([one if one.lower() in RESERVED else sql_name(exact(one)) for one in parts])
+    """Do the same for the parts of an ``ast.Column`` that follow a table's name, where keywords need no quotes."""
+    return ".".join([one if _is_simple(one) or one.lower() in RESERVED else in_quotes(exact(one)) for one in parts])
+
+
+def _is_simple(name: str) -> bool:
+    return _SIMPLE_NAME.fullmatch(name) is not None and name == name.lower()
 
 
 def joined(parts: Sequence[str]) -> str:

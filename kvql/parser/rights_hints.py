@@ -22,6 +22,7 @@ _LIKE: Final = r"WHERE\s+KEY\s+LIKE\s+'(?:[^']|'')*'"
 _TABLE: Final = r"""(?:"(?:[^"]|"")+"|[\w.$@-])+|'(?:[^']|'')+'"""
 _END: Final = re.compile(r"(?:\s|--[^\n]*|WITH\s+GRANT\s+OPTION|CASCADE|RESTRICT)*+(?:;|\Z)", re.IGNORECASE)
 """Matches the rest of a GRANT or REVOKE if the suggested statement can safely leave it out."""
+_CONDITION: Final = re.compile(r"\s*(?:WHERE|AND|OR|LIKE)\b", re.IGNORECASE)
 _ROW_CHANGES: Final = frozenset({"INSERT", "UPDATE", "DELETE"})
 _RIGHTS: Final = {
     "READ": "READ", "SELECT": "READ", "USAGE": "READ", "WRITE": "WRITE", "INSERT": "WRITE", "UPDATE": "WRITE",
@@ -33,7 +34,7 @@ _RIGHTS: Final = {
 def correction(statement: str) -> str | None:
     """Return the hint for a statement with a syntax error, or None if its mistake is not about users and rights."""
     for pattern, hint in _MISTAKES:
-        found = pattern.match(statement[:_LENGTH_MAX])
+        found = pattern.match(statement, 0, _LENGTH_MAX)
         if found is not None and found.end() < _LENGTH_MAX:
             return hint(found)
     return None
@@ -61,7 +62,7 @@ def _grant(m: re.Match[str]) -> str | None:
         return f"a store has no databases; {verb.lower()} privileges on a table, or ON ALL TABLES IN SCHEMA"
     if kind == "SCHEMA":
         return "a schema has the privileges USAGE and CREATE; for its tables, write ON ALL TABLES IN SCHEMA"
-    if not _END.match(m.string, m.end()) or (m["where"] and m["late"]):
+    if _CONDITION.match(m.string, m.end()) or (m["where"] and m["late"]):
         return f"the only condition that {verb} accepts is WHERE KEY LIKE 'prefix%', which comes before {link}"
     write = "write one statement for each table:" if m["others"] else "write"
     namespace = "*" if m["all"] else m["namespace"]
@@ -73,7 +74,10 @@ def _grant(m: re.Match[str]) -> str | None:
         rights = ["READ", "WRITE"] if where else ["READ", "WRITE", "ADMIN"]
     scope = f"{namespace} {where}" if where else namespace
     statement = f"{verb} {', '.join(rights)} ON NAMESPACE {scope} {link} {_named(m['who'])}"
-    return "; ".join([*_excess(verb, set(names)), f"{write} {statement}"])
+    remarks = _excess(verb, set(names))
+    if not _END.match(m.string, m.end()):
+        remarks.append("nothing can follow the user's name, so the rest is left out")
+    return "; ".join([*remarks, f"{write} {statement}"])
 
 
 def _excess(verb: str, asked: set[str]) -> list[str]:

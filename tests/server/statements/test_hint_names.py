@@ -10,9 +10,11 @@ from kvql import ast
 from kvql.language.names import exact, in_quotes, sql_name, sql_table
 from tests.fuzz.statements import grammar
 
-pytestmark = pytest.mark.filterwarnings("ignore::kvql.Warning")
+pytestmark = pytest.mark.filterwarnings(
+    "ignore::kvql.ResultWarning", "ignore::kvql.DoubtWarning", "ignore::kvql.SlipWarning"
+)
 
-# Tables can't have quotes or line breaks in their names, and users can't have white space. Columns can have anything.
+# Tables can't have quotes in their names, and users can't have white space. Only JSON fields can have line breaks.
 TABLES = ["Order Items", "shop TO bob -- x", "where", "My Shop.Order Items", "My Shop.csv"]
 USERS = ["a--b", 'say"hi"', "o'neil", "Ann", "to"]
 COLUMNS = ["Order Date", 'a "b" -- c', "it's", "Order\nDate", "null"]
@@ -26,7 +28,7 @@ ROW = "INSERT INTO {t} (id) VALUES (1)"
 CASES = {
     "max_keys": (f"{TABLE} WITH (max_keys = 1); {ROW}; INSERT INTO {{t}} (id) VALUES (2)", "ALTER", "5", "t"),
     "no history": (
-        f"{TABLE} WITH (history = '0s'); {ROW}; DELETE FROM {{t}} WHERE true; SELECT * FROM {{t}} AS OF REVISION :before",
+        f"{TABLE} WITH (history = '0s'); {ROW}; TRUNCATE {{t}}; SELECT * FROM {{t}} AS OF REVISION :before",
         "ALTER", "", "t",
     ),
     "key rule": ("CREATE TABLE {t} WITH (keys = 'word'); INSERT INTO {t} VALUES ('a b', 1)", "ALTER", "", "t"),
@@ -44,12 +46,12 @@ CASES = {
     "unknown index": (f"{TABLE}; DROP INDEX nothing ON {{t}}", "DESCRIBE", "", "t"),
     "no columns": (f"{DOCUMENTS}; ALTER TABLE {{t}} ADD COLUMN n int", "UPDATE", "1", "t"),
     "lost fields": (
-        f"{DOCUMENTS}; INSERT INTO {{t}} VALUES ('a', :document); USE {{t}}; UPDATE a ({{c}} + 1)", "UPDATE", "", "tc",
+        f"{DOCUMENTS}; INSERT INTO {{t}} VALUES ('a', :document); USE {{t}}; UPDATE a ({{f}} + 1)", "UPDATE", "", "tf",
     ),
     "materialized": (
         "CREATE MATERIALIZED VIEW {t} AS SELECT 1 AS n WITH NO DATA; SELECT * FROM {t}", "REFRESH", "", "t",
     ),
-    "view": ("CREATE VIEW {t} AS SELECT 1 AS n; SELECT * FROM HISTORY OF {t}", "SELECT", "", "t"),
+    "view": ("CREATE VIEW {t} AS SELECT 1 AS n; SHOW KEYS FROM {t}", "SELECT", "", "t"),
     "collection": (
         f"{DOCUMENTS}; USE {{t}}; PUSH jobs 1; UPDATE {{t}} SET size = 5 WHERE key = 'jobs'", "SELECT * FROM", "", "t",
     ),
@@ -85,7 +87,7 @@ def suggestion(hint, first_word, filler=""):
 
 def run_case(con, script, table, column):
     """Run a script, and return the hint of its last statement and the names for its placeholders."""
-    names = {"t": table, "c": column, "i": table.rpartition(".")[2] + " Key"}
+    names = {"t": table, "f": column, "c": column.replace("\n", " "), "i": table.rpartition(".")[2] + " Key"}
     con.execute('CREATE SCHEMA "My Shop"')
     *setup, last = script.format(**{key: in_quotes(name) for key, name in names.items()}).split("; ")
     parameters = {"document": {column: 1, "other": 2}}
@@ -94,6 +96,7 @@ def run_case(con, script, table, column):
     return hint_of(con, last, parameters), names
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("case", CASES)
 def test_statements(case):
     script, first_word, filler, wanted = CASES[case]
@@ -102,9 +105,11 @@ def test_statements(case):
             hint, names = run_case(con, script, table, column)
             tree = suggestion(hint, first_word, filler)
             assert names_in(tree) >= {names[key] for key in wanted}, hint
-            con.execute(tree)
+            if case != "lost fields":  # which has already replaced the document
+                con.execute(tree)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("case", EXPRESSION_CASES)
 def test_expressions(case):
     script, before, wanted = EXPRESSION_CASES[case]
@@ -164,6 +169,7 @@ def test_a_corrected_grant_keeps_its_names(name):
         ("GRANT USAGE ON log TO agent", "READ covers reading", "READ"),
         ("GRANT ADMIN TO agent", "the whole store", "ADMIN"),
         ("GRANT SELECT ON log TO agent WHERE tenant = 7", "only condition", None),
+        ("GRANT SELECT ON log TO agent TTL 1h", "the rest is left out", "READ"),
         ("GRANT USAGE ON ALL SEQUENCES TO agent", "not to sequences", None),
         ("GRANT CREATE ON DATABASE log TO agent", "no databases", None),
     ],

@@ -17,7 +17,7 @@ import msgspec
 
 from kvql import errors
 from kvql.errors import Error
-from kvql.language.names import RESERVED_COLUMNS, quoted, short, sql_name
+from kvql.language.names import quoted, short
 from kvql.values import INTEGER_MAX, INTEGER_MIN, Json, check_decimal, display
 from kvql.values.intervals import stored_text
 from kvql.values.times import is_infinite
@@ -292,8 +292,6 @@ def _has(at: Any, steps: Sequence[str | int]) -> bool:
 def shown(steps: Sequence[str | int]) -> str:
     """Return the path of a field as written in KVQL: ``address.city``, ``tags[0]``, ``"Paid?"`` or ``value[0]``."""
     start = "value" if steps and isinstance(steps[0], int) else ""
-    if steps and isinstance(first := steps[0], str) and first.upper() in RESERVED_COLUMNS:
-        return sql_name(first) + "".join(map(_shown_step, steps[1:]))
     return (start + "".join(map(_shown_step, steps))).removeprefix(".")
 
 

@@ -708,9 +708,9 @@ class Names:
 
     def _note_others(self, parts: Sequence[str], level: Names) -> None:
         """Prepare a hint for the case that no document of ``level`` has this field."""
-        own, shown = {one.name for one in level.members if one.has_documents}, short(".".join(parts))
+        own = {one.name for one in level.members if one.has_documents}
         others = [
-            f"{member.name}.{shown}"
+            f"{sql_table(member.name)}.{short(names.sql_path(parts))}"
             for one in self._levels()
             for member in one.members
             if member.name and member.name not in own and member.may_have(parts[0])
@@ -782,7 +782,8 @@ class Names:
 
 def _ambiguous(parts: Sequence[str], owners: Sequence[Member]) -> Error:
     shown = short(".".join(parts))
-    hint = "write " + " or ".join([f"{sql_table(one.name)}.{names.sql_path(parts)}" for one in owners if one.name])
+    path = short(names.sql_path(parts))
+    hint = "write " + " or ".join([f"{sql_table(one.name)}.{path}" for one in owners if one.name])
     if any(member.name == shown for member in owners):
         hint = f"for the whole document, write {sql_table(shown)}.value"
     return errors.error(errors.AMBIGUOUS_COLUMN, f'column reference "{shown}" is ambiguous', hint=hint)
