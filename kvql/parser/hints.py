@@ -11,6 +11,7 @@ from functools import cache
 from typing import Final, NamedTuple
 
 from kvql import ast
+from kvql.language.names import in_quotes
 from kvql.parser import clause_hints as clauses
 from kvql.parser.checks import no_subquery
 from kvql.parser.spelling import close
@@ -468,7 +469,8 @@ def _quoted_name(m: Mistake) -> str | None:
     name = m.piece[1:-1]
     if _PLAIN_WORD.fullmatch(name):
         return f"write a name without quotes: {name}"
-    return f'write a name in double quotes: "{name}"' if any_name else None
+    unescaped = name.replace("''", "'")
+    return f"write a name in double quotes: {in_quotes(unescaped)}" if any_name else None
 
 
 def _unquoted_text(m: Mistake) -> str | None:
