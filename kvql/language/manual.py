@@ -36,6 +36,7 @@ COMMANDS: Final = (
     ("\\multiline", "toggle whether queries wait for a closing semicolon"),
     ("\\vi", "switch between vi and Emacs key bindings"),
     ("\\reconnect", "reconnect to the store"),
+    ("Ctrl-O, Ctrl-R", "insert a line break; search the history"),
     ("\\q, exit, Ctrl-D", "exit the shell"),
 )
 """The commands of the shell."""

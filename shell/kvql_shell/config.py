@@ -158,6 +158,8 @@ class Target:
 
     text: str
     named: bool = True
+    name: str = ""
+    """The name of the target in the configuration file, if the user has written ``@name``."""
 
     @property
     def parsed(self) -> ParsedTarget:
@@ -220,7 +222,9 @@ def target(argument: str | None, environ: Mapping[str, str], config: Config) -> 
         if text[1:] not in config.targets:
             known = ", ".join(f"@{name}" for name in config.targets) or "none"
             raise Misuse(f"there is no target {text} in the configuration file, which has {known}")
-        text = config.targets[text[1:]]
+        if address := config.targets[text[1:]]:
+            return Target(address, name=text[1:])
+        text = None
     return Target(text) if text else Target(MEMORY, named=False)
 
 

@@ -49,7 +49,8 @@ def enter(shell: Terminal, statement: str, prompt: str = "reader@") -> str:
     """Return what KVQL's shell shows between a statement and the next prompt."""
     prompts = shell.text().count(prompt)
     shell.keys(f"{statement}\r")
-    return shell.wait_for(prompt, prompts + 1).split(prompt)[prompts].partition(";")[2]
+    shown = shell.wait_for(prompt, prompts + 1).split(prompt)[prompts].partition(";")[2]
+    return shown[: shown.rfind("\n") + 1]  # the next prompt begins with the name of the store
 
 
 @pytest.mark.long

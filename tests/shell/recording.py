@@ -10,6 +10,7 @@ A script has one entry on each line. Lines with these first words do something e
 
 from __future__ import annotations
 
+import re
 from pathlib import Path
 from typing import Any
 
@@ -68,6 +69,7 @@ class FirstShell(Terminal):
 def play(t: Terminal, script: str, other: Any) -> None:
     """Type the lines of a script."""
     prompts, running, before = 1, False, ""
+    prompt = "\n" + re.search(r"^.*ann@", t.wait_for("ann@main >").rpartition("\n")[2])[0]
     for line in script.splitlines():
         command, _, rest = line.partition(" ")
         if command == "!wait":
@@ -75,7 +77,7 @@ def play(t: Terminal, script: str, other: Any) -> None:
             running = True
             continue
         if not running:
-            t.wait_for("\nann@", prompts)
+            t.wait_for(prompt, prompts)
         if command in ("!other", "!first"):
             other.execute(rest)
             continue
@@ -84,4 +86,4 @@ def play(t: Terminal, script: str, other: Any) -> None:
         t.keys(keys)
         prompts += 0 if running else keys.count("\r")
         running = False
-    t.wait_for("\nann@", prompts)
+    t.wait_for(prompt, prompts)

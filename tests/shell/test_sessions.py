@@ -56,11 +56,15 @@ def test_session(
     if "!other " in text:
         server = request.getfixturevalue("server")
         other = on_server(server)
-        arguments = [f"kvql://ann@localhost:{server.port}/main", *server.options]
+        # the target has a name, because the prompt would otherwise show a port that differs from run to run
+        config = tmp_path / ".config/kvql/config.toml"
+        config.parent.mkdir(parents=True)
+        config.write_text(f'[targets]\nprod = "kvql://ann@localhost:{server.port}/main"\n')
+        arguments = ["@prod", *server.options]
     else:
         arguments = request.getfixturevalue("old_store")
     env = environ(LOGNAME="ann", PAGER="cat", KVQL_PASSWORD=PASSWORD)
-    begin = "ann@main >"
+    begin = f"{arguments[0].lstrip('@./')} ann@main >"
     if "!first " in text:
         other = FirstShell(arguments, env, tmp_path, forks=True)
         other.wait_for(begin)

@@ -122,16 +122,21 @@ class Shell:
         self.say('type "help" for help, Ctrl-D to leave')
 
     def prompt(self) -> str:
-        """Return the text of the prompt, such as ``ann@shop > ``.
+        """Return the text of the prompt, such as ``prod ann@shop > ``: the store, the user and the namespace.
 
         In a transaction, a ``*`` stands before the ``>``. If the transaction has failed, it is a ``!``.
         """
+        from kvql_shell.store_label import store_label
+
         client = self.session.client
-        if label := self.session.access.target.parsed.label:
-            return f"{client.namespace}{label} > "
+        target = self.session.access.target
+        store = store_label(target, None if self.session.file is None else self.session.file.path)
+        start = f"{screen.safe(store)} " if store else ""
+        if label := target.parsed.label:
+            return f"{start}{client.namespace}{label} > "
         mark = {"open": "*", "failed": "!"}.get(client.transaction_state, "")
         namespace = f"@{client.namespace}" if client.namespace else ""
-        return f"{screen.safe(client.user or 'kvql')}{namespace}{mark} > "
+        return f"{start}{screen.safe(client.user or 'kvql')}{namespace}{mark} > "
 
     def farewell(self) -> None:
         """Warn the user if a transaction is open, because it is rolled back when the shell ends."""

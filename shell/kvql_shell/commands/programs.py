@@ -53,9 +53,8 @@ def started(command: str, output: Output) -> Iterator[Output]:
     try:
         # a program such as ``head`` may end before it has read everything; this is no error
         with suppress(BrokenPipeError):
-            yield replace(
-                output, out=stream, form=form, style=replace(output.style, color=False), pager=None, results=None
-            )
+            style = replace(output.style, color=False)
+            yield replace(output, out=stream, form=form, style=style, pager=None, results=None, kept_by=output.results)
         with suppress(BrokenPipeError):
             stream.close()
     finally:

@@ -52,6 +52,8 @@ class Output:
     pager: str | None = None
     results: Results | None = None
     """Shows results at a prompt, as much as fits on the screen. If it is None, results are written whole."""
+    kept_by: Results | None = None
+    """Keeps the last result for ``\\last`` if results go from a prompt to a program or a file."""
     terminal: Output | None = None
     """Gets the messages if ``out`` is a file that the command ``\\o`` has opened."""
     has_told_formulas: bool = False
@@ -139,6 +141,8 @@ class Output:
                 from kvql_shell.display.summaries import until_summary
 
                 rows = until_summary(rows, result)
+            if self.kept_by is not None:
+                rows = self.kept_by.keep(names, rows, foot, declared, naming)
             if self.results is not None:
                 if isinstance(statement, ast.DryRun) and self.form is Format.TABLE:
                     from kvql_shell.render import expiry

@@ -102,6 +102,13 @@ class Results:
     def __init__(self) -> None:
         self.recent: Recent | None = None
 
+    def keep(
+        self, names: Sequence[str], rows: Iterable[Row], foot: str, declared: Sequence[str], naming: Naming | None
+    ) -> Recent:
+        """Make this the last result. Its rows are kept while the caller iterates over the returned object."""
+        self.recent = Recent(names, foot, rows, declared, naming)
+        return self.recent
+
     def show(
         self,
         output: Output,
@@ -120,7 +127,7 @@ class Results:
         from kvql_shell.display.pager import Pager
         from kvql_shell.render.excerpt import ROWS_MAX, Excerpt, excerpt, write_whole
 
-        recent = self.recent = Recent(names, foot, rows, declared, naming)
+        recent = self.keep(names, rows, foot, declared, naming)
         rows = output.shown(declared, recent, output.form)
         columns = screen_columns(output.out)
         if columns is None or output.form not in PEOPLE:

@@ -10,7 +10,7 @@ import logging
 import threading
 import time
 from collections.abc import Callable, Iterable, Sequence
-from concurrent.futures import Future, ThreadPoolExecutor
+from concurrent.futures import CancelledError, Future, ThreadPoolExecutor
 from concurrent.futures import TimeoutError as NotYet
 from typing import TYPE_CHECKING, Any, Final
 
@@ -26,6 +26,7 @@ if TYPE_CHECKING:
 WAIT_S: Final = 0.05
 _FIRST_WAIT_S: Final = 2.0
 """The first statement of each kind takes longer: it may have to connect, and to import its code."""
+_TIMEOUT_S: Final = 5.0
 _FRESH_S: Final = 5.0
 _FIELDS_FRESH_S: Final = 60.0
 """Fields are kept longer than names, because to find them the server reads a sample of the pairs."""
@@ -49,7 +50,7 @@ class ServerNames:
 
     ``open_client`` opens a connection when the first name is needed. ``namespace`` returns the namespace that the user
     works in. The methods usually wait ``WAIT_S`` seconds for the server. Then they return the names in the cache,
-    which may be old or missing.
+    which may be old or missing. ``take_missed`` tells when to ask again.
     """
 
     def __init__(self, open_client: Callable[[], Any], namespace: Callable[[], str | None]) -> None:
@@ -62,6 +63,9 @@ class ServerNames:
         self._lock = threading.Lock()
         self._known: dict[tuple[str, str], tuple[float, list[Any]]] = {}
         self._asked: dict[tuple[str, str], Future[list[Any]]] = {}
+        self._missed: set[Future[list[Any]]] = set()
+        self._newest_keys = ("", "")
+        """The namespace and the prefix for which keys were last requested."""
         self._kinds: set[type] = set()
         self._thread: ThreadPoolExecutor | None = None
 
@@ -85,6 +89,12 @@ class ServerNames:
         namespace = namespace or self._namespace()
         if not namespace:
             return []
+        with self._lock:
+            # on a slow line, the requests for the letters typed before would delay the one that matters
+            earlier = self._asked.get(self._newest_keys)
+            if earlier is not None and self._newest_keys != (namespace, prefix) and earlier.cancel():
+                del self._asked[self._newest_keys]
+            self._newest_keys = (namespace, prefix)
         pattern = ast.Literal(prefix.replace("\\", "\\\\").replace("%", "\\%").replace("_", "\\_") + "%")
         limit = ast.Literal(_KEYS_MAX)
         return self._get((namespace, prefix), ast.ShowKeys(ast.Name(namespace), pattern, limit))
@@ -120,6 +130,12 @@ class ServerNames:
             return []
         return self._get((table, "\0foreign keys"), ast.Describe(ast.Name(table)), links_in)
 
+    def take_missed(self) -> list[Future[list[Any]]]:
+        """Return the requests whose answers came too late for a method, since the last call of this one."""
+        with self._lock:
+            missed, self._missed = self._missed, set()
+        return list(missed)
+
     def forget(self) -> None:
         """Forget all names, but not the fields. Call this after a statement that may have created or removed names."""
         with self._lock:
@@ -151,7 +167,11 @@ class ServerNames:
             self._kinds.add(type(statement))
         try:
             return asked.result(wait_s)
-        except NotYet:
+        except (NotYet, CancelledError):
+            with self._lock:
+                if len(self._missed) >= _CACHE_MAX:  # the language server never takes them
+                    self._missed.clear()
+                self._missed.add(asked)
             return known
 
     def _ask(self, what: tuple[str, str], statement: ast.Statement, read: Callable[[Any], list[Any]]) -> list[Any]:
@@ -159,7 +179,7 @@ class ServerNames:
         try:
             if self._client is None:
                 self._client = self._open()
-            result = self._client.run(statement, timeout=2.0)
+            result = self._client.run(statement, timeout=_TIMEOUT_S)
             found = read(result.rows)
         except Error as e:
             # ignore the error: the prompt works without completion, and the next statement reports a broken connection

@@ -15,7 +15,6 @@ from prompt_toolkit import PromptSession
 from prompt_toolkit.application import get_app, run_in_terminal
 from prompt_toolkit.auto_suggest import AutoSuggestFromHistory, Suggestion
 from prompt_toolkit.buffer import Buffer
-from prompt_toolkit.completion import ThreadedCompleter
 from prompt_toolkit.cursor_shapes import ModalCursorShapeConfig
 from prompt_toolkit.document import Document
 from prompt_toolkit.enums import EditingMode
@@ -37,6 +36,7 @@ from kvql_shell.prompt import guide, key_bindings
 from kvql_shell.prompt.completion import KvqlCompleter, Names
 from kvql_shell.prompt.highlight import STYLE, Highlighter
 from kvql_shell.prompt.history import History, history_path
+from kvql_shell.prompt.late_completion import LateCompleter
 from kvql_shell.prompt.names import ServerNames
 from kvql_shell.scripts.questions import ANSWERS, QUIET_S
 
@@ -102,10 +102,11 @@ def _report(prompt: PromptSession[str], output: Output, details: dict[str, Any])
 
 def make_prompt(shell: Shell, names: Names, history: BaseHistory, **streams: Any) -> PromptSession[str]:
     """Create the editor of the prompt. Tests pass prompt_toolkit's ``input`` and ``output`` as ``streams``."""
+    take_missed = names.take_missed if isinstance(names, ServerNames) else list
     prompt: PromptSession[str] = PromptSession(
         lexer=Highlighter(),
         style=STYLE,
-        completer=ThreadedCompleter(KvqlCompleter(names)),
+        completer=LateCompleter(KvqlCompleter(names), take_missed),
         # if Tab follows at once, it must find no unfinished menu: it would only select the first completion
         complete_while_typing=Condition(lambda: not get_app().key_processor.input_queue),
         auto_suggest=Suggestions(shell),

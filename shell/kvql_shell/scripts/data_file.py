@@ -58,7 +58,8 @@ class Opened:
 
     def __init__(self, path: str, client: Client, output: Output, *, is_script: bool = False) -> None:
         """Read the file, and print the notices about it. Raise ``Misuse`` if it is not a data file."""
-        self._path, self._client = path, client
+        self.path = path
+        self._client = client
         self._file: DataFile | None = None
         self._times: dict[str, TimeForm] = {}
         self._columns: list[str] = []
@@ -109,7 +110,7 @@ class Opened:
 
             file.close()
             return None, import_file(host, statement, is_opening=True).result
-        self._file, rows = file, Input(safe(self._path), file.names, file.pieces)
+        self._file, rows = file, Input(safe(self.path), file.names, file.pieces)
         rows.message.namespace = self._client.namespace
         rows.lend()
         return rows, Result(row_count=file.count, notices=file.notices)
@@ -123,13 +124,13 @@ class Opened:
         try:
             form = formats.of_source(source, statement, None, False)
         except Error as e:
-            if e.sqlstate != errors.INVALID or formats.by_ending(self._path):
+            if e.sqlstate != errors.INVALID or formats.by_ending(self.path):
                 raise
             if formats.is_named_like_settings(source):
                 raise Misuse(f"{e.message}; convert it to JSON") from None
             form = formats.KVQL
         if form == formats.KVQL:
-            raise Misuse(f"{self._path} is a file; to run its statements: kvql run {self._path} TARGET")
+            raise Misuse(f"{self.path} is a file; to run its statements: kvql run {self.path} TARGET")
         return form
 
     def _options_hint(self, hints: list[str | None]) -> str | None:
@@ -137,7 +138,7 @@ class Opened:
         if not any(re.search(r"\b(WITH|KEY|FORMAT)\b", hint or "") for hint in hints):
             return None
         needs_import = any("KEY" in (hint or "") for hint in hints)
-        file = f"FROM {quote(self._path)} WITH (…)"
+        file = f"FROM {quote(self.path)} WITH (…)"
         statement = f"IMPORT {file}; SELECT …" if needs_import else f"SELECT … {file}"
         shown = shlex.quote(statement) if re.search(r'["$`\\!]', statement) else f'"{statement}"'
         return f"options belong to IMPORT and FROM: kvql :memory: -c {shown}"
@@ -150,10 +151,10 @@ class Opened:
         if (
             self._revision > max(before, self.store.revision) and self._stamp == self._stamp_now()
         ):  # EXPORT may have replaced the file
-            output.info(f"NOTICE: the change is only in memory, and {self._path} is unchanged; EXPORT writes a file")
+            output.info(f"NOTICE: the change is only in memory, and {self.path} is unchanged; EXPORT writes a file")
 
     def _revision_now(self) -> int:
         return self._client.run(ast.ShowNamespaces()).revision
 
     def _stamp_now(self) -> int | None:
-        return os.stat(self._path).st_mtime_ns if os.path.exists(self._path) else None
+        return os.stat(self.path).st_mtime_ns if os.path.exists(self.path) else None

@@ -233,3 +233,15 @@ def test_watch_repeats_a_query(terminal: Open) -> None:
     t.wait_for("write the number of seconds between two runs: \\watch 2")
     t.keys("HAS a\r")
     t.wait_for("false")
+
+
+@pytest.mark.long
+def test_last_shows_a_result_that_went_to_a_program_or_a_file(terminal: Open) -> None:
+    t = terminal(":memory:")
+    t.wait_for("@main >")
+    t.keys("SELECT 1 AS first;\rSELECT 20 + 2 AS piped \\| cat\r")
+    t.wait_for("@main >", times=3)
+    t.keys("\\last csv\r")
+    t.wait_for("\npiped\n22\n")
+    t.keys("\\o out.txt\rSELECT 30 + 3 AS saved;\r\\last csv\r")
+    t.wait_for("\nsaved\n33\n")
