@@ -185,7 +185,10 @@ def make_certs(hosts: tuple[str, ...], out: str, renew: bool, authority: str | N
         if renew or authority is not None:
             _renew(folder, hosts, None if authority is None else Path(authority).absolute())
             return
+        are_first = certs.are_missing(folder)
         made = certs.make(folder, hosts or ("localhost",), force=force)
+        if made and are_first:
+            (folder / certs.UNUSED).touch()
     except (certs.CertificateError, OSError) as e:
         fail(str(e), 1)
     if not made:

@@ -57,6 +57,7 @@ async def make_users(engine: Any, settings: Settings, port: int) -> None:
         made, at = await _first_start(engine, settings, tls=port >= 0 and not settings.plain_text)
         created, revision = created + made, max(revision, at)
     await engine.synced(revision)
+    certs.mark_as_used(Path(settings.certs))
     for name in created:
         audit.event("create_user", "ok", actor="kvql-server", what=name)
     if not await users.listing(engine):

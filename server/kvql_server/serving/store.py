@@ -103,7 +103,7 @@ def _before_creation(settings: Settings, is_server: bool) -> None:
     if not is_server:
         # A command has no log, so Python prints this on stderr.
         _LOG.warning("creating a new store in %s; to use an existing one, name it with --data or --engine", place)
-    elif certs.are_missing(Path(settings.certs)):
+    elif certs.are_missing(Path(settings.certs)) or certs.are_unused(Path(settings.certs)):
         _LOG.info("creating a new store in %s", place)
     else:
         _LOG.warning(

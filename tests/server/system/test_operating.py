@@ -187,3 +187,13 @@ def test_a_frozen_client_loses_its_locks(started):
                 assert connection.execute(locking).fetchall() == [(1,)]
             finally:
                 client.kill()
+
+
+@pytest.mark.long
+def test_certificates_made_before_the_first_start_cause_no_warning(tmp_path, started):
+    assert run(tmp_path, "certs", "--out", "certs").returncode == 0
+    server = started()
+    assert "INFO kvql.server creating a new store" in server.logs[-1].read_text()
+    server.stop()
+    shutil.rmtree(server.data)
+    assert "WARNING kvql.server creating a new, empty store" in started().logs[-1].read_text()
