@@ -45,7 +45,15 @@ def opened(path: str, output: Output, *, stays_open: bool = False) -> Output:
     out = io.TextIOWrapper(file, encoding="utf-8", errors="backslashreplace", newline="")
     form, style = format_of(path) or output.form, Style(header=output.style.header, formulas=Formulas(escapes=True))
     return replace(
-        output, out=out, form=form, style=style, pager=None, results=None, kept_by=output.results, terminal=output, has_told_formulas=False
+        output,
+        out=out,
+        form=form,
+        style=style,
+        pager=None,
+        results=None,
+        kept_by=output.results,
+        terminal=output,
+        has_told_formulas=False,
     )
 
 

@@ -138,7 +138,7 @@ def _add_tab(keys: KeyBindings) -> None:
     async def _(event: KeyPressEvent) -> None:
         """Complete the word as soon as the menu is there. prompt_toolkit would ignore the key."""
         document = event.current_buffer.document
-        while menu_is_loading():
+        while menu_is_loading():  # noqa: ASYNC110 - no event marks each way in which the loading ends
             await asyncio.sleep(POLL_S)
         if event.current_buffer.document == document:
             generate_completions(event)

@@ -63,7 +63,7 @@ EMACS = {
 }
 VI = {
     "commands: Enter": (["SELECT 12", ESCAPE, "0", ENTER], "SELECT 12"),
-    "commands: Enter without ;": (["DELETE FROM t WHERE a = 12", ESCAPE, ENTER, ";", ENTER], "DELETE FROM t WHERE a = 12\n;"),
+    "commands: Enter without ;": (["DELETE FROM ab", ESCAPE, ENTER, ";", ENTER], "DELETE FROM ab\n;"),
     "commands: Ctrl-O": (["SELECT 12", ESCAPE, "0", LINE_BREAK, "+ 3", ENTER], "SELECT 12\n+ 3"),
     "commands: Up": ([ESCAPE, "0", UP, ENTER], HISTORY[3]),
     "commands: search": ([ESCAPE, "/400", ENTER, ENTER], HISTORY[1]),
