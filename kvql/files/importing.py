@@ -22,7 +22,7 @@ from kvql.files.rejected import Rejected
 from kvql.files.source import Source
 from kvql.files.target import GENERATED_DIGITS, Target
 from kvql.files.writes import Statement, Writer
-from kvql.language.names import KEY, counted, listed, quoted, sql_table
+from kvql.language.names import KEY, counted, listed, new_namespace_notice, quoted, sql_table, suggesting
 from kvql.result import Result, ResultColumn
 from kvql.values import Json, Type, display, literal, quote, type_of
 from kvql.values.differences import ABSENT
@@ -48,7 +48,8 @@ def import_file(host: Host, statement: ast.Import, *, dry_run: bool = False, is_
             session.namespace = statement.namespace.text
         with source:
             work = _Import(host, statement, chosen, source, dry_run=dry_run, is_opening=is_opening)
-            return work.preview() if dry_run else work.run()
+            with work.suggesting_namespace():
+                return work.preview() if dry_run else work.run()
     except OSError as e:
         raise errors.error(errors.NO_SUCH_FILE, f"{e.filename or source.name}: {e.strerror}") from None
     finally:
@@ -120,6 +121,20 @@ class _Import:
     @property
     def generates_keys(self) -> bool:
         return self._keys.are_generated and not self._target.found.table.keyed
+
+    @contextmanager
+    def suggesting_namespace(self) -> Iterator[None]:
+        """Name the existing namespace that resembles a new one: in a notice, or in the hint if the block fails."""
+        meant = None if self._is_opening else self._target.meant
+        if meant is None:
+            yield
+            return
+        self._findings.note(*new_namespace_notice(self._target.name, meant))
+        try:
+            yield
+        except Error as e:
+            e.hint = suggesting(meant, e.hint)
+            raise
 
     # ── the stages ────────────────────────────────────────────────────────────────────────────────────────────────
 

@@ -12,7 +12,7 @@ from kvql.files.definition import Definition
 from kvql.files.host import Session
 from kvql.files.pages import Findings
 from kvql.language.dialects import KVQL
-from kvql.language.names import TABLE_NAME, sql_table
+from kvql.language.names import TABLE_NAME, likely_meant, sql_table
 from kvql.node import found
 from kvql.values import display
 from kvql.values.sql_types import TYPE_NAMES
@@ -38,7 +38,8 @@ class Target:
         if not name:
             session.run("COUNT")  # the server says that no namespace is in use
         self._node = ast.Name(name)
-        self.exists = any(row[0] == name for row in list(session.run(ast.ShowNamespaces()).rows))
+        names = [row[0] for row in session.run(ast.ShowNamespaces()).rows]
+        self.exists = name in names
         if must_exist and not self.exists:
             kinds = {row[0] for row in session.run(ast.Describe(self._node)).rows}  # its error suggests a similar name
             if "view" in kinds:
@@ -46,6 +47,8 @@ class Target:
             self.exists = "field" in kinds  # SHOW NAMESPACES leaves out temporary tables
         if not (self.exists or re.fullmatch(TABLE_NAME, name)):
             session.run(ast.Use(self._node))  # only for its error: the server would remember a valid name
+        self.meant = None if self.exists or name == "main" else likely_meant(name, names)
+        """The existing namespace that the user may have meant, if this one is new."""
         self.found = Definition.of_namespace(session, self._node, None) if self.exists else Definition()
         self.declared = {field: _read_as(kind) for field, kind in self.found.fields.items()}
         self.is_table = self.found.hides_pair or bool(self.found.table.constraints or self.found.table.sequences)

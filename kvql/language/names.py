@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+import re
+from collections.abc import Iterable, Sequence
 from typing import Final
 
 from kvql.support.patterns import lazy_pattern
@@ -201,6 +202,56 @@ def is_slip(name: str, known: str) -> bool:
         return False
     is_one_letter = typed[1:] in (meant, meant[1:]) or typed == meant[1:]
     return is_one_letter or (typed[1::-1] == meant[:2] and typed[2:] == meant[2:])
+
+
+def likely_meant(name: str, known: Iterable[str]) -> str | None:
+    """Return the existing name of which the new ``name`` is probably a misspelling, or None.
+
+    This is stricter than ``nearest``, because the new name may well be intended. Names that form a series, such as
+    ``logs_2026`` and ``logs_2027``, or ``orders_eu`` and ``orders_us``, are no misspellings.
+    """
+    typed = name.lower()
+    candidates = {
+        one.lower(): one
+        for one in known
+        if one != name and abs(len(one) - len(name)) <= 2 and not _are_series(name, one)
+    }
+    if typed in candidates:
+        return candidates[typed]
+    for lower, one in candidates.items():
+        if is_slip(typed, lower):
+            return one
+    # a long name may have two errors, unless only its ending differs, as in customers and customersold
+    long = [one for one in candidates if one[0] == typed[0] and len(one) >= 7 and not typed.startswith(one[:-2])]
+    if not long:
+        return None
+    from difflib import get_close_matches
+
+    return next((candidates[one] for one in get_close_matches(typed, long, 1, 0.85)), None)
+
+
+def _are_series(one: str, other: str) -> bool:
+    """Return whether two names differ in a number, or only in a short word such as a region or a month."""
+    if re.findall(r"\d+", one) != re.findall(r"\d+", other):
+        return True
+    words, others = (re.findall(r"[A-Z]+(?![a-z])|[A-Z]?[^\WA-Z\d_]+|\d+", name) for name in (one, other))
+    if len(words) != len(others) or len(words) < 2:
+        return False
+    different = [max(len(a), len(b)) for a, b in zip(words, others, strict=True) if a.lower() != b.lower()]
+    return bool(different) and max(different) <= 3
+
+
+def new_namespace_notice(name: str, meant: str) -> tuple[str, str]:
+    """Return the message and the hint for a write that creates the namespace ``name``, which resembles ``meant``."""
+    return f"namespace {name} did not exist, so this statement creates it", f"did you mean {meant}?"
+
+
+def suggesting(meant: str, hint: str | None) -> str:
+    """Return the hint for a failed write to a namespace that does not exist, and whose name resembles ``meant``."""
+    question = f"did you mean {meant}?"
+    if not hint:
+        return f"the namespace does not exist yet; {question}"
+    return hint if question in hint else f"{question} if not, {hint}"
 
 
 def counted(number: int, noun: str) -> str:

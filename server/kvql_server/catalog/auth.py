@@ -20,7 +20,7 @@ from msgspec import Struct
 from kvql import errors
 from kvql.errors import Error
 from kvql.language.full_names import is_temporary, schema_of
-from kvql.language.names import is_data_file, nearest, short, sql_name, sql_table
+from kvql.language.names import is_data_file, likely_meant, nearest, short, sql_name, sql_table, suggesting
 from kvql.support.recent import Recent
 from kvql.support.records import NamedTuple
 from kvql.v1 import kvql_pb2 as pb
@@ -509,6 +509,20 @@ class Access:
         )
         return nearest(name, names)
 
+    async def misspelt(self, transaction: Transaction, principal: Principal, name: str) -> str | None:
+        """Return the namespace that the user probably means by the new ``name``, of those that the user may see."""
+        if name == self._start_namespace:  # the user has not typed this name
+            return None
+        subject = await self.subject(transaction, principal)
+
+        def is_shown(record: Namespace) -> bool:
+            return rights_on(subject, record).right > 0
+
+        names = await self.catalog.names(transaction, is_shown, _LOOKED_AT_MAX)
+        if len(names) == _LOOKED_AT_MAX:  # there are more, so add those that begin alike
+            names += await self.catalog.names(transaction, is_shown, _LOOKED_AT_MAX, prefix=name[:2])
+        return likely_meant(name, names)
+
     async def writable(
         self,
         transaction: Transaction,
@@ -542,9 +556,24 @@ class Access:
                 return record, False
             if rights.right:
                 raise lacking(name, record, principal.name, right)
+        if not is_table and (must_exist or "." in name):
+            raise await self.no_such(transaction, principal, name)
+        try:
+            await self._check_creation(transaction, subject, name, is_table=is_table, is_taken=record is not None)
+        except Error as e:
+            if right > READ and not is_table and (meant := await self.misspelt(transaction, principal, name)):
+                e.hint = suggesting(meant, e.hint)
+            raise
+        options = {**self.new_options, "keys": "text"} if principal.text_keys else self.new_options
+        record = await self.catalog.new(transaction, name, principal.name, options, subject.id)
+        transaction.open(name, record.storage_of(name), None, record.conversion)
+        return record, True
+
+    async def _check_creation(
+        self, transaction: Transaction, subject: Subject, name: str, *, is_table: bool, is_taken: bool
+    ) -> None:
+        """Raise an error unless the user may create a namespace or table with this name."""
         if not is_table:
-            if must_exist or "." in name:
-                raise await self.no_such(transaction, principal, name)
             rules.check_namespace(name)
         if "." in name:
             from kvql_server.catalog import schemas
@@ -553,13 +582,9 @@ class Access:
         elif not self.may_create(subject):
             who = "users with the role gateway cannot" if subject.is_gateway else "on this server only administrators"
             raise refused(name, f"{who} create namespaces")
-        if record is not None:
+        if is_taken:
             hint = "the name is taken; ask its owner for a GRANT, or choose another name"
             raise refused(name, hint, "table" if is_table else "namespace")
-        options = {**self.new_options, "keys": "text"} if principal.text_keys else self.new_options
-        record = await self.catalog.new(transaction, name, principal.name, options, subject.id)
-        transaction.open(name, record.storage_of(name), None, record.conversion)
-        return record, True
 
 
 def _rights_changed(name: str) -> Error:

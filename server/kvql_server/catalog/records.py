@@ -702,12 +702,17 @@ class Catalog:
         return await self._all(transaction, DROPPED, Dropped)
 
     async def names(
-        self, transaction: Transaction, shown: Callable[[Namespace], bool], most: int, pause: Pause = at_once
+        self,
+        transaction: Transaction,
+        shown: Callable[[Namespace], bool],
+        most: int,
+        pause: Pause = at_once,
+        prefix: str = "",
     ) -> list[str]:
         """Return at most ``most`` names of namespaces for whose records ``shown`` returns true. The transaction can
         commit even if another request changes these namespaces meanwhile."""
         out: list[str] = []
-        async for page in transaction.look(SYSTEM_NAMESPACE, NAMESPACE, prefix_end(NAMESPACE)):
+        async for page in transaction.look(SYSTEM_NAMESPACE, NAMESPACE + prefix, prefix_end(NAMESPACE + prefix)):
             await pause()
             for key, entry in page:
                 record = self._decode(key, entry, Namespace)

@@ -332,7 +332,9 @@ class Collection:
         record = self._record
         is_hash = self.kind == HASH
         if record is None or not record.has_collections or (is_hash and not record.has_large_hashes):
-            record, _ = await call.access.writable(transaction, call.principal, self.namespace)
+            record, is_new = await call.access.writable(transaction, call.principal, self.namespace)
+            if is_new:
+                await call.note_new_namespace(transaction, self.namespace)
             check_creation(transaction, call, self.namespace, record)
             record = self._record = replace(
                 record, has_collections=True, has_large_hashes=is_hash or record.has_large_hashes

@@ -12,6 +12,7 @@ from kvql import errors
 from kvql.errors import Error
 from kvql.language.dialects import dialect_of
 from kvql.language.full_names import TEMPORARY
+from kvql.language.names import suggesting
 from kvql.protocol.commands import COMMANDS
 from kvql.result import Result
 from kvql.v1 import kvql_pb2 as pb
@@ -329,6 +330,10 @@ def _explained(error: Error, request: pb.Request, call: Call) -> Error:
     is_unhandled = error.sqlstate == errors.KEY_EXISTS and request.insert.HasField("on_conflict")
     if is_unhandled and error.hint and not dialect_of(request).conflicts_on_any_index:
         error.hint = f"{error.hint}; to handle this, name its columns after ON CONFLICT"
+    if call.meant_namespace is not None:
+        # the hint for an unknown column would explain how to create the misspelt table
+        advice = None if error.sqlstate == errors.UNKNOWN_COLUMN else error.hint
+        error.hint = suggesting(call.meant_namespace, advice)
     if peers.is_too_large(error):
         error.hint = on_demand.large_changes.hint_for(request) or error.hint
     return on_demand.execution.placed(error, call.places) if call.places else error

@@ -16,6 +16,7 @@ from msgspec import Struct
 from kvql import errors
 from kvql.errors import Error
 from kvql.language.dialects import Dialect, dialect_of
+from kvql.language.names import new_namespace_notice
 from kvql.protocol.codec import encode_rows
 from kvql.result import Notice, Result
 from kvql.support.records import NamedTuple
@@ -444,6 +445,8 @@ class Call(Struct, eq=False):
     """The client's request, if the server has made ``statement`` of it. Only this one may be shown to the user."""
     doubts: tuple[Notice, ...] = ()
     """The notices about the names in the statement. The executor adds them to its result."""
+    meant_namespace: str | None = None
+    """The existing namespace whose name resembles that of a namespace which the statement creates."""
     records_reads: bool = False
     """Whether the statement is a write or a part of one, so that the commit keeps the paths that its plans read."""
 
@@ -489,6 +492,14 @@ class Call(Struct, eq=False):
         if not name:
             raise errors.error(errors.NO_SUCH_NAMESPACE, "no namespace in use", hint="choose one first: USE shop")
         return name
+
+    async def note_new_namespace(self, transaction: Transaction, name: str) -> None:
+        """Call this when a write creates a namespace. If the name is probably misspelt, as in ``INSERT INTO custmers``,
+        the executor names the existing one: in a notice, or in the hint if the write fails."""
+        meant = await self.access.misspelt(transaction, self.principal, name)
+        if meant is not None and self.meant_namespace is None:  # a retry comes here again
+            self.meant_namespace = meant
+            self.doubts += (Notice(*new_namespace_notice(name, meant)),)
 
     def other(self, request: pb.Request, lane: Lane, principal: Principal, work: Work) -> Call:
         """Return a call for another request to the same store."""

@@ -57,6 +57,8 @@ async def _insert(transaction: Transaction, call: Call, source: SourceOf) -> Res
         new and not call.dialect.insert_creates_namespaces and namespace != call.request.namespace
     ):  # probably a misspelt table
         raise await call.access.no_such(transaction, call.principal, namespace)
+    if new:
+        await call.note_new_namespace(transaction, namespace)
     if command.separate_rows and command.resolution == "REPLACE" and _replaces_related_rows(record):
         raise _not_together()
     transaction.will_read(("value", "key.ttl"))

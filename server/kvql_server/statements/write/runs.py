@@ -288,5 +288,7 @@ async def granted(transaction: Transaction, call: Call, run: Run, namespace: str
     record, new = await call.access.writable(
         transaction, call.principal, namespace, must_exist=call.request.needs_namespace
     )
+    if new:
+        await call.note_new_namespace(transaction, namespace)
     run.ttl_ms = run.ttl_ms or record.options.get(DEFAULT_TTL, 0)
     return record, new

@@ -68,7 +68,9 @@ async def insert(transaction: Transaction, call: Call) -> Result:
     if command.ttl_ms:
         rules.check_ttl(command.ttl_ms)
     namespace = call.namespace(command.namespace)
-    await call.access.writable(transaction, call.principal, namespace)
+    _, is_new = await call.access.writable(transaction, call.principal, namespace)
+    if is_new:
+        await call.note_new_namespace(transaction, namespace)
     columns = _columns(command)
     stages: list[Stage] = []
     notices: list[Notice] = []
