@@ -116,6 +116,8 @@ class Facts(TypedDict, total=False):
     """The name of the parameter that has no value."""
     is_large_commit: bool
     """Whether a commit was refused for its size, so that smaller ones can succeed."""
+    is_misread: bool
+    """Whether the grammar has accepted a keyword as a name, so that the real syntax error is just before it."""
     is_translated: bool
     """Whether ``kvql.hints`` has replaced the hint."""
     retry_after_s: int

@@ -15,7 +15,8 @@ How a text becomes a tree, in the order of control flow:
 6. ``checks`` checks what a grammar cannot express: length, depth, and where a subquery is allowed.
 
 If a statement has a syntax error, ``trace`` parses it again, and records the words before the error. From this record,
-``explain`` and ``hints`` make the error message. ``assist`` uses it for colours and completion in editors.
+``explain`` and ``hints`` make the error message, with the help of ``repair`` and ``open_quotes``. ``assist`` uses it
+for colours and completion in editors.
 
 Positions count characters (code points). ``parse`` counts them from the start of the whole text, and ``parse_script``
 from the start of each statement. An error contains the text in which its position counts (``Error.source``).

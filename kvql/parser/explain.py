@@ -15,6 +15,7 @@ from kvql.parser import hints
 from kvql.parser.hints import Mistake
 from kvql.parser.loop import Check
 from kvql.parser.matching import known
+from kvql.parser.open_quotes import runaway_quote
 from kvql.parser.tables import END, ROWS, scans_words
 from kvql.parser.trace import possible, trace
 from kvql.span import Span
@@ -26,17 +27,20 @@ def explain(text: str, start: int, check: Check | None = None, postgres: bool = 
 
     ``check`` is called from time to time. It raises an error if the caller no longer wants the result.
     """
-    seen = hints.misread(text, trace(text, start, check, postgres))
+    traced = trace(text, start, check, postgres)
+    if (opened := runaway_quote(text, traced)) is not None:
+        return _unterminated(text, opened, opened + 1)
+    seen = hints.misread(text, traced)
     at = seen.at
     if at >= len(text) or (text[at] == ";" and seen.term in (None, END)):
-        mistake = Mistake(text, at, at, seen, possible(seen.stack))
+        mistake = Mistake(text, at, at, seen, possible(seen.stack), postgres)
         message = "syntax error at end of input" if at >= len(text) else 'syntax error at or near ";"'
         return errors.error(errors.SYNTAX, message, hint=hints.at_end(mistake), span=_end_span(text, at))
     unclosed = _unclosed(text, at)
     if unclosed is not None:
         return unclosed
     end = _word_end(text, at, wide=not scans_words(ROWS[seen.stack[-1]]))
-    mistake = Mistake(text, at, end, seen, possible(seen.stack))
+    mistake = Mistake(text, at, end, seen, possible(seen.stack), postgres)
     refused = hints.refused_by_name(mistake)
     if postgres and mistake.word == "DATABASE" and len(seen.tokens) == 1:
         refused = f"{mistake.first()} {mistake.word} is not supported", "a store is one database; use CREATE SCHEMA"
@@ -50,6 +54,15 @@ def explain(text: str, start: int, check: Check | None = None, postgres: bool = 
     shown = shown if end - at <= 40 else shown[:37] + "..."
     shown = "".join(c if c.isprintable() else f"\\u{ord(c):04x}" for c in shown)
     return errors.error(errors.SYNTAX, f'syntax error at or near "{shown}"', hint=hints.near(mistake), span=span)
+
+
+def with_repair(error: Error, text: str, start: int, postgres: bool) -> Error:
+    """Give an error such as that of ``SELECT a, FROM t`` the hint of a repair. It arose while the tree was built."""
+    if error.facts.get("is_misread") and error.span is not None:
+        seen = trace(text[: error.span.start], start, None, postgres)
+        mistake = Mistake(text, error.span.start, error.span.end, seen, possible(seen.stack), postgres)
+        error.hint = hints.one_token(mistake) or error.hint
+    return error
 
 
 _USER_CHARACTERS: Final = 1000
@@ -98,18 +111,15 @@ def _unclosed(text: str, at: int) -> Error | None:
         return None
     if m["comment"]:
         return errors.error(errors.SYNTAX, "unterminated /* comment", hint="close it with */", span=Span(at, at + 2))
-    if m["name"]:
-        if text[at:].count('"') > 1:
-            return None
-        return errors.error(
-            errors.SYNTAX,
-            "unterminated quoted name",
-            hint='the name that starts here has no closing "',
-            span=Span(at, at + 1),
-        )
-    return errors.error(
-        errors.SYNTAX,
-        "unterminated quoted text",
-        hint="the text that starts here has no closing quote",
-        span=Span(at, at + len(m[0])),
-    )
+    if m["name"] and text.count('"', at) > 1:
+        return None
+    return _unterminated(text, at, m.end())
+
+
+def _unterminated(text: str, start: int, end: int) -> Error:
+    """Return the error for the opening quote from ``start`` to ``end``, which may have a prefix such as ``e``."""
+    if text[start] == '"':
+        message, hint = "unterminated quoted name", 'the name that starts here has no closing "'
+    else:
+        message, hint = "unterminated quoted text", "the text that starts here has no closing quote"
+    return errors.error(errors.SYNTAX, message, hint=hint, span=Span(start, end))

@@ -1,6 +1,7 @@
 """Find the hint for a syntax error: a sentence that tells the user how to correct the statement.
 
 Each kind of mistake has a function that recognises it. The functions for rare, specific mistakes are tried first.
+A single token that is missing, extra or wrong needs no function of its own, because the module ``repair`` finds it.
 """
 
 from __future__ import annotations
@@ -27,6 +28,7 @@ class Mistake(NamedTuple):
     end: int
     seen: Trace
     can: Possible
+    postgres: bool = False
 
     @property
     def piece(self) -> str:
@@ -212,7 +214,7 @@ def near(mistake: Mistake) -> str | None:
 
 def at_end(mistake: Mistake) -> str | None:
     """Return the hint for a statement that ends too early, such as ``PUT a`` without a value."""
-    known = _rights(mistake) or clauses.alias_of_write(mistake)
+    known = _rights(mistake) or clauses.alias_of_write(mistake) or one_token(mistake)
     if known is not None:
         return known if len(known) <= _HINT_MAX else None
     depth: list[str] = []
@@ -301,8 +303,6 @@ def _word_after_word(m: Mistake) -> str | None:
         if sum_ is not None:
             return f"to compute, use parentheses: ({sum_[1] or 'value'} {sum_[2]} {sum_[3]})"
         return "put a key or value with a space or a comma in single quotes"
-    if first in ("PUT", "UPSERT"):
-        return "separate pairs with a comma"
     if first in ("GET", "HAS", "DELETE") and m.word.upper() == "FROM":
         return f"choose the namespace with USE first, then write {first} with the keys only"
     if first == "RESTORE" and len(m.seen.tokens) == 2 and m.last()[1].upper() == "TABLE":
@@ -399,6 +399,30 @@ _CONNECTING: Final = frozenset(
 )  # fmt: skip
 
 
+def one_token(m: Mistake) -> str | None:
+    """Suggest inserting, deleting or replacing one token, if the statement then parses."""
+    # imported only here, because the editor loads this module for its colours
+    from kvql.parser import repair
+
+    guess = None if _json(m) else _did_you_mean(m)
+    found = repair.find(m, _spelling(m) if guess else None)
+    if found is None:
+        return None
+    if found.is_spelling:
+        return guess
+    kind, word = m.last()
+    if kind == "BAREWORD" and word.isalpha() and found.inserted == ",":
+        return f"{found.hint}; or put a key or value with spaces in single quotes"
+    return found.hint
+
+
+def _spelling(m: Mistake) -> str | None:
+    """Return the keyword that the refused word most likely stands for."""
+    known = [word for word in _NEIGHBOURS.get(m.word, ()) if word in m.can.keywords]
+    begun = [word for word in m.can.keywords if word.startswith(m.word)]
+    return next(iter(known or begun), None) or close(m.word, m.can.keywords)
+
+
 def _did_you_mean(m: Mistake) -> str | None:
     if not m.word or (m.first() in _STARTERS and "PUT" in m.can.keywords and m.word in _first_words()):
         return None
@@ -426,21 +450,6 @@ def _rights(m: Mistake) -> str | None:
 
 
 _ABOUT_RIGHTS: Final = frozenset({"GRANT", "REVOKE", "CREATE", "ALTER", "DROP", "SHOW", "CHECK"})
-
-
-def _alias(m: Mistake) -> str | None:
-    """Explain that a keyword needs AS before it to name a column, as in ``SELECT key end FROM ns``."""
-    if m.word and NAMES.index("LABEL") in m.can.others and re.match(r"\s*(,|FROM\b)", m.text[m.end :], re.IGNORECASE):
-        return f"to name a column write AS {m.piece}"
-    return None
-
-
-def _written_twice(m: Mistake) -> str | None:
-    """Explain that a keyword is written twice, as in ``WHERE WHERE a = 1``."""
-    word = m.last()[1].upper()
-    if word in _CONNECTING and m.last(2)[1].upper() == word:
-        return f"{word} is written twice"
-    return None
 
 
 _STARTERS: Final = {
@@ -482,10 +491,9 @@ def _unquoted_text(m: Mistake) -> str | None:
 
 
 def _general(m: Mistake) -> str | None:
-    unclosed = m.word in ("FROM", "WHERE") and _mark(")") in m.can.others
     if "PRIMARY KEY" in m.can.keywords and "DEFAULT" in m.can.keywords and not m.can.notions:
         return "expected NOT NULL, DEFAULT, a constraint or a comma"
-    return expected(m.can) or (f"expected ) before {m.word}" if unclosed else None)
+    return expected(m.can) or ("this bracket closes nothing" if m.piece == ")" and m.can.end else None)
 
 
 def expected(can: Possible) -> str | None:
@@ -587,10 +595,7 @@ _RULES: Final[tuple[Callable[[Mistake], str | None], ...]] = (
     _quoted_name,
     _unquoted_text,
     clauses.subquery_without_brackets,
-    _missing,
     _short_form_words,
-    _json,
-    _operators,
     _numbers,
     _quotes,
     clauses.item_of_list,
@@ -601,14 +606,16 @@ _RULES: Final[tuple[Callable[[Mistake], str | None], ...]] = (
     clauses.nested_query,
     clauses.join_in_write,
     clauses.other_systems,
-    _alias,
-    _did_you_mean,
     clauses.moment,
     clauses.alias_after_moment,
     clauses.parameter_after_in,
     clauses.nested_loop,
+    one_token,
+    _operators,
+    _missing,
+    _json,
+    _did_you_mean,
     _word_after_word,
-    _written_twice,
     _start,
     _general,
 )

@@ -283,11 +283,17 @@ def statements(text: str, check: Check | None = None, *, postgres: bool = False)
                 # the error may come from ``check`` and not from the text: then ``check`` raises it again here, without
                 # a position
                 check()
-            raise e.at(Span(at, _split(text, at).end), text) from None
+            raise _repaired(e, text, at, postgres).at(Span(at, _split(text, at).end), text) from None
         yield node
         if text.find("?", first, end) >= 0:
             places = checks.places(node, places)
         at = _blank(text, at_next).end()
+
+
+def _repaired(error: Error, text: str, start: int, postgres: bool) -> Error:
+    from kvql.parser.explain import with_repair
+
+    return with_repair(error, text, start, postgres)
 
 
 def parse_script(text: str) -> Iterator[Parsed]:
@@ -551,5 +557,5 @@ def parse_one(text: str, where: Span, *, postgres: bool = False, most: int = STA
 
         error = explain(text, 0, None, postgres)
     except Error as e:
-        error = e
+        error = _repaired(e, text, 0, postgres)
     return Parsed(None, error.at(Span(0, len(text)), text), where, text)

@@ -66,14 +66,17 @@ def skip(text: str, at: int) -> int:
     return _skip(text, at).end()
 
 
-def trace(text: str, at: int, check: Check | None = None, postgres: bool = False) -> Trace:
+def trace(
+    text: str, at: int, check: Check | None = None, postgres: bool = False, stack: list[int] | None = None
+) -> Trace:
     """Parse the statement at ``at``. Return its tokens and the parser's states, up to the first syntax error.
 
-    ``check`` is called from time to time. It raises an error if the caller no longer wants the result.
+    ``check`` is called from time to time. It raises an error if the caller no longer wants the result. With
+    ``stack``, continue in the middle of a statement, where the parser had these states.
     """
     tokens: list[Seen] = []
     unreadable: set[int] = set()
-    stack = [START_STATE + postgres]
+    stack = stack or [START_STATE + postgres]
     before = stack
     for _ in paced(check):
         state = stack[-1]

@@ -108,7 +108,7 @@ def labelled(expression: Expression, label: Name, *, span: Span) -> Item:
             f'syntax error at or near "{label.text[:40]}"',
             hint=f'{mistake} (as a name it stands in double quotes: "{last.parts[0]}")',
             span=label.span,
-        )
+        ).about(is_misread=True)
     return _item(expression, label, span)
 
 
