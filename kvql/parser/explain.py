@@ -16,7 +16,7 @@ from kvql.parser.hints import Mistake
 from kvql.parser.loop import Check
 from kvql.parser.matching import known
 from kvql.parser.open_quotes import runaway_quote
-from kvql.parser.tables import END, ROWS, scans_words
+from kvql.parser.tables import END, ROWS, START_STATE, scans_words
 from kvql.parser.trace import possible, trace
 from kvql.span import Span
 from kvql.support.redaction import mask
@@ -33,14 +33,14 @@ def explain(text: str, start: int, check: Check | None = None, postgres: bool = 
     seen = hints.misread(text, traced)
     at = seen.at
     if at >= len(text) or (text[at] == ";" and seen.term in (None, END)):
-        mistake = Mistake(text, at, at, seen, possible(seen.stack), postgres)
+        mistake = Mistake(text, at, at, seen, possible(seen.stack), START_STATE + postgres)
         message = "syntax error at end of input" if at >= len(text) else 'syntax error at or near ";"'
         return errors.error(errors.SYNTAX, message, hint=hints.at_end(mistake), span=_end_span(text, at))
     unclosed = _unclosed(text, at)
     if unclosed is not None:
         return unclosed
     end = _word_end(text, at, wide=not scans_words(ROWS[seen.stack[-1]]))
-    mistake = Mistake(text, at, end, seen, possible(seen.stack), postgres)
+    mistake = Mistake(text, at, end, seen, possible(seen.stack), START_STATE + postgres)
     refused = hints.refused_by_name(mistake)
     if postgres and mistake.word == "DATABASE" and len(seen.tokens) == 1:
         refused = f"{mistake.first()} {mistake.word} is not supported", "a store is one database; use CREATE SCHEMA"
@@ -60,7 +60,7 @@ def with_repair(error: Error, text: str, start: int, postgres: bool) -> Error:
     """Give an error such as that of ``SELECT a, FROM t`` the hint of a repair. It arose while the tree was built."""
     if error.facts.get("is_misread") and error.span is not None:
         seen = trace(text[: error.span.start], start, None, postgres)
-        mistake = Mistake(text, error.span.start, error.span.end, seen, possible(seen.stack), postgres)
+        mistake = Mistake(text, error.span.start, error.span.end, seen, possible(seen.stack), START_STATE + postgres)
         error.hint = hints.one_token(mistake) or error.hint
     return error
 

@@ -28,7 +28,8 @@ class Mistake(NamedTuple):
     end: int
     seen: Trace
     can: Possible
-    postgres: bool = False
+    first_state: int = START_STATE
+    """The state in which the parser began. It selects the rules by which the statement is read."""
 
     @property
     def piece(self) -> str:

@@ -14,7 +14,7 @@ from typing import Final
 
 from kvql.parser.trace import Trace
 
-_QUOTED: Final = re.compile(r"""[eExX]?(?P<quoted>'[^']*+(?:''[^']*+)*+'|"[^"]*+")""")
+_QUOTED: Final = re.compile(r"""[eExX]?(?P<quoted>'[^']*+(?:''[^']*+|(?!))*+'|"[^"]*+")""")
 """Matches a string or a quoted name, also with a prefix, as in ``e'text'``."""
 _OPEN_TO_END_OF_LINE: Final = re.compile(r"'[^'\n]*+\n")
 _BEFORE_OPENING: Final = re.compile(r"""(?:[^\s'"][ \t]++|[(\[{=,<>|:.]|\W[eExX])\Z""")

@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from kvql import ast
 from kvql.errors import Error
-from kvql.node import found
+from kvql.node import Node, found
 from kvql.parser import checks, loop
 from kvql.parser.scripts import extent
 from kvql.parser.spelling import close, distance
@@ -133,10 +133,10 @@ def find(mistake: Mistake, spelling: str | None = None) -> Repair | None:
         if best is not None and best[0] <= cost:
             break
         repaired = edit.applied(text, first, last)
-        tree = _parsed(repaired, mistake.postgres)
+        tree = _parsed(repaired, mistake.first_state)
         if tree is None:
             continue
-        tokens = trace(repaired, 0, None, mistake.postgres).tokens
+        tokens = trace(repaired, 0, stack=[mistake.first_state]).tokens
         if _is_misread(repaired, tokens, edit.start - first, edit.new):
             continue
         if edit.new == spelling and edit.start == mistake.start < edit.end:
@@ -160,7 +160,7 @@ def _ranked(mistake: Mistake, pieces: list[str], last: int, spelling: str | None
     resumed = max(0, len(tokens) - _SIGNS_BACK - 2)
     while resumed < len(tokens) and mistake.start - tokens[resumed].start > _NEAR_MAX:
         resumed += 1
-    stacks = [[START_STATE + mistake.postgres]]
+    stacks = [[mistake.first_state]]
     for index, token in enumerate(tokens):
         stack = feed(stacks[-1], token.term) or stacks[-1]
         if stack[-1] != token.shifted_to:  # a whole JSON value
@@ -171,7 +171,7 @@ def _ranked(mistake: Mistake, pieces: list[str], last: int, spelling: str | None
     ranked = []
     for edit in _edits(mistake, tokens[resumed:], stacks, pieces, spelling):
         part = edit.applied(text, first, stop)
-        seen = trace(part, 0, None, mistake.postgres, stacks[0])
+        seen = trace(part, 0, stack=stacks[0])
         # the last token of a part may be cut off
         is_cut = stop < last and (seen.at > len(part) - _AHEAD // 2 or part[seen.at : seen.at + 1] in "'\"")
         if seen.complete or is_cut:
@@ -257,9 +257,9 @@ def _word_edits(text: str, place: Place, accepted: list[str]) -> Iterator[Edit]:
             yield Edit(behind, behind, keyword, (0 if is_usual else 1.5) + rank / 20)
 
 
-def _parsed(statement: str, postgres: bool) -> ast.Statement | None:
+def _parsed(statement: str, first_state: int) -> ast.Statement | None:
     try:
-        tree, _, _, following, _ = loop.run(statement, 0, False, 0, None, postgres)
+        tree, _, _, following, _ = loop.run(statement, 0, False, 0, None, first_state != START_STATE)
         checks.nesting(tree, statement, 0, len(statement), None)
         checks.subqueries(tree)
     except (loop.Refused, Error):
@@ -292,7 +292,7 @@ def _may_widen(old: str, new: str, pieces: list[str], tree: ast.Statement) -> bo
 
     ``pieces`` are the words and signs of the user's statement, and ``tree`` is the repaired statement.
     """
-    nodes = found(tree, ast.Node)
+    nodes = found(tree, Node)
     if isinstance(tree, _READING) and not any(isinstance(node, ast.Write) for node in nodes):
         return False
     is_repeated = (old.upper(), old.upper()) in pairwise(pieces)

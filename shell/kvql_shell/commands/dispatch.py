@@ -126,7 +126,7 @@ class Shell:
 
         In a transaction, a ``*`` stands before the ``>``. If the transaction has failed, it is a ``!``.
         """
-        from kvql_shell.store_label import store_label
+        from kvql_shell.commands.store_label import store_label
 
         client = self.session.client
         target = self.session.access.target

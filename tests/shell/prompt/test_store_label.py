@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 from kvql_shell import config
-from kvql_shell.store_label import store_label
+from kvql_shell.commands.store_label import store_label
 
 
 @pytest.mark.parametrize(
