@@ -99,12 +99,12 @@ def validated(tree: _N) -> _N:
             node = _corrected(item)
             is_corrected |= node is not item
             visited.append((item, node))
-            waiting += [value for name in node_fields.child_fields(type(node)) if (value := getattr(node, name))]
+            waiting += [value for name in node_fields.child_fields(node) if (value := getattr(node, name))]
     if not is_corrected:
         return tree
     rebuilt: dict[int, Any] = {}
     for item, node in reversed(visited):  # children come before their parents
-        fields = {name: _rebuilt(getattr(node, name), rebuilt) for name in node_fields.child_fields(type(node))}
+        fields = {name: _rebuilt(getattr(node, name), rebuilt) for name in node_fields.child_fields(node)}
         rebuilt[id(item)] = changed(node, **fields)
     result: _N = _rebuilt(tree, rebuilt)
     return result

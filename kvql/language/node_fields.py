@@ -46,9 +46,13 @@ def misfits(node: Any) -> list[str]:
     return [name for name, fits in _tests(type(node)).items() if not fits(getattr(node, name))]
 
 
+def child_fields(node: Any) -> list[str]:
+    """Return the fields of a node that can contain other nodes."""
+    return _child_fields(type(node))
+
+
 @cache
-def child_fields(cls: Any) -> list[str]:
-    """Return the fields of a class that can contain nodes."""
+def _child_fields(cls: Any) -> list[str]:
     return [name for name in cls._fields if _has_nodes(_annotations(cls)[name])]
 
 

@@ -20,7 +20,7 @@ So the hints stay short, and a long statement takes no more time than a short on
 _NAME: Final = r""""(?:[^"]|"")+"|'(?:[^']|'')+'|[^\s;,'"()\[\]{}]+"""
 _LIKE: Final = r"WHERE\s+KEY\s+LIKE\s+'(?:[^']|'')*'"
 _TABLE: Final = r"""(?:"(?:[^"]|"")+"|[\w.$@-])+|'(?:[^']|'')+'"""
-_END: Final = re.compile(r"(?:\s|--[^\n]*|WITH\s+GRANT\s+OPTION|CASCADE|RESTRICT)*+(?:;|\Z)", re.IGNORECASE)
+_END: Final = re.compile(r"(?:\s|--[^\n]*|WITH\s+GRANT\s+OPTION|CASCADE|RESTRICT|(?!))*+(?:;|\Z)", re.IGNORECASE)
 """Matches the rest of a GRANT or REVOKE if the suggested statement can safely leave it out."""
 _CONDITION: Final = re.compile(r"\s*(?:WHERE|AND|OR|LIKE)\b", re.IGNORECASE)
 _ROW_CHANGES: Final = frozenset({"INSERT", "UPDATE", "DELETE"})

@@ -14,7 +14,7 @@ from decimal import Decimal
 from itertools import groupby
 from typing import Any, Final, TypeVar
 
-from kvql import ast
+from kvql import ast, errors
 from kvql.language.names import USER, VALUE
 from kvql.language.node_fields import child_fields
 from kvql.node import Node, changed
@@ -25,6 +25,10 @@ from kvql.values import from_python, literal
 
 _N = TypeVar("_N", bound=Node)
 _ALL_COLUMNS: Final = (ast.Item(ast.Star()),)
+
+
+def unprintable(reason: str) -> errors.Error:
+    return errors.InterfaceError(f"the syntax tree cannot be printed: {reason}", sqlstate=errors.INVALID)
 
 
 def with_quoted_user(tree: _N) -> _N:
@@ -52,7 +56,7 @@ def _rewritten(tree: _N, rule: Callable[[Any], Any]) -> _N:
         if not isinstance(value, Node):
             return value
         fields = {}
-        for name in child_fields(type(value)):
+        for name in child_fields(value):
             old = getattr(value, name)
             if old and (new := visit(old)) is not old:
                 fields[name] = new
@@ -85,6 +89,8 @@ def _printable(node: Any) -> Any:
             return _select(node)
         case ast.Joined():
             return _joined(node)
+        case ast.With(recursive=True) if any(map(_hides_recursion, node.queries)):
+            raise unprintable("a recursive query can't have clauses around its UNION; add them to its operands")
     return node
 
 
@@ -115,6 +121,14 @@ def _select(node: ast.Select) -> ast.Select:
         return node
     wrapped: ast.Select = changed(node, source=ast.Derived(bare))
     return wrapped
+
+
+def _hides_recursion(query: ast.NamedQuery) -> bool:
+    """Return whether a query of WITH RECURSIVE refers to itself from a UNION that has moved into a subquery."""
+    match query.select:
+        case ast.Select(source=ast.Derived(select=ast.Select(source=ast.Combined() as union, span=None))):
+            return any(table.namespace.text.lower() == query.name.text.lower() for table in union.find_all(ast.Source))
+    return False
 
 
 def _joined(node: ast.Joined) -> ast.FromItem:
@@ -158,6 +172,10 @@ def _comparable(node: Any) -> Any:
             return parse_expression(expression(node))
         case ast.Array(word=word) if word.upper() == "ARRAY":
             return ast.Array(node.items)
+        case ast.Call("->", (left, right)):  # from PostgreSQL's rules
+            return _without_nesting(ast.Chain(left, (("->", right),)))
+        case ast.Chain():
+            return _without_nesting(node)
         case ast.Call(name=name):
             return changed(node, name=name.lower())
         case ast.TypeName(name=name) if '"' not in name:
@@ -178,6 +196,14 @@ def _comparable(node: Any) -> Any:
 
 
 _JSON_CONSTANTS: Final = (ast.JsonArray, ast.JsonObject, ast.Literal)
+
+
+def _without_nesting(node: ast.Chain) -> ast.Chain:
+    """Write ``(a + b) + c`` as one chain."""
+    first = node.first
+    if isinstance(first, ast.Chain) and precedence(first.rest[0][0]) == precedence(node.rest[0][0]):
+        return ast.Chain(first.first, first.rest + node.rest)
+    return node
 
 
 def _removals_last(changes: tuple[ast.Assignment | ast.Removal, ...]) -> tuple[ast.Assignment | ast.Removal, ...]:

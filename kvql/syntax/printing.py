@@ -10,14 +10,14 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator
 from typing import Any, Final
 
-from kvql import ast, errors, printer
+from kvql import ast, printer
 from kvql.compiler import compile_statement
 from kvql.compiler.validation import validated
 from kvql.errors import Error
 from kvql.node import Node, changed, found, replaced
 from kvql.parser.scripts import Reading, parse, read_statements
 from kvql.printer.words import Quoted
-from kvql.syntax.normal_forms import comparable, printable, with_quoted_user
+from kvql.syntax.normal_forms import comparable, printable, unprintable, with_quoted_user
 
 _STAR: Final = (ast.Item(ast.Star()),)
 _Context = tuple[str, Callable[[Any], ast.Statement]]
@@ -55,7 +55,7 @@ def unparse(node: ast.Statement | ast.Expression | ast.FromItem | ast.Item | Ite
     try:
         return _verified(node, contexts)
     except RecursionError:
-        raise _unprintable("it is nested too deeply") from None
+        raise unprintable("it is nested too deeply") from None
 
 
 def _verified(given: Any, contexts: tuple[_Context, ...]) -> str:
@@ -73,7 +73,7 @@ def _verified(given: Any, contexts: tuple[_Context, ...]) -> str:
                 return text
             reasons.append(difference)
         reason = reasons[0]
-    raise _unprintable(reason)
+    raise unprintable(reason)
 
 
 def _candidates(given: Node, tree: Node) -> Iterator[Any]:
@@ -110,8 +110,9 @@ def _compile_alike(tree: ast.Statement, other: ast.Statement) -> bool:
         return False
     names = list(dict.fromkeys([one.name for one in found((tree, other), ast.Param)]))
     # Each parameter gets a value of its own. Some positions need a string, and others a number.
-    for convert in (str, int):
-        values = {name: ast.Literal(convert(1_000_003 + at)) for at, name in enumerate(names)}
+    numbers = {name: ast.Literal(1_000_003 + at) for at, name in enumerate(names)}
+    strings = {name: ast.Literal(str(number.value)) for name, number in numbers.items()}
+    for values in (strings, numbers):
         try:
             return _request(tree, values) == _request(other, values)
         except Error:
@@ -131,10 +132,6 @@ def _first_difference(tree: Any, other: Any, place: str) -> str:
     elif isinstance(tree, Node) and type(tree) is type(other):
         parts = [(getattr(tree, name), getattr(other, name), f"{type(tree).__name__}.{name}") for name in tree._fields]
     return next((_first_difference(*part) for part in parts if part[0] != part[1]), place)
-
-
-def _unprintable(reason: str) -> Error:
-    return errors.InterfaceError(f"the syntax tree cannot be printed: {reason}", sqlstate=errors.INVALID)
 
 
 # ── scripts ───────────────────────────────────────────────────────────────────────────────────────────────────────
@@ -161,7 +158,7 @@ def _with_case_kept(pragma: str, tree: Any, plain: str) -> str:
     tree = replaced(tree, ast.Column, lambda one: changed(one, parts=tuple(map(quote, one.parts))))
     text = printer.unparse(tree)
     if not _reads_back(pragma, text, plain):
-        raise _unprintable(f"after {pragma}, its text would have another meaning")
+        raise unprintable(f"after {pragma}, its text would have another meaning")
     return text
 
 

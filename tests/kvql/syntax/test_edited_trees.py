@@ -182,6 +182,11 @@ def test_printed_as(tree, text):
     assert kvql.unparse(tree) == text
 
 
+def test_a_tree_from_postgresqls_rules():
+    tree = parse("""SELECT "J" -> 'a' -> 'b' ->> 'c' FROM docs WHERE j -> 'a' IS NULL""", postgres=True)
+    assert kvql.unparse(tree) == "SELECT (J -> 'a' -> 'b') ->> 'c' FROM docs WHERE j -> 'a' IS NULL"
+
+
 def test_names_keep_their_case_after_a_pragma():
     script = [ast.UseRules("postgres"), parse("SELECT Name, n FROM People")]
     assert kvql.unparse(script) == 'PRAGMA rules = postgres;\nSELECT "Name", n FROM "People"'
@@ -196,6 +201,12 @@ def test_names_keep_their_case_after_a_pragma():
         (select(ast.Call("n, abs", (N,))), "lose or change Select.items"),
         (ast.Param("a; DROP TABLE b"), "2 statements"),
         (ast.Skipped("*/ DROP TABLE b /*"), "end the comment"),
+        (
+            parse("WITH RECURSIVE r (n) AS (SELECT 1 UNION SELECT n FROM r) SELECT * FROM r").transform(
+                lambda node: node.replace(where=ONE) if isinstance(getattr(node, "source", 0), ast.Combined) else node
+            ),
+            "a recursive query",
+        ),
         (ast.Get(()), "would not be valid"),
     ],
     ids=lambda value: value if isinstance(value, str) else "",
