@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field
-from typing import Any, Final, NamedTuple, TypeAlias
+from typing import Any, Final, NamedTuple, TypeAlias, get_origin
 
 import msgspec
 import msgspec.inspect as shapes
@@ -155,7 +155,8 @@ class FromMsgspec:
             name = 0 if record.is_array else shape.tag_field
             record.tags[name] = shape.tag
             record.fields[name] = Field(None, Leaf(), default=shape.tag)
-        omits_defaults = is_struct and shape.cls.__struct_config__.omit_defaults
+        cls = get_origin(shape.cls) or shape.cls  # ``Page[Order]`` lacks the attributes of ``Page``
+        omits_defaults = is_struct and cls.__struct_config__.omit_defaults
         for one in shape.fields:
             factory = None if one.default_factory is NO_DEFAULT else one.default_factory
             has_default = one.default is not NO_DEFAULT
@@ -223,6 +224,8 @@ class FromPydantic:
                 return Leaf("datetime" if schema.get("tz_constraint", "naive") == "naive" else "")
             case "float" | "bytes" | "timedelta":
                 return Leaf(kind)
+        if kind == "function-after" and schema["function"]["type"] != "no-info":
+            self.kinds.add("with-info")  # such a validator can tell whether pydantic has parsed the text itself
         if kind in _WRAPPERS:
             return self.layout(schema["schema"], is_open=is_open)
         return Leaf("" if kind in _SCALARS else "any")

@@ -5,7 +5,7 @@ import itertools
 import warnings
 from datetime import UTC, datetime
 from decimal import Decimal
-from typing import Any, Literal, NamedTuple, NotRequired, TypedDict
+from typing import Annotated, Any, Generic, Literal, NamedTuple, NotRequired, TypedDict, TypeVar
 from uuid import UUID, uuid4
 
 import attrs
@@ -344,3 +344,27 @@ def test_long_vectors_stay_exact(others):
         assert repr(store.setdefault("a", value := cls(vectors=[vector, []], **others))) == repr(value)
         with pytest.raises(kvql.DataError, match=r"\$\.vectors\[0\]\[300\]"):
             store["a"] = cls(vectors=[[*vector, float("inf")]], **others)
+
+
+def test_a_generic_struct_is_read_and_checked():
+    T = TypeVar("T")
+
+    class Page(msgspec.Struct, Generic[T], omit_defaults=True):
+        entries: list[T]
+        number: int = 1
+
+    message, after = migrated(Page[int], {"a": {"entries": [1], "size": 5}})
+    assert 'would drop "size"' in message
+    assert after == {"a": {"entries": [1]}}
+
+
+def test_a_validator_always_runs_in_python_mode():
+    modes = set()
+
+    class Order(pydantic.BaseModel):
+        count: Annotated[int, pydantic.AfterValidator(lambda count, info: modes.add(info.mode) or count)]
+
+    with kvql.open(":memory:", type=Order) as store:
+        store["a"] = Order(count=1)
+        assert store["a"].count == 1
+    assert modes == {"python"}
