@@ -11,6 +11,7 @@ r"""Adapt the documents of ``type=`` to a table, whose columns convert the value
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping
+from contextlib import suppress
 from datetime import datetime, timedelta
 from functools import partial
 from typing import Any, Final
@@ -42,6 +43,8 @@ _READERS: Final[dict[tuple[str, str], Callable[[str], str]]] = {
 def is_stored_as_row(layout: Layout, columns: Mapping[str, str]) -> bool:
     """Return whether the fields of an object are the columns. Otherwise the object is in a column called ``value``."""
     names = [name for one in alternatives(layout) if isinstance(one, Record) for name in one.fields]
+    if "key" in columns and columns.get("value") in ("json", "jsonb"):  # the usual table of pairs
+        return "key" in names and "value" in names
     return "value" not in columns or any(name in columns for name in names)
 
 
@@ -52,6 +55,7 @@ class TableRows:
         members = alternatives(layout)
         records = [one for one in members if isinstance(one, Record)]
         self._readers: dict[str, Callable[[Any], Any]] = {}
+        self._column_types = columns
         self._zones: dict[str, bool] = {}
         """For each column of times, whether they come back with a time zone."""
         self._binary: list[str] = []
@@ -69,6 +73,9 @@ class TableRows:
     def _add_column(self, name: str, column_type: str, field: Field, *, is_shared: bool) -> None:
         kinds = {part.kind for part in parts_of(field.layout) if isinstance(part, Leaf)}
         self._attributes[name] = str(field.attribute)
+        if column_type == "timestamp" and "datetime" in kinds and _has_aware_default(field):
+            kinds.remove("datetime")  # a row doesn't show whether its time had a zone, but this class does
+            self._zones[name] = True
         for kind in kinds:
             if reader := _READERS.get((column_type, kind)):
                 self._readers[name] = partial(_each_text, reader)
@@ -107,12 +114,25 @@ class TableRows:
             for moment in field if isinstance(field, list | tuple | set | frozenset) else [field]:
                 if isinstance(moment, datetime) and (moment.utcoffset() is not None) != has_zone:
                     change = "in UTC, although it has no time zone" if has_zone else "in UTC, without its time zone"
-                    remedy = "timestamp" if has_zone else "timestamptz"
-                    yield f"the time in {in_quotes(name)} will come back {change}; declare the column as {remedy}"
+                    yield f"the time in {in_quotes(name)} will come back {change}; {self._zone_remedy(name)}"
+
+    def _zone_remedy(self, name: str) -> str:
+        if self._column_types[name] == "timestamptz":
+            return "declare the column as timestamp"
+        if self._zones[name]:
+            return "give it a time zone, because the field's default has one"
+        return "declare the column as timestamptz"
 
     def _field(self, value: Any, name: str) -> Any:
         attribute = self._attributes[name]
         return value.get(attribute) if isinstance(value, Mapping) else getattr(value, attribute, None)
+
+
+def _has_aware_default(field: Field) -> bool:
+    with suppress(Exception):  # the factory is the user's code, and may need arguments
+        default = field.default if field.factory is None else field.factory()
+        return isinstance(default, datetime) and default.utcoffset() is not None
+    return False
 
 
 def _each_text(convert: Callable[[str], str], stored: Any) -> Any:

@@ -87,6 +87,30 @@ def test_a_column_that_changes_the_time_zone_warns(tmp_path, column, moment):
         assert "time zone" in message
 
 
+@pytest.mark.parametrize("library", LIBRARIES)
+def test_a_field_with_an_aware_default_stays_aware_in_a_timestamp_column(library):
+    cls = make(library, at=(datetime, lambda: datetime.now(UTC)))
+    value = cls(at=NAIVE.replace(tzinfo=UTC))
+    with kvql.open(":memory:") as first:
+        with first.connection() as con:
+            con.execute("CREATE TABLE things (at timestamp)")
+        store = first.open("things", type=cls)
+        assert not doubts_of(lambda: store.set("a", value))
+        assert store["a"] == value
+        [message] = doubts_of(lambda: store.set("b", cls(at=NAIVE)))
+        assert "give it a time zone" in message
+
+
+def test_changing_the_column_to_timestamptz_restores_aware_times():
+    cls = make("dataclass", at=datetime)
+    value = cls(NAIVE.replace(tzinfo=UTC))
+    with kvql.open(":memory:") as first, first.connection() as con:
+        con.execute("CREATE TABLE things (at timestamp)")
+        assert doubts_of(lambda: first.open("things", type=cls).set("a", value))
+        con.execute("ALTER TABLE things ALTER COLUMN at TYPE timestamptz")
+        assert first.open("things", type=cls)["a"] == value
+
+
 def test_a_changed_class_alters_the_table(tmp_path):
     create({"target": tmp_path}, "n int, phone text, age int, note text")
     cls = make("dataclass", n=int, mobile=(str, ""), note=(str | None, None), term=(timedelta, timedelta(1)))
@@ -100,9 +124,10 @@ def test_a_changed_class_alters_the_table(tmp_path):
         assert store["a"] == cls(1, "5")
 
 
-def test_objects_in_a_column_called_value_are_still_read(tmp_path):
+@pytest.mark.parametrize("field", ["n", "key", "value"])
+def test_objects_in_a_column_called_value_are_still_read(tmp_path, field):
     create({"target": tmp_path}, "key text PRIMARY KEY, value jsonb")
-    with kvql.open(tmp_path, namespace="things", type=(cls := make("dataclass", n=int))) as store:
+    with kvql.open(tmp_path, namespace="things", type=(cls := make("dataclass", **{field: int}))) as store:
         assert store.add("a", cls(1))
         assert dict(store) == {"a": cls(1)}
 
