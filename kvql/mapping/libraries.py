@@ -70,7 +70,7 @@ def _number(text: str) -> float | Decimal:
     return Decimal(text) if has_zeros else unrounded(text)
 
 
-def _sql_bytes(value: Any) -> bytes | None:
+def sql_bytes(value: Any) -> bytes | None:
     """Return the bytes for which SQL writes this value into a document, if there are any."""
     found = _SQL_BYTES.fullmatch(value) if type(value) is str and len(value) % 2 else None
     return bytes.fromhex(found[1]) if found else None
@@ -166,7 +166,7 @@ def _load_other(kind: Any, value: Any) -> Any:
 
 def _from_sql(value: Any, shape: Any) -> Any:
     """Accept what an UPDATE writes: 3.0 for an int, the midnight of a date, x'00' for bytes, and UTC for no zone."""
-    if isinstance(shape, _BINARY_SHAPES) and (data := _sql_bytes(value)) is not None:
+    if isinstance(shape, _BINARY_SHAPES) and (data := sql_bytes(value)) is not None:
         return data
     match shape, value:
         case shapes.IntType(), float() | Decimal() if value == int(value):
@@ -319,7 +319,7 @@ def _with_vectors(text: str | msgspec.Raw, layout: Layout) -> Any:
 
 def _with_bytes(plain: Any, objects: Any) -> Any:
     """Decode each x'00' that pydantic has read as the bytes of these five characters."""
-    if isinstance(objects, _BINARY) and (data := _sql_bytes(plain)) is not None:
+    if isinstance(objects, _BINARY) and (data := sql_bytes(plain)) is not None:
         return data
     if type(plain) is list and hasattr(objects, "__len__") and len(plain) == len(objects):
         return list(map(_with_bytes, plain, objects))
@@ -334,7 +334,7 @@ def _with_objects(plain: Any, objects: Any) -> Any:
     """Put the Decimals and times back into pydantic's JSON, unless the model has its own form for them."""
     if isinstance(objects, _KEPT):
         return objects if plain == sys.modules["pydantic_core"].to_jsonable_python(objects) else plain
-    if type(objects) is bytes and _sql_bytes(plain) is not None:
+    if type(objects) is bytes and sql_bytes(plain) is not None:
         return objects  # as a text, it would be read as other bytes
     if type(objects) is timedelta and plain == sys.modules["pydantic_core"].to_jsonable_python(objects):
         return msgspec.to_builtins(objects)  # pydantic writes 365 days as a year, which SQL compares as 360 days

@@ -20,6 +20,7 @@ import msgspec
 
 from kvql.language.names import in_quotes
 from kvql.mapping.layouts import Field, Layout, Leaf, Record, Values, alternatives, parts_of
+from kvql.mapping.libraries import sql_bytes
 from kvql.values import Json
 from kvql.values.intervals import spelt_interval
 
@@ -32,10 +33,23 @@ def _duration(text: str) -> str:
     return str(msgspec.to_builtins(timedelta(interval.days, interval.seconds, interval.microseconds)))
 
 
+def _bytes_literal(text: str) -> str:
+    return "x'" + text.removeprefix("\\x") + "'"
+
+
+def _encoded_bytes(text: str) -> str:
+    """Return the string that pydantic wrote for a field of bytes. Depending on the model, it is UTF-8 or Base64."""
+    with suppress(ValueError):  # SQL may have written bytes that aren't UTF-8
+        written = bytes.fromhex(text.removeprefix("\\x")).decode()
+        if sql_bytes(written) is None:
+            return written
+    return _bytes_literal(text)
+
+
 _READERS: Final[dict[tuple[str, str], Callable[[str], str]]] = {
     ("interval", "timedelta"): _duration,
     ("timestamp", "datetime"): lambda text: text.removesuffix("Z"),
-    ("bytea", "bytes"): lambda text: "x'" + text.removeprefix("\\x") + "'",
+    ("bytea", "bytes"): _bytes_literal,
 }
 """The conversions, by the type of the column and the kind of the field."""
 
@@ -49,9 +63,12 @@ def is_stored_as_row(layout: Layout, columns: Mapping[str, str]) -> bool:
 
 
 class TableRows:
-    """Converts between rows and documents. ``columns`` gives the type of each column, such as ``timestamp``."""
+    """Converts between rows and documents. ``columns`` gives the type of each column, such as ``timestamp``.
 
-    def __init__(self, layout: Layout, columns: Mapping[str, str]) -> None:
+    ``encodes_bytes`` says that the class converts bytes to strings and back by itself, as pydantic models do."""
+
+    def __init__(self, layout: Layout, columns: Mapping[str, str], *, encodes_bytes: bool) -> None:
+        self._encodes_bytes = encodes_bytes
         members = alternatives(layout)
         records = [one for one in members if isinstance(one, Record)]
         self._readers: dict[str, Callable[[Any], Any]] = {}
@@ -83,6 +100,8 @@ class TableRows:
             self._zones[name] = column_type == "timestamptz"
         if column_type == "bytea" and "bytes" in kinds:
             self._binary.append(name)
+            if self._encodes_bytes:
+                self._readers[name] = partial(_each_text, _encoded_bytes)
         if is_shared and not field.is_omitted and (field.is_required or field.default is None):
             self._nulls[name] = _NULL
 
@@ -97,14 +116,14 @@ class TableRows:
                 members[name] = reader(msgspec.json.decode(members[name]))
         return Json(msgspec.json.encode(members).decode())
 
-    def row(self, document: Json, value: Any) -> Json:
-        """Return the row for the document of the object ``value``."""
+    def row(self, document: Json) -> Json:
+        """Return the row for a document."""
         if not self._binary:
             return document
         members = document.load()
         for name in self._binary:
             if name in members:
-                members[name] = _hex(self._field(value, name))
+                members[name] = _each_text(_hex, members[name])
         return Json.dump(members)
 
     def zone_changes(self, value: Any) -> Iterator[str]:
@@ -141,7 +160,6 @@ def _each_text(convert: Callable[[str], str], stored: Any) -> Any:
     return convert(stored) if type(stored) is str else stored
 
 
-def _hex(field: Any) -> Any:
-    if isinstance(field, list | tuple | set | frozenset):
-        return list(map(_hex, field))
-    return "\\x" + field.hex() if isinstance(field, bytes | bytearray) else field
+def _hex(text: str) -> str:
+    data = sql_bytes(text)
+    return "\\x" + (text.encode() if data is None else data).hex()

@@ -45,7 +45,10 @@ class Converter:
         if place.columns and not is_stored_as_row(self._library.layout, dict(place.columns)):
             place = place._replace(columns=())
         self.place: Final = place
-        self._rows = TableRows(self._library.layout, dict(place.columns)) if place.columns else None
+        self._rows: TableRows | None = None
+        if place.columns:
+            is_pydantic = isinstance(self._library, Pydantic)
+            self._rows = TableRows(self._library.layout, dict(place.columns), encodes_bytes=is_pydantic)
         self._drift: DriftMonitor | None = None
         self._others: dict[Place, Converter] = {}
         self._doubts: set[str] = set()
@@ -82,7 +85,7 @@ class Converter:
             return stored
         for change in self._rows.zone_changes(read):
             self._doubt(change)
-        return self._rows.row(stored, read)
+        return self._rows.row(stored)
 
     def _dump_copy(self, value: Any, read: Any) -> Any:
         """Check a copy that isn't identical, and return its document. That has the declared types and all defaults."""

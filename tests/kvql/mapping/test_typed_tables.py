@@ -4,6 +4,7 @@ import pickle
 from datetime import UTC, date, datetime, timedelta
 from decimal import Decimal
 
+import pydantic
 import pytest
 
 import kvql
@@ -189,3 +190,24 @@ async def test_the_first_operation_after_store_open_knows_the_columns(target):
         assert await things().pop("a") == await things().get("b") == value
     with kvql.open(**target) as first:
         assert dict(first.open("things", type=cls)) == {"b": value}
+
+
+class Base64Model(pydantic.BaseModel, ser_json_bytes="base64", val_json_bytes="base64"):
+    data: bytes
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("cls", "data"),
+    [
+        (Base64Model, b"\xff\x00"),
+        (make("pydantic", data=pydantic.Base64Bytes), b"/wA="),
+        (make("pydantic", data=bytes), b"x'00'"),
+        (make("pydantic", data=bytes), "\\xé".encode()),
+    ],
+)
+def test_bytes_that_a_model_encodes_itself(target, cls, data):
+    create(target, "data bytea")
+    with kvql.open(**target, namespace="things", type=cls) as store:
+        store["a"] = cls(data=data)
+        assert store["a"] == cls(data=data)
