@@ -114,6 +114,7 @@ def _caller_level() -> int:
     """Return the ``stacklevel`` at which its caller finds the first frame outside this package."""
     level = 1
     frame = sys._getframe(1)
-    while frame.f_back is not None and frame.f_globals.get("__name__", "").partition(".")[0] == "kvql":
+    inside = ("kvql", "functools")  # a cached property, such as ``Job.value``, is called from functools
+    while frame.f_back is not None and frame.f_globals.get("__name__", "").partition(".")[0] in inside:
         level, frame = level + 1, frame.f_back
     return level

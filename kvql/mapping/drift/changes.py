@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from datetime import date
@@ -14,6 +15,7 @@ from kvql.mapping.drift.detection import Mismatch, Step, by_name
 from kvql.mapping.layouts import NO_DEFAULT, Field, Name
 
 _RENAMES_TRIED_MAX: Final = 100
+_WORD_BOUNDARY: Final = re.compile(r"[\W_]+|(?<=[a-z])(?=[A-Z])")
 
 
 class Fill(Enum):
@@ -57,16 +59,18 @@ def renames_in(mismatch: Mismatch, accepts: Callable[[Name, Name], bool]) -> dic
     """Guess which missing fields are extra fields under a new name, and return the old name for each new one.
 
     ``accepts(old, new)`` says whether the stored value fits the new field. The best evidence is an alias, then that the
-    field has no default, then the same position in the class, and then a similar name."""
+    field has no default, then that one name extends the other, then the same position in the class, and then a
+    similar name."""
     fields = mismatch.record.fields
     stored_names = list(mismatch.stored)
     declared_names = list(fields)
 
-    def evidence(pair: tuple[Name, Name]) -> tuple[bool, bool, float]:
+    def evidence(pair: tuple[Name, Name]) -> tuple[bool, bool, bool, float]:
         old, new = pair
         similarity = SequenceMatcher(None, str(old).lower(), str(new).lower()).ratio()
         has_moved = stored_names.index(old) != declared_names.index(new)
-        return old in fields[new].aliases, fields[new].is_required, similarity + (0 if has_moved else 0.5)
+        extends = _words(old) <= _words(new) or _words(new) <= _words(old)  # such as phone and phone_number
+        return old in fields[new].aliases, fields[new].is_required, extends, similarity + (0 if has_moved else 0.5)
 
     pairs = [(old, new) for old in mismatch.extra[:_RENAMES_TRIED_MAX] for new in mismatch.missing]
     renames: dict[Name, Name] = {}
@@ -74,6 +78,10 @@ def renames_in(mismatch: Mismatch, accepts: Callable[[Name, Name], bool]) -> dic
         if new not in renames and old not in renames.values() and accepts(old, new):
             renames[new] = old
     return renames
+
+
+def _words(name: Name) -> set[str]:
+    return {word.lower() for word in _WORD_BOUNDARY.split(str(name)) if word}
 
 
 def changes_in(mismatch: Mismatch, renames: Mapping[Name, Name], value: Any, saved: Any) -> list[Change]:

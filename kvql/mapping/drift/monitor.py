@@ -77,7 +77,7 @@ class DriftMonitor:
         self._warn(changes, key)
 
     def hint_for_error(self, stored: Json, key: str) -> str | None:
-        """Return how to migrate a document that can't be read, if the cause is that required fields were renamed."""
+        """Return how to migrate a document that can't be read, if the cause is a renamed or removed field."""
         if self._place.holder in (Holder.RESULT, Holder.HISTORY):
             return None
         document = stored.load()
@@ -90,8 +90,30 @@ class DriftMonitor:
                     changes.append(Change(one, old, new))
             if changes:
                 self._load(document)
+            else:
+                changes = self._changes_of_strict_class(stored)
+            if changes:
                 return self._hint(self._first_step(changes), key)
         return None
+
+    def _changes_of_strict_class(self, stored: Json) -> list[Change]:
+        """Return the changes for a class that forbids unknown fields. Raise if the document has other faults."""
+        with suppress(*MISFITS):
+            self._load(stored)
+            return []  # the class accepts the fields, so they didn't cause the error
+        found = list(mismatches(stored.load(), self._layout))
+        document = stored.load()
+        for one in found:
+            for name in reversed(one.extra):  # in an array, the names are positions
+                del _part(document, one.path)[name]
+        value = self._load(document)
+        fill_defaults(value)
+        saved = self._dump(value).load()
+        changes = []
+        for one in found:
+            real = confirmed(one, saved)
+            changes += changes_in(real, renames_in(real, partial(self._accepts, document, real)), value, saved)
+        return changes
 
     def _confirm(self, found: list[Mismatch], saved: Any) -> list[Mismatch]:
         real = [confirmed(one, saved) for one in found]
@@ -103,7 +125,9 @@ class DriftMonitor:
 
     def _accepts(self, document: Any, mismatch: Mismatch, old: Name, new: Name) -> bool:
         renamed = copy.deepcopy(document)
-        _rename(renamed, mismatch.path, old, new)
+        part = _part(renamed, mismatch.path)
+        part.pop(old, None)
+        part[new] = mismatch.stored[old]
         try:
             self._load(renamed)
         except MISFITS:
@@ -171,6 +195,11 @@ def _shown(change: Change, name: Name) -> str:
 
 
 def _rename(document: Any, path: tuple[Step, ...], old: Name, new: Name) -> None:
+    part = _part(document, path)
+    part[new] = part.pop(old)
+
+
+def _part(document: Any, path: tuple[Step, ...]) -> Any:
     for step in path:
         document = document[step.name]
-    document[new] = document.pop(old)
+    return document

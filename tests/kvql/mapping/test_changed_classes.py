@@ -229,6 +229,46 @@ def test_the_error_for_a_renamed_required_field_has_the_statement():
         assert store["a"] == cls(1, "5")
 
 
+class StrictStruct(msgspec.Struct, forbid_unknown_fields=True):
+    n: int
+    mobile: str = ""
+
+
+class StrictModel(pydantic.BaseModel, extra="forbid"):
+    n: int
+    mobile: str = ""
+
+
+@pytest.mark.parametrize("cls", [StrictStruct, StrictModel])
+def test_the_error_of_a_class_that_forbids_unknown_fields_has_the_statement(cls):
+    with kvql.open(":memory:") as plain:
+        plain.update(a={"n": 1, "phone": "5", "age": 7}, b={"n": "many", "phone": "5"})
+        store = plain.open("main", type=cls)
+        with pytest.raises(kvql.DataError) as caught:
+            store["b"]
+        assert "migrate" not in caught.value.hint  # a migration wouldn't make this one readable
+        with pytest.raises(kvql.DataError) as caught:
+            store["a"]
+        run_advice(store, caught.value.hint)
+        assert plain["a"] == {"n": 1, "mobile": "5"}
+
+
+@pytest.mark.parametrize("name", ["phone_number", "homePhone"])
+def test_a_longer_name_is_a_better_guess_than_the_same_position(name):
+    cls = make("dataclass", n=int, plan=(str, "free"), **{name: (str, "")})
+    _, after = migrated(cls, {"a": {"n": 1, "phone": "5"}})
+    assert after == {"a": {"n": 1, "plan": "free", name: "5"}}
+
+
+def test_the_warning_for_a_job_points_at_the_worker():
+    with kvql.open(":memory:") as store:
+        store.queue("mail", type=OLD).push(OLD(1, "a"))
+        job = store.queue("mail", type=NEW).take()
+        with pytest.warns(kvql.DoubtWarning) as caught:
+            assert job.value == NEW(1)
+        assert [one.filename for one in caught] == [__file__]
+
+
 def test_a_warning_that_is_an_error_stops_every_read():
     with kvql.open(":memory:", type=make("dataclass", n=int)) as store, warnings.catch_warnings():
         with store.connection() as con:
