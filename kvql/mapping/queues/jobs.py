@@ -205,8 +205,8 @@ class Queue(Generic[V]):
         """End all loops over this queue object: idle ones immediately, and busy ones after their current job.
 
         This is permanent, so later loops over this object end at once. ``push``, ``take`` and other objects for the
-        same queue keep working. This is a plain method, even with time, and is safe to call from a signal handler or
-        another thread. It doesn't wait for the loops to end.
+        same queue keep working. This is a plain method, even with ``kvql.aio``, and is safe to call from a signal
+        handler or another thread. It doesn't wait for the loops to end.
         """
         self._stop.set()
 
