@@ -20,7 +20,7 @@ from kvql.client.rows import Row
 from kvql.client.texts import GET, GET_TEXT
 from kvql.compiler import Given
 from kvql.language.names import ABSENT_FIELD, RESERVED, resembles_summary
-from kvql.mapping.coding import PICKLE, Coding, Holder, Place, coding_for, explain
+from kvql.mapping.coding import GENERATED, PICKLE, Coding, Holder, Place, coding_for, explain
 from kvql.mapping.values import (
     MISSING,
     HistoryEntry,
@@ -660,7 +660,9 @@ async def _declared_columns(connection: AsyncConnection, quoted_name: str) -> tu
     columns = []
     for field in fields:
         type_name = field.type.name.rstrip("[]")  # the items of an array are converted in the same way
-        columns.append((field.name.text, SQL_TYPES[type_name].name if type_name in SQL_TYPES else type_name))
+        if type_name in SQL_TYPES:
+            type_name = SQL_TYPES[type_name].name
+        columns.append((field.name.text, type_name if field.generated is None else GENERATED + type_name))
     return tuple(columns)
 
 

@@ -18,6 +18,8 @@ if TYPE_CHECKING:
     from kvql.mapping.typed import Converter
 
 PICKLE: Final = "pickle"
+GENERATED: Final = "generated "
+"""Precedes the type of a generated column in ``Place.columns``."""
 _PROTOCOL: Final = 5
 """Fixed, so that programs on all supported Pythons can share a store."""
 _ANY_KEYS: Final = "open the store with any_keys=True"

@@ -21,7 +21,7 @@ from kvql.client.rows import Row
 from kvql.client.texts import GET, GET_TEXT
 from kvql.compiler import Given
 from kvql.language.names import ABSENT_FIELD, RESERVED, resembles_summary
-from kvql.mapping.coding import PICKLE, Coding, Holder, Place, coding_for, explain
+from kvql.mapping.coding import GENERATED, PICKLE, Coding, Holder, Place, coding_for, explain
 from kvql.mapping.values import (
     MISSING,
     HistoryEntry,
@@ -655,7 +655,9 @@ def _declared_columns(connection: Connection, quoted_name: str) -> tuple[tuple[s
     columns = []
     for field in fields:
         type_name = field.type.name.rstrip("[]")  # the items of an array are converted in the same way
-        columns.append((field.name.text, SQL_TYPES[type_name].name if type_name in SQL_TYPES else type_name))
+        if type_name in SQL_TYPES:
+            type_name = SQL_TYPES[type_name].name
+        columns.append((field.name.text, type_name if field.generated is None else GENERATED + type_name))
     return tuple(columns)
 
 

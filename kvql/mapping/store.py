@@ -386,7 +386,7 @@ class Store(Pairs[V, K], MutableMapping[K, V]):
     # ── one pair ──────────────────────────────────────────────────────────────────────────────────────────────────
 
     def __getitem__(self, key: K) -> V:
-        if self._replica is not None and (listed := self._listing.listed) is not None:
+        if self._backend.replica is not None and (listed := self._listing.listed) is not None:
             text = self._stored_key(key)
             pair = listed.pairs.pop(text, None) if listed.place == calling_place() else None
             if pair is None or not listed.pairs:
@@ -418,7 +418,7 @@ class Store(Pairs[V, K], MutableMapping[K, V]):
         return super().setdefault(key, default)
 
     def _stored(self, key: str) -> Any:
-        replica = self._replica
+        replica = self._backend.replica  # the property ``_replica`` is slower
         if replica is not None and not self._backend.holds_connection and (found := replica.find(key)) is not None:
             return self._stored_in(found[0]) if found else MISSING
         return self._backend.read(self._read, key)

@@ -19,6 +19,7 @@ from typing import Any, Final
 import msgspec
 
 from kvql.language.names import in_quotes
+from kvql.mapping.coding import GENERATED
 from kvql.mapping.layouts import Field, Layout, Leaf, Record, Values, alternatives, parts_of
 from kvql.mapping.libraries import sql_bytes
 from kvql.values import Json
@@ -79,11 +80,16 @@ class TableRows:
         self._attributes: dict[str, str] = {}
         self._nulls: dict[str, msgspec.Raw] = {}
         self._unused: list[str] = []
-        for name, column_type in columns.items():
+        self._derived: list[str] = []
+        """The generated columns that the class doesn't declare. Saving an object can't lose them."""
+        for name, declared_type in columns.items():
+            column_type = declared_type.removeprefix(GENERATED)
             fields = [one.fields[name] for one in records if name in one.fields]
             fields += [Field(name, one.item, is_omitted=True) for one in members if isinstance(one, Values)]
             if fields:
                 self._add_column(name, column_type, fields[0], is_shared=len(fields) == len(records))
+            elif column_type != declared_type and not any(one.is_open for one in records):
+                self._derived.append(name)
             if len(fields) < len(records):
                 self._unused.append(name)
 
@@ -108,6 +114,8 @@ class TableRows:
     def document(self, row: Json) -> Json:
         """Return the document for a row. Its text is only good for parsing, because its spacing differs."""
         members: dict[str, Any] = self._nulls | _members(row.text)
+        for name in self._derived:
+            members.pop(name, None)
         for name in self._unused:
             if members.get(name) == _NULL:  # there is nothing to lose
                 del members[name]

@@ -112,6 +112,16 @@ def test_changing_the_column_to_timestamptz_restores_aware_times():
         assert first.open("things", type=cls)["a"] == value
 
 
+def test_a_generated_column_that_the_class_lacks_is_not_a_difference():
+    cls = make("dataclass", n=int)
+    with kvql.open(":memory:") as first, first.connection() as con:
+        con.execute("CREATE TABLE things (n int, twice int GENERATED ALWAYS AS (2 * n) STORED)")
+        store = first.open("things", type=cls)
+        store["a"] = cls(1)
+        assert not doubts_of(lambda: store["a"])
+        assert dict(store.find("twice = 2")) == {"a": cls(1)}
+
+
 def test_a_changed_class_alters_the_table(tmp_path):
     create({"target": tmp_path}, "n int, phone text, age int, note text")
     cls = make("dataclass", n=int, mobile=(str, ""), note=(str | None, None), term=(timedelta, timedelta(1)))
