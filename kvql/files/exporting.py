@@ -14,7 +14,7 @@ from typing import Any, Final, TextIO
 
 from kvql import ast, errors
 from kvql.files import formats, json_columns, options, results
-from kvql.files.definition import Definition
+from kvql.files.description import Description
 from kvql.files.destination import Destination
 from kvql.files.host import Host, Report, namespaces, with_pairs
 from kvql.files.nulls import with_nulls
@@ -116,18 +116,25 @@ class _Export:
         self._host, self._statement, self._source, self._form, self._options = host, statement, source, form, chosen
         self.count = self._expiring = 0
         self.notices: list[Notice] = []
-        self._definition = Definition()
+        self._description = Description()
         self._types: dict[str, set[Type]] | None = None
         name = statement.namespace or ast.Name(host.session.namespace)
+        self._header = ""
+        """The first line of a .kvql file. ``_left_out`` has the parts of the definition that it lacks."""
+        self._left_out: list[str] = []
         if name.text and host.session.foreign is None and statement.query is None:
-            self._definition = Definition.of_namespace(host.session, name, source)
-        self.has_rows = statement.query is not None or bool(self._definition.fields)
-        fields = self._definition.fields.items()
+            self._description = Description.of_namespace(host.session, name, source)
+            if form == formats.KVQL:
+                from kvql.files.definitions import header, reading
+
+                self._header, self._left_out = header.write(reading.show(host.session, name, self._description))
+        self.has_rows = statement.query is not None or bool(self._description.fields)
+        fields = self._description.fields.items()
         has_dates = host.session.declared_types and form != formats.KVQL
         self._dates = [name for name, kind in fields if has_dates and kind.split(" ")[0] in (dates.DATE, dates.DATES)]
 
     def write(self, path: str, destination: Destination) -> None:
-        chosen, definition = self._options, self._definition
+        chosen, description = self._options, self._description
         is_geojson = formats.is_geojson(destination.name, self._statement.format)
         if chosen.layout or self._form in formats.SETTINGS:
             self._write_members(path)
@@ -138,21 +145,21 @@ class _Export:
         if is_geojson:
             hint = "to write a FeatureCollection of the values, add WITH (bare = TRUE)"
             self.notices.append(Notice("the file is an array of rows, which is not GeoJSON", hint))
-        is_rows = self._form != formats.KVQL and (definition.view or definition.hides_pair or self._omits_key)
+        is_rows = self._form != formats.KVQL and (description.view or description.hides_pair or self._omits_key)
         if is_rows or self._statement.query or self._form == formats.XLSX or chosen.delimiter or chosen.header is False:
             self._write_rows(path)
             return
-        if definition.fields and self._form == formats.PARQUET:
+        if description.fields and self._form == formats.PARQUET:
             self._write_rows(path)
             self._note_losses([])
             return
         if self._form == formats.KVQL:
-            if definition.has_collections:
+            if description.has_collections:
                 self._write_with_collections(path)
             else:
                 with self._query() as rows, text_file(path) as file:
                     self._write_script(rows, file)
-            if left_out := self._definition.left_out:
+            if left_out := self._left_out:
                 self.notices.append(Notice(f"the file does not contain this of the namespace: {listed(left_out)}"))
             return
         from kvql.files.losses import changes
@@ -168,7 +175,7 @@ class _Export:
     @property
     def _omits_key(self) -> bool:
         session = self._host.session
-        has_key = any(text.startswith("PRIMARY KEY") for text in self._definition.table.constraints.values())
+        has_key = any(text.startswith("PRIMARY KEY") for text in self._description.constraints.values())
         return has_key and self._statement.is_copy and (session.declared_types or not session.dialect.copies_keys)
 
     # ── reading ───────────────────────────────────────────────────────────────────────────────────────────────────
@@ -196,7 +203,7 @@ class _Export:
     def _query(self) -> Iterator[Iterator[list[tuple[Any, ...]]]]:
         """Yield the pages of rows with a key, a value and a time of expiry. All are from one snapshot."""
         session, statement = self._host.session, self._statement
-        columns = [*self._definition.pair, *[ast.Column((KEY, "expires_at"))] * self._definition.hides_pair]
+        columns = [*self._description.pair, *[ast.Column((KEY, "expires_at"))] * self._description.hides_pair]
         query = ast.ShowData(statement.namespace) if statement.where is None else self._select(*columns)
         foreign = session.foreign
         if foreign is not None:
@@ -213,7 +220,7 @@ class _Export:
     def _bare_values(self) -> Iterator[Iterator[Any]]:
         """Yield the values of the pairs, or the one column of a query or a view."""
         own = self._statement.query
-        if own is None and not self._definition.view:
+        if own is None and not self._description.view:
             with self._query() as pages:
                 yield (value for page in pages for _, value, _ in page)
             return
@@ -230,7 +237,7 @@ class _Export:
     def _members(self) -> Iterator[Iterable[tuple[Any, ...]]]:
         """Yield the keys and values of the pairs, or the two columns of a query or a view."""
         own = self._statement.query
-        if own is None and not self._definition.view:
+        if own is None and not self._description.view:
             with self._query() as pages:
                 yield (pair for batch in self._batches(pages) for pair in zip(batch.keys, batch.values, strict=True))
             return
@@ -251,25 +258,25 @@ class _Export:
 
     def _with_nulls(self, pages: Iterator[list[tuple[Any, ...]]]) -> Iterator[list[tuple[Any, ...]]]:
         """Give each row all declared columns. A script keeps the pairs exact, but for columns with a default."""
-        definition = self._definition
-        columns = definition.nullable & definition.defaulted if self._form == formats.KVQL else definition.nullable
+        description = self._description
+        columns = description.nullable & description.defaulted if self._form == formats.KVQL else description.nullable
         if not columns:
             return pages
         return (
-            [(key, with_nulls(value, columns, definition.fields), end) for key, value, end in page] for page in pages
+            [(key, with_nulls(value, columns, description.fields), end) for key, value, end in page] for page in pages
         )
 
     @property
     def _spelling(self) -> json_columns.Spelling:
         """The spelling of JSON columns from which IMPORT makes the same values."""
         if self._form == formats.KVQL:
-            return json_columns.for_table(has_constraints=self._definition.table.keyed)
+            return json_columns.for_table(has_constraints=self._description.keyed)
         return json_columns.as_cell if self._form in (*DIALECTS, formats.XLSX) else json_columns.unambiguous
 
     def _respelt(self, page: list[tuple[Any, ...]]) -> list[tuple[Any, ...]]:
         if self._dates:
             page = [(key, dates.in_row(row, self._dates), end) for key, row, end in page]
-        columns = self._definition.json_columns
+        columns = self._description.json_columns
         spell = self._spelling
         return [(key, json_columns.respelt(row, columns, spell), end) for key, row, end in page] if columns else page
 
@@ -310,21 +317,21 @@ class _Export:
 
     def _write_rows(self, path: str) -> None:
         """Write the result of the statement's query, or else the pairs with a column for each field."""
-        own, definition = self._statement.query, self._definition
-        if definition.fields and not definition.view:
+        own, description = self._statement.query, self._description
+        if description.fields and not description.view:
             self._write_table(path)
             return
-        if own is None and definition.has_collections:  # a query of the fields would not notice a summary
+        if own is None and description.has_collections:  # a query of the fields would not notice a summary
             with self._result(self._select(ast.Column((VALUE,))), None, tells_expiry=False) as result:
                 deque(result.rows, maxlen=0)
-        columns: list[ast.Expression] = [ast.Star()] if definition.view else [ast.Column((KEY,)), ast.Star(VALUE)]
+        columns: list[ast.Expression] = [ast.Star()] if description.view else [ast.Column((KEY,)), ast.Star(VALUE)]
         with self._result(own or self._select(*columns), self._source if own else None, tells_expiry=False) as result:
             self._write_result(path, result.columns or (), chain.from_iterable(self._pages(result.rows)))
 
     def _write_table(self, path: str) -> None:
         """Write the declared columns. The query also reads the time of expiry."""
-        definition = self._definition
-        names = [*definition.fields] if definition.hides_pair or self._omits_key else [KEY, *definition.fields]
+        description = self._description
+        names = [*description.fields] if description.hides_pair or self._omits_key else [KEY, *description.fields]
 
         def cells(row: tuple[Any, ...]) -> tuple[Any, ...]:
             self._expiring += row[-1] is not None
@@ -339,7 +346,7 @@ class _Export:
         declared_types = self._host.session.declared_types
         positions = [at for at, column in enumerate(columns) if column.declared in ("json", "jsonb")]
         # released programs rely on the bare strings of a query
-        is_query = self._statement.query is not None or bool(self._definition.view)
+        is_query = self._statement.query is not None or bool(self._description.view)
         if positions and (declared_types or self._form in results.BINARY or not is_query):
             rows = map(partial(self._respelt_cells, positions), rows)
         self.notices += results.write(path, self._form, self._options, columns, rows, declared_types=declared_types)
@@ -347,8 +354,8 @@ class _Export:
     def _write_script(self, pages: Iterator[list[tuple[Any, ...]]], file: TextIO) -> None:
         from kvql.files.writers.script import pair
 
-        has_default_ttl, of = "default_ttl" in self._definition.options, f"{KEY}." * self._definition.hides_pair
-        file.write(self._definition.comment())
+        has_default_ttl, of = "default_ttl" in self._description.options, f"{KEY}." * self._description.hides_pair
+        file.write(self._header)
         for page in pages:
             file.writelines(pair(*row, has_default_ttl=has_default_ttl, of=of) for row in page)
 
@@ -357,9 +364,9 @@ class _Export:
 
         statement = self._statement
         query = collections.query(statement.namespace or ast.Name(self._host.session.namespace), statement.where)
-        pair = partial(script.pair, has_default_ttl="default_ttl" in self._definition.options)
+        pair = partial(script.pair, has_default_ttl="default_ttl" in self._description.options)
         with self._result(query, self._source, tells_expiry=False) as result, text_file(path) as file:
-            file.write(self._definition.comment())
+            file.write(self._header)
             self.count = collections.write(chain.from_iterable(self._pages(result.rows)), pair, file.write)
         self.notices = [one for one in self.notices if one.sqlstate != errors.SUMMARY]
 
@@ -375,7 +382,7 @@ class _Export:
             # the program behind a pipe relies on the columns key and value
             escapes, may_flatten = self._options.escape_formulas, not destination.is_pipe
             table = TableWriter(
-                file, DIALECTS[self._form], self._definition.fields, escapes=escapes, may_flatten=may_flatten
+                file, DIALECTS[self._form], self._description.fields, escapes=escapes, may_flatten=may_flatten
             )
             table.write(pairs, spool)
         self._types = table.types
@@ -391,11 +398,11 @@ class _Export:
                 Notice(f"IMPORT would not make the same pairs from this file: {'; '.join(changes)}", _EXACT)
             )
         # IMPORT finds out by itself whether the keys need keys = 'text'
-        lost = {"options": [name for name in self._definition.options if name != "keys"]}
-        lost["declared columns"] = [short(name) for name in self._definition.fields]
-        lost["constraints"] = [short(name) for name in self._definition.table.constraints]
-        lost["indexes"] = [short(name) for name in self._definition.indexes]
+        lost = {"options": [name for name in self._description.options if name != "keys"]}
+        lost["declared columns"] = [short(name) for name in self._description.fields]
+        lost["constraints"] = [short(name) for name in self._description.constraints]
+        lost["indexes"] = [short(name) for name in self._description.indexes]
         if parts := [f"{what} ({listed(names)})" for what, names in lost.items() if names]:
-            noun = "table" if self._definition.fields else "namespace"
+            noun = "table" if self._description.fields else "namespace"
             message = f"the file does not contain the {' and the '.join(parts)} of the {noun}"
             self.notices.append(Notice(message, None if changes else "a file whose name ends in .kvql contains them"))

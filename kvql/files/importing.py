@@ -12,7 +12,6 @@ from typing import Any, Final
 from kvql import ast, errors
 from kvql.errors import Error
 from kvql.files import copying, formats, options
-from kvql.files.definition import Definition
 from kvql.files.host import Host, Report
 from kvql.files.json_columns import admitted, respelt
 from kvql.files.keys import Keys, Pairs
@@ -120,7 +119,7 @@ class _Import:
 
     @property
     def generates_keys(self) -> bool:
-        return self._keys.are_generated and not self._target.found.table.keyed
+        return self._keys.are_generated and not self._target.found.keyed
 
     @contextmanager
     def suggesting_namespace(self) -> Iterator[None]:
@@ -162,9 +161,9 @@ class _Import:
 
     def _for_target(self, pairs: Pairs) -> Pairs:
         found = self._target.found
-        if (columns := found.json_columns) and not found.table.constraints:
+        if (columns := found.json_columns) and not found.constraints:
             pairs = pairs._replace(values=[respelt(value, columns, admitted) for value in pairs.values])
-        return pairs._replace(keys=None) if found.table.keyed else pairs
+        return pairs._replace(keys=None) if found.keyed else pairs
 
     # ── IMPORT ────────────────────────────────────────────────────────────────────────────────────────────────────
 
@@ -176,7 +175,7 @@ class _Import:
             try:
                 with self._all_or_nothing():
                     writer.write(self._items())
-                    if self._target.definition != Definition() and not rejected.count:
+                    if self._target.definition is not None and not rejected.count:
                         self._target.prepare(())  # an export without pairs
                     self._target.finish()
             except Error as e:
@@ -278,7 +277,7 @@ class _Import:
         are_generated = count > 0 and self._keys.are_generated and not self._target.is_table
         self._note_outcome([f"{n:0{GENERATED_DIGITS}}" for n in (first, first + count - 1)] if are_generated else [])
         found = self._findings.types or {name: " or ".join(kinds) or "NULL" for name, kinds in types.items()}
-        keys = "the primary key" if self._target.found.table.keyed else self._keys.shown
+        keys = "the primary key" if self._target.found.keyed else self._keys.shown
         rows = [
             ("file", "format", self._form + (f", compressed with {self._source.packing}" * bool(self._source.packing))),
             *[("file", name, _option(name, value)) for name, value in self._findings.options.items()],

@@ -10,7 +10,7 @@ from typing import Any, Final
 from kvql import ast
 from kvql.errors import Error
 from kvql.files import formats
-from kvql.files.definition import Definition
+from kvql.files.description import Description
 from kvql.files.host import Host, bound, namespaces
 from kvql.files.importing import replacements
 from kvql.language.names import KEY, VALUE, is_metadata
@@ -35,8 +35,8 @@ def overwritten(host: Host, statement: ast.Import) -> tuple[int, bool]:
     before, session.namespace = session.namespace, name
     try:
         with suppress(OSError):  # the IMPORT reports it
-            found = Definition.of_namespace(session, ast.Name(name), None) if session.foreign is None else Definition()
-            if found.hides_pair or (found.table.constraints and form != formats.KVQL):
+            found = Description.of_namespace(session, ast.Name(name)) if session.foreign is None else Description()
+            if found.hides_pair or (found.constraints and form != formats.KVQL):
                 return total, False
             if conflict is not None and conflict.target not in ((), (KEY,)):
                 return min(total, sum(1 for _ in replacements(host, statement))), False
@@ -48,7 +48,7 @@ def overwritten(host: Host, statement: ast.Import) -> tuple[int, bool]:
         session.namespace = before
 
 
-def _only_sets_values(statement: ast.Import, found: Definition) -> bool:
+def _only_sets_values(statement: ast.Import, found: Description) -> bool:
     """Return whether a pair stays as it is if it has the value of the file already."""
     assignments = statement.on_conflict.assignments if statement.on_conflict else ()
     for one in assignments:

@@ -6,7 +6,6 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import Final
 
 from kvql import ast, errors
-from kvql.files.declared import only
 from kvql.files.host import Session
 from kvql.language.full_names import PUBLIC, TEMPORARY, full_name, schema_of
 
@@ -14,11 +13,6 @@ _SCHEMAS: Final = "SELECT nspname FROM pg_namespace WHERE oid >= 16384 AND NOT s
 _ENUMS: Final = """
 SELECT nspname, typname, enumlabel FROM pg_type t JOIN pg_namespace n ON n.oid = typnamespace
 LEFT JOIN pg_enum ON enumtypid = t.oid WHERE typtype = 'e' ORDER BY enumsortorder"""
-
-
-def labels_in(text: str) -> list[str]:
-    """Read the labels in a row of DESCRIBE."""
-    return [label.value for label in only(f"CREATE TYPE t AS ENUM ({text})").labels]
 
 
 def enums_of(session: Session) -> dict[str, list[str]]:

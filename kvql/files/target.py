@@ -3,16 +3,19 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
 from kvql import ast, errors
 from kvql.errors import Error
-from kvql.files.definition import Definition
+from kvql.files.definitions import comparison, creation, reading, renaming
+from kvql.files.definitions.model import Definition
+from kvql.files.definitions.steps import Step
+from kvql.files.description import Description
 from kvql.files.host import Session
 from kvql.files.pages import Findings
 from kvql.language.dialects import KVQL
-from kvql.language.names import TABLE_NAME, likely_meant, sql_table
+from kvql.language.names import TABLE_NAME, likely_meant, listed, sql_table
 from kvql.node import found
 from kvql.values import display
 from kvql.values.sql_types import TYPE_NAMES
@@ -49,20 +52,28 @@ class Target:
             session.run(ast.Use(self._node))  # only for its error: the server would remember a valid name
         self.meant = None if self.exists or name == "main" else likely_meant(name, names)
         """The existing namespace that the user may have meant, if this one is new."""
-        self.found = Definition.of_namespace(session, self._node, None) if self.exists else Definition()
+        self.found = Description.of_namespace(session, self._node) if self.exists else Description()
         self.declared = {field: _read_as(kind) for field, kind in self.found.fields.items()}
-        self.is_table = self.found.hides_pair or bool(self.found.table.constraints or self.found.table.sequences)
+        self.is_table = self.found.hides_pair or bool(self.found.constraints or self.found.sequences)
         """Whether the server gives the rows their keys and numbers."""
         self._is_new = False
-        self.definition = Definition()
-        """The options, fields and indexes with which the namespace is created if it does not exist."""
+        self.definition: Definition | None = None
+        """The definition from the file, with which the namespace is created if it does not exist."""
+        self.planned = Description()
+        """The description of that definition."""
         self._may_widen = not self.exists
         """Whether the rule for keys may still be changed. The rule of an existing namespace never is."""
 
     @property
     def noun(self) -> str:
         """The word for one of the things that it contains."""
-        return "row" if self.found.fields or self.definition.fields else "pair"
+        return "row" if self.found.fields or self.planned.fields else "pair"
+
+    def plan(self, definition: Definition | None) -> None:
+        """Choose the definition for a namespace that does not exist yet."""
+        if definition is not None:
+            self.definition = renaming.renamed(definition, self.name)
+            self.planned = definition.description
 
     def is_ready_for(self, keys: Sequence[Any]) -> bool:
         return self.exists and not (self._may_widen and self._needs_text(keys))
@@ -71,7 +82,7 @@ class Target:
         """Create the namespace if it does not exist, and allow dots and spaces in its keys if these need it."""
         widens = self._may_widen and self._needs_text(keys)
         if not self.exists:
-            has_rule = "keys" in self.definition.options
+            has_rule = self.definition is not None and "keys" in self.definition.options
             widens = widens and not has_rule
             self.exists = True
             self._may_widen = self._create((_TEXT_KEYS,) if widens else ())
@@ -98,36 +109,46 @@ class Target:
 
     def _create(self, further: tuple[ast.Option, ...]) -> bool:
         """Create the namespace. Return false if somebody else has just done so, or if the store creates none."""
-        options, _ = self.definition.nodes()
+        wanted = self.definition or Definition(self.name)
         try:
-            if not self.definition.create(self._session, self._node, (*options, *further), checks=True):
+            if not creation.create(self._session, wanted, (*wanted.options.values(), *further), checks=True):
                 return False
         except Error as e:
-            if e.sqlstate != errors.NOT_SUPPORTED or self.definition.table.table:
+            if e.sqlstate != errors.NOT_SUPPORTED or self.planned.has_rules:
                 raise
             return False
-        for index in self.definition.index_steps(self._node).values():
+        for index in creation.index_steps(wanted).values():
             index.run(self._session)
         self._is_new = True
         return True
 
     def finish(self) -> None:
-        """Give a new table its counters, and the constraints that need all its rows. Report those that fail."""
+        """Give a new table its counters, its comments, and the constraints that need all its rows."""
+        wanted = self.definition
+        if not self._is_new or wanted is None or not (wanted.constraints or wanted.sequences or wanted.comments):
+            return
+        found = reading.read(self._session, self.name)
+        self._add(creation.constraint_steps(wanted, found, foreign=False))
+        self._add(creation.counter_steps(wanted, found, is_new=True))
+        self._add(creation.constraint_steps(wanted, found, foreign=True))
+        found = reading.read(self._session, self.name)
+        self._add(creation.comment_steps(wanted, found))
+        if different := list(comparison.sequence_differences(wanted, found)):
+            self._findings.note(f"table {self.name} differs from the file in: {listed(different)}")
+
+    def _add(self, steps: Mapping[str, Step]) -> None:
+        """Run the statements for further parts of the table, and warn of those that fail."""
         from kvql.printer import unparse
 
-        if not self._is_new or not (wanted := self.definition.table).table:
-            return
-        found = Definition.of_namespace(self._session, self._node, None).table
-        for foreign in (False, True):
-            for part, step in wanted.after_rows(found, self.name, self.definition.declared, foreign=foreign).items():
-                try:
-                    step.run(self._session)
-                except Error as e:
-                    if self._session.transaction_state != "none" or e.sqlstate[:2] not in ("0A", "23", "3F", "42"):
-                        raise
-                    message = f"table {self.name} did not get its {part}: {e.message}"
-                    rules = "" if step.dialect is KVQL else f"PRAGMA rules = {step.dialect.name}; "
-                    self._findings.warn(message, f"to add it later: {rules}{unparse(step.statement)}")
+        for part, step in steps.items():
+            try:
+                step.run(self._session)
+            except Error as e:
+                if self._session.transaction_state != "none" or e.sqlstate[:2] not in ("0A", "23", "3F", "42"):
+                    raise
+                message = f"table {self.name} did not get its {part}: {e.message}"
+                rules = "" if step.dialect is KVQL else f"PRAGMA rules = {step.dialect.name}; "
+                self._findings.warn(message, f"to add it later: {rules}{unparse(step.statement)}")
 
     def highest_generated(self) -> int:
         """Return the highest key that looks like a generated one, as a number. It is 0 if there is no such key."""

@@ -89,7 +89,7 @@ class Writer:
 
     def _join(self, waiting: deque[Pairs | Statement], count: int) -> bool:
         """Try to make one statement of the first UPSERTs into a table, which would otherwise check each alone."""
-        if not (self._target.is_table or self._target.definition.table.table):
+        if not (self._target.is_table or self._target.planned.has_rules):
             return False
         parts, size = list[Any](), 0
         for one in islice(waiting, count) if self._host.session.transaction_state == "none" else ():
@@ -118,7 +118,7 @@ class Writer:
             yield from [item] if sizes else []
             return
         target = self._target
-        text_max = target.found.large_value_bytes or target.definition.large_value_bytes or VALUE_BYTES_MAX
+        text_max = target.found.large_value_bytes or target.planned.large_value_bytes or VALUE_BYTES_MAX
         start = size = 0
         for at, own in enumerate(sizes):
             length = lengths[at] if lengths else 0

@@ -2860,15 +2860,28 @@ class ShowCreateCommand(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
     NAMESPACE_FIELD_NUMBER: _builtins.int
+    AS_DECLARED_FIELD_NUMBER: _builtins.int
+    WITH_RULES_FIELD_NUMBER: _builtins.int
     namespace: _builtins.str
+    as_declared: _builtins.bool
+    """Return a row for each part of the definition, as a copy needs it. Its columns are `part` (such as "index by_name"),
+    `rules` (the dialect in which it was declared), `statement` (in that dialect) and `translation` (the statement
+    under KVQL's rules, or NULL if it is the same). Older servers ignore this field, and return their one column.
+    """
+    with_rules: _builtins.bool
+    """Return a script in which each statement has the dialect that keeps its meaning. Its columns are `rules` and
+    `statement`. Older servers ignore this field too.
+    """
     def __init__(
         self,
         *,
         namespace: _builtins.str = ...,
+        as_declared: _builtins.bool = ...,
+        with_rules: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["namespace", b"namespace"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["as_declared", b"as_declared", "namespace", b"namespace", "with_rules", b"with_rules"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -4049,7 +4062,7 @@ class CommentCommand(_message.Message):
     kind: _builtins.str
     """TABLE, VIEW, SEQUENCE, INDEX, SCHEMA, TYPE, COLUMN or CONSTRAINT."""
     name: _builtins.str
-    """For a column or a constraint, `name` is its table, and `part` its own name."""
+    """For a column or a constraint, `name` is its table, and `part` its own name. An index can be named in this way too."""
     part: _builtins.str
     text: _builtins.str
     """Empty to remove the comment."""

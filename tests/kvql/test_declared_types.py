@@ -16,7 +16,7 @@ from kvql_shell.main import main
 import kvql
 import kvql.aio
 from kvql.files import parquet
-from kvql.files.declared import Step, only
+from kvql.files.definitions.steps import Step, only
 from kvql.files.writers import parquet as writer
 from kvql.language.dialects import POSTGRES
 from kvql.values import Type

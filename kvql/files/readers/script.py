@@ -8,7 +8,8 @@ from typing import Any, Final, cast
 
 from kvql import ast, errors
 from kvql.files import text as texts
-from kvql.files.definition import Definition
+from kvql.files.definitions import header
+from kvql.files.description import Description
 from kvql.files.nulls import with_nulls
 from kvql.files.options import Options
 from kvql.files.pages import ROW_LENGTH_MAX, Origin, Reject
@@ -34,10 +35,13 @@ def statements(source: Source, options: Options, target: Target, reject: Reject)
             start += chunk
             if "\n" in chunk or len(start) > ROW_LENGTH_MAX:
                 break
-        if not target.exists:
-            target.definition = Definition.of_script(start)
-        table = target.found if target.exists else target.definition
-        nulls = table.defaulted & _nullable(start)
+        if target.exists:
+            table = target.found
+            nulls = table.defaulted and table.defaulted & _nullable(start)
+        else:
+            target.plan(header.read(start))
+            table = target.planned
+            nulls = table.defaulted & table.nullable
         positions = Positions(chain([start], chunks))
         # bytes and quotes take two characters each
         for parsed, origin in _read(positions, STATEMENT_MAX + 2 * (table.large_value_bytes or 0)):
@@ -56,12 +60,13 @@ def statements(source: Source, options: Options, target: Target, reject: Reject)
 def _nullable(start: str) -> frozenset[str]:
     """Return the columns that an exported row lacks if they are NULL."""
     try:
-        return Definition.of_script(start).nullable
+        definition = header.read(start)
     except errors.Error:  # a namespace that exists needs no definition
         return frozenset()
+    return frozenset() if definition is None else definition.description.nullable
 
 
-def _with_nulls(statement: _Write, columns: frozenset[str], table: Definition) -> _Write:
+def _with_nulls(statement: _Write, columns: frozenset[str], table: Description) -> _Write:
     def complete(value: Any) -> Any:
         if not isinstance(value, ast.Literal):
             return value

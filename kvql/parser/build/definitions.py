@@ -456,6 +456,12 @@ def comment_on_constraint(part: Name, name: Name, text: ast.Operand | None, *, s
     return ast.CommentOn("CONSTRAINT", name, text, part, span=span)
 
 
+def comment_on_index(kind: str, index: Name, table: Name, text: ast.Operand | None, *, span: Span) -> ast.CommentOn:
+    if kind != "INDEX":
+        raise errors.error(errors.SYNTAX, "only an index or a constraint is named with ON and its table", span=span)
+    return ast.CommentOn(kind, table, text, index, span=span)
+
+
 def set_constraints(names: _Names, deferred: bool, *, span: Span) -> ast.SetConstraints:
     return ast.SetConstraints(() if [one.text.upper() for one in names] == ["ALL"] else names, deferred, span=span)
 

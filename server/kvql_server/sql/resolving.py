@@ -231,6 +231,8 @@ class Resolver:
 
     async def _names_in(self, message: Any) -> list[str]:
         kind = str(getattr(message, "kind", "TABLE"))
+        if type(message) is pb.CommentCommand and kind == "INDEX" and message.part:
+            kind = "TABLE"  # in COMMENT ON INDEX i ON t, the name is that of the table
         names = []
         for field in _NAMING.get(type(message), ("namespace",)):
             value = getattr(message, field, None)

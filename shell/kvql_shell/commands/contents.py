@@ -8,7 +8,7 @@ from typing import Final
 from kvql import ast
 from kvql.client import Client
 from kvql.errors import Error
-from kvql.files.constraints import views_of
+from kvql.files.description import views_of
 from kvql.language.names import VALUE
 from kvql_shell.display.output import Output
 from kvql_shell.interrupt import Interrupt

@@ -12,7 +12,7 @@ from typing import Any, Final
 from kvql import ast, errors
 from kvql.client import Client
 from kvql.errors import Error
-from kvql.files.definition import Definition
+from kvql.files.description import Description
 from kvql.result import Notice
 from kvql.values import parse_past
 from kvql.values.differences import differ
@@ -37,7 +37,7 @@ def show(client: Client, output: Output, argument: str) -> None:
     with Interrupt(client.cancel) as interrupt, client.sibling() as history, client.sibling() as pairs:
         name, then = _read(argument, client.namespace, pairs)
         namespace = ast.Name(name)
-        pair = Definition.of_namespace(pairs, namespace, None).pair
+        pair = Description.of_namespace(pairs, namespace).pair
         missing = _missing(pairs, namespace, pair, then)
         if missing is not None:
             output.notice(Notice(missing.message, f"{missing.hint}, so everything in it is new"))

@@ -16,7 +16,7 @@ from kvql import ast, errors, parser
 from kvql.client import Client
 from kvql.errors import Error
 from kvql.files import json_columns
-from kvql.files.definition import Definition
+from kvql.files.description import Description
 from kvql.language.names import KEY
 from kvql.printer.words import members_of
 from kvql.values import Json
@@ -52,14 +52,14 @@ class Edit:
         self._output = output
         self._drafts = drafts
         self._namespace = ast.Name(client.namespace)
-        self._definition = Definition()
+        self._description = Description()
 
     def run(self, argument: str) -> str | None:
         """Edit the pair whose key is written as after GET. Return the statement that undoes the change, if any."""
         key = _key_in(argument)
         with Interrupt(self._client.cancel):
             if self._client.foreign is None:
-                self._definition = Definition.of_namespace(self._client, self._namespace, None)
+                self._description = Description.of_namespace(self._client, self._namespace)
             old = self._read(key)
         if old is None:
             hint = "SHOW KEYS lists the keys, and PUT creates one"
@@ -123,7 +123,7 @@ class Edit:
             self._output.tell(line)
 
     def _read(self, key: str) -> Version | None:
-        key_column, value_column = self._definition.pair
+        key_column, value_column = self._description.pair
         revision = _REVISION if self._client.foreign is None else ast.Literal(None)
         query = ast.Select(
             (ast.Item(value_column), ast.Item(revision)),
@@ -140,7 +140,7 @@ class Edit:
 
     def _update(self, old: Version, new: Any) -> ast.Update:
         """Return the statement that writes the value if the pair is still ``old``. UPDATE keeps the time to live."""
-        definition = self._definition
+        definition = self._description
         key_column, value_column = definition.pair
         guards = [ast.Compare("=", key_column, ast.Literal(old.key))]
         if old.revision is not None:

@@ -23,8 +23,8 @@ from kvql import ast, errors
 from kvql.client import Client, connect
 from kvql.errors import Error
 from kvql.files import formats, schemas
-from kvql.files.constraints import views_of
-from kvql.files.definition import Definition
+from kvql.files.definitions.model import Definition
+from kvql.files.description import views_of
 from kvql.files.host import namespaces, with_pairs
 from kvql.language.names import counted, listed
 from kvql.result import Result, ResultColumn
@@ -219,8 +219,7 @@ class Command:
     def _verified_copy(self, target: Client) -> tuple[Passes, Passes] | None:
         """Copy pairs and definitions in the open transaction. Return the two passes if both sides are equal then."""
         warning = self._output.warning
-        for copy in self._copies.values():
-            copy.create()
+        self._create()
         first = self._write()
         for copy, one in first.items():
             if one.rejected:
@@ -236,14 +235,27 @@ class Command:
 
     def _pass(self, target: Client) -> Passes:
         """Make the pairs of all namespaces equal; with --replace, in one commit if possible."""
-        for copy in self._copies.values():
-            copy.create()
+        self._create()
         if self._is_atomic:
             try:
                 return self._counted(in_one_commit(self._source, target, partial(self._release, target), _has_changes))
             except NoSingleCommit as e:
                 self._use_pages(e.error.message)
         return self._counted(self._write(spares=self._of_file is not None))
+
+    def _create(self) -> None:
+        """Create the namespaces. The owner of a sequence comes before the other tables that use it."""
+        copies = list(self._copies.values())
+        owners = {name: copy for copy in copies for name in copy.owned_sequences}
+        needed = {
+            copy: [owners[name] for name in sorted(copy.sequences - copy.owned_sequences) if name in owners]
+            for copy in copies
+        }
+        if any(needed.values()):
+            with suppress(CycleError):  # the comparison then names the sequences that got other names
+                copies = list(TopologicalSorter(needed).static_order())
+        for copy in copies:
+            copy.create()
 
     def _release(self, target: Client) -> Passes:
         """Make a pass in the open transaction."""
@@ -280,7 +292,7 @@ class Command:
         for copy in self._copies.values():
             copy.complete(self._output)
         for copy in self._copies.values():
-            copy.add_foreign_keys(self._output)
+            copy.finish(self._output)
         if not self._options.all or self._source.foreign is not None:
             return True
         schemas.create(target, *schemas.of_store(self._source))

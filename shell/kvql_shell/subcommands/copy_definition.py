@@ -6,7 +6,6 @@ change during the copy could break a unique index on the way. Nothing that the t
 
 from __future__ import annotations
 
-from collections import Counter
 from collections.abc import Sequence
 from contextlib import suppress
 from typing import Final
@@ -14,11 +13,12 @@ from typing import Final
 from kvql import ast
 from kvql.client import Client
 from kvql.errors import Error
-from kvql.files.declared import Step
-from kvql.files.definition import Definition
+from kvql.files.definitions import comparison, creation, older, reading
+from kvql.files.definitions.model import Definition
+from kvql.files.definitions.steps import Step
+from kvql.files.description import Description
 from kvql.language.full_names import full_name
 from kvql.language.names import listed
-from kvql.node import found as nodes_in
 from kvql.values import VALUE_BYTES_MAX
 from kvql_shell import exits
 from kvql_shell.display.output import Output
@@ -30,10 +30,22 @@ _VALUE_BYTES: Final = "max_value_bytes"
 _SEQUENCES: Final = "SELECT sequence_schema, sequence_name FROM information_schema.sequences"
 
 
-def of(source: Client) -> Definition:
-    if source.foreign is not None:
-        return Definition({_KEYS: "text"})
-    return Definition.of_namespace(source, ast.Name(source.namespace), None)
+def with_text_keys(name: str) -> Definition:
+    """Return the definition of a namespace whose keys may contain dots and spaces."""
+    rule = ast.Option(ast.Name(_KEYS), ast.Literal("text"))
+    return Definition(name, Description({_KEYS: "text"}), options={_KEYS: rule})
+
+
+def of(client: Client) -> Definition:
+    """Return the definition of the namespace in use."""
+    return reading.read(client, client.namespace) if client.foreign is None else with_text_keys(client.namespace)
+
+
+def described(client: Client) -> Description:
+    """Return the description of the namespace in use, which is cheaper than its definition."""
+    if client.foreign is not None:
+        return with_text_keys(client.namespace).description
+    return Description.of_namespace(client, ast.Name(client.namespace))
 
 
 def create(target: Client, wanted: Definition, *, widens: bool, exists: bool) -> None:
@@ -44,83 +56,58 @@ def create(target: Client, wanted: Definition, *, widens: bool, exists: bool) ->
     """
     if target.foreign is not None:  # the databases of a Redis exist already
         return
-    name, (options, _) = ast.Name(target.namespace), wanted.nodes()
-    rule = tuple([option for option in options if option.name.text == _KEYS])
-    if wanted.fields or not exists:  # a table may still lack its types and sequences
-        exists = not wanted.create(target, name, rule, checks=False)
+    name = ast.Name(target.namespace)
+    rule = (wanted.options[_KEYS],) if _KEYS in wanted.options else ()
+    if wanted.columns or not exists:  # a table may still lack its types and sequences
+        exists = not creation.create(target, wanted, rule, checks=False)
     # a lower limit comes after the pairs, which may be older than it
-    if (wanted.large_value_bytes or 0) > VALUE_BYTES_MAX and _VALUE_BYTES not in of(target).options:
+    if (wanted.description.large_value_bytes or 0) > VALUE_BYTES_MAX and _VALUE_BYTES not in described(target).options:
         with suppress(Error), recoverable(target):  # ``complete`` reports it
-            target.run(ast.AlterNamespace(name, tuple([one for one in options if one.name.text == _VALUE_BYTES])))
-    if exists and widens and rule and _KEYS not in of(target).options:
+            target.run(ast.AlterNamespace(name, (wanted.options[_VALUE_BYTES],)))
+    if exists and widens and rule and _KEYS not in described(target).options:
         with suppress(Error), recoverable(target):  # ``complete`` reports it
             target.run(ast.AlterNamespace(name, rule))
 
 
-def complete(target: Client, wanted: Definition, output: Output, *, had_pairs: bool) -> None:
-    """Add the options and indexes that the target lacks, and name each part of ``wanted`` that it does not get."""
-    name = ast.Name(target.namespace)
+def complete(target: Client, wanted: Definition, output: Output, *, is_new: bool, had_pairs: bool) -> None:
+    """Add the parts that the target lacks, except foreign keys and comments. Name each that it does not get."""
     found = of(target)
-    lacking = [f"field {field}" for field in wanted.fields if target.foreign is not None]
-    kind = "MATERIALIZED VIEW" if found.materialized else "TABLE"
-    statements = wanted.table.after_rows(found.table, name.text, wanted.declared, foreign=False, kind=kind)
-    for option in sorted(wanted.nodes()[0], key=lambda one: one.name.text == _EVICT):  # it needs a limit first
-        key = option.name.text
+    lacking = [f"field {field}" for field in wanted.columns if target.foreign is not None]
+    steps = creation.constraint_steps(wanted, found, foreign=False)
+    steps |= creation.counter_steps(wanted, found, is_new=is_new)
+    for key in sorted(wanted.options, key=lambda one: one == _EVICT):  # it needs a limit first
         # a shorter history could erase the pairs that the copy has replaced, and eviction the others
         if key not in found.options and not (had_pairs and key.startswith(("history", _EVICT))):
-            statements[f"option {key}"] = Step(ast.AlterNamespace(name, (option,)))
+            steps[f"option {key}"] = Step(ast.AlterNamespace(ast.Name(target.namespace), (wanted.options[key],)))
         elif found.options.get(key) != wanted.options[key]:
             lacking.append(f"option {key}")
-    meanings, present = wanted.meanings(name.text), list(found.meanings(name.text).values())
-    for index, step in wanted.index_steps(name).items():
-        if meanings[f"index {index}"] not in present or (index not in found.indexes and not had_pairs):
-            statements[f"index {index}"] = step
-    add(target, statements, output, lacking, wanted.left_out)
+    for index, step in creation.index_steps(wanted).items():
+        if not comparison.has_index(wanted, found, index) or (index not in found.indexes and not had_pairs):
+            steps[f"index {index}"] = step
+    add(target, steps, output, lacking, wanted.left_out)
 
 
-def add_foreign_keys(target: Client, wanted: Definition, output: Output) -> None:
-    """Add the foreign keys that the target lacks. Call this when all tables are complete."""
-    if wanted.table.parents:
-        steps = wanted.table.after_rows(of(target).table, target.namespace, wanted.declared, foreign=True)
-        add(target, steps, output, [], ())
+def finish(target: Client, wanted: Definition, output: Output) -> None:
+    """Add the foreign keys and the comments that the target lacks. Call this when all tables are complete."""
+    if wanted.parents:
+        add(target, creation.constraint_steps(wanted, of(target), foreign=True), output, [], ())
+    if wanted.comments:
+        add(target, creation.comment_steps(wanted, of(target)), output, [], ())
 
 
-def differences(wanted: Definition, found: Definition, table: str, *, is_new: bool) -> list[str]:
-    """Return the parts of ``wanted`` that have no equal in ``found``, which ``is_new`` if this copy has created it."""
-    own, other = wanted.meanings(table), found.meanings(table)
-    if is_new and not (wanted.declared.is_known and found.declared.is_known):
-        # two releases print the same expression differently
-        kinds = [part.partition(" ")[0] for part in own]
-        counts = Counter([part.partition(" ")[0] for part in other])
-        lacking = {kind for kind in kinds if counts[kind] < kinds.count(kind)}
-        own = {part: one for part, one in own.items() if part == "columns" or part.partition(" ")[0] in lacking}
-    present = list(other.values())
-    return [part for part, one in own.items() if one not in present and not _is_declared_alike(wanted, found, part)]
+def report_minor(differences: comparison.Differences, subject: str, output: Output) -> None:
+    """Name the differences that don't make a copy fail. ``subject`` is for example ``table orders``."""
+    if differences.minor:
+        output.info(f"NOTICE: {subject} of the target is declared differently in: {listed(differences.minor)}")
+    if differences.additional:
+        output.info(f"NOTICE: {subject} of the target also has: {listed(differences.additional)}")
 
 
-def other_options(wanted: Definition, found: Definition) -> list[str]:
-    return [f"option {name}" for name, value in wanted.options.items() if found.options.get(name) != value]
-
-
-def _is_declared_alike(wanted: Definition, found: Definition, part: str) -> bool:
-    """Return whether a view, constraint or index has the same dialect and text. The translations can differ."""
-    own = wanted.declared.parts.get("view" if part == "query" else part)
-    return own is not None and own in found.declared.parts.values()
-
-
-def _depends_on_rules(definition: Definition, table: str) -> bool:
-    """Return whether an older server has described a part whose meaning depends on rules that it does not tell."""
-    parts = tuple(definition.meanings(table).values())
-    orders = [one for one in nodes_in(parts, ast.Order) if one.nulls_first is None]
-    positions = [one for one in nodes_in(parts, ast.Index) if not isinstance(getattr(one.index, "value", 0), str)]
-    return not definition.declared.is_known and bool(definition.fields) and bool(orders or positions)
-
-
-def warn_of_rules(definition: Definition, table: str, output: Output) -> None:
-    if _depends_on_rules(definition, table):
+def warn_of_rules(definition: Definition, output: Output) -> None:
+    if older.depends_on_rules(definition):
         output.warning(
-            f"{table} has subscripts or ORDER BY, and was copied under KVQL's rules; if it was declared through "
-            "the PostgreSQL port, upgrade the source and copy again"
+            f"{definition.name} has subscripts or ORDER BY, and was copied under KVQL's rules; if it was declared "
+            "through the PostgreSQL port, upgrade the source and copy again"
         )
 
 

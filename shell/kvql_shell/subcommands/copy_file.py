@@ -9,7 +9,8 @@ from kvql import ast
 from kvql.client import Client
 from kvql.errors import KEY_EXISTS, Error
 from kvql.files import formats
-from kvql.files.definition import Definition
+from kvql.files.definitions import creation
+from kvql.files.definitions.model import Definition
 from kvql.files.host import namespaces
 from kvql.files.importing import import_keyed
 from kvql.files.source import Source
@@ -26,13 +27,13 @@ _BEFORE_TEXT: Final = b"\xef\xbb\xbf\xfe\xff\0 \t\r\n"
 
 def load(path: str, memory: Client, target: Client | None, output: Output) -> None:
     """Give ``memory`` the pairs of a file. ``target`` is None if its store does not exist yet."""
-    table = Definition()
+    table = Definition(memory.namespace)
     if target is not None and target.foreign is None and target.namespace in namespaces(target):
         table = copy_definition.of(target)
         memory.namespace = target.namespace
     # with the target's columns, the rows get the keys, types and defaults that they will have there
     room = _options(keys="text", max_value_bytes=LARGE_VALUE_BYTES_MAX)
-    table.create(memory, ast.Name(memory.namespace), room, checks=False)
+    creation.create(memory, table, room, checks=False)
     try:
         with (
             Interrupt(memory.cancel) as interrupt,
@@ -55,7 +56,7 @@ def definition(memory: Client) -> Definition:
     """Return the definition that the target needs for the pairs of a file: only a rule for its keys."""
     keys = list(memory.run("SHOW KEYS").rows)
     are_plain = all(key.isascii() and key.isalnum() for (key,) in keys)
-    return Definition({} if are_plain else {"keys": "text"})
+    return Definition() if are_plain else copy_definition.with_text_keys("")
 
 
 def _statement(path: str, source: Source) -> ast.Import:

@@ -9,7 +9,8 @@ from contextlib import ExitStack
 
 from kvql import ast
 from kvql.client import Client, connect
-from kvql.files.definition import Definition
+from kvql.files.definitions import comparison, renaming
+from kvql.files.definitions.model import Definition
 from kvql.files.host import namespaces
 from kvql.language.names import listed
 from kvql_shell import config
@@ -34,12 +35,13 @@ class NamespaceCopy:
         self.label = f" {names[0]}" if options.all else ""
         stem, ending = os.path.splitext(options.rejected)
         self.rejected = f"{stem}.{names[0]}{ending}" if options.all else options.rejected
-        self._definition = of_file or copy_definition.of(source)
+        self._definition = renaming.renamed(of_file or copy_definition.of(source), names[1])
         self._is_file = of_file is not None
         self._has_definition = source.foreign is None and not self._is_file
-        self._kind, self.noun = ("table", "row") if self._definition.fields else ("namespace", "pair")
-        self.sequences = self._definition.table.sequence_names
-        self.parents = self._definition.table.parents - {names[0]}
+        self._kind, self.noun = ("table", "row") if self._definition.columns else ("namespace", "pair")
+        self.sequences = set(self._definition.sequences)
+        self.owned_sequences = set(self._definition.owned_sequences)
+        self.parents = self._definition.parents - {names[1]}
         exists = target.foreign is not None or not names[1] or names[1] in namespaces(target)
         self._is_new = not exists
         self._had_pairs = exists and has_pairs(target)
@@ -121,7 +123,7 @@ class NamespaceCopy:
             return False
         options = []
         if self._has_definition and self._target.foreign is None:
-            options = copy_definition.other_options(self._definition, copy_definition.of(self._target))
+            options = comparison.other_options(self._definition, copy_definition.of(self._target))
         if options:
             output.warning(f"{self._kind} {name} of the target differs from the source in: {listed(options)}")
         return self.compare_definitions(output) and not options
@@ -130,32 +132,35 @@ class NamespaceCopy:
         """Give the target the rest of the definition."""
         self._use()
         if self._has_definition:
-            copy_definition.complete(self._target, self._definition, output, had_pairs=self._had_pairs)
+            copy_definition.complete(
+                self._target, self._definition, output, is_new=self._is_new, had_pairs=self._had_pairs
+            )
 
     def undoing(self, changes: int) -> str | None:
         """Return the statement that brings the replaced pairs back."""
         return undo.of_commits(self._target, self._names[1], self._since, changes) if self._had_pairs else None
 
-    def add_foreign_keys(self, output: Output) -> None:
+    def finish(self, output: Output) -> None:
+        """Give the target its foreign keys and comments."""
         self._use()
-        copy_definition.add_foreign_keys(self._target, self._definition, output)
+        copy_definition.finish(self._target, self._definition, output)
 
     def compare_definitions(self, output: Output) -> bool:
-        """Return whether the target has an equal of each field, constraint and index. Warn of all differences."""
+        """Return whether the target has an equal of each field, constraint and index. Name all differences."""
         self._use()
         if not self._has_definition or self._target.foreign is not None:
             return True
         name = self._target.namespace
         wanted = self._definition
         found = copy_definition.of(self._target)
-        copy_definition.warn_of_rules(wanted, name, output)
-        different = copy_definition.differences(wanted, found, name, is_new=self._is_new)
+        copy_definition.warn_of_rules(wanted, output)
+        differences = comparison.compare(wanted, found, is_new=self._is_new)
+        serious = differences.serious
         if not self._options.all:  # the other tables are not a part of this copy
-            different = [part for part in different if part not in wanted.table.to_others]
-        kind = "table" if found.fields else "namespace"
-        if different:
-            output.warning(f"{kind} {name} of the target differs from the source in: {listed(different)}")
-        further = copy_definition.differences(found, wanted, name, is_new=self._is_new) if wanted.fields else []
-        if further := [part for part in further if part not in different and not self._is_new]:
-            output.warning(f"{kind} {name} of the target also has: {listed(further)}")
-        return not different or bool(wanted.fields and not found.fields)  # documents can take the rows of any table
+            parents = {wanted.constraint_title(key): one.node.parent for key, one in wanted.constraints.items()}
+            serious = [part for part in serious if parents.get(part) in (None, ast.Name(name))]
+        kind = "table" if found.columns else "namespace"
+        if serious:
+            output.warning(f"{kind} {name} of the target differs from the source in: {listed(serious)}")
+        copy_definition.report_minor(differences, f"{kind} {name}", output)
+        return not serious or bool(wanted.columns and not found.columns)  # documents can take the rows of any table

@@ -11,8 +11,9 @@ from typing import Final
 from kvql import ast
 from kvql.client import Client
 from kvql.errors import Error
-from kvql.files.constraints import views_of
-from kvql.files.definition import Definition
+from kvql.files.definitions import comparison, creation, reading
+from kvql.files.definitions.model import Definition
+from kvql.files.description import Description, views_of
 from kvql_shell import exits
 from kvql_shell.display.output import Output
 from kvql_shell.subcommands import copy_definition
@@ -24,8 +25,8 @@ _KINDS: Final = ("view", MATERIALIZED)
 
 def copy(source: Client, target: Client, output: Output, *, replaces: bool) -> bool:
     """Create the views that the target lacks, and return whether all are equal. ``replaces`` also changes others."""
-    wanted = {name: _described(source, name) for name in views_of(source, _KINDS)}
-    readers_first = TopologicalSorter({name: one.readers for name, one in wanted.items()}).static_order()
+    wanted = {name: reading.read(source, name) for name in views_of(source, _KINDS)}
+    readers_first = TopologicalSorter({name: one.description.readers for name, one in wanted.items()}).static_order()
     is_equal = True
     for name in reversed([name for name in readers_first if name in wanted]):
         try:
@@ -47,56 +48,53 @@ def different(source: Client, target: Client) -> list[str]:
     return [
         name
         for name in views_of(source, _KINDS)
-        if name not in present or not _is_same(_described(source, name), _described(target, name), name)
+        if name not in present or not _is_same(reading.read(source, name), reading.read(target, name))
     ]
-
-
-def _described(client: Client, name: str) -> Definition:
-    return Definition.of_namespace(client, ast.Name(name), None)
 
 
 def _copy(target: Client, name: str, views: dict[str, Definition], output: Output, *, replaces: bool) -> str:
     """Copy one view. Return what is wrong with it afterwards, or an empty text."""
     wanted = views[name]
     if name not in views_of(target, _KINDS):
-        wanted.view_step(name, replaces=False).run(target)
-    elif _is_same(wanted, _described(target, name), name):
-        if not wanted.materialized:
+        creation.view_step(wanted, replaces=False).run(target)
+    elif _is_same(wanted, found := reading.read(target, name)):
+        if not wanted.description.materialized:
+            copy_definition.report_minor(comparison.compare(wanted, found, is_new=False), f"view {name}", output)
             return ""
     elif replaces:
         _replace(target, name, views)
         output.info(f"replaced view {name}")
     else:
         return "of the target differs from that of the source; --replace makes it equal"
-    found = _described(target, name)
     target.namespace = name
-    if wanted.materialized:
-        target.run(ast.RefreshView(ast.Name(name), no_data=not wanted.has_data))
-        copy_definition.complete(target, wanted, output, had_pairs=False)
-        found = _described(target, name)
+    if wanted.description.materialized:
+        target.run(ast.RefreshView(ast.Name(name), no_data=not wanted.description.has_data))
+        copy_definition.complete(target, wanted, output, is_new=True, had_pairs=False)
         output.info(f"refreshed materialized view {name} from the tables of the target")
     else:
-        steps = wanted.default_steps(name) | wanted.table.commenting(found.table, name, "VIEW")
-        copy_definition.add(target, steps, output, [], ())
-    copy_definition.warn_of_rules(wanted, name, output)
-    different = copy_definition.differences(wanted, found, name, is_new=True)
-    return f"of the target differs from that of the source in its {' and '.join(different)}" if different else ""
+        copy_definition.add(target, creation.default_steps(wanted), output, [], wanted.left_out)
+    copy_definition.finish(target, wanted, output)
+    copy_definition.warn_of_rules(wanted, output)
+    differences = comparison.compare(wanted, reading.read(target, name), is_new=True)
+    copy_definition.report_minor(differences, f"view {name}", output)
+    parts = " and ".join(differences.serious)
+    return parts and f"of the target differs from that of the source in its {parts}"
 
 
-def _is_same(wanted: Definition, found: Definition, name: str) -> bool:
-    if wanted.materialized or found.materialized:  # the indexes are added later
-        return (wanted.materialized, list(wanted.fields)) == (found.materialized, list(found.fields))
-    return not copy_definition.differences(wanted, found, name, is_new=False)
+def _is_same(wanted: Definition, found: Definition) -> bool:
+    if wanted.description.materialized or found.description.materialized:  # the indexes are added later
+        return comparison.has_same_query(wanted, found) and list(wanted.columns) == list(found.columns)
+    return wanted.view is not None and not comparison.compare(wanted, found, is_new=False).serious
 
 
 def _replace(target: Client, name: str, views: dict[str, Definition]) -> None:
     """Replace a view. If it loses or changes a column, drop it first, with those views that will be copied again."""
-    is_stored = bool(_described(target, name).materialized)
+    is_stored = bool(Description.of_namespace(target, ast.Name(name)).materialized)
     may_drop = _above(target, name) <= views.keys()
-    if not (is_stored or views[name].materialized):
+    if not (is_stored or views[name].description.materialized):
         try:
             with recoverable(target):
-                views[name].view_step(name, replaces=True).run(target)
+                creation.view_step(views[name], replaces=True).run(target)
         except Error as e:
             if e.sqlstate != "42P16" or not may_drop:
                 raise
@@ -104,14 +102,14 @@ def _replace(target: Client, name: str, views: dict[str, Definition]) -> None:
             return
     with atomically(target):
         target.run(ast.Drop("MATERIALIZED VIEW" if is_stored else "VIEW", (ast.Name(name),), cascade=may_drop))
-        views[name].view_step(name, replaces=False).run(target)
+        creation.view_step(views[name], replaces=False).run(target)
 
 
 def _above(client: Client, name: str) -> set[str]:
     """Return the views that read a view, also through others."""
     found, waiting = set[str](), [name]
     while waiting:
-        new = set(_described(client, waiting.pop()).readers) - found
+        new = set(Description.of_namespace(client, ast.Name(waiting.pop())).readers) - found
         found |= new
         waiting += new
     return found

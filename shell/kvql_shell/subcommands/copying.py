@@ -112,8 +112,8 @@ class _Side:
     def __init__(self, client: Client) -> None:
         self.client = client
         self.redis: RedisStore | None = client.foreign
-        found = copy_definition.of(client)
-        self.definition = found
+        found = copy_definition.described(client)
+        self.description = found
         self._column = found.pair[0]
         texts = [text.format("key." * found.hides_pair) for text in (_READ, _KEYS, _WRITE)]
         self._read, self._keys, self.write = (client.read(text)[0] for text in texts)
@@ -190,10 +190,10 @@ class Copy:
         self._path = rejected
         self._allow_empty = allow_empty
         self._is_file = is_file
-        self._nulls = self._source.definition.nullable & self._target.definition.defaulted
+        self._nulls = self._source.description.nullable & self._target.description.defaulted
         """The columns in which the target would replace an absent NULL by its default."""
-        self._json_columns = [*{*self._source.definition.json_columns} & {*self._target.definition.json_columns}]
-        self._spelling = json_columns.for_table(has_constraints=bool(self._target.definition.table.constraints))
+        self._json_columns = [*{*self._source.description.json_columns} & {*self._target.description.json_columns}]
+        self._spelling = json_columns.for_table(has_constraints=bool(self._target.description.constraints))
         self._at_once = 16
         """The number of pairs that are read together. It is small if the last pairs were large."""
         # the state of the current pass
@@ -308,7 +308,7 @@ class Copy:
         if original is None or self._source.redis is None:
             if not self._nulls or (other is not None and _equal(pair, other)):
                 return pair, ""
-            return pair._replace(value=with_nulls(pair.value, self._nulls, self._target.definition.fields)), ""
+            return pair._replace(value=with_nulls(pair.value, self._nulls, self._target.description.fields)), ""
         if self._source.redis.plain and original.kind in ("sorted set", "stream"):
             raise _refused(f"Redis clients cannot use a {original.kind} that has become JSON; {_NATIVE}")
         if type(pair.value) is Json:
@@ -386,7 +386,7 @@ class Copy:
 
     def _tried(self, writes: list[_Write]) -> list[_Write]:
         """Reject the rows that break a rule of the target's columns."""
-        if self._target.definition.fields:
+        if self._target.description.fields:
             for some in _batches([one for one in writes if not one.pair.collection]):
                 self._attempt(self._try, some)
         return writes

@@ -12,6 +12,7 @@ from kvql_shell.main import main
 from kvql_shell.subcommands.copying import Copy
 
 from kvql.client import connect
+from kvql.v1 import kvql_pb2 as pb
 from tests.servers import PASSWORDS, Server
 
 Run = Callable[..., tuple[int, str]]
@@ -187,3 +188,54 @@ def test_a_table_is_reported_with_its_rows(copy: Run) -> None:
     assert "verified t: 2 rows compared" in said and "verified main: 2 pairs compared" in said
     _, said = copy("kvql+file:./a?ns=t", "kvql+file:./b?ns=t")
     assert "table t is not empty; --replace makes it equal to the source and deletes its other rows" in said
+
+
+ORDERS = (
+    "CREATE TABLE t (id serial CONSTRAINT k PRIMARY KEY, n int CONSTRAINT c CHECK (n > 0), tag text)",
+    "CREATE INDEX i ON t (n)",
+    "COMMENT ON INDEX i IS 'by n'",
+    "INSERT INTO t (n) VALUES (5)",
+)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("change", "notice"),
+    [
+        ("CREATE INDEX extra ON t (tag)", "also has: index extra"),
+        ("ALTER SEQUENCE t_id_seq RENAME TO ids", "differently in: sequence t_id_seq (called ids)"),
+        ("ALTER SEQUENCE t_id_seq AS bigint", "differently in: sequence t_id_seq"),
+        ("ALTER TABLE t RENAME CONSTRAINT c TO d", "differently in: constraint c (called d)"),
+        ("ALTER INDEX i RENAME TO j", "differently in: index i (called j)"),
+        ("COMMENT ON INDEX i IS 'other'", "differently in: comment on index i"),
+        ("COMMENT ON TABLE t IS 'ours'", "also has: comment"),
+        ("ALTER TABLE t SET UNLOGGED", "differently in: the storage parameters"),
+    ],
+)
+def test_a_minor_difference_only_gives_a_notice(copy: Run, change: str, notice: str) -> None:
+    ask("./a", *ORDERS)
+    ask("./b", *ORDERS, change)
+    for options in (["--dry-run", "--exit-code"], ["--strict"], []):
+        code, said = copy("--all", "./a", "./b", "--replace", *options)
+        notices = [line for line in said.splitlines() if line.startswith(("NOTICE", "WARNING"))]
+        assert (code, [line[:6] + line[-len(notice) :] for line in notices]) == (0, [f"NOTICE{notice}"])
+
+
+@pytest.mark.long
+def test_a_copy_under_another_name_has_its_own_sequence_and_is_private(copy: Run) -> None:
+    ask("./a", *ORDERS, "ALTER SEQUENCE t_id_seq RENAME TO ids", "ALTER NAMESPACE t SET (public = TRUE)")
+    code, said = copy("kvql+file:./a?ns=t", "kvql+file:./a?ns=u")
+    assert (code, "NOTICE" in said, "did not get this of the source: option public" in said) == (0, False, True)
+    assert ask("./a", "SELECT nextval('u_id_seq'), nextval('ids')") == [(2, 2)]
+    assert "public" not in str(ask("./a", "SHOW CREATE TABLE u"))
+
+
+@pytest.mark.long
+def test_a_source_of_release_0_7_keeps_its_definitions(copy: Run, monkeypatch: pytest.MonkeyPatch) -> None:
+    ask("./a", *ORDERS, "ALTER SEQUENCE t_id_seq RENAME TO ids", "COMMENT ON CONSTRAINT c ON t IS 'positive'")
+    with monkeypatch.context() as patch:  # such a server ignores the field ``as_declared``
+        command = pb.ShowCreateCommand
+        patch.setattr(pb, "ShowCreateCommand", lambda namespace, **_: command(namespace=namespace))
+        code, said = copy("--all", "./a", "./b")
+    assert (code, "NOTICE" in said, "WARNING" in said) == (0, False, False)
+    assert ask("./b", "SHOW CREATE TABLE t") == ask("./a", "SHOW CREATE TABLE t")

@@ -107,6 +107,8 @@ class Expressions:
         return ast.Order(expression, node.descending, nulls_first)
 
     def _type_name(self, name: ast.TypeName) -> ast.TypeName:
+        if self._spelling.keeps_types:
+            return name
         sql = type_named(name)
         if not self._is_standard or sql is UNKNOWN or name.arguments or sql.name in ("bpchar", "_bpchar"):
             is_known = self._is_standard and sql.name in ("varchar", "numeric")

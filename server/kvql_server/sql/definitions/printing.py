@@ -95,6 +95,7 @@ class Printer:
         self.record = record
         self.reader = Reader(dialect, is_standard or dialect.prints_standard_sql, spelling)
         self._has_arrays = is_standard and dialect.prints_standard_sql  # only in the catalog, so that copies keep IN
+        self._respells_types = self.reader.is_standard and not spelling.keeps_types
         self.doubts: list[str] = []
 
     def name(self, name: str) -> str:
@@ -119,7 +120,7 @@ class Printer:
 
     def type(self, field: Field) -> str:
         sql = named(field.type, field.arguments)
-        return self.reader.spelling.type(sql) if self.reader.is_standard else spelt_type(field)
+        return self.reader.spelling.type(sql) if self._respells_types else spelt_type(field)
 
     def default(self, field: Field) -> str | None:
         """Return the default of a column, or the expression of a generated one."""
@@ -130,7 +131,7 @@ class Printer:
         if not field.default and not field.generated:
             return None
         text = self.expression(field)
-        return _standard_constant(text, named(field.type), self.reader.spelling) if self.reader.is_standard else text
+        return _standard_constant(text, named(field.type), self.reader.spelling) if self._respells_types else text
 
     def expression(self, field: Field) -> str:
         """Return the stored expression of a column."""

@@ -15,6 +15,8 @@ class Spelling(NamedTuple):
 
     path: tuple[str, ...] = (PUBLIC,)
     hidden: frozenset[str] = frozenset()
+    keeps_types: bool = False
+    """Whether types keep the names that their declarations used, such as ``int4``, so that a copy has them too."""
 
     def is_visible(self, name: str) -> bool:
         return schema_of(name) in self.path and name not in self.hidden
@@ -33,4 +35,5 @@ class Spelling(NamedTuple):
 
 
 USUAL: Final = Spelling()
+AS_DECLARED: Final = Spelling(keeps_types=True)
 QUALIFIED: Final = Spelling(())

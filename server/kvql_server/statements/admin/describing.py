@@ -1,7 +1,7 @@
 """Carry out DESCRIBE, SHOW CREATE TABLE and SHOW TABLES. ``sql.definitions`` prints the texts.
 
-EXPORT and ``kvql copy`` declare a table again from the rows of DESCRIBE, so each is a valid part of a statement.
-Released clients take these rows apart with patterns: keep their form, and put new parts into ``_as_declared``.
+Clients up to 0.7 copy a table by taking the rows of DESCRIBE apart with patterns, so keep the form of those rows. Newer
+clients use SHOW CREATE TABLE, so a new kind of part belongs in ``sql.definitions.creation`` and ``parts``.
 """
 
 from __future__ import annotations
@@ -14,6 +14,7 @@ from msgspec.structs import replace
 
 from kvql import ast
 from kvql.language.dialects import KVQL, Dialect, dialect_of
+from kvql.language.generated_names import sequence_name
 from kvql.language.names import RESERVED, VALUE
 from kvql.language.namespace_options import display_option
 from kvql.printer.definitions import collate
@@ -26,6 +27,8 @@ from kvql_server.request.context import Call
 from kvql_server.request.key_rule import KEYS
 from kvql_server.sql import enum_uses
 from kvql_server.sql.definitions.creation import Creation, sequence_options
+from kvql_server.sql.definitions.exact import ExactScript
+from kvql_server.sql.definitions.parts import Parts
 from kvql_server.sql.definitions.printing import Printer, dialect_of_view, spelt_type, with_tuning
 from kvql_server.sql.history import retention, room
 from kvql_server.statements.admin import sample
@@ -36,6 +39,7 @@ from kvql_server.transaction import Transaction
 DESCRIPTION: Final = tuple([ResultColumn(name, Type.TEXT) for name in ("kind", "name", "value")])
 _TABLES: Final = tuple([ResultColumn(name, Type.TEXT) for name in ("name", "kind", "owner")])
 _STATEMENTS: Final = (ResultColumn("statement", Type.TEXT),)
+_PARTS: Final = tuple([ResultColumn(name, Type.TEXT) for name in ("part", "rules", "statement", "translation")])
 Row = tuple[str, str | None, str]
 
 
@@ -47,14 +51,32 @@ async def show_tables(transaction: Transaction, call: Call) -> Result:
 
 async def show_create(transaction: Transaction, call: Call) -> Result:
     """Carry out SHOW CREATE TABLE, for the rules of the statement."""
-    name = call.namespace(call.request.show_create.namespace)
+    command, schema = call.request.show_create, Schema(transaction, call)
+    name = call.namespace(command.namespace)
     record = await call.access.existing(transaction, call.principal, name)
-    printer = Printer(name, record, call.dialect)
-    creation = Creation(printer, await _sequences(transaction, call, record), await _tables(transaction, call, record))
+    counters = await _sequences(schema, name, record)
+    tables = await _tables(transaction, call, record)
     options = {option: display_option(option, value) for option, value in sorted(record.options.items())}
+    if command.as_declared:
+        following = {own: await _next_number(schema, name, one) for own, one in counters.items()}
+        enums = enum_uses.of_record(record).values()
+        parts = list(Parts(name, record, tables).rows(enums, counters, following, options))
+        return Result(_PARTS, parts, len(parts))
     if record.keyed:  # the primary key sets it
         options.pop(KEYS, None)
-    rows = [(f"{text};",) for text in creation.statements(options)]
+    taken = [
+        field.name
+        for field in record.fields
+        if field.identity == ON_NULL
+        and await sequences.free_name(schema, name, field.name) != sequence_name(name, field.name)
+    ]
+    if command.with_rules:
+        script = ExactScript(name, record, counters, tables)
+        lines = [(dialect.name, f"{text};") for dialect, text in script.lines(options, taken)]
+        return Result(_PARTS[1:3], lines, len(lines), _left_out(script.usual))
+    printer = Printer(name, record, call.dialect)
+    creation = Creation(printer, counters, tables)
+    rows = [(f"{one.text};",) for one in creation.statements(options, taken)]
     hint = "it was declared under other rules; kvql copy and EXPORT keep these"
     notices: list[Notice] = [
         WarningNotice(f"the meaning may change: {doubt}", hint) for doubt in dict.fromkeys(printer.doubts)
@@ -62,7 +84,11 @@ async def show_create(transaction: Transaction, call: Call) -> Result:
     if len({call.dialect.name_key(field.name) for field in record.fields}) < len(record.fields):
         message = f"{name} has columns that differ only in case, so only PostgreSQL's rules can create it"
         notices.append(WarningNotice(message, "use kvql copy, or SHOW CREATE TABLE on the PostgreSQL port"))
-    return Result(_STATEMENTS, rows, len(rows), notices)
+    return Result(_STATEMENTS, rows, len(rows), notices + _left_out(creation))
+
+
+def _left_out(creation: Creation) -> list[Notice]:
+    return [Notice(f"the statements leave out the name and options of sequence {name}") for name in creation.left_out]
 
 
 async def describe(transaction: Transaction, call: Call) -> Result:
@@ -132,9 +158,12 @@ async def _tables(transaction: Transaction, call: Call, record: Namespace) -> di
     return {name: one for name, one in found.items() if one is not None}
 
 
-async def _sequences(transaction: Transaction, call: Call, record: Namespace) -> dict[str, Sequence]:
+async def _sequences(schema: Schema, table: str, record: Namespace) -> dict[str, Sequence]:
+    """Return the sequences that the columns of a table use, and then the others that it owns."""
     names = [field.sequence for field in record.fields if field.sequence]
-    found = {name: await call.access.catalog.sequence(transaction, name) for name in names}
+    found = {name: await schema.catalog.sequence(schema.transaction, name) for name in names}
+    if record.fields and record.view is None:
+        found |= sorted((await sequences.owned(schema, table)).items())
     return {name: one for name, one in found.items() if one is not None}
 
 
@@ -196,14 +225,17 @@ async def _of_field(schema: Schema, printer: Printer, field: Field) -> list[Row]
         rows = [("default", field.name, printer.default(field) or "")]
         if is_own and field.not_null and sql_types.named(field.type).title in sequences.BITS:
             rows.append(("generated", field.name, "SERIAL"))
-    # the next number would reveal how many rows a user may not read
-    is_hidden = (reach := schema.transaction.reach(printer.table)) is not None and reach.reads is not None
-    last = None if is_hidden else await sequences.last_of(schema, sequence)
-    options = sequence_options(sequence, None if last is None else _following(sequence, last))
+    options = sequence_options(sequence, await _next_number(schema, printer.table, sequence))
     return [*rows, ("sequence", field.name, f"{printer.namespace(field.sequence)} {options}".rstrip())]
 
 
-def _following(sequence: Sequence, last: int) -> int:
+async def _next_number(schema: Schema, table: str, sequence: Sequence) -> int | None:
+    """Return the next number of a table's sequence, or None if it is at its start or the user may not know it."""
+    # the next number would reveal how many rows a user may not read
+    is_hidden = (reach := schema.transaction.reach(table)) is not None and reach.reads is not None
+    last = None if is_hidden else await sequences.last_of(schema, sequence)
+    if last is None:
+        return None
     number, low, high = last + sequence.increment, sequence.minimum, sequence.maximum
     if sequence.cycle and not low <= number <= high:
         return low if sequence.increment > 0 else high

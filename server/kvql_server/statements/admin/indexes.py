@@ -11,6 +11,7 @@ import msgspec
 from kvql import errors
 from kvql.errors import Error
 from kvql.language.full_names import own_name
+from kvql.language.generated_names import printable
 from kvql.language.names import NAME_LENGTH_MAX, VALUE, exact, short, sql_table
 from kvql.result import Notice, Result
 from kvql.v1 import kvql_pb2 as pb
@@ -201,7 +202,7 @@ def new_name(schema: Schema, namespace: str, record: Namespace, index: Index) ->
         *map(_word, index.paths),
         *(index.included if schema.dialect.has_global_index_names else ()),
     ]
-    name = "_".join(parts)[: NAME_LENGTH_MAX - 6] + "_idx"
+    name = printable("_".join(parts))[: NAME_LENGTH_MAX - 6] + "_idx"
     used = {one.name for one in record.indexes}
     return next(new for new in (name, *[f"{name}{n}" for n in range(1, INDEXES_MAX + 1)]) if new not in used)
 

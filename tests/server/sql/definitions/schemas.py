@@ -12,7 +12,7 @@ from typing import Any
 
 from kvql.client import Client
 from kvql.errors import Error
-from kvql.files.declared import Step
+from kvql.files.definitions.steps import Step
 from kvql.language.dialects import KVQL, POSTGRES, Dialect
 from kvql.parser import parse
 from kvql.values import Json

@@ -56,6 +56,7 @@ from kvql_server.statements.admin.tables.schema import (
     changed,
     field_of,
     index_named,
+    missing,
     named,
     new_name,
     wrong_kind,
@@ -313,6 +314,11 @@ async def comment(transaction: Transaction, call: Call) -> Result:
         if not named(own := (await schema.own(name)).constraints, command.part):
             raise constraints.unknown(name, command.part)
         await schema.change(name, constraints=changed(own, command.part, comment=text))
+    elif command.kind == INDEX and command.part:
+        index = named((await schema.own(name)).shown_indexes, command.part)
+        if index is None:
+            raise missing(INDEX, command.part)
+        await columns.build_again(schema, name, {index: replace(index, comment=text)})
     elif (kind := await schema.kind_of(name, command.kind)) == SEQUENCE:
         sequences.put(schema, name, replace(sequence := await sequences.own(schema, name), comment=text))
         if sequence.table:

@@ -10,6 +10,7 @@ from msgspec.structs import replace
 from kvql import errors
 from kvql.errors import Error
 from kvql.language.full_names import is_temporary
+from kvql.language.generated_names import default_name
 from kvql.language.names import short, sql_name, sql_table
 from kvql.result import Notice
 from kvql.v1 import kvql_pb2 as pb
@@ -42,7 +43,6 @@ from kvql_server.statements.admin.tables.schema import (
     beside,
     changed,
     check_name,
-    default_name,
     field_of,
     kind_of,
     missing,

@@ -6,8 +6,7 @@ Each step of a statement writes its record at once. So read a record again after
 from __future__ import annotations
 
 import os
-from collections.abc import Container, Hashable, Iterable
-from itertools import count
+from collections.abc import Hashable, Iterable
 from typing import Any, Final, TypeVar
 
 from msgspec.structs import replace
@@ -268,19 +267,6 @@ def field_of(table: str, record: Namespace, name: str, *, is_exact: bool = False
 def check_name(name: str, what: str) -> None:
     if not 0 < len(name) <= NAME_LENGTH_MAX or not name.isprintable():
         raise errors.error(errors.INVALID, f"invalid {what} name", hint=f"1 to {NAME_LENGTH_MAX} printable characters")
-
-
-def default_name(table: str, columns: Iterable[str], ending: str, used: Container[str]) -> str:
-    """Choose a name as PostgreSQL does, such as ``orders_email_key1``. It cuts the longer part to fit 63 characters."""
-    middle = "_".join(columns)
-
-    def numbered(number: int) -> str:
-        last = f"{ending}{number or ''}"
-        room = NAME_LENGTH_MAX - 2 - len(last) - bool(middle)
-        first = own_name(table)[: max(room - len(middle), (room + 1) // 2)]
-        return "_".join(filter(None, [first, middle[: room - len(first)], last]))
-
-    return next(name for name in map(numbered, count()) if name not in used)
 
 
 def taken(name: str) -> Error:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from typing import Final
 
 from msgspec.structs import replace
@@ -10,6 +9,7 @@ from msgspec.structs import replace
 from kvql import errors
 from kvql.language.dialects import Dialect
 from kvql.language.full_names import own_name, written_name
+from kvql.language.generated_names import sequence_name
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import sql_types
 from kvql_server.catalog import records
@@ -19,7 +19,7 @@ from kvql_server.sql.expressions.decoding import tree_of
 from kvql_server.sql.expressions.trees import without_casts
 from kvql_server.statements import formats
 from kvql_server.statements.admin.tables.directory import Directory
-from kvql_server.statements.admin.tables.schema import SEQUENCE, Schema, beside, default_name, field_of, missing, token
+from kvql_server.statements.admin.tables.schema import SEQUENCE, Schema, beside, field_of, missing, token
 
 BITS: Final = {"smallint": 15, "integer": 31, "bigint": 63}
 _BY_TABLE: Final = Directory(SEQUENCES, lambda _, value: [decode(value, Sequence).table])
@@ -61,8 +61,7 @@ async def create(schema: Schema, name: str, owner: Namespace, options: pb.Sequen
 async def free_name(schema: Schema, table: str, column: str) -> str:
     used, transaction, catalog = set[str](), schema.transaction, schema.catalog
     while True:
-        used.add(own := default_name(table, [re.sub(r"\W", "_", column)], "seq", used))
-        name = beside(table, own)
+        used.add(name := sequence_name(table, column, used))
         if await catalog.sequence(transaction, name) is None and await catalog.namespace(transaction, name) is None:
             return name
 

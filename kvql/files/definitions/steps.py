@@ -1,15 +1,10 @@
-"""Carry each part of a definition in the dialect in which it was declared, so that a copy has exactly its meaning.
-
-The usual rows of DESCRIBE are translated for KVQL's rules, which is not always exact. They serve to compare two
-definitions, and they are all that an older server or export has.
-"""
+"""Parse and run statements under the rules of a given dialect."""
 
 from __future__ import annotations
 
 import os
-from collections.abc import Iterable
-from contextlib import suppress
-from dataclasses import dataclass, field
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 from typing import Any, Final, NamedTuple
 
 from kvql import ast
@@ -21,7 +16,7 @@ from kvql.node import changed
 from kvql.parser import parse
 from kvql.result import Result
 
-_DIALECTS: Final = {one.name: one for one in (KVQL, POSTGRES)}
+DIALECTS: Final = {one.name: one for one in (KVQL, POSTGRES)}
 
 
 def only(text: str, dialect: Dialect = KVQL) -> Any:
@@ -30,6 +25,17 @@ def only(text: str, dialect: Dialect = KVQL) -> Any:
     if len(getattr(statement, "actions", ())) > 1:
         raise ValueError(text)
     return statement
+
+
+@contextmanager
+def under_rules(session: Session, dialect: Dialect) -> Iterator[None]:
+    """Run the statements of the block in a dialect."""
+    before = session.dialect
+    session.dialect = dialect
+    try:
+        yield
+    finally:
+        session.dialect = before
 
 
 class Step(NamedTuple):
@@ -46,12 +52,8 @@ class Step(NamedTuple):
 
 
 def _run(session: Session, statement: ast.Statement, dialect: Dialect) -> Result:
-    before = session.dialect
-    session.dialect = dialect
-    try:
+    with under_rules(session, dialect):
         return session.run(statement)
-    finally:
-        session.dialect = before
 
 
 def _create_index(session: Session, index: ast.CreateIndex, name: ast.Name, dialect: Dialect) -> Result:
@@ -72,30 +74,3 @@ def _create_index(session: Session, index: ast.CreateIndex, name: ast.Name, dial
             _run(session, ast.DropIndex(free, index.namespace), KVQL)
         raise
     return result
-
-
-@dataclass(frozen=True, slots=True)
-class Declared:
-    """The name of the dialect and the text of each part, such as ``index by_name``, ``column tag`` or ``view``."""
-
-    parts: dict[str, tuple[str, str]] = field(default_factory=dict)
-    is_known: bool = field(default=False, compare=False)
-    """Whether the server has told the dialects. Older ones do not."""
-
-    @classmethod
-    def of_rows(cls, rows: Iterable[tuple[Any, ...]]) -> Declared:
-        own = [row for row in rows if row[0] in _DIALECTS]
-        return cls({name: (kind, text) for kind, name, text in own if name}, bool(own))
-
-    @classmethod
-    def of_json(cls, found: dict[str, Any]) -> Declared:
-        """Read ``parts``. Raise ValueError, TypeError or AttributeError if they are damaged."""
-        parts = {name: (kind, text) for name, (kind, text) in found.items()}
-        if not all(kind in _DIALECTS and text.encode() for kind, text in parts.values()):
-            raise ValueError(found)
-        return cls(parts)
-
-    def text(self, part: str, usual: str) -> tuple[Dialect, str]:
-        """Return the dialect and the text of a part. ``usual`` is its text in the usual rows."""
-        kind, text = self.parts.get(part, (KVQL.name, usual))
-        return _DIALECTS[kind], text

@@ -1,0 +1,11 @@
+"""Carry the definition of a table to another store, for ``kvql copy``, EXPORT and IMPORT (ADR 46).
+
+The server prints each part of a table as a statement, in the dialect in which it was declared. The client parses these
+statements, changes names in their syntax trees, and declares the parts again:
+
+    SHOW CREATE TABLE ─▶ reading ─▶ model ─▶ renaming ─▶ creation
+                  first line of an export ─┘      └─▶ comparison
+
+``header`` writes and reads the first line of a ``.kvql`` export. ``older`` builds the same model from the rows of
+DESCRIBE, which are all that servers and exports up to release 0.7 have.
+"""

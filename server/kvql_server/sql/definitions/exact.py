@@ -1,0 +1,168 @@
+"""Write the script for a table so that each part keeps the rules under which it was declared, for ``kvql schema``.
+
+A translation to KVQL's rules doesn't always mean the same, and may not even run: only PostgreSQL's rules accept
+``jsonb DEFAULT 'null'``. So this script takes such a part out of CREATE TABLE, and declares it in its own dialect::
+
+    kvql      CREATE TABLE race (id int NOT NULL, laps int[], CONSTRAINT race_pkey PRIMARY KEY (id))
+    postgres  ALTER TABLE race ADD CONSTRAINT fast CHECK (laps[1] < 60)
+
+Simple parts such as ``CHECK (id > 0)`` are *portable*: they mean the same in both dialects, and stay where they are.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Container, Iterator, Mapping
+from typing import Final
+
+from msgspec.structs import replace
+
+from kvql import ast
+from kvql.errors import Error
+from kvql.language.dialects import KVQL, POSTGRES, Dialect, dialect_of
+from kvql.language.names import exact
+from kvql.parser import parse
+from kvql.values.sql_types import named
+from kvql_server.catalog.records import Constraint, Field, Index, Namespace, Sequence
+from kvql_server.sql.definitions.creation import Creation
+from kvql_server.sql.definitions.printing import Printer, dialect_of_view
+from kvql_server.sql.definitions.spelling import AS_DECLARED
+
+_PORTABLE_TYPES: Final = frozenset({"bool", "int2", "int4", "int8", "numeric", "text", "varchar", "timestamptz"})
+_PORTABLE_FUNCTIONS: Final = frozenset({"now", "lower"})
+_PORTABLE_NODES: Final = (
+    ast.Name, ast.Literal, ast.Column, ast.Compare, ast.And, ast.Or, ast.Not, ast.IsTest, ast.In, ast.Between, ast.Call,
+    ast.Select, ast.Item, ast.Source, ast.Join, ast.CreateIndex, ast.CreateView,
+)  # fmt: skip
+_Line = tuple[Dialect, str]
+
+
+class ExactScript:
+    """Prints one table, view or namespace. The arguments are those of ``Creation``."""
+
+    def __init__(
+        self, name: str, record: Namespace, sequences: Mapping[str, Sequence], tables: Mapping[str, Namespace]
+    ) -> None:
+        self._name = name
+        self._record = record
+        self._sequences = sequences
+        self._tables = tables
+        self.usual = self._creation(record, KVQL)
+        self._postgres = self._creation(record, POSTGRES)
+        self._has_twins = len({KVQL.name_key(one.name) for one in record.fields}) < len(record.fields)
+        """Whether columns differ only in case, which only PostgreSQL's rules allow."""
+
+    def _creation(self, record: Namespace, dialect: Dialect, *, quotes_names: bool = False) -> Creation:
+        printer = Printer(self._name, record, dialect, is_standard=quotes_names, spelling=AS_DECLARED)
+        return Creation(printer, self._sequences, self._tables)
+
+    def lines(self, options: Mapping[str, str], taken: Container[str]) -> Iterator[_Line]:
+        """Yield each statement after its dialect. The arguments are those of ``Creation.statements``."""
+        for text, subject in self.usual.statements(options, taken):
+            match subject:
+                case Namespace(query=None):
+                    yield from self._table()
+                case Namespace() if not self._is_portable_view(text):
+                    yield POSTGRES, self._postgres.creation()
+                case Field() if not self._is_portable_column(subject):
+                    yield POSTGRES, self._postgres.default(subject)
+                case Constraint():
+                    yield self._addition(subject)
+                case Index() if dialect_of(subject) is not KVQL:
+                    original = self._postgres.index(subject)
+                    yield (KVQL, text) if self._is_portable(original, text) else (POSTGRES, original)
+                case _:
+                    yield KVQL, text
+
+    def _table(self) -> Iterator[_Line]:
+        record = self._record
+        apart = [one for one in record.fields if not self._is_portable_column(one)]
+        constraints = self.usual.table_constraints()
+        if self._has_twins or any(one.generated for one in apart):
+            yield from self._columns()
+        else:
+            constraints = [one for one in constraints if not self._is_portable_check(one)]
+            rest = replace(
+                record,
+                fields=tuple([replace(one, default="") if one in apart else one for one in record.fields]),
+                constraints=tuple([one for one in record.constraints if one not in constraints]),
+            )
+            creation = self._creation(rest, KVQL)
+            # Without its default, an integer key would begin to count. ``creation`` then leaves that key out.
+            constraints += [one for one in self.usual.table_constraints() if one not in creation.table_constraints()]
+            yield KVQL, creation.creation()
+            yield from [(POSTGRES, self._postgres.default(one)) for one in apart]
+        # a foreign key may reference a key of the same table
+        yield from map(self._addition, sorted(set(constraints), key=lambda one: (bool(one.parent), one.name)))
+
+    def _columns(self) -> Iterator[_Line]:
+        """Yield CREATE TABLE without constraints, in the dialect of the first formula, which can't be set later.
+
+        The columns from the first one that this dialect can't declare are added one by one, so they keep their order.
+        """
+        fields = self._record.fields
+        first = next((dialect_of(one) for one in fields if one.generated), POSTGRES)
+        quoting = self._creation(self._record, KVQL, quotes_names=True)
+        created: list[str] = []
+        added: list[_Line] = []
+        defaults: list[_Line] = []
+        seen: set[str] = set()
+        for field in fields:
+            is_twin = KVQL.name_key(field.name) in seen
+            seen.add(KVQL.name_key(field.name))
+            dialect = dialect_of(field) if field.generated else POSTGRES if is_twin else first
+            if field.default and dialect_of(field) is not dialect:
+                own = dialect_of(field)
+                defaults.append((own, (self.usual if own is KVQL else self._postgres).default(field)))
+                field = replace(field, default="")
+            has_expression = bool(field.default or field.generated)
+            creation = self._postgres if has_expression and dialect is not KVQL else quoting
+            if dialect is first and not added:
+                created.append(creation.column(field))
+            else:
+                added.append((dialect, creation.column_addition(field)))
+        yield first, quoting.table(created)
+        yield from added
+        yield from defaults
+
+    def _addition(self, constraint: Constraint) -> _Line:
+        if self._is_portable_check(constraint):
+            return KVQL, self.usual.addition(constraint)
+        return POSTGRES, self._postgres.addition(constraint)
+
+    # ── portable parts ────────────────────────────────────────────────────────────────────────────────────────────
+
+    def _texts(self, part: Field | Constraint) -> Iterator[str]:
+        """Yield the expression of a part as a query, first under PostgreSQL's rules and then under KVQL's."""
+        for dialect in (POSTGRES, KVQL):
+            printer = Printer(self._name, self._record, dialect, spelling=AS_DECLARED)
+            yield f"SELECT {printer.expression(part) if isinstance(part, Field) else printer.check(part)}"
+
+    def _is_portable_column(self, field: Field) -> bool:
+        if dialect_of(field) is KVQL or not (field.default or field.generated):
+            return True
+        return named(field.type).name in _PORTABLE_TYPES and self._is_portable(*self._texts(field))
+
+    def _is_portable_check(self, constraint: Constraint) -> bool:
+        return dialect_of(constraint) is KVQL or not constraint.check or self._is_portable(*self._texts(constraint))
+
+    def _is_portable_view(self, translation: str) -> bool:
+        assert self._record.query is not None
+        if dialect_of_view(self._record.query) is KVQL:
+            return True
+        return not self._has_twins and self._is_portable(self._postgres.creation(), translation)
+
+    def _is_portable(self, original: str, translation: str) -> bool:
+        """Return whether a statement is its own translation, and uses only what both dialects compute alike."""
+        try:
+            [tree] = parse(original, postgres=True)
+            if (tree,) != parse(translation) or "/*" in translation:  # a comment announces a changed meaning
+                return False
+        except Error:
+            return False
+        fields = [field for record in (self._record, *self._tables.values()) for field in record.fields]
+        unportable = {one.name for one in fields if named(one.type).name not in _PORTABLE_TYPES}
+        return (
+            all(isinstance(node, _PORTABLE_NODES) for node in tree.walk())
+            and all(call.name in _PORTABLE_FUNCTIONS for call in tree.find_all(ast.Call))
+            and all(unportable.isdisjoint(map(exact, column.parts)) for column in tree.find_all(ast.Column))
+        )
