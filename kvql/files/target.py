@@ -41,7 +41,8 @@ class Target:
         if not name:
             session.run("COUNT")  # the server says that no namespace is in use
         self._node = ast.Name(name)
-        names = [row[0] for row in session.run(ast.ShowNamespaces()).rows]
+        counts = {row[0]: row[2] for row in session.run(ast.ShowNamespaces()).rows}
+        names = list(counts)
         self.exists = name in names
         if must_exist and not self.exists:
             kinds = {row[0] for row in session.run(ast.Describe(self._node)).rows}  # its error suggests a similar name
@@ -56,6 +57,8 @@ class Target:
         self.declared = {field: _read_as(kind) for field, kind in self.found.fields.items()}
         self.is_table = self.found.hides_pair or bool(self.found.constraints or self.found.sequences)
         """Whether the server gives the rows their keys and numbers."""
+        self.is_blank = name == "main" and counts.get(name) == 0 and not (self.found.fields or self.found.indexes)
+        """Whether it is the empty namespace that ``kvql.open`` creates, which the user may not know of."""
         self._is_new = False
         self.definition: Definition | None = None
         """The definition from the file, with which the namespace is created if it does not exist."""
@@ -74,6 +77,12 @@ class Target:
         if definition is not None:
             self.definition = renaming.renamed(definition, self.name)
             self.planned = definition.description
+
+    def note_unused(self, exported: Description) -> None:
+        """Tell the user if a blank namespace keeps the definition in a file from being used."""
+        if self.is_blank and self._session.foreign is None and (exported.fields or exported.indexes):
+            message = f"namespace {self.name} already exists, so it does not get the columns and indexes in the file"
+            self._findings.note(message, "to get them, import the file into a namespace that does not exist yet")
 
     def is_ready_for(self, keys: Sequence[Any]) -> bool:
         return self.exists and not (self._may_widen and self._needs_text(keys))

@@ -26,7 +26,7 @@ from kvql.files.definitions.model import (
     next_value,
     sequence_in,
 )
-from kvql.language.full_names import own_name
+from kvql.language.full_names import means, own_name
 from kvql.language.generated_names import sequence_name
 from kvql.language.names import NAME_LENGTH_MAX
 from kvql.node import changed
@@ -48,7 +48,8 @@ def renamed(definition: Definition, table: str) -> Definition:
     }
 
     def constraint(node: ast.Constraint, name: str) -> ast.Constraint:
-        parent = ast.Name(table) if node.parent == ast.Name(definition.name) else node.parent
+        is_to_itself = node.parent is not None and means(node.parent.text, definition.name)
+        parent = ast.Name(table) if is_to_itself else node.parent
         made: ast.Constraint = changed(node, name=ast.Name(name), parent=parent)
         return made
 

@@ -37,7 +37,9 @@ def statements(source: Source, options: Options, target: Target, reject: Reject)
                 break
         if target.exists:
             table = target.found
-            nulls = table.defaulted and table.defaulted & _nullable(start)
+            exported = _exported(start) if table.defaulted or target.is_blank else Description()
+            target.note_unused(exported)
+            nulls = table.defaulted & exported.nullable
         else:
             target.plan(header.read(start))
             table = target.planned
@@ -51,19 +53,21 @@ def statements(source: Source, options: Options, target: Target, reject: Reject)
             elif not isinstance(statement, _PAIRS) or getattr(statement, "namespace", None) or _reads(parsed):
                 message = "only PUT, UPSERT and INSERT without a namespace are imported"
                 reject(origin, errors.error(errors.NOT_SUPPORTED, message))
+            elif _sets_sequence(parsed):
+                reject(origin, errors.error(errors.NOT_SUPPORTED, "an imported statement cannot call setval"))
             else:
                 if nulls:
                     statement = _with_nulls(statement, nulls, table)
                 yield Statement(statement, origin, _keys(statement))
 
 
-def _nullable(start: str) -> frozenset[str]:
-    """Return the columns that an exported row lacks if they are NULL."""
+def _exported(start: str) -> Description:
+    """Return the description in the first line of a file, for a namespace that exists and so doesn't depend on it."""
     try:
         definition = header.read(start)
-    except errors.Error:  # a namespace that exists needs no definition
-        return frozenset()
-    return frozenset() if definition is None else definition.description.nullable
+    except errors.Error:
+        return Description()
+    return Description() if definition is None else definition.description
 
 
 def _with_nulls(statement: _Write, columns: frozenset[str], table: Description) -> _Write:
@@ -99,6 +103,13 @@ def _reads(parsed: Parsed) -> bool:
         return False
     has_subquery = SUBQUERY(parsed.text) and found(statement, ast.Select)
     return bool(has_subquery or statement.select or statement.returning)
+
+
+def _sets_sequence(parsed: Parsed) -> bool:
+    """Return whether an INSERT calls ``setval``, which could change another table's sequence. PUT and UPSERT can't."""
+    # searching the text first spares most statements the walk through their trees
+    may_call = isinstance(parsed.statement, ast.Insert) and "setval" in parsed.text.lower()
+    return may_call and any(call.name.lower().endswith("setval") for call in found(parsed.statement, ast.Call))
 
 
 def _keys(statement: _Write) -> list[Any]:

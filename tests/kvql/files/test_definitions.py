@@ -159,3 +159,25 @@ def test_eight_imports_at_once_create_one_table(load, tmp_path):
         list(pool.map(run, range(8)))
         assert shown(con, "orders") == shown(load.con, "orders")
         assert con.execute("SELECT count(*) FROM pg_sequences").fetchall() == [(2,)]
+
+
+def test_a_row_in_a_file_cannot_set_a_sequence(load):
+    load.con.executescript(OTHERS)
+    script = "INSERT (key, value) VALUES ('a', SETVAL('lone', 60));\nINSERT (key, value) VALUES ('b', 'setval');"
+    assert load(script, name="a.kvql").pairs == {"b": "setval"}
+    assert load.con.execute("SELECT nextval('lone')").fetchall() == [(1,)]
+
+
+def test_a_new_dict_says_that_it_does_not_get_the_definition(load, tmp_path):
+    load.con.executescript("PUT a 1; CREATE INDEX ON main (value); EXPORT main TO 'a.kvql'")
+    kvql.open(tmp_path / "store").close()
+    with kvql.connect(tmp_path / "store", files=load.folder, autocommit=True) as con:
+        [notice] = con.execute("IMPORT FROM 'a.kvql'").notices
+        assert "does not get the columns and indexes" in notice.message
+        assert con.execute("SELECT key, value FROM main").fetchall() == [("a", 1)]
+
+
+def test_a_temporary_table_keeps_its_reference_to_itself(load):
+    load.con.executescript("CREATE TEMP TABLE t (id int PRIMARY KEY, boss int REFERENCES t); EXPORT t TO 'a.kvql'")
+    assert not load.con.execute("IMPORT FROM 'a.kvql' INTO u").notices
+    assert "REFERENCES u (id)" in shown(load.con, "u")[0]

@@ -28,6 +28,8 @@ from kvql_server.sql.definitions.printing import Printer, dialect_of_view
 from kvql_server.sql.definitions.spelling import AS_DECLARED
 
 _PORTABLE_TYPES: Final = frozenset({"bool", "int2", "int4", "int8", "numeric", "text", "varchar", "timestamptz"})
+_CONSTANTS: Final[dict[str, tuple[type, ...]]] = {"B": (bool,), "N": (int,), "S": (str,)}
+"""The constants that a column takes without a conversion, by the category of its type."""
 _PORTABLE_FUNCTIONS: Final = frozenset({"now", "lower"})
 _PORTABLE_NODES: Final = (
     ast.Name, ast.Literal, ast.Column, ast.Compare, ast.And, ast.Or, ast.Not, ast.IsTest, ast.In, ast.Between, ast.Call,
@@ -140,7 +142,17 @@ class ExactScript:
     def _is_portable_column(self, field: Field) -> bool:
         if dialect_of(field) is KVQL or not (field.default or field.generated):
             return True
-        return named(field.type).name in _PORTABLE_TYPES and self._is_portable(*self._texts(field))
+        sql = named(field.type)
+        original, translation = self._texts(field)
+        if field.generated or sql.name not in _PORTABLE_TYPES or not self._is_portable(original, translation):
+            return False
+        # only PostgreSQL's rules convert a value for its column, as in ``text DEFAULT 5``
+        match parse(translation):
+            case [ast.Select([ast.Item(ast.Literal(value))])]:
+                return value is None or type(value) in _CONSTANTS.get(sql.category, ())
+            case [ast.Select([ast.Item(ast.Call("now"))])]:
+                return sql.name == "timestamptz"
+        return False
 
     def _is_portable_check(self, constraint: Constraint) -> bool:
         return dialect_of(constraint) is KVQL or not constraint.check or self._is_portable(*self._texts(constraint))

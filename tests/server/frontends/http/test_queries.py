@@ -6,6 +6,7 @@ from decimal import Decimal
 
 import pytest
 
+import kvql
 from tests.server.frontends.http.client import Refused
 
 FAILS_LATE = "SELECT repeat('x', 100), 1 / (30000 - n) FROM generate_series(1, 40000) AS n"
@@ -186,3 +187,11 @@ def test_an_upload_is_only_data(admin):
     assert upload(admin, "a,b\n1,2\n", name="msgspec.py").json["results"][0]["row_count"] == 1
     reply = upload(admin, "PUT a 1;\nDROP NAMESPACE orders;\n", name="a.kvql")
     assert reply.rows[0][1].startswith("0A000")
+
+
+@pytest.mark.long
+def test_an_uploaded_export_defines_its_table(client, tmp_path):
+    with kvql.connect(":memory:", files=tmp_path, autocommit=True) as con:
+        con.executescript("CREATE TABLE t (id serial PRIMARY KEY); INSERT INTO t DEFAULT VALUES; EXPORT t TO 't.kvql'")
+    upload(client, (tmp_path / "t.kvql").read_bytes(), name="t.kvql")
+    assert client.query("INSERT INTO orders DEFAULT VALUES RETURNING id").rows == [[2]]

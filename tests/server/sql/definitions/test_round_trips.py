@@ -73,7 +73,8 @@ SCRIPTS = {
         CREATE TABLE other (n int); CREATE INDEX same ON other (n);
         PRAGMA rules = postgres;
         ALTER TABLE t ADD "Second" int4 GENERATED ALWAYS AS (laps[2]::int4) STORED, ADD doc jsonb DEFAULT 'null';
-        ALTER TABLE t ADD CHECK (laps[1] > 0), ADD CHECK (id > 0); CREATE INDEX own ON t ((laps[1])) WHERE id > 1;
+        ALTER TABLE t ADD CHECK (laps[1] > 0), ADD CHECK (id > 0), ADD year text DEFAULT 2024;
+        CREATE INDEX own ON t ((laps[1])) WHERE id > 1;
         CREATE TABLE "U" (twice int GENERATED ALWAYS AS ("N" * 2) STORED, "N" serial PRIMARY KEY, "if" int);
         CREATE TABLE v (id integer PRIMARY KEY DEFAULT (ARRAY[1, 2])[1], boss integer REFERENCES v);
         CREATE VIEW laps AS SELECT laps[1] AS "Lap" FROM t ORDER BY id;
