@@ -168,7 +168,7 @@ def has_other_files(folder: str) -> bool:
     """Return whether a folder without a store contains files of the user. Hidden files do not count, nor those of a
     store that another program is just creating."""
     place = os.path.expanduser(folder)
-    ours = ("LOCK", "WRITE", "MERGE", "SHARED", "MANIFEST.tmp", "lost+found")
+    ours = ("LOCK", "WRITE", "MERGE", "SHARED", "CLOCK", "MANIFEST.tmp", "lost+found")
     with suppress(OSError):
         return any(name[0] != "." and name not in ours for name in os.listdir(place))
     return False

@@ -71,10 +71,9 @@ class SavedClock(NamedTuple):
     """The system's clock when it was first seen to have jumped ahead, if the store has not followed it yet."""
 
 
-def _is_behind(saved: SavedClock, system: Reading, newest: int) -> bool:
-    """Return whether the store's files prove that the system's clock was set back, so that ``saved`` is better."""
-    # if the saved time is later than all files, these were restored or reset since
-    return system.time < newest - JUMP_US and saved.trusted.time <= newest + LOGGED_US
+def _is_behind(system: Reading, newest: int) -> bool:
+    """Return whether the store's files prove that the system's clock was set back, so that the saved one is better."""
+    return system.time < newest - JUMP_US
 
 
 def _continued(saved: SavedClock, system: Reading, newest: int) -> SavedClock:
@@ -93,7 +92,7 @@ def _continued(saved: SavedClock, system: Reading, newest: int) -> SavedClock:
         if doubted is None or abs(doubted.at(system.uptime) - system.time) > JUMP_US:
             doubted = system
         return SavedClock(Reading(expected, system.uptime), doubted)
-    if _is_behind(saved, system, newest):
+    if _is_behind(system, newest):
         passed = system.uptime - saved.trusted.uptime
         return SavedClock(Reading(expected - passed // SLOWER, system.uptime))
     return SavedClock(system)
@@ -164,7 +163,7 @@ class SystemClock:
         self._save = save
         # A process whose clock is far behind must not slow the store's time down for its successors, which would then
         # take the right time for a jump. So it leaves the saved state alone.
-        is_behind = saved is not None and _is_behind(saved, system, newest)
+        is_behind = saved is not None and _is_behind(system, newest)
         self._saved = state if is_behind else None
         self._compare(self._system() // 1000)  # this saves the state
 

@@ -9,6 +9,7 @@ import pytest
 import time_machine
 from kvql_server.engines import opening
 from kvql_server.engines.disk import clock_file
+from kvql_server.engines.disk.os_files import OsFiles
 from kvql_server.system import uptime
 
 import kvql
@@ -71,6 +72,17 @@ def test_time_passes_while_the_store_is_closed(command):
 def test_a_clock_that_is_far_behind_does_not_stop_the_time(command):
     assert command(100_000, -WRONG_S) == -1000, "1 % slower, like a running store"
     assert command(1, 0) == 0
+
+
+def test_a_clock_that_is_far_behind_is_also_noticed_after_a_command_that_only_read(machine, tmp_path):
+    def ahead_s(after_s, wrong_s):
+        machine.wait(after_s)
+        machine.wrong_s = wrong_s
+        clock = machine.clock()
+        clock_file.start(clock, OsFiles(), str(tmp_path), machine.begun, may_write=True)
+        return round((clock.now() - machine.true) / SECOND)
+
+    assert [ahead_s(0, 0), ahead_s(DAY_S, 0), ahead_s(100, -WRONG_S), ahead_s(1, 0)] == [0, 0, -1, 0]
 
 
 def test_after_a_reboot_the_clock_is_trusted(command, monkeypatch):
