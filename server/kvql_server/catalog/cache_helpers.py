@@ -27,7 +27,7 @@ def looks_like_helper(name: str, record: Namespace) -> bool:
     """Return whether a namespace has the name and the definition with which ``kvql.Cache`` creates its helpers.
 
     The name alone is not enough: an application may well have a table ``insurance_claims``."""
-    if not name.endswith(_SUFFIXES) or is_temporary(name) or record.fields:
+    if not name.endswith(_SUFFIXES) or is_temporary(name) or record.fields or EVICT in record.options:
         return False
     return record.options.get("keys") == "text" and record.options.get("history") == 0
 
@@ -65,7 +65,7 @@ async def follow(
         helper = await catalog.namespace(transaction, helper_name)
         if helper is None or not looks_like_helper(helper_name, helper):
             continue
-        # nobody may take over another user's namespace by creating a cache with a matching name
-        if helper.since >= cache.since or administers(helper):
+        # nobody may take over another user's namespace by giving a cache a matching name
+        if administers(helper):
             record = following(helper, cache, revoked_from)
             transaction.put(SYSTEM_NAMESPACE, NAMESPACE + helper_name, encode(record), None)

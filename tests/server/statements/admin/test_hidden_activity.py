@@ -134,3 +134,20 @@ def test_a_cache_gives_no_access_to_the_namespaces_of_others(server, admin):
     with login(server, "ann") as ann:
         ann.execute("GRANT WRITE ON NAMESPACE cache TO ann")
     assert helpers_seen_by(server, "ann") == [False, False]
+
+
+def test_a_namespace_that_becomes_a_cache_takes_over_nothing(server, admin):
+    with login(server, "ann") as ann, login(server, "bob") as bob:
+        ann.execute("CREATE NAMESPACE cache")
+        bob.execute("CREATE TABLE cache_claims WITH (keys = 'text', history = '0s')")
+        ann.execute("ALTER NAMESPACE cache SET (max_keys = 10, evict = TRUE)")
+        ann.execute("GRANT READ ON NAMESPACE cache TO ann")
+    assert helpers_seen_by(server, "ann") == [False, False]
+    assert helpers_seen_by(server, "bob") == [True, False]
+
+
+def test_a_cache_is_not_the_helper_of_another_cache(server, admin):
+    cache_of(server, "admin").close()
+    admin.execute("CREATE TABLE cache_claims WITH (keys = 'text', history = '0s', max_keys = 10, evict = TRUE)")
+    admin.execute("GRANT READ ON NAMESPACE cache TO ann")
+    assert helpers_seen_by(server, "ann") == [False, False]
