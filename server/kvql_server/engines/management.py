@@ -144,6 +144,9 @@ class Archiving(Protocol):
     def is_disk_full(self) -> bool:
         """Return whether little more than the spare space of the disk is free."""
 
+    def is_spare_low(self) -> bool:
+        """Return whether less than half of the spare space of the disk is free."""
+
     def keep_log_savable(self) -> None:
         """Refuse ordinary writes before the log gets too large to be saved. Repeat this call after each opening.
 

@@ -81,11 +81,14 @@ class Admission:
 
     async def prepare_spare(self, writes: Sequence[Write], work: Work) -> bool:
         """See ``FullDisk``."""
-        if not await self._space.makes_room(writes):
+        growth = await self._space.growth_of(writes)
+        if not growth.makes_room:
             return False
         if (disk := archiving(self._engine)) is not None:
             size = sum([pair_bytes(write.key, write.value) for write in writes if isinstance(write, Put)])
             await disk.free_spare(size, work.turn)
+            # error texts stay on the disk, so they must leave enough of the spare space for taking and deleting jobs
+            return growth.error_bytes.total() <= 0 or not disk.is_spare_low()
         return True
 
     async def check_quotas(self, call: Call, writes: WriteSet) -> None:

@@ -78,19 +78,17 @@ class Space:
             await self._remove_expired_members({write.namespace for write in writes})
         is_near, concerns = self._is_near(_size(writes) if self._max_bytes else 0), self._quotas.concern(writes)
         if is_near or concerns:
-            growth = on_demand.growth.Growth(self._catalog.records)
-            await growth.add(self._engine, writes)
+            growth = await self.growth_of(writes)
             if is_near:
                 self._check(growth)
             if concerns:
                 self._quotas.check(growth)
 
-    async def makes_room(self, writes: Sequence[Write]) -> bool:
-        """Return whether a commit of these writes helps to empty a full store."""
-        growth = on_demand.growth.Growth(self._catalog.records)
+    async def growth_of(self, writes: Sequence[Write]) -> Growth:
+        """Measure what a commit of these writes would add."""
+        growth: Growth = on_demand.growth.Growth(self._catalog.records)
         await growth.add(self._engine, writes)
-        is_room: bool = growth.makes_room
-        return is_room
+        return growth
 
     async def _remove_expired_members(self, storages: Iterable[str]) -> None:
         """Free a little space in the namespaces with quotas. In a program, the next sweep may be far away."""

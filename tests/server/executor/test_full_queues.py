@@ -134,6 +134,21 @@ def test_a_full_disk(small_disk, is_served):
 
 
 @pytest.mark.long
+def test_error_texts_leave_half_of_the_spare_space_for_draining(small_disk, caplog):
+    with kvql.open(small_disk / "store") as store:
+        queue = store.queue("jobs")
+        queue.push(0)
+        run(store, "INSERT INTO jobs (job) SELECT generate_series(2, 160)")
+        # the spare space is 3 MiB, and 1.25 MiB of it remain
+        (small_disk / "other").write_bytes(bytes(shutil.disk_usage(small_disk).free - (5 << 18)))
+        for job in list(iter(queue.take, None)):
+            job.retry(error="\N{COLLISION SYMBOL}" * 2000)  # together, these exceed what the log has allocated
+        assert run(store, "SELECT count(*), count(error) < 160 FROM jobs WHERE due <= now()") == [(160, True)]
+        assert "could not store the error" in caplog.text
+        assert len([job.done() for job in iter(queue.take, None)]) == 160
+
+
+@pytest.mark.long
 def test_the_first_write_after_a_purge_succeeds(small_disk):
     (small_disk / "other").write_bytes(bytes(12 << 20))
     with served(small_disk / "server") as store:

@@ -127,6 +127,11 @@ class HashTableEngine:
         history = sum(one.bytes for one in self._store.archive.histories.values()) if without_history else 0
         return space.free + history < space.spare * 3 // 2
 
+    def is_spare_low(self) -> bool:
+        files = self._folder.files
+        space = files.space(self._folder.path) if isinstance(files, MeasuredFiles) else None
+        return space is not None and space.free < space.spare // 2
+
     def needs_space_of(self, namespace: str) -> bool:
         store = self._store
         if store.resident is None or self.size(namespace)[1] < WORTH_BYTES:
