@@ -2,6 +2,7 @@
 
 import os
 import shutil
+import subprocess
 from contextlib import contextmanager, suppress
 
 import pytest
@@ -146,6 +147,20 @@ def test_error_texts_leave_half_of_the_spare_space_for_draining(small_disk, capl
         assert run(store, "SELECT count(*), count(error) < 160 FROM jobs WHERE due <= now()") == [(160, True)]
         assert "could not store the error" in caplog.text
         assert len([job.done() for job in iter(queue.take, None)]) == 160
+
+
+@pytest.mark.long
+def test_a_disk_whose_reserve_is_no_larger_than_a_new_log_file(small_disk):
+    subprocess.run(["mount", "-o", "remount,size=8m", str(small_disk)], check=True)
+    with kvql.open(small_disk / "store") as store:
+        queue = store.queue("jobs")
+        pushed = fill(queue, "53100", 40_000)
+        finished = 0
+        while (job := queue.take()) is not None:
+            job.extend(600)
+            job.done()
+            finished += 1
+        assert finished == pushed > 50
 
 
 @pytest.mark.long

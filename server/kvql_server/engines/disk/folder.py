@@ -23,9 +23,9 @@ class Folder:
         self.path = path
         self.manifest = found
 
-    def new_segment(self, changed: Manifest | None = None) -> Segment:
+    def new_segment(self, changed: Manifest | None = None, *, reserves: bool = True) -> Segment:
         """Create an empty log file (segment) and add it to MANIFEST, or to a ``changed`` one. Both are on the disk when
-        this returns."""
+        this returns. If ``reserves`` is false, no disk space is reserved for the first records."""
         # check that no other process has opened the store: it might create a log file with the same name
         self.lock.check()
         found = changed or self.manifest
@@ -38,7 +38,7 @@ class Folder:
             write_all(file, data, 0)
             segment = Segment(file, path, found.next_number, len(data))
             try:
-                segment.reserve(ALLOCATE_MIN)
+                segment.reserve(ALLOCATE_MIN if reserves else 0)
             except base.StoreFull:
                 if not isinstance(self.files, SparingFiles):  # the store needs the file to free space
                     raise

@@ -29,7 +29,7 @@ from kvql_server.engines.base import Clear, CommitOutcome, Conflict, IndexUnchan
 from kvql_server.engines.disk import record
 from kvql_server.engines.disk.files import SparingFiles
 from kvql_server.engines.disk.folder import Folder
-from kvql_server.engines.disk.log import Log, Segment
+from kvql_server.engines.disk.log import ALLOCATE_MIN, Log, Segment
 from kvql_server.engines.entries import Meta
 from kvql_server.engines.hashtable.backlog import PAGE_WRITES, Backlog
 from kvql_server.engines.hashtable.expiry import touched
@@ -483,7 +483,9 @@ class WriteAheadLog:
     def _new_segment(self) -> Segment:
         # any write may use what the file reserves, so this must not come from the spare space
         with self.using_spare(False):
-            return self.folder.new_segment()
+            # nor may it exceed what a save could still write, because commits don't check reserved space again
+            limit = self.savable_growth if self.keeps_log_savable else None
+            return self.folder.new_segment(reserves=limit is None or limit() >= ALLOCATE_MIN)
 
     def _reserve_again(self) -> None:
         """Record the reserved revisions in a new log file too, because a save may remove the old file."""
