@@ -62,6 +62,10 @@ def _grant(m: re.Match[str]) -> str | None:
         return f"a store has no databases; {verb.lower()} privileges on a table, or ON ALL TABLES IN SCHEMA"
     if kind == "SCHEMA":
         return "a schema has the privileges USAGE and CREATE; for its tables, write ON ALL TABLES IN SCHEMA"
+    if m["who"].upper() == "PUBLIC":
+        # PostgreSQL means every user. In KVQL's statement, the word would be the name of one user or role.
+        advice = "; use a role instead" if verb == "GRANT" else ", so there is nothing to revoke"
+        return f"PUBLIC can't have privileges on tables{advice}"
     if _CONDITION.match(m.string, m.end()) or (m["where"] and m["late"]):
         return f"the only condition that {verb} accepts is WHERE KEY LIKE 'prefix%', which comes before {link}"
     write = "write one statement for each table:" if m["others"] else "write"
