@@ -43,12 +43,12 @@ def check_tree(tree: Any) -> None:
 
 def misfits(node: Any) -> list[str]:
     """Return the fields of a node whose values don't match their annotations."""
-    return [name for name, fits in _tests(type(node)).items() if not fits(getattr(node, name))]
+    return [name for name, fits in _tests(node.__class__).items() if not fits(getattr(node, name))]
 
 
 def child_fields(node: Any) -> list[str]:
     """Return the fields of a node that can contain other nodes."""
-    return _child_fields(type(node))
+    return _child_fields(node.__class__)
 
 
 @cache

@@ -148,7 +148,7 @@ def _literal(key: Any, classes: list[type]) -> str:
 
 def _time(key: datetime | timedelta) -> str:
     """Return the same text for equal times. Those with a time zone are converted to UTC."""
-    if key != key or getattr(key, "nanosecond", 0) or getattr(key, "nanoseconds", 0):  # values of pandas
+    if key != key or getattr(key, "nanosecond", None) or getattr(key, "nanoseconds", None):  # values of pandas
         raise ValueError(f"a key cannot be or contain {key!r}, which Python's datetime module cannot represent")
     if isinstance(key, timedelta):
         return f"timedelta({key.days},{key.seconds},{key.microseconds})"

@@ -55,7 +55,7 @@ def is_identical(given: Any, read: Any) -> bool:
 
 
 def _is_identical(given: Any, read: Any) -> bool:
-    kind = type(given)
+    kind: type = type(given)
     if kind is not type(read):
         return False
     if kind in _SCALARS:
@@ -121,8 +121,9 @@ def inequalities(given: Any, read: Any, path: str = "$", *, allows_excluded: boo
 
 def field_differences(given: Any, read: Any, path: str = "$") -> Iterator[str]:
     """Yield the places at which the declared fields have changed, whatever the classes' ``==`` says."""
-    if _declared(type(given)) is not None:
-        if _unparameterized(type(given)) is not _unparameterized(type(read)):
+    kind: type = type(given)
+    if _declared(kind) is not None:
+        if _unparameterized(kind) is not _unparameterized(type(read)):
             yield _other_type(given, read, path)
             return
         before = _fields(given)
@@ -164,7 +165,8 @@ def _is_equivalent(given: Any, read: Any) -> bool:
 
 def _fields(value: Any) -> dict[str, Any]:
     """Return the declared fields of an object or the items of a container, by their steps in a path."""
-    if (names := _declared(type(value))) is not None:
+    kind: type = type(value)
+    if (names := _declared(kind)) is not None:
         return {f".{name}": getattr(value, name, _ABSENT) for name in names}
     items = value.values() if isinstance(value, Mapping) else value
     if isinstance(value, Mapping | list | tuple | deque | set | frozenset):
