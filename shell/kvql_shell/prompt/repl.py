@@ -32,6 +32,7 @@ from kvql_shell import exits
 from kvql_shell.commands.dispatch import Shell
 from kvql_shell.display.output import Output, colored
 from kvql_shell.display.waiting import Waiting
+from kvql_shell.interrupt import Interrupt
 from kvql_shell.prompt import guide, key_bindings
 from kvql_shell.prompt.completion import KvqlCompleter, Names
 from kvql_shell.prompt.highlight import STYLE, Highlighter
@@ -62,7 +63,12 @@ def loop(shell: Shell) -> int:
                 continue
             except EOFError:
                 break
-            load_all()  # completion waits only briefly for its statements, so they must not import
+            # The first call takes a moment. Ctrl-C must neither end the shell nor leave a module half imported.
+            with Interrupt(lambda: None) as interrupt:
+                load_all()  # completion waits only briefly for its statements, so they must not import
+            if interrupt.count:
+                shell.output.info("cancelled: the entry was not run")
+                continue
             shell.run(text)
             names.forget()
     finally:

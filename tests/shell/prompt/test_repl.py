@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import io
+import signal
 import threading
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -12,6 +13,7 @@ import pytest
 from kvql_shell.commands.dispatch import Shell
 from kvql_shell.config import Target
 from kvql_shell.display.output import Output
+from kvql_shell.prompt import repl
 from kvql_shell.prompt.names import ServerNames
 from kvql_shell.prompt.repl import make_prompt, read
 from kvql_shell.render import Format, Style
@@ -106,6 +108,28 @@ def test_control_c_and_control_d(typed: Callable[[str], str]) -> None:
         typed("GET a\x03")
     with pytest.raises(EOFError):
         typed("\x04")
+
+
+def test_control_c_while_the_first_entry_loads_the_code(shell: Shell, monkeypatch: pytest.MonkeyPatch) -> None:
+    """It cancels this entry, and the shell goes on."""
+    entries = iter(["PUT a 1", "PUT b 2", "exit"])
+    signals = [signal.SIGINT]
+
+    def load_all() -> None:
+        if signals:
+            signal.raise_signal(signals.pop())
+
+    monkeypatch.setattr(repl, "load_all", load_all)
+    monkeypatch.setattr(repl, "make_prompt", lambda *_: None)
+    monkeypatch.setattr(repl, "_history", lambda _: None)
+    monkeypatch.setattr(repl, "read", lambda *_: next(entries))
+    try:
+        assert repl.loop(shell) == 0
+    except KeyboardInterrupt:
+        pytest.fail("Ctrl-C has ended the shell")
+    out, err = shown(shell)
+    assert "cancelled: the entry was not run" in err
+    assert (out + err).count("1 pair put") == 1
 
 
 @pytest.mark.parametrize("entry", ["exit", "\\q", ".exit", "QUIT", "exit;", "help", "\\format csv"])
