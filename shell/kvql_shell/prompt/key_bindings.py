@@ -168,6 +168,14 @@ def _add_history(keys: KeyBindings, shell: Shell) -> None:
         if buffer.working_index != entry and (mistake := shell.mistake_in(buffer.text)) is not None:
             buffer.cursor_position = mistake
 
+    def leave_search(event: KeyPressEvent) -> None:
+        """Accept the match of the search and move the cursor in it, as Bash does."""
+        accept_search()
+        event.key_processor.feed(event.key_sequence[0], first=True)
+
+    for key in ("left", "right", "home", "end", "c-a", "c-e"):
+        keys.add(key, filter=is_searching & emacs_mode)(leave_search)
+
 
 def _add_editor(keys: KeyBindings) -> None:
     @keys.add("c-x", "c-e", filter=emacs_mode)

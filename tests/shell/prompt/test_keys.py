@@ -53,6 +53,9 @@ BOTH = {
 EMACS = {
     "entry: Alt-Enter": (["PUT a", ALT_ENTER], "PUT a"),
     "search: Up": ([SEARCH, "AS pe", UP, UP, ENTER, ENTER], HISTORY[1]),
+    "search: End": ([SEARCH, "400", END, " GET apple", ENTER], HISTORY[1] + " GET apple"),
+    "search: Ctrl-E": ([SEARCH, "400", "\x05", " GET apple", ENTER], HISTORY[1] + " GET apple"),
+    "search: Left": ([SEARCH, "400", LEFT, " 1 +", ENTER], "SELECT 1 + 400 + 11 AS pear;"),
     "search: Alt-Enter": ([SEARCH, "400", ALT_ENTER], HISTORY[1]),
     "selection: Enter": (["SELECT 12", SHIFT_LEFT, ENTER], "SELECT 12"),
     "selection: Ctrl-O": (["SELECT 1 +2", SHIFT_LEFT * 2, LINE_BREAK, ENTER], "SELECT 1 \n+2"),
