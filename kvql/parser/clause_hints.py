@@ -111,6 +111,8 @@ def join_in_write(m: Mistake) -> str | None:
     """Explain how UPDATE and DELETE read another namespace."""
     if m.word not in JOIN_WORDS and not (m.piece == "," and m.last()[0] == "WORD"):
         return None
+    if re.compile(r"(?i),\s*(?:WHERE|SET)\b").match(m.text, m.start):  # only an extra comma
+        return None
     if m.verb() == "DELETE" and "FROM" in m.own_keywords():
         return "to read another table, write DELETE FROM a USING b WHERE …"
     return "to read another table, write UPDATE a SET … FROM b WHERE …" if m.verb() == "UPDATE" else None
@@ -119,6 +121,8 @@ def join_in_write(m: Mistake) -> str | None:
 def alias_of_write(m: Mistake) -> str | None:
     """Explain that ``DELETE FROM orders o1`` and ``UPDATE people ann SET age = 1`` lack a WHERE."""
     if m.can.end or "WHERE" not in m.can.keywords or m.word not in ("", "RETURNING", "BATCHES", "COMMENT"):
+        return None
+    if m.piece.startswith(("=", "<", ">", "!")):  # in DELETE FROM orders id = 1, the word is a column, not a key
         return None
     for (_, namespace), (kind, alias) in pairwise(map(m.last, range(len(m.seen.tokens), 0, -1))):
         if kind == "TARGET_ALIAS" and m.verb() == "UPDATE":

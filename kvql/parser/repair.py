@@ -249,6 +249,12 @@ def _word_edits(text: str, place: Place, accepted: list[str]) -> Iterator[Edit]:
         return
     following = _PIECE.match(text, skip(text, end))
     is_single = following is None or following[0].upper() in {*_CLAUSES, "LIMIT", "ORDER", "GROUP", ";", ")", ","}
+    if word == "NOT" and following is not None and "IS" in accepted:
+        if following[0].upper() in ("NULL", "TRUE", "FALSE"):
+            yield Edit(behind, behind, "IS", 0)
+            return
+        if following[0][0] in "'0123456789":  # in id NOT 1, a comparison is missing, and not an AND
+            return
     for rank, keyword in enumerate(_JOINING):
         # a single word is hardly a condition, as in name = Ann Lee
         if keyword in accepted and not (is_single and keyword in ("AND", "WHERE", "IN")):
@@ -303,12 +309,25 @@ def _may_widen(old: str, new: str, pieces: list[str], tree: ast.Statement) -> bo
     for write in (node for node in nodes if isinstance(node, ast.Update | ast.Delete | ast.Restore | ast.PurgeRows)):
         # a bracket can move the WHERE into a subquery, and a keyword can turn a key into a whole table
         is_doubtful = isinstance(write, ast.Delete) or "WHERE" in pieces or (new.isalpha() and not old)
-        if write.where is None and is_doubtful:
+        if write.where is None and (is_doubtful or _hides_condition(write, new, pieces)):
             return True
     # ``a OR b) AND c`` selects more rows without its bracket than with a second one
     is_bracket = not set(old + new).isdisjoint("()")
     has_condition = not {"WHERE", "ON"}.isdisjoint(pieces)
     return is_bracket and has_condition and any(isinstance(node, ast.Or | ast.Not) for node in nodes)
+
+
+def _hides_condition(write: Node, new: str, pieces: list[str]) -> bool:
+    """Return whether the repair has probably turned the condition of an UPDATE into an assignment.
+
+    Examples are ``SET a = 1, WHER = id = 1`` and ``SET a = 1, id = 1 AND b = 2``. ``new`` is the inserted token.
+    """
+    if not isinstance(write, ast.Update) or not write.assignments:
+        return False
+    if any(piece.isalpha() and close(piece, ["WHERE"]) for piece in pieces if piece != "WHEN"):
+        return True
+    last = write.assignments[-1]
+    return new in (",", "=") and isinstance(last, ast.Assignment) and isinstance(last.value, ast.And | ast.Or)
 
 
 def _advice(old: str, new: str) -> str:
