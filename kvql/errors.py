@@ -114,6 +114,8 @@ class Facts(TypedDict, total=False):
     """The statement or clause that only scripts and the shell support, such as ``IMPORT``."""
     variable: str
     """The name of the parameter that has no value."""
+    key_variable: str
+    """The name of the parameter that is used as a key, but is not a string."""
     is_large_commit: bool
     """Whether a commit was refused for its size, so that smaller ones can succeed."""
     is_misread: bool

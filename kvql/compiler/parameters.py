@@ -139,9 +139,12 @@ def key_of(operand: ast.Operand, parameters: Parameters) -> str:
     value = operand.value if isinstance(operand, ast.Literal) else parameters.get(operand)
     if type(value) is not str:
         hint = parameters.hint("pass str(…)", "pass it as TEXT")
-        raise errors.error(
+        error = errors.error(
             errors.INVALID, f"a key must be text, not {kind_of(value)}", hint=hint, span=operand.span, part=1
         )
+        if isinstance(operand, ast.Param) and isinstance(operand.name, str):
+            raise error.about(key_variable=operand.name)
+        raise error
     if not value.isascii() and type(operand) is ast.Literal:
         encodable(value, operand.span)
     return value

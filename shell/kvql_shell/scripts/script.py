@@ -329,6 +329,11 @@ class Runner(runner.Runner):
         if name := error.facts.get("variable"):
             option = f"add --set {name}=VALUE to the command, or " if self.ask is None else ""
             return f"{option}set it before with LET {name} = VALUE"
+        if name := error.facts.get("key_variable"):
+            value = self.parameters.get(name)
+            setting = f"'{value}'" if type(value) is int else "'VALUE'"
+            option = f'--set "{name}={setting}" on the command line, or ' if self.ask is None else ""
+            return f"use quotes to make it a string: {option}LET {name} = {setting}"
         of_dump = self.text.reading.rules != "kvql" and not isinstance(source, Rows)
         if of_dump and error.sqlstate == errors.NOT_SUPPORTED and not self.carry_on:
             return "; ".join(filter(None, [error.hint, "to load the rest, remove it or use kvql run --continue"]))

@@ -140,3 +140,10 @@ def test_fmt_keeps_the_json_of_a_formatted_statement(run: Run) -> None:
     run("fmt", "--check", "-", given=script)
     moved = b'    PUT b {\n      "n": 1\n    };\n'
     assert run("fmt", "-", given=script + moved) == script + b'PUT b {\n  "n": 1\n};\n'
+
+
+@pytest.mark.parametrize("statement", ["UPSERT :k 1", "PUT a 1; PUT :k 1; PUT b 1", "GET :k"])
+def test_the_hint_for_a_number_as_a_key_names_the_option(run: Run, statement: str) -> None:
+    out = run("--set", "k=42", "-c", statement, code=3).decode()
+    assert """--set "k='42'" on the command line, or LET k = '42'""" in out
+    assert run("--set", "k='42'", "-c", "UPSERT :k 1; GET 42") == b"1\n"
