@@ -595,7 +595,13 @@ def _rights_changed(name: str) -> Error:
 def lacking(name: str, record: Namespace, user: str, right: int) -> Error:
     """Return the error 42501 for a user who has rights on the namespace, but not the one that is needed."""
     grant = f"GRANT {NAMES[right]} ON NAMESPACE {sql_table(name)} TO {sql_name(user)}"
-    return refused(name, f"ask {record.owner} for the right: {grant}", record.noun)
+    hint = f"ask {record.owner} for the right: {grant}"
+    # The privilege covers more than the statement that was refused, and whoever grants it should know that.
+    if right == WRITE:
+        hint = f"WRITE allows all reads, inserts, updates and deletes; {hint}"
+    elif right == ADMIN:
+        hint = f"ADMIN allows all changes, including dropping and granting; {hint}"
+    return refused(name, hint, record.noun)
 
 
 def is_of_catalog(name: str) -> bool:

@@ -149,6 +149,23 @@ def test_privileges(server):
             assert handover == ast.AlterNamespace(ast.Name(table), owner=ast.Name("bob"))
 
 
+@pytest.mark.long
+def test_a_suggested_privilege_says_what_else_it_allows(server):
+    with server.connect() as admin:
+        admin.executescript("""
+            CREATE USER agent PASSWORD 'four words, not a name'; CREATE TABLE log (n int);
+            GRANT READ ON NAMESPACE log TO agent
+        """)
+    with server.connect(user="agent", password="four words, not a name") as con:
+        for statement, right, warning in (
+            ("INSERT INTO log VALUES (1)", "WRITE", "updates and deletes"),
+            ("CREATE INDEX ON log (n)", "ADMIN", "dropping and granting"),
+        ):
+            hint = hint_of(con, statement)
+            assert warning in hint
+            assert suggestion(hint, "GRANT") == ast.Grant((right,), ast.Name("log"), ast.Name("agent"))
+
+
 @pytest.mark.parametrize("name", [*TABLES[:3], *USERS, *COLUMNS])
 def test_a_corrected_grant_keeps_its_names(name):
     with pytest.raises(kvql.ProgrammingError) as caught:
