@@ -6,7 +6,7 @@ import json
 import re
 from collections.abc import Callable
 from datetime import timedelta
-from decimal import Decimal
+from decimal import Decimal, InvalidOperation
 from functools import partial
 from typing import Any, Final
 
@@ -151,7 +151,14 @@ def integer(digits: str, *, span: Span) -> Literal:
 
 def decimal(digits: str, *, span: Span) -> Literal:
     """Read a number with a decimal point, such as ``0.1``, as an exact DECIMAL."""
-    return _literal(_at(span, check_decimal, Decimal(digits)), span)
+    return _literal(_at(span, _exact_number, digits), span)
+
+
+def _exact_number(digits: str) -> Decimal:
+    try:
+        return check_decimal(Decimal(digits))
+    except InvalidOperation:  # under PostgreSQL's rules, the number can have an exponent of any size
+        raise limits.too_many_digits() from None
 
 
 def float_(digits: str, *, span: Span) -> Literal:

@@ -72,6 +72,13 @@ def test_names_and_constants(text: str, same: str) -> None:
     assert parse(text, postgres=True) == parse(same)
 
 
+@pytest.mark.parametrize("exponent", ["9" * 5, "9" * 30, "-" + "9" * 30])
+def test_a_huge_exponent_is_out_of_range(exponent) -> None:
+    with pytest.raises(Error, match="at most 1,000 digits") as caught:
+        parse(f"SELECT 1e{exponent}", postgres=True)
+    assert caught.value.sqlstate == "22003"
+
+
 def test_a_shape_keeps_its_rules() -> None:
     shapes.learn("SELECT A", 0)
     shapes.learn("SELECT A", 0, postgres=True)
