@@ -18,6 +18,7 @@ from kvql import ast, errors
 from kvql.language.names import USER, VALUE
 from kvql.language.node_fields import child_fields
 from kvql.node import Node, changed
+from kvql.parser.build.expressions import SCHEMAS
 from kvql.printer import words
 from kvql.printer.expressions import expression, precedence
 from kvql.syntax.parsing import parse_expression
@@ -83,6 +84,8 @@ def _printable(node: Any) -> Any:
             return ast.Literal(from_python(value))
         case ast.Chain():
             return _chain_by_precedence(node)
+        case ast.And() | ast.Or():
+            return _one_list_of_terms(node)
         case ast.Combined():
             return _set_operations_by_precedence(node)
         case ast.Select():
@@ -92,6 +95,14 @@ def _printable(node: Any) -> Any:
         case ast.With(recursive=True) if any(map(_hides_recursion, node.queries)):
             raise unprintable("a recursive query can't have clauses around its UNION; add them to its operands")
     return node
+
+
+def _one_list_of_terms(node: ast.And | ast.Or) -> ast.And | ast.Or:
+    """Write ``(a AND b) AND c`` without parentheses. A loop that adds one term at a time can nest them too deeply."""
+    terms: list[ast.Expression] = []
+    for term in node.terms:
+        terms += term.terms if isinstance(term, type(node)) else [term]
+    return type(node)(tuple(terms))
 
 
 def _chain_by_precedence(node: ast.Chain) -> ast.Expression:
@@ -177,7 +188,8 @@ def _comparable(node: Any) -> Any:
         case ast.Chain():
             return _without_nesting(node)
         case ast.Call(name=name):
-            return changed(node, name=name.lower())
+            schema, _, own = name.lower().partition(".")  # the parser drops these schemas
+            return changed(node, name=own if own and schema in SCHEMAS else name.lower())
         case ast.TypeName(name=name) if '"' not in name:
             return changed(node, name=name.lower())
         case ast.Update() | ast.OnConflict() | ast.MergeClause():

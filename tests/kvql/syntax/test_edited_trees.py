@@ -169,6 +169,7 @@ def test_the_text_gives_the_result_of_the_tree(con, tree, text):
     [
         (ast.Column(('"n" FROM b --"',)), '"""n"" FROM b --"""'),
         (ast.Star(), "*"),
+        (ast.Call("pg_catalog.lower", (N,)), "pg_catalog.lower(n)"),
         (expression("f(a => 1)").arguments[0], "a => 1"),
         (parse("DROP TABLE a CASCADE").replace(cascade=False), "DROP TABLE a"),
         (ast.Alter("TABLE", ast.Name("a"), parse("ALTER TABLE a ADD b int, DROP c").actions[:1]),
@@ -180,6 +181,13 @@ def test_the_text_gives_the_result_of_the_tree(con, tree, text):
 )  # fmt: skip
 def test_printed_as(tree, text):
     assert kvql.unparse(tree) == text
+
+
+def test_a_condition_that_a_loop_has_nested_deeply():
+    condition = N
+    for _ in range(150):
+        condition = ast.And((condition, N))
+    assert kvql.unparse(condition) == " AND ".join(["n"] * 151)
 
 
 def test_a_tree_from_postgresqls_rules():
