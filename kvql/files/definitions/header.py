@@ -38,7 +38,7 @@ def write(shown: Shown) -> tuple[str, list[str]]:
         parts[:1] = [Part("table", KVQL.name, f"CREATE TABLE {in_quotes(definition.name)}")] if parts else []
     if definition.columns or definition.indexes or definition.comments or "declared" in members:
         members["parts"] = [[part.rules, part.statement] for part in parts]
-        members["script"] = shown.script
+        members["script"] = older.supplements(shown.script)
     members = {name: member for name, member in members.items() if member}
     return f"{_START}{json.dumps(members)}\n" if members else "", left_out
 

@@ -50,7 +50,7 @@ def definition(name: str, description: Description, script: Iterable[str], *, sk
     Raise ValueError or a syntax error if a text is damaged. With ``skips_unreadable``, name such an index or constraint
     in ``left_out`` instead: DESCRIBE cuts a very long condition.
     """
-    made = Definition(name, description, enums=dict(description.enums))
+    made = Definition(name, description, enums=dict(description.enums), is_older=True)
     made.left_out += [f"option {option}" for option in description.other_options]
     for option, text in description.options.items():
         made.options[option] = ast.Option(ast.Name(option), ast.Literal(option_value(text)))
@@ -81,11 +81,17 @@ def definition(name: str, description: Description, script: Iterable[str], *, sk
             made.indexes[valid_names[index]] = _index(description, index)
     for column, text in description.comments.items():
         made.comments[Commented(COLUMN, column) if column else Commented(TABLE)] = text
-    for text in script:
-        # The other statements add nothing, and may be too complex to parse.
-        if text.startswith(("CREATE SEQUENCE", "ALTER SEQUENCE", "COMMENT ON")):
-            _supplement(made, only(text))
+    for text in supplements(script):
+        _supplement(made, only(text))
     return made
+
+
+def supplements(script: Iterable[str]) -> list[str]:
+    """Return the statements of SHOW CREATE TABLE that add something to DESCRIBE.
+
+    The others may be too complex to parse, and have options that an export must not contain, such as ``public``.
+    """
+    return [text for text in script if text.startswith(("CREATE SEQUENCE", "ALTER SEQUENCE", "COMMENT ON"))]
 
 
 def _supplement(made: Definition, statement: ast.Statement) -> None:
