@@ -99,7 +99,7 @@ def complaints(differences, entries, upgrading, *, is_whole):
         is_test = entry["file"].startswith("tests/kvql/")
         if "corrected" in entry:
             if not entry["corrected"] or entry["corrected"] not in corrections(upgrading):
-                found.append(f"{name}\nthe corrected results in docs/reference/upgrading.md lack {entry['corrected']!r}")
+                found.append(f"{name}\nthe corrected results in the upgrade notes lack {entry['corrected']!r}")
         elif not (is_test and (entry.get("wording") or entry.get("private"))):
             found.append(f"{name}\nthe entry needs a reason")
         if is_whole and not any(covers(entry, difference) for difference in differences):
