@@ -46,13 +46,15 @@ def padded(record: Namespace | None, keys: Sequence[str]) -> Sequence[str]:
 def rule_of(transaction: Transaction, namespace: str, record: Namespace) -> KeyRule:
     """Return the rule that the keys of a namespace must satisfy. The namespace may also be one that the running
     statement is about to create."""
+    if allows_text(record):
+        return KeyRule(text=True)
     # ``since`` is the revision before the namespace was created. So if it is the revision of this transaction, the
     # namespace does not exist yet, and this statement will create it.
     exists = record.since < transaction.revision
     change = (
         f"ALTER NAMESPACE {sql_table(namespace)} SET" if exists else f"CREATE NAMESPACE {sql_table(namespace)} WITH"
     )
-    return KeyRule(allows_text(record), f"{change} (keys = 'text')")
+    return KeyRule(False, f"{change} (keys = 'text')")
 
 
 def check_keys(
