@@ -37,8 +37,10 @@ _AHEAD: Final = 200
 """The number of characters after the error on which each edit is tried first."""
 _NEAR_MAX: Final = 2_000
 """The number of characters before the error that are parsed again for each edit."""
-_PARSED_MAX: Final = 400_000
-"""The number of characters of whole statements that may be parsed. A longer statement gets no repair."""
+_LENGTH_MAX: Final = 100_000
+"""A statement with more characters gets no repair."""
+_PARSED_MAX: Final = 20_000
+"""The number of characters of whole statements that may be parsed, in addition to the likeliest repair."""
 _TRIES_MAX: Final = 20
 _SHOWN_TOKENS: Final = 3
 _SHOWN_MAX: Final = 40
@@ -68,6 +70,8 @@ _LENIENT: Final = frozenset({"ALIAS", "LABEL", "TARGET_ALIAS", "TYPED_STRING"})
 _OPTIONS: Final = frozenset({"OR", "NOT", "ALL", "ANY", "CASCADE", "PURGE", "REPLACE", "DROP", "DELETE", "ADMIN"})
 """The keywords that are never offered for an earlier word, because they make a write do more."""
 _PIECE: Final = re.compile(r"""'[^']*+'|"[^"]*+"|--[^\n]*+|/\*[\s\S]*?(?:\*/|\Z)|\w++|\S""")
+_MAY_HAVE_SECRET: Final = re.compile(r"passw|://[^\s/@:]*+:[^\s/@]*+@", re.IGNORECASE)
+"""Matches a column such as ``password``, and a URL with a password."""
 _READING: Final = ast.Query | ast.Describe | ast.Watch | ast.Assert | ast.Let | ast.Explain | ast.Export
 _LISTS_TARGETS: Final = (
     ast.DeleteKeys | ast.Restore | ast.Truncate | ast.Drop | ast.DropNamespace | ast.Expire | ast.Grant | ast.GrantRole
@@ -123,10 +127,12 @@ def find(mistake: Mistake, spelling: str | None = None) -> Repair | None:
     text = mistake.text
     first = mistake.seen.tokens[0].start if mistake.seen.tokens else mistake.start
     last = extent(text, first).end
-    tries = min(_TRIES_MAX, _PARSED_MAX // max(last - first, 1))
-    statement = text[first:last]
-    if not tries or last < mistake.end or mask(statement) != statement:  # hints are logged, so they show no password
+    if last - first > _LENGTH_MAX or last < mistake.end:
         return None
+    statement = text[first:last]
+    if mask(statement) != statement:  # hints are logged, so they show no password
+        return None
+    tries = min(_TRIES_MAX, 1 + _PARSED_MAX // max(len(statement), 1))
     pieces = [piece.upper() for piece in _PIECE.findall(statement)]
     best: tuple[float, Repair] | None = None
     for cost, edit in _ranked(mistake, pieces, last, spelling)[:tries]:
@@ -206,8 +212,9 @@ def _edits(
             yield Edit(place, place, bracket, back / 4 + (bracket in _OPENING))
         if back > _WORDS_BACK:
             continue
+        is_in_number = text[start - 1].isdigit() and text[end : end + 1].isdigit()  # as in 1,000
         for new in _REPLACEMENTS.get(word, ()):
-            if new != word and is_balanced != (new in _CLOSING):
+            if new != word and not (is_in_number and new == "AND") and is_balanced != (new in _CLOSING):
                 yield Edit(start, end, new, back + 2)
         if not is_balanced:
             continue
@@ -311,6 +318,11 @@ def _may_widen(old: str, new: str, pieces: list[str], tree: ast.Statement) -> bo
         is_doubtful = isinstance(write, ast.Delete) or "WHERE" in pieces or (new.isalpha() and not old)
         if write.where is None and (is_doubtful or _hides_condition(write, new, pieces)):
             return True
+    if "WHERE" in pieces and new == ")":
+        for conflict in found(tree, ast.OnConflict):
+            subqueries = found(conflict, ast.Select)
+            if conflict.where is None and any(query.where is not None for query in subqueries):
+                return True
     # ``a OR b) AND c`` selects more rows without its bracket than with a second one
     is_bracket = not set(old + new).isdisjoint("()")
     has_condition = not {"WHERE", "ON"}.isdisjoint(pieces)
@@ -347,13 +359,16 @@ def _named(token: str, article: str = "") -> str:
 
 
 def _excerpt(statement: str, tokens: list[Seen], at: int) -> str:
-    """Return the tokens around a position on one line, without comments."""
+    """Return the tokens around a position on one line, without comments, and without strings that may be passwords."""
+    hides_strings = _MAY_HAVE_SECRET.search(statement) is not None
     middle = sum(token.end <= at for token in tokens)
     first, last = max(0, middle - _SHOWN_TOKENS), middle + _SHOWN_TOKENS + 1
     shown = "… " if first else ""
     end = tokens[first].start
     for token in tokens[first:last]:
         word = statement[token.start : token.end]
+        if hides_strings and word[-1:] in "'\"$}]" and len(word) > 1:
+            word = "…"
         is_short = len(word) <= _SHOWN_MAX and word.isprintable()
         shown += " " * (token.start > end) + (word if is_short else "…")
         end = token.end

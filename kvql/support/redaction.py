@@ -8,7 +8,10 @@ from typing import Final
 _TEXT: Final = r"(?:[eE]?'(?:[^'\\]|''|\\.)*(?:'|$))"
 _GAP: Final = r"(?:\s|--[^\n]*\n|/\*.*?\*/)*"
 _NAME: Final = r'(?:"(?:[^"]|"")*"|[^\s"\';]+)'
-_AFTER_PASSWORD: Final = re.compile(rf"""(\bPASSWORD{_GAP})({_TEXT}|"[^"]*(?:"|$))""", re.IGNORECASE | re.DOTALL)
+_DOLLAR_QUOTED: Final = r"(?P<tag>\$\w*\$).*?(?:(?P=tag)|$)"
+_AFTER_PASSWORD: Final = re.compile(
+    rf"""(\bPASSWORD{_GAP})({_TEXT}|"[^"]*(?:"|$)|{_DOLLAR_QUOTED})""", re.IGNORECASE | re.DOTALL
+)
 _USER_STATEMENT: Final = re.compile(
     rf"(\b(?:CREATE|ALTER){_GAP}\bUSER(?>{_GAP}{_NAME}{_GAP}))(?!SET\b)((?:{_TEXT}|[^;'])*)", re.IGNORECASE | re.DOTALL
 )

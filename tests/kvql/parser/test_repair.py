@@ -71,6 +71,7 @@ def test_repair(text, repaired):
         "UPDATE t SET a = WHERE b + 1",
         "WITH d AS (DELETE FROM t WHERE AND a RETURNING *) SELECT * FROM d",
         "EXPLAIN ANALYZE DELETE FROM t WHERE AND a",
+        "DELETE FROM t WHERE price < 1,000",
         "DELETE old orders",
         "DROP TABLE old orders",
         "TRUNCATE old orders",
@@ -85,6 +86,26 @@ def test_no_repair_widens_a_write(text):
 def test_a_comma_in_an_update_of_all_rows_may_be_a_missing_where():
     error, _ = suggested("UPDATE t SET a = 1 id = 2")
     assert error.hint == "add the missing comma: … a = 1, id = 2; or add WHERE, if a condition begins there"
+
+
+def test_a_bracket_does_not_take_the_where_from_on_conflict():
+    start = "INSERT INTO t VALUES (1, 2) ON CONFLICT (a) DO UPDATE SET b = (SELECT max(b) FROM u"
+    assert suggested(f"{start} WHERE t.b = 2")[1] == f"{start}) WHERE t.b = 2"
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "CREATE USER ann PASSWORD $$hunter2$$,",
+        "ALTER USER ann PASSWORD $x$hunter2$x$)",
+        "IMPORT FROM 'kvql://ann:hunter2@host/x', INTO t",
+        "IMPORT FROM 'postgresql://ann:hunter2@host/x', INTO t",
+        "UPDATE users SET password = 'hunter2' name = 'x' WHERE id = 1",
+    ],
+)
+def test_a_repair_shows_no_password(text):
+    error, _ = suggested(text)
+    assert "hunter2" not in f"{error.message} {error.hint}"
 
 
 def conditions(text):
@@ -119,6 +140,13 @@ def test_the_work_for_a_long_statement_is_limited():
     assert suggested(wrong)[0].hint.startswith("add the missing comma")
     hopeless = f"INSERT INTO t VALUES {rows} (1, 'x'), {rows} ORDER"
     assert calls(hopeless) < 20 * calls(f"INSERT INTO t VALUES {rows}, {rows}")
+
+
+@pytest.mark.long
+def test_many_repairs_that_fail_late_are_not_all_tried():
+    items = "a + 1, " * 1_500
+    hopeless = f"SELECT (1 + 2 + 3 + 4 + 5 + 6 + 7 + 8 + 9 + 1 + 2 + 3 b, {items} FROM FROM 1 2"
+    assert calls(hopeless) < 6 * calls(f"SELECT {items} 1")
 
 
 FIRST = "UPDATE t SET status = 'late WHERE id = 1;\nSELECT 1;\n"
