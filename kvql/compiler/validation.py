@@ -118,7 +118,7 @@ def _rebuilt(value: Any, nodes: dict[int, Any]) -> Any:
 
 def _corrected(node: Any) -> Node:
     """Check a single node, without its children, and return it or its corrected copy."""
-    cls = type(node)
+    cls: type = type(node)
     for name in node_fields.misfits(node):
         value = _converted(cls, name, getattr(node, name))
         node_fields.check_field(cls, name, value)

@@ -134,7 +134,7 @@ def _keep_to_its_table(definition: Definition) -> None:
         for subject, text in definition.comments.items()
         if subject.kind != SEQUENCE or subject.name in definition.sequences
     }
-    parts = [*definition.columns.values(), *definition.constraints.values(), *definition.indexes.values()]
+    parts: list[Any] = [*definition.columns.values(), *definition.constraints.values(), *definition.indexes.values()]
     types = found(tuple([one.node for one in parts]), ast.TypeName)
     used = {written_name(one.name.removesuffix("[]"), folds=False) for one in types}
     definition.enums = {name: labels for name, labels in definition.enums.items() if name in used}

@@ -11,7 +11,7 @@ import re
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from dataclasses import replace
-from typing import Final
+from typing import Any, Final
 
 from kvql import ast, errors
 from kvql.files.definitions.model import (
@@ -253,7 +253,12 @@ def depends_on_rules(made: Definition) -> bool:
     """Return whether a server that doesn't report dialects has described a part whose meaning depends on them."""
     if made.description.knows_dialects or not made.columns:
         return False
-    parts = [*made.columns.values(), *made.constraints.values(), *made.indexes.values(), *filter(None, [made.view])]
+    parts: list[Any] = [
+        *made.columns.values(),
+        *made.constraints.values(),
+        *made.indexes.values(),
+        *filter(None, [made.view]),
+    ]
     nodes = tuple([one.node for one in parts])
     orders = [one for one in found(nodes, ast.Order) if one.nulls_first is None]
     positions = [one for one in found(nodes, ast.Index) if not isinstance(getattr(one.index, "value", 0), str)]

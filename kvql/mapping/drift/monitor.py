@@ -160,7 +160,7 @@ class DriftMonitor:
         self._update_check()
 
     def _hint(self, changes: Sequence[Change], key: str) -> str:
-        assumptions = {}
+        assumptions: dict[str, None] = {}
         for change in changes:
             if change.old is not None:
                 old = _shown(change, change.old)

@@ -275,7 +275,7 @@ class Job(Generic[V]):
         coding = self._table.coding
         stored = unwrapped(self._stored)
         if coding.converter is not None:
-            return cast(V, coding.decode(stored, str(self.id)))
+            return cast(V, coding.converter.decode(stored, str(self.id)))
         value: V = coding.decode(stored if coding.encoding else to_python(stored))
         return value
 

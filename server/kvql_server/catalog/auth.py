@@ -39,7 +39,7 @@ from kvql_server.catalog.records import (
     User,
     encode,
 )
-from kvql_server.engines.base import SYSTEM_NAMESPACE
+from kvql_server.engines.base import SYSTEM_NAMESPACE, Pause, at_once
 from kvql_server.model import rules
 from kvql_server.model.key_ranges import Keys, Reach
 from kvql_server.system.settings import Settings
@@ -509,7 +509,9 @@ class Access:
         )
         return nearest(name, names)
 
-    async def misspelt(self, transaction: Transaction, principal: Principal, name: str) -> str | None:
+    async def misspelt(
+        self, transaction: Transaction, principal: Principal, name: str, pause: Pause = at_once
+    ) -> str | None:
         """Return the namespace that the user probably means by the new ``name``, of those that the user may see."""
         if name == self._start_namespace:  # the user has not typed this name
             return None
@@ -518,9 +520,9 @@ class Access:
         def is_shown(record: Namespace) -> bool:
             return rights_on(subject, record).right > 0
 
-        names = await self.catalog.names(transaction, is_shown, _LOOKED_AT_MAX)
+        names = await self.catalog.names(transaction, is_shown, _LOOKED_AT_MAX, pause)
         if len(names) == _LOOKED_AT_MAX:  # there are more, so add those that begin alike
-            names += await self.catalog.names(transaction, is_shown, _LOOKED_AT_MAX, prefix=name[:2])
+            names += await self.catalog.names(transaction, is_shown, _LOOKED_AT_MAX, pause, prefix=name[:2])
         return likely_meant(name, names)
 
     async def writable(

@@ -496,7 +496,7 @@ class Call(Struct, eq=False):
     async def note_new_namespace(self, transaction: Transaction, name: str) -> None:
         """Call this when a write creates a namespace. If the name is probably misspelt, as in ``INSERT INTO custmers``,
         the executor names the existing one: in a notice, or in the hint if the write fails."""
-        meant = await self.access.misspelt(transaction, self.principal, name)
+        meant = await self.access.misspelt(transaction, self.principal, name, self.work.turn)
         if meant is not None and self.meant_namespace is None:  # a retry comes here again
             self.meant_namespace = meant
             self.doubts += (Notice(*new_namespace_notice(name, meant)),)
