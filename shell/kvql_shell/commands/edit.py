@@ -147,7 +147,7 @@ class Edit:
             guards.append(ast.Compare("=", _REVISION, ast.Literal(old.revision)))
         elif self._client.foreign is not None:  # otherwise the open transaction guards its own write
             guards.append(ast.Compare("=", value_column, ast.Literal(old.value)))
-        spelling = json_columns.for_table(has_constraints=definition.table.keyed)
+        spelling = json_columns.for_table(has_constraints=definition.keyed)
         value = ast.Literal(json_columns.respelt(new, definition.json_columns, spelling))
         where = ast.And(tuple(guards)) if len(guards) > 1 else guards[0]
         return ast.Update(self._namespace, (ast.Assignment(value_column, value),), where)
