@@ -178,8 +178,12 @@ def test_a_user_needs_rights_only_on_the_cache(roomy):
         assert own.memoize(name="one")(lambda: 1)() == 1
         con.execute("GRANT WRITE ON NAMESPACE cache TO guest")
         with cache_on(roomy, "guest") as other:
-            assert other.memoize(name="two")(lambda: len(other))() == 2  # it has seen its claim
-            assert list(other) == ["one()", "two()"]
+            assert other.memoize(name="two")(lambda: len(other))() == 1  # its claim is in the helper namespace
+        con.execute("REVOKE READ ON NAMESPACE cache_claims FROM guest")
+        con.execute("REVOKE WRITE ON NAMESPACE cache_claims FROM guest")
+        with cache_on(roomy, "guest") as other:
+            assert other.memoize(name="three")(lambda: len(other))() == 3  # its claim is in the cache itself
+            assert list(other) == ["one()", "three()", "two()"]
 
 
 def test_large_values_pass_through_history_exports_and_copies(tmp_path):

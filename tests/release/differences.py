@@ -10,6 +10,8 @@ from typing import NamedTuple
 
 _ADVICE = re.compile(r"^(?:(?:HINT|NOTICE|WARNING|DETAIL|LINE \d+)\b.*| *\^+)(?:\n|\Z)", re.MULTILINE)
 _ERROR = re.compile(r"^(ERROR \w{5}).*", re.MULTILINE)
+_FAILS = re.compile(r"# fails(?! with )")
+"""Marks a statement that must raise. The manual's examples use "fails with" to describe what could happen."""
 _NEVER_RAISED = frozenset({"DoubtWarning", "RollbackWarning", "SlipWarning"})
 """``-W error`` does not raise these classes, so a new warning of theirs is no break."""
 
@@ -65,7 +67,7 @@ def between_runs(file, released, today):
     for before, now in zip_longest(released, today, fillvalue=Step("a step that did not run", result="nothing")):
         text = " ".join(before.text.split())
         # a mistake in a program would be the same under both releases, and so check nothing
-        if bool(before.error) != ("# fails" in before.text):
+        if bool(before.error) != bool(_FAILS.search(before.text)):
             yield Difference(file, text, f"`# fails` does not fit the release: {before.error} {before.message}")
         new_advice = _NEVER_RAISED.difference(before.warnings)
         lines = list(difflib.unified_diff(before.outcome(), now.outcome(new_advice), "released", "today", lineterm=""))
