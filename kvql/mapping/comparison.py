@@ -55,12 +55,12 @@ def is_identical(given: Any, read: Any) -> bool:
 
 
 def _is_identical(given: Any, read: Any) -> bool:
-    kind: type = type(given)
+    kind = type(given)
     if kind is not type(read):
         return False
     if kind in _SCALARS:
         return bool(given == read)
-    if (names := _declared(kind)) is not None:
+    if (names := _declared(kind)) is not None:  # type: ignore[arg-type]  # a class is hashable
         attributes = getattr(read, "__dict__", None)
         for name in names:
             if attributes is not None and name not in attributes and name != _EXTRA:
