@@ -32,7 +32,7 @@ ALWAYS_QUICK = "tests/golden/test_golden.py::test_in_a_folder"
 SLOW_CASE_S = 1.0
 """Cases that take longer than this take turns."""
 TURNS = 3
-TURN_TEST_S = 15.0
+TURN_TEST_S = 30.0
 """How much one turn spends on all the cases of one test. It still runs at least one of them."""
 IN_EVERY_TURN = ("tests/stores/", "tests/release/")
 PROOFS = ROOT / "docs/internals/proofs.md"
