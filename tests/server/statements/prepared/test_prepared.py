@@ -284,7 +284,9 @@ def test_functions_hold_no_pairs(con, answered):
     for text in [text for text in USUAL if text.startswith("SELECT")]:
         assert [is_prepared(con, answered, "ann", text, [key]) for key in KEYS][-1]
     found = list(reached(executor_of(con).kept))
-    assert not [one for one in found if isinstance(one, Entry) or (isinstance(one, str) and "hidden" in one)]
+    assert not [one for one in found if isinstance(one, Entry)]
+    # a cache of the process is reached too, and it has the table names of earlier tests, such as "hidden"
+    assert not [one for one in found if isinstance(one, str) and ("hidden1" in one or "hidden2" in one)]
 
 
 @pytest.mark.long
