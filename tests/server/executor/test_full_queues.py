@@ -9,7 +9,7 @@ import pytest
 
 import kvql
 from tests.server.engines.disk.test_disk_faults import small_disk as small_disk
-from tests.servers import PASSWORD, Server
+from tests.servers import PASSWORD, Server, wait_until
 
 
 def fill(queue, sqlstate, *sizes):
@@ -171,5 +171,6 @@ def test_the_first_write_after_a_purge_succeeds(small_disk):
         fill(store.queue("jobs"), "53100", 60_000)
         free = shutil.disk_usage(small_disk).free
         run(store, "DROP NAMESPACE jobs PURGE")
-        assert shutil.disk_usage(small_disk).free > free + (2 << 20)
         store["large"] = os.urandom(300_000).hex()
+        # PURGE waits for the erasure only while the disk is nearly full, and a save may just have freed some space
+        wait_until(lambda: shutil.disk_usage(small_disk).free > free + (2 << 20))
