@@ -91,10 +91,13 @@ class Edit(NamedTuple):
         """Return the part of the text from ``first`` to ``last``, with this edit."""
         before, after = text[first : self.start], text[self.end : last]
         if self.new.isalpha() or self.new == "=":
-            return f"{before}{' ' * (not before[-1:].isspace())}{self.new}{' ' * (not after[:1].isspace())}{after}"
+            space_before = "" if before[-1:].isspace() else " "
+            space_after = "" if after[:1].isspace() else " "
+            return f"{before}{space_before}{self.new}{space_after}{after}"
         # without a space, the neighbours of a removed sign could become one word, or begin a comment
         are_joined = not self.new and before[-1:] not in " ([{" and after[:1] not in " ,;)]}"
-        return f"{before}{' ' * are_joined}{self.new}{after}"
+        space = " " if are_joined else ""
+        return f"{before}{space}{self.new}{after}"
 
 
 class Place(NamedTuple):

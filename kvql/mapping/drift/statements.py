@@ -88,7 +88,10 @@ class _Update:
     def __init__(self, place: Place, *, is_single: bool) -> None:
         self._place = place
         self._is_single = is_single
-        self._root = "job" if place.holder is Holder.QUEUE else "" if place.columns else "value"
+        if place.holder is Holder.QUEUE:
+            self._root = "job"
+        else:
+            self._root = "" if place.columns else "value"
         self._assignments: list[str] = []
         self._removals: list[str] = []
         self._guards: list[str] = []

@@ -111,7 +111,10 @@ class ExactScript:
         for field in fields:
             is_twin = KVQL.name_key(field.name) in seen
             seen.add(KVQL.name_key(field.name))
-            dialect = dialect_of(field) if field.generated else POSTGRES if is_twin else first
+            if field.generated:
+                dialect = dialect_of(field)
+            else:
+                dialect = POSTGRES if is_twin else first
             if field.default and dialect_of(field) is not dialect:
                 own = dialect_of(field)
                 defaults.append((own, (self.usual if own is KVQL else self._postgres).default(field)))
