@@ -21,7 +21,7 @@ ROOT = Path(__file__).parents[2]
 SOURCES = [
     "kvql/cache/*.py",
     "server/kvql_server/catalog/caches.py",
-    "server/kvql_server/executor/eviction.py",
+    "server/kvql_server/executor/limits/eviction.py",
     "server/kvql_server/collections/*.py",
     *[
         f"server/kvql_server/frontends/redis/{name}.py"

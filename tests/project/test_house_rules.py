@@ -177,7 +177,7 @@ def test_no_frontend_commits() -> None:
     assert [(path.name, found) for path in files for found in _COMMIT.findall(path.read_text("utf-8"))] == []
 
 
-@pytest.mark.parametrize("module", ["short_road", "foreign", "transactions"])
+@pytest.mark.parametrize("module", ["prepared/fast_path", "foreign", "transactions/control"])
 def test_the_commits_of_the_executor_are_found(module: str) -> None:
     assert _COMMIT.search((_SERVER / "executor" / f"{module}.py").read_text("utf-8"))
 

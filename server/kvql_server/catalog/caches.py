@@ -1,4 +1,5 @@
-"""Remember which pairs of a namespace with ``evict = TRUE`` were read. ``executor.eviction`` explains the policy.
+"""Remember which pairs of a namespace with ``evict = TRUE`` were read. ``executor.limits.eviction`` explains the
+policy.
 
 All this is only in the memory of one process, so a read writes nothing. Keys are kept as their hashes: a collision only
 lets a pair stay longer.

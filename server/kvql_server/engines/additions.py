@@ -1,7 +1,7 @@
 """Recognise the commits that store no data of users, by looking only at their writes.
 
 A full store must accept such a commit, or it could never be emptied. This is the part of the rule in
-``executor.growth`` that needs neither the catalog nor the old values, so an engine can apply it to any commit.
+``executor.limits.growth`` that needs neither the catalog nor the old values, so an engine can apply it to any commit.
 """
 
 from __future__ import annotations

@@ -227,7 +227,7 @@ class Transaction(msgspec.Struct, frozen=True, gc=False, array_like=True):
     """A description of the session that made the commit. The engine treats it as it treats ``statements``."""
     makes_room: bool = False
     """Whether the commit helps to empty a full store although it writes values, so it may use the disk's spare
-    space (``executor.growth``)."""
+    space (``executor.limits.growth``)."""
 
 
 class PutRun(msgspec.Struct, frozen=True, gc=False):

@@ -22,12 +22,12 @@ from kvql_server.engines import base, peers
 from kvql_server.engines.base import SYSTEM_NAMESPACE
 from kvql_server.engines.management import ManagedEngine
 from kvql_server.executor import handlers, lifecycle, on_demand
-from kvql_server.executor.admission import Admission
 from kvql_server.executor.handlers import HANDLERS, NO_NEEDS, Steps
+from kvql_server.executor.limits.admission import Admission
+from kvql_server.executor.limits.space import Space
+from kvql_server.executor.locking.write_block import LOOK_S, Hold
 from kvql_server.executor.meter import Meter
-from kvql_server.executor.short_road import ShortRoad
-from kvql_server.executor.space import Space
-from kvql_server.executor.write_block import LOOK_S, Hold
+from kvql_server.executor.prepared.fast_path import ShortRoad
 from kvql_server.model import rules
 from kvql_server.model.key_ranges import prefix_end
 from kvql_server.request.context import Call, Lane, Statement, Work
@@ -155,7 +155,7 @@ class Executor:
         if transaction is not None:
             transaction.last_used_s = time.monotonic()
         if command == "transaction":
-            return await on_demand.transactions.carry_out(call, self.hold)
+            return await on_demand.control.carry_out(call, self.hold)
         if command is not None and COMMANDS[command].as_of and on_demand.as_of.is_asked(call.request, command):
             await on_demand.time_slices.expiry(call)  # an earlier state could still show the expired pairs
         if transaction is not None:
@@ -234,7 +234,7 @@ class Executor:
         general = handlers.function_of(command)
         if mode or not HANDLERS[command].is_prepared:
             return general
-        return on_demand.prepared.before(self.kept, general)
+        return on_demand.lookup.before(self.kept, general)
 
     # ── before a request ──────────────────────────────────────────────────────────────────────────────────────
 

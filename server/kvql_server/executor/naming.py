@@ -10,7 +10,7 @@ from kvql.protocol.commands import properties_of
 from kvql.result import Result
 from kvql_server.catalog import schemas
 from kvql_server.catalog.records import NAMESPACE
-from kvql_server.executor.growth import Growth
+from kvql_server.executor.limits.growth import Growth
 from kvql_server.request.contents import command_of
 from kvql_server.request.context import Call, Statement
 from kvql_server.sql import resolving

@@ -1,7 +1,7 @@
 """Load the modules that only some statements need, at their first use (ADR 42).
 
-``on_demand.batches`` is the real module ``executor.batches``. Use such a name only inside a function. To add a module,
-list it twice: for type checkers, and in ``PACKAGES``. A test compares the two lists.
+``on_demand.batches`` is the real module ``executor.commands.batches``. Use such a name only inside a function. To add a
+module, list it twice: for type checkers, and in ``PACKAGES``. A test compares the two lists.
 """
 
 from __future__ import annotations
@@ -16,24 +16,24 @@ if TYPE_CHECKING:
     from kvql_server.collections import agreement as agreement
     from kvql_server.collections import expiring as expiring
     from kvql_server.executor import across_servers as across_servers
-    from kvql_server.executor import autocommit as autocommit
-    from kvql_server.executor import batches as batches
     from kvql_server.executor import counting as counting
-    from kvql_server.executor import eviction as eviction
-    from kvql_server.executor import growth as growth
-    from kvql_server.executor import in_block as in_block
-    from kvql_server.executor import in_transaction as in_transaction
-    from kvql_server.executor import key_queues as key_queues
-    from kvql_server.executor import locking as locking
-    from kvql_server.executor import modes as modes
     from kvql_server.executor import naming as naming
-    from kvql_server.executor import popping as popping
-    from kvql_server.executor import prepared as prepared
-    from kvql_server.executor import purging as purging
-    from kvql_server.executor import sweeping as sweeping
-    from kvql_server.executor import taking as taking
-    from kvql_server.executor import transactions as transactions
-    from kvql_server.executor import write_roads as write_roads
+    from kvql_server.executor.commands import batches as batches
+    from kvql_server.executor.commands import modes as modes
+    from kvql_server.executor.commands import popping as popping
+    from kvql_server.executor.commands import purging as purging
+    from kvql_server.executor.commands import sweeping as sweeping
+    from kvql_server.executor.commands import taking as taking
+    from kvql_server.executor.limits import eviction as eviction
+    from kvql_server.executor.limits import growth as growth
+    from kvql_server.executor.locking import key_queues as key_queues
+    from kvql_server.executor.locking import statement_locks as statement_locks
+    from kvql_server.executor.prepared import in_transaction as in_transaction
+    from kvql_server.executor.prepared import lookup as lookup
+    from kvql_server.executor.prepared import write_roads as write_roads
+    from kvql_server.executor.transactions import autocommit as autocommit
+    from kvql_server.executor.transactions import control as control
+    from kvql_server.executor.transactions import in_block as in_block
     from kvql_server.request import contents as contents
     from kvql_server.request import idempotency as idempotency
     from kvql_server.request import lock_modes as lock_modes
@@ -66,24 +66,24 @@ PACKAGES: Final = {
     "agreement": "kvql_server.collections",
     "expiring": "kvql_server.collections",
     "across_servers": "kvql_server.executor",
-    "autocommit": "kvql_server.executor",
-    "batches": "kvql_server.executor",
+    "autocommit": "kvql_server.executor.transactions",
+    "batches": "kvql_server.executor.commands",
     "counting": "kvql_server.executor",
-    "eviction": "kvql_server.executor",
-    "growth": "kvql_server.executor",
-    "in_block": "kvql_server.executor",
-    "in_transaction": "kvql_server.executor",
-    "key_queues": "kvql_server.executor",
-    "locking": "kvql_server.executor",
-    "modes": "kvql_server.executor",
+    "eviction": "kvql_server.executor.limits",
+    "growth": "kvql_server.executor.limits",
+    "in_block": "kvql_server.executor.transactions",
+    "in_transaction": "kvql_server.executor.prepared",
+    "key_queues": "kvql_server.executor.locking",
+    "statement_locks": "kvql_server.executor.locking",
+    "modes": "kvql_server.executor.commands",
     "naming": "kvql_server.executor",
-    "prepared": "kvql_server.executor",
-    "popping": "kvql_server.executor",
-    "purging": "kvql_server.executor",
-    "sweeping": "kvql_server.executor",
-    "taking": "kvql_server.executor",
-    "transactions": "kvql_server.executor",
-    "write_roads": "kvql_server.executor",
+    "lookup": "kvql_server.executor.prepared",
+    "popping": "kvql_server.executor.commands",
+    "purging": "kvql_server.executor.commands",
+    "sweeping": "kvql_server.executor.commands",
+    "taking": "kvql_server.executor.commands",
+    "control": "kvql_server.executor.transactions",
+    "write_roads": "kvql_server.executor.prepared",
     "contents": "kvql_server.request",
     "idempotency": "kvql_server.request",
     "lock_modes": "kvql_server.request",

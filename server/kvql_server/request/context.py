@@ -39,7 +39,7 @@ from kvql_server.transaction.write_set import WriteSet
 
 if TYPE_CHECKING:
     from kvql_server.catalog.caches import Marks
-    from kvql_server.executor.blocks import Block
+    from kvql_server.executor.transactions.blocks import Block
     from kvql_server.request.locks import AskedRows, Locker
     from kvql_server.request.scheduler import Scheduler
     from kvql_server.request.sessions import Sessions
@@ -397,7 +397,7 @@ class Lane:
 
 
 class Admission(Protocol):
-    """The checks before a commit. ``executor.admission`` describes them."""
+    """The checks before a commit. ``executor.limits.admission`` describes them."""
 
     def admitted(
         self, call: Call, writes: Sequence[Write] | PutRun | WriteSet, *, has_locks: bool

@@ -21,7 +21,7 @@ class FullDisk(Protocol):
 
 
 Admit: TypeAlias = Callable[[Sequence[base.Write] | WriteSet], AbstractAsyncContextManager[FullDisk | None]]
-"""Checks the writes of a commit, which is then made inside the ``with`` block (``executor.admission``)."""
+"""Checks the writes of a commit, which is then made inside the ``with`` block (``executor.limits.admission``)."""
 
 
 class Work(Protocol):

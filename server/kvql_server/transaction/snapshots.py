@@ -14,7 +14,8 @@ _MANY_KEYS: Final = 16
 
 
 class Snapshots:
-    """The snapshots of one transaction. Most transactions have only one; ``executor.blocks`` decides on a move."""
+    """The snapshots of one transaction. Most transactions have only one; ``executor.transactions.blocks`` decides on a
+    move."""
 
     __slots__ = ("_shared", "current", "current_at", "engine", "first_revision", "revision", "time")
 

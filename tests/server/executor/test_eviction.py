@@ -9,7 +9,7 @@ import pytest
 from kvql_server.catalog.caches import Marks
 from kvql_server.engines import base
 from kvql_server.engines.sizes import pair_bytes
-from kvql_server.executor import eviction
+from kvql_server.executor.limits import eviction
 from kvql_server.transaction import bulk_writes, write_set
 
 import kvql

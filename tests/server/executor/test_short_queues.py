@@ -36,7 +36,7 @@ RIGHTS = ["REVOKE WRITE ON NAMESPACE main FROM ann", "GRANT WRITE ON NAMESPACE m
 def frozen_time(monkeypatch):
     now = SystemClock().now()
     monkeypatch.setattr(SystemClock, "now", lambda _: now)
-    monkeypatch.setattr("kvql_server.executor.short_requests.thread_time", lambda: 0.0)
+    monkeypatch.setattr("kvql_server.executor.prepared.short_requests.thread_time", lambda: 0.0)
 
 
 def statements(seed):

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
-from kvql_server.executor import modes
+from kvql_server.executor.commands import modes
 
 from kvql import errors
 from tests.shell.scripts.test_overwriting import Prompt, prompt

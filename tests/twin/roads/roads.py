@@ -8,7 +8,8 @@ from typing import Any
 
 from kvql_server.engines.hashtable.frame_cache import Frames
 from kvql_server.engines.hashtable.layers import bulk_indexes, outlines
-from kvql_server.executor import direct, groups, in_transaction, prepared, repeated, short_requests, short_road
+from kvql_server.executor.prepared import direct, fast_path, in_transaction, lookup, repeated, short_requests
+from kvql_server.executor.transactions import groups
 from kvql_server.frontends.local.session import LocalSession
 from kvql_server.frontends.postgres import copy_formats, repeating
 from kvql_server.request import memory
@@ -40,7 +41,7 @@ def _nothing(*_: Any, **__: Any) -> None:
 NO_FAST_PATH: Changes = {
     kept: {"AFTER": 10**9, "SLOW_S": 60},
     short_requests: {"SLOW_S": 60},
-    prepared: {"SLOW_S": 60},
+    lookup: {"SLOW_S": 60},
     templates: {"template_of": _nothing},
     repeating.Repeated: {"of": _nothing},
     Frames: {"of": _nothing},
@@ -75,11 +76,11 @@ _SPILLED_ROWS: Changes = {
     spilling: {"_PARTITIONS": 3},
 }
 
-_SHORT_COMMIT = (short_road.ShortRoad, "commit")
+_SHORT_COMMIT = (fast_path.ShortRoad, "commit")
 _RUN = (run_parts, "write_run")
-_IN_TRANSACTION = (prepared, "_call")
+_IN_TRANSACTION = (lookup, "_call")
 _KEPT_WRITES = (in_transaction.InTransaction, "keep")
-_KEPT_PLAN = (prepared, "_by_kept_plan")
+_KEPT_PLAN = (lookup, "_by_kept_plan")
 _INDEX = (indexed, "read")
 _VECTORS = (evaluation.Terms, "_run")
 
@@ -152,7 +153,7 @@ SENDING = (
     Road("tasks, server", (_RUN, (single_keys, "_request")), doors.RemoteAsyncio, sending.in_tasks, _PREPARED),
     Road(
         "prepared, port",
-        (_IN_TRANSACTION, (prepared, "repeat"), (repeated.Repeated, "run"), _SHORT_COMMIT),
+        (_IN_TRANSACTION, (lookup, "repeat"), (repeated.Repeated, "run"), _SHORT_COMMIT),
         doors.Port,
         changes=_PREPARED,
     ),

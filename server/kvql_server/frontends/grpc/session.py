@@ -30,7 +30,9 @@ from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog.throttle import host_of
 from kvql_server.catalog.tokens import Claims
 from kvql_server.engines import base
-from kvql_server.executor import Lane, Pages, Work, engine_error, groups, short_requests
+from kvql_server.executor import Lane, Pages, Work, engine_error
+from kvql_server.executor.prepared import short_requests
+from kvql_server.executor.transactions import groups
 from kvql_server.frontends.grpc.lanes import (
     LaneState,
     forget_many,

@@ -29,9 +29,9 @@ from kvql_server.catalog.records import NAMESPACE
 from kvql_server.engines import base
 from kvql_server.engines.management import Sharing
 from kvql_server.executor import Lane, Pages, Work, engine_error, step
-from kvql_server.executor.direct import InProcess
 from kvql_server.executor.handlers import handler_of
-from kvql_server.executor.short_road import NO_SHIELD
+from kvql_server.executor.prepared.direct import InProcess
+from kvql_server.executor.prepared.fast_path import NO_SHIELD
 from kvql_server.frontends.local.shared import START_NAMESPACE, Shared
 from kvql_server.request.context import Changed
 from kvql_server.request.errors import memory_error
@@ -243,7 +243,7 @@ class LocalSession:
 
     def _has_job(self, take: pb.Request, wait: _Wait) -> bool:
         """Return whether a job is due. The query runs only after a commit, or when the time has come."""
-        from kvql_server.executor import taking
+        from kvql_server.executor.commands import taking
         from kvql_server.frontends.local.next_job import next_job_of
 
         if wait.next_job is None:

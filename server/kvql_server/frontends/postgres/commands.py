@@ -14,7 +14,9 @@ from kvql.result import Notice, Result, ResultColumn
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json, Type
 from kvql.values.sql_types import named
-from kvql_server.executor import Steps, modes, transactions
+from kvql_server.executor import Steps
+from kvql_server.executor.commands import modes
+from kvql_server.executor.transactions import control
 from kvql_server.frontends.postgres import copying, plans, wire
 from kvql_server.frontends.postgres.portals import ALL, Portal
 from kvql_server.frontends.postgres.prepared import COMMAND_OF, Prepared, table, types_named
@@ -130,7 +132,7 @@ async def _end(portal: Portal, node: ast.Commit | ast.Rollback) -> str:
     if isinstance(node, ast.Rollback) and node.savepoint is not None:
         return await _savepoint(portal, node)
     if session.block != "explicit":
-        session.tell(transactions.NONE_OPEN)
+        session.tell(control.NONE_OPEN)
     return "COMMIT" if await session.finish(commits=isinstance(node, ast.Commit)) else "ROLLBACK"
 
 

@@ -8,8 +8,9 @@ from typing import TYPE_CHECKING, Any
 from kvql.compiler.templates import Template
 from kvql.errors import Error
 from kvql.result import Result
-from kvql_server.executor import Steps, repeated
+from kvql_server.executor import Steps
 from kvql_server.executor.handlers import handler_of
+from kvql_server.executor.prepared import repeated
 from kvql_server.frontends.shared.text import TextStatement
 from kvql_server.sql import resolving
 

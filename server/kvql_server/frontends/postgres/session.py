@@ -22,7 +22,8 @@ from kvql.support.recent import Recent
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog.auth import Principal
 from kvql_server.catalog.records import User
-from kvql_server.executor import Lane, Steps, Work, transactions
+from kvql_server.executor import Lane, Steps, Work
+from kvql_server.executor.transactions import control
 from kvql_server.frontends.postgres import wire
 from kvql_server.frontends.postgres.advisory import Locks
 from kvql_server.frontends.postgres.channels import Channels
@@ -419,7 +420,7 @@ class Session(LaneSession):
     def check_alive(self) -> None:
         """Raise error 25P02 if the transaction has failed."""
         if (transaction := self.lane.transaction) is not None and transaction.failed:
-            raise transactions.aborted(transaction)
+            raise control.aborted(transaction)
         if self._has_failed:
             message = "current transaction is aborted, commands ignored until ROLLBACK"
             raise errors.error(errors.TRANSACTION_ABORTED, message)

@@ -23,7 +23,8 @@ from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog.auth import Principal
 from kvql_server.catalog.records import User
 from kvql_server.engines.peers import Alone
-from kvql_server.executor import Lane, Steps, Work, groups
+from kvql_server.executor import Lane, Steps, Work
+from kvql_server.executor.transactions import groups
 from kvql_server.frontends.redis.commands import COMMANDS, Command
 from kvql_server.frontends.redis.eager import begin
 from kvql_server.frontends.redis.language import shown

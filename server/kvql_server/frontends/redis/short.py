@@ -1,4 +1,4 @@
-"""Run the unchanged functions of Redis commands on the short road (``executor.short_road``).
+"""Run the unchanged functions of Redis commands on the short road (``executor.prepared.fast_path``).
 
 Commands that have arrived together go to the engine in one call, each as a commit of its own. So history, watches and
 versions are the same as if they had been sent one by one. A quota is checked for all of them: if their result fits,

@@ -27,7 +27,9 @@ from kvql.protocol.commands import COMMANDS
 from kvql.result import Result
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog.auth import Principal
-from kvql_server.executor import Executor, Lane, Pages, Steps, Work, groups, short_requests
+from kvql_server.executor import Executor, Lane, Pages, Steps, Work
+from kvql_server.executor.prepared import short_requests
+from kvql_server.executor.transactions import groups
 from kvql_server.model import rules
 from kvql_server.request import idempotency
 

@@ -9,8 +9,8 @@ A query that is too large for a function keeps its operators instead: see ``plan
 
 ``kept`` decides when to prepare a statement, and when to drop what it has.
 
-The executor runs a function in a transaction (``executor.in_transaction``) or without (``executor.short_road``). Any
-other repeated query keeps its tree of operators, and runs it again with other constants. So the planner must treat a
-constant in one of three ways: read its ``value``, which ties the plan to it; ``derive`` something from it; or ``peek``
-at it for an estimate.
+The executor runs a function in a transaction (``executor.prepared.in_transaction``) or without
+(``executor.prepared.fast_path``). Any other repeated query keeps its tree of operators, and runs it again with other
+constants. So the planner must treat a constant in one of three ways: read its ``value``, which ties the plan to it;
+``derive`` something from it; or ``peek`` at it for an estimate.
 """

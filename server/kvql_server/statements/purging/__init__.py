@@ -9,7 +9,7 @@ may have had other rows before and since, and these keep their history.
    and ``abilities`` says what the statements of a commit allow. ``grown_hashes`` links a document to the collection
    that it has become.
 3. ``references`` follows foreign keys into the history of other tables.
-4. The commit has a mark for each key (``engines.erasures``). ``executor.purging`` then waits for the files.
+4. The commit has a mark for each key (``engines.erasures``). ``executor.commands.purging`` then waits for the files.
 
 In the engine, ``journal_erasing`` takes the marked states out of the journal, and ``archive.hiding`` out of all reads
 of the archive. The next save rewrites the volumes that contain them. ``layers.purging`` makes the layers with the keys

@@ -3,7 +3,7 @@
 Such a statement makes many commits, called batches. Each reads the pairs in the order of their keys, and begins after
 the last key of the batch before. So the statement changes no pair twice, even if the new pair still satisfies the
 condition. It depends only on the pairs that it changes: other clients can write to the rest of the namespace without a
-conflict. The module ``executor.batches`` makes the commits.
+conflict. The module ``executor.commands.batches`` makes the commits.
 """
 
 from __future__ import annotations

@@ -11,7 +11,7 @@ from decimal import Decimal
 from functools import partial
 
 import pytest
-from kvql_server.executor import taking
+from kvql_server.executor.commands import taking
 from kvql_server.frontends.local.session import LocalSession
 from kvql_server.sql.reading import index_choice
 

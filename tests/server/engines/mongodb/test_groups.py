@@ -10,7 +10,8 @@ from kvql_server.catalog.auth import LOCAL
 from kvql_server.engines.disk.log import Log
 from kvql_server.engines.mongodb import database, drafts
 from kvql_server.engines.mongodb.engine import MongoEngine
-from kvql_server.executor import Executor, Lane, groups
+from kvql_server.executor import Executor, Lane
+from kvql_server.executor.transactions import groups
 from kvql_server.system.clock import SystemClock
 
 import kvql

@@ -7,7 +7,8 @@ import asyncio
 import pytest
 from kvql_server.catalog.auth import LOCAL
 from kvql_server.engines.mongodb.engine import MongoEngine
-from kvql_server.executor import Executor, Lane, locking
+from kvql_server.executor import Executor, Lane
+from kvql_server.executor.locking import statement_locks
 from kvql_server.frontends.shared import text
 from kvql_server.system.clock import ManualClock
 
@@ -107,7 +108,7 @@ async def test_shared_locks_savepoints_and_a_plain_write(cluster):
 
 
 async def test_a_lock_on_many_rows(cluster, monkeypatch):
-    monkeypatch.setattr(locking, "MANY_ROWS", 2)
+    monkeypatch.setattr(statement_locks, "MANY_ROWS", 2)
     await cluster.bob(f"BEGIN; {ROW.format(1)} NOWAIT")
     many = await cluster.ann.waiting("BEGIN; SELECT id FROM t FOR UPDATE")
     await cluster.bob("COMMIT")

@@ -223,7 +223,7 @@ async def test_no_reply_comes_before_its_commit_is_durable(door, monkeypatch):
 
 
 async def test_a_pipeline_waits_for_mongodb_together(monkeypatch):
-    monkeypatch.setattr("kvql_server.executor.groups.LONG_S", 60)
+    monkeypatch.setattr("kvql_server.executor.transactions.groups.LONG_S", 60)
     async with opened(await MongoEngine.open(fake.Connection(fake.FakeMongo(), fake.Faults()), SystemClock())) as door:
         wire = await door.log_in()
         await wire("SET n 0")
@@ -238,7 +238,7 @@ async def test_a_pipeline_waits_for_mongodb_together(monkeypatch):
 
 
 async def test_writers_of_one_large_hash_queue_up(door, monkeypatch, caplog):
-    monkeypatch.setattr("kvql_server.executor.key_queues.WAIT_S", 60)
+    monkeypatch.setattr("kvql_server.executor.locking.key_queues.WAIT_S", 60)
     monkeypatch.setattr("kvql_server.frontends.redis.rewrites.OFTEN", 10)
     wires = [await door.log_in() for _ in range(8)]
     await wires[0]("HSET", "h", "text", "x" * 20_000)
@@ -249,7 +249,7 @@ async def test_writers_of_one_large_hash_queue_up(door, monkeypatch, caplog):
 
 
 async def test_statements_on_one_key_queue_up_after_a_conflict(door, monkeypatch):
-    monkeypatch.setattr("kvql_server.executor.key_queues.WAIT_S", 60)
+    monkeypatch.setattr("kvql_server.executor.locking.key_queues.WAIT_S", 60)
     wires = [await door.log_in() for _ in range(8)]
     await wires[0]("SET n 0")
     executor = door.here.service.executor

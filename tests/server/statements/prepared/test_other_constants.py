@@ -8,7 +8,7 @@ from decimal import Decimal
 import pytest
 from kvql_server.catalog.auth import LOCAL
 from kvql_server.executor import Lane, step
-from kvql_server.executor.short_road import ShortRoad
+from kvql_server.executor.prepared.fast_path import ShortRoad
 from kvql_server.statements.prepared import kept
 
 import kvql

@@ -1,8 +1,8 @@
 """Keep upkeep out of the disk space that writes need.
 
 Programs and servers have one rule: only work that makes room may use the spare space of the disk. This is erasure, a
-commit that helps to empty the store (``executor.growth``), and the save of such commits. Other saves and merges may
-borrow a part, because they free about as much as they write.
+commit that helps to empty the store (``executor.limits.growth``), and the save of such commits. Other saves and merges
+may borrow a part, because they free about as much as they write.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Carry out PUSH and POP. ``executor.popping`` repeats a POP that waits."""
+"""Carry out PUSH and POP. ``executor.commands.popping`` repeats a POP that waits."""
 
 from __future__ import annotations
 

@@ -13,8 +13,8 @@ from kvql_server.engines.base import SYSTEM_NAMESPACE, Absent, Conflict, Unchang
 from kvql_server.engines.management import file_reading
 from kvql_server.executor import lifecycle, on_demand, retry_policy
 from kvql_server.executor.lifecycle import Repeat, Scope
+from kvql_server.executor.locking.write_block import Hold
 from kvql_server.executor.retry_policy import Next
-from kvql_server.executor.write_block import Hold
 from kvql_server.request.context import Call, Statement
 from kvql_server.request.errors import Restart
 from kvql_server.sql.history import retention
@@ -39,7 +39,7 @@ class Autocommit(Scope):
     ) -> None:
         self._locks = call.sessions.locks if call.is_served else None
         if self._locks is not None and call.request.locks_rows:
-            statement = on_demand.locking.with_all_rows(statement, self._locks.locker(call.lane))
+            statement = on_demand.statement_locks.with_all_rows(statement, self._locks.locker(call.lane))
         super().__init__(call, statement)
         self.key = key
         self._hold = hold
@@ -91,7 +91,7 @@ class Autocommit(Scope):
     async def recover(self, error: Error) -> Result | None:
         locks = self._locks
         if locks is not None and retry_policy.waits_after_error(error.sqlstate) and locks.has_others(self.call.lane):
-            await on_demand.locking.lock_alone(self.transaction, self.call, self._before_wait, has_failed=True)
+            await on_demand.statement_locks.lock_alone(self.transaction, self.call, self._before_wait, has_failed=True)
         return None
 
     async def lock(self) -> None:
@@ -105,7 +105,7 @@ class Autocommit(Scope):
         self._takes_locks = bool(self._locks.lockers or transaction.is_large or asks_peers)
         self._is_huge = self._takes_locks and transaction.writes.is_spilled
         if self._takes_locks:
-            await on_demand.locking.lock_alone(transaction, self.call, self._before_wait, has_failed=False)
+            await on_demand.statement_locks.lock_alone(transaction, self.call, self._before_wait, has_failed=False)
         else:
             self._locks.unlocked.add(self.call)  # a transaction that takes a lock now waits for this commit
 

@@ -10,9 +10,10 @@ from kvql.errors import Error
 from kvql.protocol.commands import COMMANDS
 from kvql.result import Result
 from kvql.v1 import kvql_pb2 as pb
-from kvql_server.executor import handlers, lifecycle, on_demand, transactions
-from kvql_server.executor.blocks import Block
+from kvql_server.executor import handlers, lifecycle, on_demand
 from kvql_server.executor.handlers import HANDLERS, NO_NEEDS, Steps
+from kvql_server.executor.transactions import control
+from kvql_server.executor.transactions.blocks import Block
 from kvql_server.model import rules
 from kvql_server.request import idempotency
 from kvql_server.request.context import STATEMENT_TIME, Call, Pages, Statement
@@ -29,7 +30,7 @@ async def carry_out(
     block = call.lane.open_block
     transaction = block.transaction
     if transaction.failed:
-        raise transactions.aborted(transaction)
+        raise control.aborted(transaction)
     mode = call.request.mode
     writes = command is not None and COMMANDS[command].writes
     try:

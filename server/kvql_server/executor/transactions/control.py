@@ -12,8 +12,8 @@ from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog.records import NAMESPACE, Namespace, decode
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Absent, Conflict, Guard, Put, Unchanged
 from kvql_server.executor import on_demand
-from kvql_server.executor.blocks import ReadCommitted, Serializable
-from kvql_server.executor.write_block import Hold
+from kvql_server.executor.locking.write_block import Hold
+from kvql_server.executor.transactions.blocks import ReadCommitted, Serializable
 from kvql_server.model import rules
 from kvql_server.request import time_slices
 from kvql_server.request.context import Call

@@ -5,8 +5,9 @@ on a newer snapshot. The two levels of isolation differ in when the snapshot may
 
 If two transactions write one row, the second one takes these steps:
 
-1. ``executor.lifecycle`` runs the statement, in the scope of ``executor.blocks``. ``executor.locking`` then asks
-   ``request.locks`` for what it has written, and waits for the first transaction (ADR 47).
+1. ``executor.lifecycle`` runs the statement, in the scope of ``executor.transactions.blocks``.
+   ``executor.locking.statement_locks`` then asks ``request.locks`` for what it has written, and waits for the first
+   transaction (ADR 47).
 2. The statement's guards no longer hold, so it is undone. ``transaction.snapshots`` takes a newer snapshot, and it runs
    again.
 3. In a folder, ``frontends.local.write_turn`` lets the second transaction wait before its first write instead.
@@ -45,11 +46,19 @@ from kvql.result import Notice, Result
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog.records import NAMESPACE
 from kvql_server.engines.base import SYSTEM_NAMESPACE, IndexUnchanged, NoDuplicates, RangeUnchanged, Unchanged
-from kvql_server.executor import lifecycle, on_demand, renewing, retry_policy
+from kvql_server.executor import lifecycle, on_demand, retry_policy
 from kvql_server.executor.handlers import handler_of
 from kvql_server.executor.lifecycle import Repeat
-from kvql_server.executor.locking import MANY_ROWS, Locking, Obstacles, Written, obstacles_of, with_all_rows
+from kvql_server.executor.locking.statement_locks import (
+    MANY_ROWS,
+    Locking,
+    Obstacles,
+    Written,
+    obstacles_of,
+    with_all_rows,
+)
 from kvql_server.executor.retry_policy import Next
+from kvql_server.executor.transactions import renewing
 from kvql_server.request import lock_modes
 from kvql_server.request.context import Call, Statement, Work
 from kvql_server.request.locks import AskedRows, Locker

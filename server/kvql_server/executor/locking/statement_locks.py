@@ -18,9 +18,10 @@ from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog.records import NAMESPACE, SEQUENCES, Namespace, decode, decode_entry
 from kvql_server.engines.base import MEMBERS, SYSTEM_NAMESPACE, Guard, IndexUnchanged, Put
 from kvql_server.engines.index_entries import Index, entries_of, is_null
-from kvql_server.executor import definition_locks, on_demand, retry_policy
+from kvql_server.executor import on_demand, retry_policy
 from kvql_server.executor.handlers import handler_of
 from kvql_server.executor.lifecycle import Repeat
+from kvql_server.executor.locking import definition_locks
 from kvql_server.request import lock_modes as modes
 from kvql_server.request.context import Call, Statement
 from kvql_server.request.errors import Restart

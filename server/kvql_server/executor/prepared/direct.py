@@ -1,4 +1,4 @@
-"""Find the prepared function for a program's text, and give it to ``short_road`` or ``in_transaction`` (ADR 31)."""
+"""Find the prepared function for a program's text, and give it to ``fast_path`` or ``in_transaction`` (ADR 31)."""
 
 from __future__ import annotations
 
@@ -13,14 +13,14 @@ from kvql.values.intervals import with_plain_intervals
 from kvql_server.catalog.auth import LOCAL
 from kvql_server.executor import on_demand
 from kvql_server.executor.executor import Executor
-from kvql_server.executor.short_road import NO_SHIELD, ShortRoad
+from kvql_server.executor.prepared.fast_path import NO_SHIELD, ShortRoad
 from kvql_server.request.context import Call, Lane, Work
 from kvql_server.transaction import Transaction
 
 if TYPE_CHECKING:
     from kvql.compiler.templates import Template
     from kvql_server.engines.management import Sharing
-    from kvql_server.executor.in_transaction import InTransaction
+    from kvql_server.executor.prepared.in_transaction import InTransaction
     from kvql_server.statements.prepared.kept import Statement
 
 

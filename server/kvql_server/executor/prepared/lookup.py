@@ -13,8 +13,8 @@ from kvql.result import Notice, Result
 from kvql_server.engines.base import SYSTEM_NAMESPACE
 from kvql_server.engines.errors import Unusual
 from kvql_server.executor import on_demand
-from kvql_server.executor.in_transaction import InTransaction
-from kvql_server.executor.short_road import NO_SHIELD
+from kvql_server.executor.prepared.fast_path import NO_SHIELD
+from kvql_server.executor.prepared.in_transaction import InTransaction
 from kvql_server.request import context
 from kvql_server.request.context import Call
 from kvql_server.statements.prepared.kept import (

@@ -1,4 +1,4 @@
-"""Run prepared functions in a transaction (ADR 31). Without one, they take the short road (``short_road``).
+"""Run prepared functions in a transaction (ADR 31). Without one, they take the short road (``fast_path``).
 
 ``run`` calls a function, which only collects its writes. Then ``keep`` adds them to the transaction, or ``abandon``
 leaves the statement to the general way. Requests get here through ``prepared``, and a program's repeated texts through
@@ -18,7 +18,7 @@ from kvql.support.stepping import step
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Delete, EngineError, Put, at_once
 from kvql_server.engines.errors import Unusual
 from kvql_server.executor import lifecycle
-from kvql_server.executor.short_road import NO_SHIELD
+from kvql_server.executor.prepared.fast_path import NO_SHIELD
 from kvql_server.request.context import Call, Lane
 from kvql_server.transaction import Transaction
 from kvql_server.transaction.statement_writes import DELETED, INSERTED, UPDATED, UPSERTED, StatementWrites

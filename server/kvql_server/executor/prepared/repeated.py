@@ -10,9 +10,9 @@ from kvql.compiler.templates import Template
 from kvql.result import Result
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog.auth import Principal
-from kvql_server.executor import prepared, short_requests
 from kvql_server.executor.executor import Executor
 from kvql_server.executor.handlers import Steps
+from kvql_server.executor.prepared import lookup, short_requests
 from kvql_server.request.context import Call, Lane, Work
 from kvql_server.sql import resolving
 from kvql_server.statements.prepared.kept import shape_of
@@ -49,7 +49,7 @@ class Repeated:
         executor = self._executor
 
         async def statement(transaction: Transaction, call: Call) -> Result:
-            result = await prepared.repeat(executor.kept, transaction, call, self._shape, self._filled(values))
+            result = await lookup.repeat(executor.kept, transaction, call, self._shape, self._filled(values))
             if result is not None:
                 return result
             await self._bind(transaction, call, values)

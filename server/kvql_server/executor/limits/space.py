@@ -23,11 +23,11 @@ from kvql_server.engines.base import MEMBERS, SYSTEM_NAMESPACE, Pause, Put, PutR
 from kvql_server.engines.management import ManagedEngine
 from kvql_server.engines.sizes import pair_bytes, run_bytes
 from kvql_server.executor import on_demand
-from kvql_server.executor.quotas import ERRORS_FACTOR, Quotas
+from kvql_server.executor.limits.quotas import ERRORS_FACTOR, Quotas
 from kvql_server.system.logs import logger
 
 if TYPE_CHECKING:
-    from kvql_server.executor.growth import Growth
+    from kvql_server.executor.limits.growth import Growth
 
 PAGE_BYTES: Final = 1 << 20
 PAGE_NAMESPACES: Final = 64

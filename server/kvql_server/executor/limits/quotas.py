@@ -25,8 +25,8 @@ from kvql_server.engines.sizes import pair_bytes
 from kvql_server.executor import on_demand
 
 if TYPE_CHECKING:
-    from kvql_server.executor.eviction import Evictor
-    from kvql_server.executor.growth import Growth
+    from kvql_server.executor.limits.eviction import Evictor
+    from kvql_server.executor.limits.growth import Growth
 
 ERRORS_FACTOR: Final = 2
 """The error texts of jobs may take a queue or a store to this multiple of its limit, but no further."""

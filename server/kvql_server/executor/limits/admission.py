@@ -22,8 +22,8 @@ from kvql_server.engines.base import MEMBERS, SYSTEM_NAMESPACE, Clear, Put, PutR
 from kvql_server.engines.management import ManagedEngine, archiving, file_reading
 from kvql_server.engines.sizes import pair_bytes
 from kvql_server.executor import on_demand
-from kvql_server.executor.space import Space
-from kvql_server.executor.write_block import Hold
+from kvql_server.executor.limits.space import Space
+from kvql_server.executor.locking.write_block import Hold
 from kvql_server.request.context import Call
 from kvql_server.request.errors import NotAdmitted
 from kvql_server.request.sessions import Sessions

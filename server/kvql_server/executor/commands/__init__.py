@@ -1,0 +1,7 @@
+"""Carry out the commands that don't fit the usual pattern of one statement and one commit.
+
+- ``batches`` makes many commits.
+- ``popping`` and ``taking`` wait for an item or a job, and ``purging`` waits until rows have left the disk.
+- ``modes`` runs a statement under EXPLAIN or DRY RUN.
+- ``sweeping`` drops the temporary tables of sessions that have ended.
+"""

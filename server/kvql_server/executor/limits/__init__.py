@@ -1,0 +1,6 @@
+"""Enforce the limits on what a commit may do. Every commit passes ``admission``, which consults the other modules.
+
+- ``growth`` measures how much a commit adds to each namespace.
+- ``quotas`` enforces the limits of a namespace, and ``space`` that of the whole store.
+- ``eviction`` makes room in a cache.
+"""
