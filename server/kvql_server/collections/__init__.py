@@ -17,6 +17,6 @@ Every change of a member also writes the head. So the guard, the lock and the ri
     lists, sets, sorted_sets, hashes, streams
     ties              sorts the long members of a sorted set that have one score
     expiring          removes the members after their head has expired, or for an eviction
-    restoring         RESTORE … AS OF. The undo of commits is in ``statements.undoing.members``
+    restoring         RESTORE … AS OF. The undo of commits is in ``statements.undoing.values.members``
     checking          finds heads and members that disagree
 """

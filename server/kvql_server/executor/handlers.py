@@ -131,7 +131,7 @@ HANDLERS: Final[dict[str | None, Handler]] = {
     "set_constraints": Handler("constraints.modes", "set_constraints", always_locks=True, checks_rows=True),
     "writing_select": Handler("read.select", "select", has_effects=True, needs_counters=True, reports_tables=True),
     "restore": Handler("write.restore", "restore", commits="batches", reports_tables=True),
-    "restore_revision": Handler("undoing.statement", "restore_revision", handles_modes=True, checks_rows=True),
+    "restore_revision": Handler("undoing.driver.statement", "restore_revision", handles_modes=True, checks_rows=True),
     "show_history": Handler("timeline.statement", "show"),
     "show_diff": Handler("comparing.statement", "show"),
     "assertion": Handler("read.assertions", "check"),

@@ -104,7 +104,7 @@ async def _rows_of_undo(
 ) -> list[tuple[Any, ...]]:
     """The rights of RESTORE REVISION depend on the history, so its own check decides. A refusal is one row, which
     reveals no more than the statement's error."""
-    from kvql_server.statements.undoing.statement import Undo
+    from kvql_server.statements.undoing.driver.statement import Undo
 
     undo = Undo(transaction, call, command, subject)
     try:

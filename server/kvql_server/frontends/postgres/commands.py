@@ -30,7 +30,7 @@ from kvql_server.statements import keys, lists
 from kvql_server.statements.admin.schemas import temporary
 from kvql_server.statements.comparing import statement as comparing
 from kvql_server.statements.read import history_columns
-from kvql_server.statements.undoing import report
+from kvql_server.statements.undoing.driver import report
 from kvql_server.statements.watching import events
 
 _PLAN: Final = "QUERY PLAN"

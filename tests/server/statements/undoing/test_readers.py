@@ -6,7 +6,7 @@ from contextlib import closing
 
 import pytest
 from kvql_server.sql.history import recorded
-from kvql_server.statements.undoing import readers
+from kvql_server.statements.undoing.side_effects import readers
 
 import kvql
 from kvql import errors

@@ -1,0 +1,1 @@
+"""Merge, write and validate the definitions of tables, views, sequences, schemas and enums."""

@@ -1,0 +1,140 @@
+"""Write the error for the conflicts of an undo. Its hint is a statement that the user can run as it is."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Iterable
+from decimal import Decimal
+from itertools import count
+from typing import Final
+
+from kvql import errors
+from kvql.errors import Error
+from kvql.language.full_names import own_name
+from kvql.language.names import counted, sql_name, sql_table
+from kvql.values import NAMESPACE_LENGTH_MAX
+from kvql_server.catalog.records import NAMESPACE, TYPE
+from kvql_server.engines.base import SYSTEM_NAMESPACE, Entry
+from kvql_server.model.facts import Kind
+from kvql_server.sql.expressions.text import text
+from kvql_server.statements.undoing.catalog.catalogs import Relation
+from kvql_server.statements.undoing.driver.commits import Commits
+from kvql_server.statements.undoing.driver.report import NAMED_MAX, Conflict, Report
+from kvql_server.statements.undoing.side_effects import together
+from kvql_server.statements.undoing.values import cells, counters
+from kvql_server.statements.undoing.values.trails import Trails
+
+_COMPARED_MAX: Final = 1_000
+"""The number of rows and commits up to which a column is compared with the size of other tables."""
+_EVIDENCE_MAX: Final = 3
+"""The number of later commits that are examined for each column."""
+
+
+async def refusal(commits: Commits, report: Report) -> Error:
+    tally = report.skipped
+    unexplained = [conflict for conflict in tally.first if not any(conflict.revisions)]
+    revisions = tally.revisions | await _later_definitions(commits, unexplained)
+    message = f"cannot undo {commits.title} because of {counted(tally.count, 'conflict')}"
+    if revisions:
+        named = ", ".join(map(str, sorted(revisions)[:NAMED_MAX]))
+        rest = " and others" if len(revisions) > NAMED_MAX else ""
+        message += f" with {'revision' if len(revisions) == 1 else 'revisions'} {named}{rest}"
+    message += f"{tally.by_column}: {tally}"
+    if report.is_stuck:
+        return errors.error(errors.NOT_READY, message, hint="undo the later commits first")
+    return errors.error(errors.NOT_READY, message, hint=beside(commits, report) or await _fitting(commits, report))
+
+
+async def _later_definitions(commits: Commits, conflicts: Iterable[Conflict]) -> set[int]:
+    """Return the later commits that have written the records of the conflicting objects, or of their tables."""
+    found = set()
+    for name in {conflict.namespace for conflict in conflicts}:
+        for key in (NAMESPACE + name, TYPE + name):
+            async for page in commits.transaction.snapshot.history(SYSTEM_NAMESPACE, key, key + "\0", commits.last):
+                await commits.call.work.turn()
+                found.update([entry.revision for entry in page.entries if entry.revision > commits.last])
+    return found.difference(commits.chosen or ())
+
+
+def beside(commits: Commits, report: Report) -> str:
+    """Return the statements that restore displaced tables under other names, or an empty text."""
+    now = commits.catalogs.now
+    statements = []
+    for table in together.displaced(commits.catalogs, report):
+        namesakes = [one for one in now.dropped.values() if one.name == table.name]
+        if max(namesakes, key=lambda one: one.key).id != table.id:
+            continue  # RESTORE NAMESPACE would take a later one
+        stem = table.name[: len(table.name) - len(own_name(table.name)) + NAMESPACE_LENGTH_MAX - 10]
+        names = (f"{stem}_old{number if number > 1 else ''}" for number in count(1))
+        free = next(name for name in names if name not in now.named and name not in now.sequences)
+        statements.append(f"RESTORE NAMESPACE {sql_table(table.name)} AS {sql_table(free)}")
+    return "; ".join(statements)
+
+
+async def _fitting(commits: Commits, report: Report) -> str:
+    """Return the statement again, with the clauses that lose no later change."""
+    command = commits.call.request.restore_revision
+    statement = f"RESTORE REVISION {command.first}" + (f" TO {command.last}" if command.HasField("last") else "")
+    if command.HasField("where"):
+        statement += f" WHERE {text(command.where, most=sys.maxsize)}"
+    columns = [(one.namespace, one.column) for one in command.counters]
+    for (table, column), conflict in report.skipped.samples.items():
+        if (table, column) not in columns and await _is_counter(commits, column, conflict):
+            columns.append((table, column))
+    if columns:
+        named = [f"{sql_table(table)}.{sql_name(column)}" for table, column in columns]
+        statement += f" COUNTERS ({', '.join(named)})"
+    return f"{statement} ON CONFLICT MERGE"
+
+
+# ── recognizing counters ──────────────────────────────────────────────────────────────────────────────────────────
+
+
+async def _is_counter(commits: Commits, column: str, conflict: Conflict) -> bool:
+    """Return whether a column is set to follow the size of another table. MERGE would keep such a value."""
+    table = commits.catalogs.now.named.get(conflict.namespace)
+    if table is None or conflict.key is None or not conflict.revisions:
+        return False
+    if table.record.fields and not any(one.name == column and counters.is_number(one) for one in table.record.fields):
+        return False
+    later = [(revision - 1, revision) for revision in sorted(conflict.revisions)[:_EVIDENCE_MAX]]
+    if not await _was_set(commits, table, column, conflict.key, later[0][1]):
+        return False
+    spans = [conflict.span, *later]
+    amounts = [await _added(commits, table, column, span) for span in spans]
+    for id in commits.written if all(amounts) else ():
+        if id != table.id and [await _growth(commits, id[0], span) for span in spans] == amounts:
+            return True
+    return False
+
+
+async def _was_set(commits: Commits, table: Relation, column: str, key: str, revision: int) -> bool:
+    trails = Trails(commits, table.storage)
+    for step in await trails.of(key):
+        if step.revision == revision and step.after is not None:
+            facts = await trails.facts.of(key, revision, step.before, step.after)
+            return facts.kind_at((column,)) is not Kind.ADDED
+    return False
+
+
+async def _added(commits: Commits, table: Relation, column: str, span: tuple[int, int]) -> Decimal | None:
+    """Return what some commits have added to a column in all updated rows."""
+
+    def cell(entry: Entry) -> object:
+        return cells.of_document(entry.value).get(column) if cells.is_document(entry.value) else entry.value
+
+    amounts: list[Decimal | None] = []
+    async for page in commits.transaction.snapshot.changes(table.storage, *span):
+        await commits.call.work.turn()
+        amounts += [counters.added(cell(one.previous), cell(one.entry)) for one in page if one.previous and one.entry]
+        if len(amounts) > _COMPARED_MAX:
+            return None
+    return sum([one for one in amounts if one and one.adjusted() < 20], Decimal(0))
+
+
+async def _growth(commits: Commits, storage: str, span: tuple[int, int]) -> int:
+    total = 0
+    async for page in commits.transaction.snapshot.commits(storage, *span):
+        await commits.call.work.turn()
+        total += sum([one.inserted - one.deleted for one in page])
+    return total

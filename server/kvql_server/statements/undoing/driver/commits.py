@@ -1,0 +1,294 @@
+"""Find the namespaces and definitions that some commits have changed, and check that their history is complete."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Collection
+from contextlib import AbstractContextManager, closing
+from typing import Final
+
+from kvql import errors
+from kvql.errors import Error
+from kvql.language.full_names import is_temporary
+from kvql.language.names import counted, listed
+from kvql.result import Notice
+from kvql.v1 import kvql_pb2 as pb
+from kvql_server.catalog.auth import Subject, is_of_catalog, rights_on
+from kvql_server.catalog.records import first_name
+from kvql_server.engines.base import MEMBERS, SYSTEM_NAMESPACE, Change, Snapshot, members_storage
+from kvql_server.model import statement_lines
+from kvql_server.request.context import Call
+from kvql_server.sql.history import erased, retention
+from kvql_server.statements.undoing.catalog import catalogs
+from kvql_server.statements.undoing.catalog.catalogs import Definitions, Id, Relation, Sides
+from kvql_server.statements.undoing.catalog.labels import Renamings
+from kvql_server.statements.undoing.driver import lost
+from kvql_server.statements.undoing.driver.selection import Part
+from kvql_server.transaction import Transaction
+
+_LIST: Final = "SHOW HISTORY lists the commits that can be undone"
+_SKIP: Final = "to undo the changes in the other tables, add ON CONFLICT DO NOTHING"
+_KEY_BYTES: Final = 100
+
+
+class Commits:
+    """The commits that one merge undoes: those after the revision ``before``, up to ``last``. With a WHERE, these are
+    only the ``chosen`` ones, and if it ``is_mixed``, others lie between them."""
+
+    catalogs: Sides[Definitions]
+    earliest: Definitions
+    """The definitions at the revision ``before``, also for a mixed part."""
+
+    def __init__(
+        self,
+        transaction: Transaction,
+        call: Call,
+        command: pb.RestoreRevisionCommand,
+        user: Subject,
+        part: Part | None = None,
+        chosen: Collection[int] | None = None,
+    ) -> None:
+        self.transaction = transaction
+        self.call = call
+        self.user = user
+        whole = Part(command.first, command.last if command.HasField("last") else command.first)
+        first, self.last, self.is_mixed = part or whole
+        self.before = first - 1
+        self.chosen = chosen
+        self.has_other_parts = False
+        self.follows_writes = bool(transaction.writes)
+        """Whether the transaction has written before the statement."""
+        is_one = whole.first == whole.last
+        self.title = f"revision {whole.last}" if is_one else f"revisions {whole.first} to {whole.last}"
+        self.written: list[Id] = []
+        """The namespaces whose pairs the commits changed."""
+        self.renamed_before: Renamings = {}
+        """The labels from before the commits that have other texts in the target."""
+        self.renamed_after: Renamings = {}
+        """The labels from after the commits that have other texts now."""
+        self.began_at = transaction.time
+        """The time of the first commit."""
+        self.notices: list[Notice] = []
+        """They describe the changes that cannot be undone, because the history lacks them."""
+        self.staying: dict[str, set[str]] = {}
+        """For some storages, the keys of inserted rows that may have come out of a table without history. They may be
+        the last copies, so they stay."""
+        self._skips = command.on_conflict in (command.DO_NOTHING, command.KEEP_LATER, command.MERGE)
+        self.traces = lost.Traces()
+        self._erased = 0
+        self._found = bytearray()
+        """For each of the revisions, whether the history of any namespace has it."""
+        self._storages: set[str] = set()
+        self._defined_from = 0
+        """The oldest revision whose definitions are known."""
+        self._has_lost_definitions = False
+        """Whether a commit up to that revision has statements. Its release then kept a history of definitions."""
+
+    @property
+    def lacks_definitions(self) -> bool:
+        """Whether the commits are older than the history of definitions, which stores before format 11 did not have."""
+        return self._defined_from > self.before
+
+    async def read(self) -> None:
+        """Raise 22023 for revisions that do not exist, and 72000 if a part of their history is missing."""
+        self.check_numbers()
+        transaction, turn = self.transaction, self.call.work.turn
+        self._defined_from, _ = await self.call.engine.find_oldest(SYSTEM_NAMESPACE)
+        now = await catalogs.read(transaction.look, transaction.time, turn)
+        after = await self.catalog_at(self.last)
+        self.earliest = await self.catalog_at(self.before)
+        # the chosen commits of a mixed part change no definitions
+        self.catalogs = Sides(after if self.is_mixed else self.earliest, after, now)
+        self.call.work.take(self.last - self.before)
+        self._found = bytearray(self.last - self.before)
+        defines = await self._search(SYSTEM_NAMESPACE)
+        relations = [*now.live.values(), *now.dropped.values()]
+        existed = {one.storage: one for one in relations if one.record.view is None and one.record.since < self.last}
+        self.written = [one.id for storage, one in existed.items() if await self._search(storage)]
+        for storage in [storage for storage, one in existed.items() if one.record.has_collections]:
+            await self._note_expiries(members_storage(storage))
+        if self.lacks_definitions:
+            await self._check_same_definitions()
+        if 1 not in self._found:
+            raise self.unknown()
+        await self._leave_out_lost(existed, defines=defines)
+        await erased.last(transaction)
+        if self._erased:
+            self.notices.append(erased.skipped(self._erased))
+
+    async def _leave_out_lost(self, existed: dict[str, Relation], *, defines: bool) -> None:
+        """Raise 72000 if the commits have written a table whose history lacks them, unless conflicts are skipped."""
+        # a revision that no history has may be a login, or a write to such a table
+        found = self._found if self.chosen is None else b""  # a WHERE chooses only commits that a history has
+        gaps = {revision for revision, is_found in enumerate(found, self.before + 1) if not is_found}
+        # with a WHERE, the deletion after a copy can be anywhere in the range, where it is not listed
+        may_have_gaps = bool(gaps) or self.chosen is not None
+        reasons = []
+        movers: set[int] = set()
+        for storage in sorted({one.removesuffix(MEMBERS) for one in self._storages} - {SYSTEM_NAMESPACE, *existed}):
+            if not is_temporary(storage):
+                reasons.append("a namespace was removed permanently")
+                movers |= self._movers(storage, {first_name(storage)}, has_gaps=may_have_gaps)
+        # the copy of a purged table's rows is its only trace if a commit of its own has deleted them
+        for name in sorted(
+            self.traces.sources(max(gaps, default=self.last + 1)) if may_have_gaps and not reasons else ()
+        ):
+            if not self._is_known(name):
+                reasons.append("a namespace was removed permanently")
+                movers |= self.traces.readers({name})
+        doubtful = []
+        for storage, relation in existed.items():
+            if not (storage in self._storages or may_have_gaps) or await self.is_kept(relation):
+                continue
+            names = {one.name for catalog in self.catalogs if (one := catalog.stored(relation.id))}
+            if storage in self._storages or await self._may_have_written(relation, names, gaps):
+                reasons.append(f"the history of {self.title_of(relation)} does not reach back so far")
+                movers |= self._movers(storage, names, has_gaps=may_have_gaps)
+                self.written = [id for id in self.written if id != relation.id]
+            elif gaps:
+                doubtful.append(self.title_of(relation))
+        has_rest = defines or bool(self.written)
+        if reasons and not (self._skips and has_rest):
+            raise self.missing(reasons[0], _SKIP if has_rest else _LIST)
+        self.notices += [Notice(f"skipped the changes of one table: {reason}") for reason in reasons]
+        if doubtful:
+            message = f"no history has {counted(len(gaps), 'revision')} of this range, as for a login"
+            self.notices.append(Notice(message, f"changes of {listed(sorted({*doubtful}))} among them are not undone"))
+        await self._keep_inserted(movers)
+
+    def _is_known(self, name: str) -> bool:
+        """Return whether a name in a statement of the commits is that of a table which was not purged."""
+        relations = [one for catalog in self.catalogs for one in (*catalog.live.values(), *catalog.dropped.values())]
+        is_table = not (is_temporary(name) or is_of_catalog(name) or name == statement_lines.UNNAMED)
+        return not is_table or any(name in (one.name, first_name(one.storage)) for one in relations)
+
+    async def _may_have_written(self, relation: Relation, names: set[str], gaps: set[int]) -> bool:
+        """Return whether there is a sign that one of the ``gaps`` has written a table whose history lacks them."""
+        engine = self.call.engine
+        if self.chosen is not None:
+            copies = self.traces.readers(names)
+            changed = self.transaction.snapshot.changed(relation.storage)
+            return bool(copies) and (changed is None or changed > min(copies))
+        oldest, _ = await engine.find_oldest(relation.storage)
+        if oldest in gaps and all(retention.of(relation.record, engine.history_defaults)):
+            return True  # this is the last commit whose history has ended
+        if min(self.traces.readers(names), default=self.last) < max(gaps):
+            return True  # its rows were copied, and then perhaps deleted
+        snapshot = self.transaction.snapshot
+        return await lost.has_written(snapshot, relation.storage, self.before, gaps, self.call.work.turn)
+
+    def _movers(self, storage: str, names: set[str], *, has_gaps: bool) -> set[int]:
+        """Return the commits that may have inserted rows which have left a lost table."""
+        removers = self.traces.removers(storage, names)
+        return removers | self.traces.readers(names) if removers or has_gaps else set()
+
+    async def _keep_inserted(self, revisions: set[int]) -> None:
+        work = self.call.work
+        for storage, _ in self.written if revisions else ():
+            keys = set()
+            for revision in sorted(revisions):
+                async for page in self.transaction.snapshot.changes(storage, revision - 1, revision):
+                    await work.turn()
+                    inserted = [one.key for one in page if one.entry is not None and one.entry.version == 1]
+                    work.take(sum([_KEY_BYTES + len(key) for key in inserted]))
+                    keys.update(inserted)
+            if keys:
+                self.staying[storage] = keys
+        if count := sum(map(len, self.staying.values())):
+            message = f"kept {counted(count, 'inserted row')}, which may have been moved out of a skipped table"
+            self.notices.append(Notice(message, "if the rows are no last copies, remove them with DELETE"))
+
+    def check_numbers(self) -> None:
+        newest = self.transaction.revision
+        if self.before < 0:
+            raise errors.error(errors.INVALID, "revision 0 is not a commit", hint=_LIST)
+        if self.last <= self.before:
+            hint = f"write RESTORE REVISION {self.last} TO {self.before + 1}"
+            raise errors.error(errors.INVALID, "the older revision must come first", hint=hint)
+        if self.last > newest:
+            whose = "this transaction sees" if self.transaction.is_block else "the newest one is"
+            message = f"revision {self.last} is in the future"
+            raise errors.error(errors.INVALID, message, hint=f"{whose} revision {newest}")
+
+    async def catalog_at(self, revision: int) -> Definitions:
+        with self.snapshot(max(revision, self._defined_from)) as snapshot:
+            return await catalogs.read(snapshot.scan, 0, self.call.work.turn)
+
+    async def _check_same_definitions(self) -> None:
+        """Raise 72000 unless the oldest known definitions can stand for those before the commits."""
+        if self._has_lost_definitions or not self.written:
+            raise self.missing("the history of the store does not reach back so far")
+        with self.snapshot(self._defined_from) as snapshot:
+            if await catalogs.may_have_changed(snapshot.scan, self.before, self.last, self.call.work.turn):
+                reason = "an earlier release has changed definitions then or later, and kept no history of them"
+                hint = f"for each table, run: RESTORE FROM name AS OF REVISION {self.before}"
+                raise self.missing(reason, f"{hint}; this also undoes its later changes")
+
+    async def _search(self, storage: str) -> bool:
+        """Note the commits in the history of a storage. Return whether any of them is more than an expiry."""
+        is_written = False
+        await self.call.work.turn()
+        async for page in self.transaction.snapshot.commits(storage, self.before, self.last):
+            await self.call.work.turn()
+            for commit in page:
+                if self.chosen is not None and commit.revision not in self.chosen:
+                    continue
+                self._found[commit.revision - self.before - 1] = 1
+                self.began_at = min(self.began_at, commit.meta.time)
+                if not commit.expired:
+                    is_written = True
+                    self._erased += commit.erased
+                    self.traces.add(commit.revision, commit.meta.statements)
+                    if commit.meta.statements and commit.revision <= self._defined_from:
+                        self._has_lost_definitions = True
+                    self._storages.update([storage], statement_lines.storages_in(commit.meta.statements))
+        return is_written
+
+    async def _note_expiries(self, members: str) -> None:
+        """Note the commits that have removed expired members. Only these write no head."""
+        async for page in self.transaction.snapshot.commits(members, self.before, self.last):
+            await self.call.work.turn()
+            for commit in page if self.chosen is None else ():
+                self._found[commit.revision - self.before - 1] = 1
+
+    def has_written(self, storage: str) -> bool:
+        return storage in self._storages
+
+    async def is_kept(self, relation: Relation) -> bool:
+        oldest, _ = await self.call.engine.find_oldest(relation.storage)
+        if self.has_written(members := members_storage(relation.storage)):
+            oldest = max(oldest, (await self.call.engine.find_oldest(members))[0])
+        return oldest <= max(self.before, relation.record.since)
+
+    def missing(self, reason: str, hint: str = _LIST) -> Error:
+        return errors.error(errors.COMPACTED, f"cannot undo {self.title}: {reason}", hint=hint)
+
+    def unknown(self) -> Error:
+        hint = f"users, grants and purged data never come back; {_LIST}"
+        return self.missing("the history has no such change of data or definitions", hint)
+
+    def title_of(self, relation: Relation) -> str:
+        """Name a namespace, unless the user may not know it."""
+        current = self.catalogs.now.stored(relation.id) or relation
+        return relation.title if rights_on(self.user, current.record).right else "another namespace"
+
+    def may_read(self, relation: Relation) -> bool:
+        """Return whether the user may read all keys of a namespace, with their history."""
+        rights = rights_on(self.user, relation.record)
+        return bool(rights.right) and not rights.published and (rights.reach is None or rights.reach.reads is None)
+
+    def is_chosen(self, revision: int) -> bool:
+        """Return whether the statement undoes a commit, in this part or in another."""
+        return self.before < revision <= self.last if self.chosen is None else revision in self.chosen
+
+    def snapshot(self, revision: int) -> AbstractContextManager[Snapshot]:
+        return closing(self.call.engine.snapshot(revision, pause=self.call.work.turn))
+
+    async def changes(self, storage: str) -> AsyncIterator[list[Change]]:
+        """Yield the net changes of the commits in the order of their keys, and take a turn before each page.
+        A mixed part has ``Trails.episodes`` instead."""
+        async for page in self.transaction.snapshot.changes(storage, self.before, self.last):
+            await self.call.work.turn()
+            if storage in self.staying:
+                page = [change for change in page if change.key not in self.staying[storage]]
+            async for piece in self.call.work.pieces(page):
+                yield piece

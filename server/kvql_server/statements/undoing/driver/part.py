@@ -1,0 +1,167 @@
+"""Run the phases of an undo for one part of its commits, and repeat them until nothing more is withdrawn."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from kvql.result import Notice
+from kvql_server.statements.admin.tables.schema import Schema
+from kvql_server.statements.undoing.catalog import definitions, sequences
+from kvql_server.statements.undoing.catalog.catalogs import Id, open_table
+from kvql_server.statements.undoing.catalog.installing import Installation
+from kvql_server.statements.undoing.catalog.schemas import SchemaUndo
+from kvql_server.statements.undoing.catalog.validating import Validation
+from kvql_server.statements.undoing.driver import advice, rights
+from kvql_server.statements.undoing.driver.commits import Commits
+from kvql_server.statements.undoing.driver.report import Again, Conflict, Refused, Report, Withdrawn
+from kvql_server.statements.undoing.side_effects import leftovers, moves, together
+from kvql_server.statements.undoing.side_effects.dependencies import Dependencies
+from kvql_server.statements.undoing.values.counters import Counters
+from kvql_server.statements.undoing.values.epochs import Epochs
+from kvql_server.statements.undoing.values.rows import PairUndo, Undos
+from kvql_server.transaction.write_set import Mark
+
+
+class PartUndo:
+    """Call ``prepare``, and then ``run`` before the transaction writes anything else."""
+
+    _schemas: SchemaUndo
+    _copies: moves.Copies
+
+    def __init__(self, schema: Schema, commits: Commits) -> None:
+        self._schema = schema
+        self._transaction = schema.transaction
+        self._call = schema.call
+        self.commits = commits
+        self._epochs = Epochs(commits)
+        self._changed: list[Id] = []
+        self._defines = False
+        self.tables: dict[Id, str] = {}
+        """The tables that the part has written, with their names."""
+        self.has_installed = False
+
+    async def prepare(self) -> list[rights.Need]:
+        """Find what the commits changed, and check the history and the user's rights."""
+        commits = self.commits
+        await commits.read()
+        self._schemas = SchemaUndo(self._schema, commits)
+        self._schemas.check_rights()
+        self._changed = definitions.changed_by(commits)
+        self._defines = bool(self._changed) or any(
+            map(sequences.is_changed, sequences.matched(commits.catalogs).values())
+        )
+        if not (self._defines or commits.written or self._schemas.has_changes) and commits.chosen is None:
+            raise commits.unknown()
+        return await rights.check(commits, self._changed)
+
+    async def run(self, counters: Counters, lost: Sequence[moves.Item]) -> Report:
+        """``lost`` is the data that the newer parts have not brought back."""
+        transaction = self._transaction
+        withdrawn = Withdrawn()
+        mark = transaction.writes.mark()
+        guarded = transaction.guards.mark()
+        ranges = set(transaction.guards.reads.ranges)
+        try:
+            while True:
+                report = Report(self._call, withdrawn)
+                try:
+                    await self._attempt(report, counters, lost)
+                except Refused:
+                    raise await advice.refusal(self.commits, report) from None
+                except Again:
+                    await self.take_back(mark)
+                    if transaction.reads_committed:  # others may go on writing what is skipped
+                        transaction.guards.forget_since(guarded)
+                        transaction.guards.reads.ranges.intersection_update(ranges)
+                else:
+                    self._finish(report)
+                    return report
+        finally:
+            transaction.writes.forget()
+
+    async def lost(self) -> list[moves.Item]:
+        """Return the data that ``run`` has not brought back."""
+        return await self._copies.lost()
+
+    async def take_back(self, mark: Mark, *, has_older: bool = False) -> None:
+        """Take back the writes since a mark. With ``has_older``, those of older parts are among them."""
+        transaction = self._transaction
+        for _ in transaction.writes.back_to(mark):
+            await self._call.work.pause()
+        if transaction.statement_writes is not None:
+            transaction.statement_writes.clear()
+        transaction.checks.forget()
+        for name, record, _ in self.commits.catalogs.now.live.values() if self._defines or has_older else ():
+            open_table(transaction, name, record)
+
+    def _finish(self, report: Report) -> None:
+        commits = self.commits
+        before, after, now = commits.catalogs
+        for id, table in before.live.items():
+            stays_dropped = id in report.withdrawn and id in now.dropped and id not in after.live
+            if stays_dropped and (count := self._call.engine.size(table.storage)[0]):
+                report.left[f"the dropped {table.title}"] += count
+                report.has_documents |= not table.record.fields
+            if id in report.withdrawn and id in self._changed and id in after.live and id in now.live:
+                report.notices.append(Notice(f"the definition of {now.live[id].title} is not undone"))
+        report.hint = advice.beside(commits, report)
+        report.notices += commits.notices
+        if commits.lacks_definitions:
+            message = "an earlier release kept no history of definitions: only its changes of rows are undone"
+            report.notices.append(Notice(message))
+
+    async def _attempt(self, report: Report, counters: Counters, lost: Sequence[moves.Item]) -> None:
+        schema, commits = self._schema, self.commits
+        await self._schemas.begin(report)
+        if report.skips:
+            together.follow_withdrawn(commits.catalogs, self._changed, report)
+        target = definitions.Target(commits, report)
+        installation = Installation(schema, commits, target, report)
+        installed = []
+        if self._defines:
+            await target.merge(self._changed)
+            installed = await installation.run()
+        await self._schemas.rename_labels({id: target.relations[id].name for id in installed})
+        await installation.note_values(installed)
+        self._skip_dropped(report)
+        ids = [id for id in dict.fromkeys([*commits.written, *installed]) if id in target.relations]
+        names = {id: target.relations[id].name for id in ids}
+        undos = Undos(schema, commits, report, counters)
+        tables = [undo for name in names.values() if (undo := await undos.named(name))]
+        self._copies = moves.Copies(commits, report, tables, target.relations)
+        await self._undo_rows(report, tables)
+        validations = {id: Validation(schema, commits, report, id, name) for id, name in names.items()}
+        for validation in validations.values():
+            await validation.build()
+        report.settle()
+        for undo in tables:
+            await Dependencies(commits, report, undos, undo).check()
+        report.settle()
+        for id in installed:
+            await validations[id].check(target.undone_rules.get(id, set()))
+        report.settle()
+        if self._copies.removes:
+            skipped = [*lost, *await self._copies.lost()] if report.skips else []
+            await self._copies.keep([*skipped, *await self._copies.removed_by_others()])
+            report.settle()
+        report.notices += await leftovers.notices(commits, {undo.id: undo for undo in tables}, target.relations)
+        report.outdated = leftovers.outdated_views(commits, target.relations)
+        await self._schemas.finish(report, names.values())
+        live = commits.catalogs.now.live
+        others = {id: name for id, name in self._schemas.tables.items() if id not in live or id in target.relations}
+        self.tables = others | names
+        self.has_installed = bool(installed)
+
+    def _skip_dropped(self, report: Report) -> None:
+        """Report the tables whose rows the commits have changed, and that others have dropped."""
+        commits = self.commits
+        _, after, now = commits.catalogs
+        for id in commits.written:
+            if (commits.is_mixed or id in after.live) and id in now.dropped and id not in report.withdrawn:
+                report.skip(Conflict(now.dropped[id].name, "it was dropped later"))
+
+    async def _undo_rows(self, report: Report, tables: Sequence[PairUndo]) -> None:
+        for undo in tables:
+            await undo.run(self._epochs)
+            await moves.skip_together(self.commits, report, undo)
+        report.settle()

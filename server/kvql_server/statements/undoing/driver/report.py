@@ -1,0 +1,322 @@
+"""Collect the conflicts and the difference of an undo, and decide by ON CONFLICT what becomes of each conflict."""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict
+from collections.abc import Hashable, Sequence
+from typing import Any, Final, NamedTuple, TypeVar
+
+from kvql.errors import DOUBT, LATER_KEPT, STILL_WRONG
+from kvql.language.names import counted, listed, short
+from kvql.result import Notice, ResultColumn, WarningNotice
+from kvql.v1 import kvql_pb2 as pb
+from kvql.values import Type
+from kvql_server.engines.sizes import pair_bytes
+from kvql_server.request.context import Call
+from kvql_server.statements.jobs import may_run_again
+from kvql_server.statements.undoing.values.verdicts import Finding, Verdict
+
+COLUMNS: Final = (
+    ResultColumn("change", Type.TEXT), ResultColumn("key", Type.TEXT), ResultColumn("old_value"),
+    ResultColumn("new_value"), ResultColumn("namespace", Type.TEXT), ResultColumn("conflict", Type.TEXT),
+)  # fmt: skip
+NAMED_MAX: Final = 10
+"""The number of conflicts that an error or a notice describes."""
+_LISTED_MAX: Final = 100
+"""The number of rows that a notice names if the user should check each."""
+_CONFLICT_BYTES: Final = 400
+_COLUMNS_MAX: Final = 100
+"""The number of columns whose conflicts are counted. Documents can have any number of members."""
+_REVISIONS_MAX: Final = 1_000
+_ON: Final = pb.RestoreRevisionCommand
+T = TypeVar("T")
+
+
+class Conflict(NamedTuple):
+    """The reason why a pair or, without ``key``, a definition cannot simply go back."""
+
+    namespace: str
+    reason: str
+    key: str | None = None
+    row: str = ""
+    """The row as users know it, such as ``(id)=(7)``."""
+    columns: Sequence[str] = ()
+    """The cells that were changed later."""
+    revisions: Sequence[int] = ()
+    """The later commits, as far as they are known."""
+    span: tuple[int, int] = (0, 0)
+    """With ``columns``: the revisions before and after the change that should be undone."""
+
+    @property
+    def place(self) -> str:
+        return self.namespace if self.key is None else f"{self.namespace} {self.row or f'key {short(self.key)}'}"
+
+    def __str__(self) -> str:
+        return f"{self.place}: {self.reason}"
+
+
+class Again(Exception):
+    """Makes the undo begin again, without the parts that were withdrawn."""
+
+
+class Refused(Exception):
+    """Makes the statement fail for the conflicts in its report."""
+
+
+class Tally:
+    """Counts conflicts, and keeps the first ones."""
+
+    def __init__(self, most: int = _LISTED_MAX) -> None:
+        self._most = most
+        self.count = 0
+        self.of_pairs = 0
+        self.first: list[Conflict] = []
+        self.columns = Counter[tuple[str, str]]()
+        self.samples: dict[tuple[str, str], Conflict] = {}
+        """The first conflict of each column, by the names of its table and itself."""
+        self.revisions: set[int] = set()
+
+    @property
+    def is_full(self) -> bool:
+        return len(self.first) >= self._most
+
+    def add(self, conflict: Conflict) -> None:
+        self.count += 1
+        self.of_pairs += conflict.key is not None
+        if not self.is_full:
+            self.first.append(conflict)
+        if len(self.revisions) < _REVISIONS_MAX:
+            self.revisions.update(filter(None, conflict.revisions))
+        for name in conflict.columns:
+            column = conflict.namespace, name
+            if column in self.columns or len(self.columns) < _COLUMNS_MAX:
+                self.columns[column] += 1
+                self.samples.setdefault(column, conflict)
+
+    def absorb(self, other: Tally) -> None:
+        self.count += other.count
+        self.of_pairs += other.of_pairs
+        self.first += other.first[: self._most - len(self.first)]
+        self.columns.update(other.columns)
+
+    @property
+    def by_kind(self) -> str:
+        if self.of_pairs in (0, self.count):
+            return ""
+        return f" ({counted(self.of_pairs, 'row')}, {counted(self.count - self.of_pairs, 'definition')})"
+
+    @property
+    def by_column(self) -> str:
+        named = [f"{count:,} in {table}.{short(name)}" for (table, name), count in self.columns.most_common(NAMED_MAX)]
+        if len(self.columns) > NAMED_MAX:
+            named.append("…")
+        return f" ({', '.join(named)})" if named else ""
+
+    @property
+    def places(self) -> str:
+        named = ", ".join([conflict.place for conflict in self.first])
+        return f"{named}, …" if self.count > len(self.first) else named
+
+    def __str__(self) -> str:
+        rest = self.count - len(self.first)
+        named = [*map(str, self.first[:NAMED_MAX]), *[conflict.place for conflict in self.first[NAMED_MAX:]]]
+        return "; ".join(named) + (f"; and {rest:,} more" if rest else "")
+
+
+class Withdrawn(dict[Hashable, Conflict]):
+    """The parts that earlier attempts could not undo, each with its first conflict."""
+
+    def __init__(self) -> None:
+        self.further = Tally()
+        """The other rows because of which a table was withdrawn."""
+
+
+class Report:
+    """The findings of one attempt."""
+
+    def __init__(self, call: Call, withdrawn: Withdrawn) -> None:
+        self._work = call.work
+        self._action = call.request.restore_revision.on_conflict
+        self.merges = self._action == _ON.MERGE
+        self.keeps = self.merges or self._action == _ON.KEEP_LATER
+        self.skips = self.keeps or self._action == _ON.DO_NOTHING
+        self.fails = not self.skips and self._action != _ON.DO_UPDATE
+        """Whether each conflict fails the statement."""
+        self.withdrawn = withdrawn
+        self._newly_withdrawn: dict[Hashable, Conflict] = {}
+        self._further = Tally()
+        self.held: set[Hashable] = set()
+        """The tables whose rows stay as they are, because a definition that belongs with them does."""
+        self.left = Counter[str]()
+        """For each table, the number of pairs that are not undone for this reason, or because it stays dropped."""
+        self.skipped = Tally(_LISTED_MAX if self.skips else NAMED_MAX)
+        self.overwritten = Tally()
+        self.verdicts = {Verdict.EXACT: Tally(0), Verdict.KEPT: Tally(), Verdict.DOUBTFUL: Tally()}
+        """The pairs that were written later, and were neither skipped nor overwritten."""
+        self._has_evident_doubt = False
+        self.added_counters: set[tuple[str, str]] = set()
+        self.assigned_counters = defaultdict[tuple[str, str], Tally](Tally)
+        """For each of the COUNTERS, the pairs in which a later write has set it."""
+        self.outdated: dict[Hashable, Notice] = {}
+        """The notices about materialized views."""
+        self.last_copies = Tally()
+        """The removed rows that were copies of data which other commits have removed. Skipping keeps them."""
+        self.is_stuck = False
+        """Whether skipping cannot resolve the conflicts."""
+        self.has_documents = False
+        """Whether a namespace without columns takes part. Otherwise the pairs are called rows."""
+        self.lists = call.request.mode == pb.MODE_DRY_RUN
+        self.rows: list[tuple[Any, ...]] = []
+        """The result of DRY RUN."""
+        self.notices: list[Notice] = []
+        self.hint = ""
+        """The hint of the notice about skipped conflicts."""
+        self.pairs = 0
+        self.expired = 0
+        self.jobs = Counter[str]()
+        """For each queue, the number of jobs that may run again."""
+        for conflict in withdrawn.values():
+            self.skip(conflict)
+        self.skipped.absorb(withdrawn.further)
+        for conflict in withdrawn.further.first:
+            self.show("SKIP", conflict.namespace, conflict.key, None, None, conflict.reason)
+
+    # ── conflicts ─────────────────────────────────────────────────────────────────────────────────────────────
+
+    def overwrites(self, conflict: Conflict, now: Any = None) -> bool:
+        """Record a later change of the same value, and return whether to overwrite it."""
+        if self._action == _ON.DO_UPDATE:
+            self.overwritten.add(conflict)
+            return True
+        self.skip(conflict, now)
+        return False
+
+    def merged(self, before: T, after: T, now: T, namespace: str, what: str) -> T:
+        """Return the target for one part of a definition."""
+        if before == after:
+            return now
+        if now == after or self.overwrites(Conflict(namespace, f"{what} was changed later")):
+            return before
+        return now
+
+    def skip(self, conflict: Conflict, now: Any = None) -> None:
+        """Record a conflict. The caller must leave the part as it is."""
+        self.skipped.add(conflict)
+        self.show("SKIP", conflict.namespace, conflict.key, now, now, conflict.reason)
+
+    def withdraw(self, part: Hashable, conflict: Conflict) -> None:
+        """Do the same as ``skip`` for a part that this attempt has merged already."""
+        if (first := self._newly_withdrawn.get(part)) is not None:
+            if conflict.key not in (None, first.key):  # each row that keeps a table from going back counts
+                self.skipped.add(conflict)
+                self._further.add(conflict)
+            return
+        self.skip(conflict)
+        self.is_stuck |= part in self.withdrawn
+        if self.skips or len(self._newly_withdrawn) < NAMED_MAX or conflict.key is None:
+            self._work.take(_CONFLICT_BYTES)
+            self._newly_withdrawn[part] = conflict
+
+    def has_withdrawn(self, part: Hashable) -> bool:
+        return part in self.withdrawn or part in self._newly_withdrawn
+
+    def overwrite_or_withdraw(self, part: Hashable, conflict: Conflict) -> None:
+        if self.skips:
+            self.withdraw(part, conflict)
+        else:
+            self.overwrites(conflict)
+
+    def settle(self) -> None:
+        """End a phase. Raise ``Refused`` for conflicts that fail the statement, or ``Again``."""
+        if self.is_stuck or (self.skipped.count and not self.skips):
+            raise Refused
+        if self._newly_withdrawn:
+            self.withdrawn.update(self._newly_withdrawn)
+            self.withdrawn.further.absorb(self._further)
+            raise Again
+
+    # ── the result ────────────────────────────────────────────────────────────────────────────────────────────
+
+    def judge(self, finding: Finding, pair: Conflict) -> None:
+        self.verdicts[finding.verdict].add(pair)
+        self._has_evident_doubt |= finding.is_evident
+
+    def show(self, change: str, namespace: str, key: str | None, old: Any, new: Any, conflict: str = "") -> None:
+        if self.lists:
+            self._work.take(pair_bytes(key or "", old) + pair_bytes("", new))
+            self.rows.append((change, key, old, new, namespace, conflict or None))
+
+    def defined(self, change: str, namespace: str, description: str) -> None:
+        """Record that a definition changes. ``change`` is CREATE, ALTER or DROP."""
+        self.show(change, namespace, None, None, description)
+        if not self.lists:
+            self.notices.append(Notice(description))
+
+    def absorb(self, older: Report) -> None:
+        """Add the findings for an older part of the statement."""
+        self.skipped.absorb(older.skipped)
+        self.overwritten.absorb(older.overwritten)
+        for verdict, tally in older.verdicts.items():
+            self.verdicts[verdict].absorb(tally)
+        self._has_evident_doubt |= older._has_evident_doubt
+        self.added_counters |= older.added_counters
+        for column, tally in older.assigned_counters.items():
+            self.assigned_counters[column].absorb(tally)
+        self.outdated |= older.outdated
+        self.last_copies.absorb(older.last_copies)
+        self.left.update(older.left)
+        self.rows += older.rows
+        self.notices += older.notices
+        self.hint = "; ".join(filter(None, [self.hint, older.hint]))
+        self.has_documents |= older.has_documents
+        self.pairs += older.pairs
+        self.expired += older.expired
+        self.jobs.update(older.jobs)
+
+    def finish(self, of_commits: Sequence[Notice]) -> None:
+        """Add the notices about all that was not simply undone, after some about the commits."""
+        notices = self.notices
+        noun = "pair" if self.has_documents else "row"
+        if self.expired:
+            message = f"not restored, because the time to live has passed: {counted(self.expired, noun)}"
+            notices.append(Notice(message, "RESTORE FROM … AS OF starts the time to live again"))
+        notices += of_commits
+        notices += [may_run_again(queue, count) for queue, count in self.jobs.items() if count]
+        notices += self._of_later_writes(noun)
+        notices += self.outdated.values()
+        if (tally := self.last_copies).count:
+            message = f"removed the copies of data that later commits have deleted: {counted(tally.count, 'row')}"
+            hint = "they may be the last ones; to keep them, undo with ON CONFLICT DO NOTHING instead"
+            notices.append(Notice(f"{message}: {tally.places}", hint, DOUBT))
+        if self.left:
+            tables = listed([f"{counted(count, noun)} of {name}" for name, count in self.left.items()])
+            notices.append(Notice(f"not undone, because they belong to a skipped definition: {tables}", None, DOUBT))
+        if self.skipped.count:
+            message = f"{counted(self.skipped.count, 'conflict')} skipped{self.skipped.by_kind}: {self.skipped}"
+            notices.append(Notice(message, self.hint or None, DOUBT))
+        if self.overwritten.count:
+            notices.append(Notice(f"{counted(self.overwritten.count, 'conflict')} overwritten: {self.overwritten}"))
+
+    def _of_later_writes(self, noun: str) -> list[Notice]:
+        notices = []
+        if (tally := self.verdicts[Verdict.EXACT]).count:
+            notices.append(Notice(f"merged exactly with later writes: {counted(tally.count, noun)}"))
+        if (tally := self.verdicts[Verdict.DOUBTFUL]).count:
+            hint = "check them; HISTORY OF shows their earlier values"
+            code = STILL_WRONG if self._has_evident_doubt else DOUBT
+            notices.append(Notice(f"{counted(tally.count, noun)} may still be wrong: {tally}", hint, code))
+        if (tally := self.verdicts[Verdict.KEPT]).count:
+            hint = "a program may have computed them from the undone values; for such numbers, add COUNTERS"
+            message = f"later changes kept in {counted(tally.count, noun)}{tally.by_column}: {tally}"
+            notices.append(Notice(message, hint if self.merges else None, LATER_KEPT))
+        for (table, name), tally in self.assigned_counters.items():
+            message = f"subtracted from values of {table}.{short(name)} that were set later"
+            message += f", in {counted(tally.count, noun)}: {tally.places}"
+            if (table, name) in self.added_counters:
+                hint = (
+                    "other writes add to this column, so these may be corrections; without COUNTERS, MERGE keeps them"
+                )
+                notices.append(WarningNotice(message, hint))
+            else:
+                notices.append(Notice(message))
+        return notices

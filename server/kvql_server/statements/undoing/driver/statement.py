@@ -1,0 +1,144 @@
+"""Carry out RESTORE REVISION part by part, also for DRY RUN and EXPLAIN."""
+
+from __future__ import annotations
+
+import time
+
+from kvql.changes import Changes, summed
+from kvql.result import Result
+from kvql.v1 import kvql_pb2 as pb
+from kvql_server.catalog.auth import Subject
+from kvql_server.engines.base import Compacted
+from kvql_server.request.context import Call
+from kvql_server.sql.reading.explain import Stage, explained, with_totals
+from kvql_server.statements.admin.tables.schema import Schema
+from kvql_server.statements.undoing.catalog import catalogs
+from kvql_server.statements.undoing.catalog.catalogs import Definitions, Id
+from kvql_server.statements.undoing.driver import rights
+from kvql_server.statements.undoing.driver.commits import Commits
+from kvql_server.statements.undoing.driver.part import PartUndo
+from kvql_server.statements.undoing.driver.report import COLUMNS, Report, Withdrawn
+from kvql_server.statements.undoing.driver.selection import Part, Selection
+from kvql_server.statements.undoing.side_effects import readers
+from kvql_server.statements.undoing.side_effects.moves import Item
+from kvql_server.statements.undoing.values import counters
+from kvql_server.transaction import Transaction
+from kvql_server.transaction.statement_writes import StatementWrites
+
+
+async def restore_revision(transaction: Transaction, call: Call) -> Result:
+    """Carry out ``RESTORE REVISION``. The row count is the number of pairs that were written or deleted."""
+    started = time.perf_counter()
+    user = await call.access.subject(transaction, call.principal)
+    undo = Undo(transaction, call, call.request.restore_revision, user)
+    try:
+        needs = await undo.prepare()
+        stages = [Stage("restore", f"{undo.commits.title} in {need.relation.title}") for need in needs]
+        if call.request.mode == pb.MODE_EXPLAIN:
+            return explained(stages)
+        result = await undo.run()
+    except Compacted:  # the engine's message may name a namespace that the user must not know
+        raise undo.commits.missing("the history does not reach back so far") from None
+    return with_totals(stages, result.row_count, started) if call.request.mode == pb.MODE_EXPLAIN_ANALYZE else result
+
+
+class Undo:
+    def __init__(self, transaction: Transaction, call: Call, command: pb.RestoreRevisionCommand, user: Subject) -> None:
+        self._transaction = transaction
+        self._call = call
+        self._command = command
+        self._schema = Schema(transaction, call)
+        self.commits = Commits(transaction, call, command, user)
+        """The whole range. With a WHERE, it is never read."""
+        self._selection = Selection(call, self.commits.before + 1, self.commits.last, user)
+        self._newest: PartUndo | None = None
+        """The part that runs first. The others are prepared again in their turn, because definitions may change."""
+        self._counters: counters.Counters = {}
+
+    async def prepare(self) -> list[rights.Need]:
+        """Find the commits and what they changed, and check the history and the user's rights."""
+        command, transaction = self._command, self._transaction
+        if not command.HasField("where"):
+            self._newest = PartUndo(self._schema, self.commits)
+            found = await self._newest.prepare()
+            before, after, now = self.commits.catalogs
+            self._counters = await counters.resolve(self.commits, command.counters, now, [before, after])
+            return found
+        self.commits.check_numbers()
+        await self._selection.read(transaction, command.where)
+        needs: dict[Id, rights.Need] = {}
+        earlier: list[Definitions] = []
+        for part in self._selection.parts:
+            undo = self._undo_of(part)
+            for need in await undo.prepare():
+                needs[need.relation.id] = max(need, needs.get(need.relation.id, need), key=lambda one: one.right)
+            self._newest = self._newest or undo
+            earlier[1:] = [undo.commits.earliest]  # those of the newest part and of the oldest
+        if command.counters:
+            now = await catalogs.read(transaction.look, transaction.time, self._call.work.turn)
+            self._counters = await counters.resolve(self.commits, command.counters, now, earlier)
+        return list(needs.values())
+
+    def _undo_of(self, part: Part) -> PartUndo:
+        chosen = self._selection.chosen
+        commits = Commits(self._transaction, self._call, self._command, self.commits.user, part, chosen)
+        commits.has_other_parts = len(self._selection.parts) > 1
+        commits.follows_writes = self.commits.follows_writes
+        return PartUndo(self._schema, commits)
+
+    async def run(self) -> Result:
+        transaction = self._transaction
+        is_dry = self._call.request.mode == pb.MODE_DRY_RUN
+        read_only, counted = transaction.read_only, transaction.statement_writes
+        if is_dry:  # its writes are taken back, so a read-only transaction may make them
+            transaction.read_only = False
+            transaction.statement_writes = StatementWrites()
+        mark = transaction.writes.mark()
+        try:
+            with transaction.names.unrestricted():
+                report = await self._run_parts()
+                if not self._command.HasField("where") and self.commits.last > self.commits.before + 1:
+                    await self._selection.read(transaction, None)
+                report.finish(self._selection.notices())
+                if self._newest is not None:
+                    report.notices += await readers.notices(self._newest.commits)
+                if not is_dry:
+                    return Result(row_count=report.pairs, notices=report.notices, of_tables=not report.has_documents)
+                await self._call.check_quotas(transaction)
+                assert transaction.statement_writes is not None
+                changes = await transaction.statement_writes.count({}, self._call.work.turn)
+                if self._newest is not None:
+                    await self._newest.take_back(mark, has_older=len(self._selection.parts) > 1)
+                return Result(COLUMNS, report.rows, len(report.rows), notices=report.notices, changes=changes)
+        finally:
+            transaction.read_only = read_only
+            transaction.statement_writes = counted
+            transaction.writes.forget()
+
+    async def _run_parts(self) -> Report:
+        """Undo the parts from the newest one on, each on top of the writes of those before."""
+        if (undo := self._newest) is None:
+            return Report(self._call, Withdrawn())
+        transaction = self._transaction
+        total = await undo.run(self._counters, ())
+        tables = dict(undo.tables)
+        has_installed = undo.has_installed
+        lost: list[Item] = []
+        changes: Changes = ()
+        for part in self._selection.parts[1:]:
+            if total.skipped.count:
+                lost += await undo.lost()
+            if transaction.statement_writes is not None:  # a new attempt clears them
+                changes = summed(changes, await transaction.statement_writes.count({}, self._call.work.turn))
+                transaction.statement_writes.clear()
+            undo = self._undo_of(part)
+            await undo.prepare()
+            total.absorb(await undo.run(self._counters, lost))
+            tables |= undo.tables
+            has_installed |= undo.has_installed
+        if changes and transaction.statement_writes is not None:
+            transaction.statement_writes.add_unlisted(changes)
+        if (has_installed or transaction.indexes.built) and not transaction.is_block:  # or COMMIT does this
+            now = await catalogs.read(transaction.look, transaction.time, self._call.work.turn)
+            transaction.indexes.keep({id[0]: now.live[id].record.indexes for id in tables if id in now.live})
+        return total

@@ -1,0 +1,184 @@
+"""Count the rows that an undo leaves wrong without a conflict, because other commits have reshaped their table.
+
+A merge compares the states of one row. It does not see that a migration has passed over a deleted row, or has carried a
+wrong value to another place. The right result cannot be known then, so each such finding is only a notice.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import AsyncIterator, Hashable, Mapping
+
+from kvql.errors import DOUBT
+from kvql.language.names import counted, listed, sql_table
+from kvql.result import Notice
+from kvql_server.catalog import layouts
+from kvql_server.engines.base import Summary
+from kvql_server.sql.history.recorded import statements_of
+from kvql_server.statements.undoing.catalog.catalogs import Id, Relation
+from kvql_server.statements.undoing.driver.commits import Commits
+from kvql_server.statements.undoing.side_effects import readers
+from kvql_server.statements.undoing.values import cells
+from kvql_server.statements.undoing.values.rows import PairUndo
+from kvql_server.statements.undoing.values.trails import Trails
+
+
+async def notices(commits: Commits, undos: Mapping[Id, PairUndo], target: Mapping[Id, Relation]) -> list[Notice]:
+    """Return the notices for one part, after its last attempt."""
+    found = []
+    for id, table in commits.catalogs.now.live.items():
+        undo = undos.get(id)
+        if commits.may_read(table):
+            found.append(await _under_wrong_definition(commits, table))
+        is_written = undo is not None and id in commits.written and not undo.is_held
+        if not (is_written or id not in target) or table.record.query or not commits.may_read(table):
+            continue
+        if undo is None:
+            found.append(await _deleted_from_successor(commits, table, target))
+            continue
+        found.append(_replaced(commits, table, target))
+        found.append(await _missed_updates(commits, table, undo.returned))
+        found.append(await _newer_than_scaling(commits, table))
+        found.append(await _dropped_columns(commits, table))
+    return [notice._replace(sqlstate=DOUBT) for notice in found if notice is not None]
+
+
+async def _staying(commits: Commits, table: Relation, after: int) -> AsyncIterator[Summary]:
+    """Yield the commits of a table after a revision that are not undone, the newest one first."""
+    snapshot = commits.transaction.snapshot
+    async for page in snapshot.commits(table.storage, after, snapshot.revision):
+        await commits.call.work.turn()
+        for commit in page:
+            if not commits.is_chosen(commit.revision):
+                yield commit
+
+
+async def _under_wrong_definition(commits: Commits, table: Relation) -> Notice | None:
+    """Name the commits whose rows may have got a wrong default or time to live, or were cast to a wrong type."""
+    before, after, _ = [catalog.stored(table.id) for catalog in commits.catalogs]
+    if before is None or after is None:
+        return None
+    revisions = sorted(await readers.under_definition(commits, before, after, commits.last))
+    if not revisions:
+        return None
+    return readers.notice(commits, revisions, f"written {table.title} under its undone definition")
+
+
+def outdated_views(commits: Commits, target: Mapping[Id, Relation]) -> dict[Hashable, Notice]:
+    """Name the materialized views whose rows were computed from undone changes, also through other views."""
+    named = {table.name: table for table in target.values()}
+    waiting = [target[id].name for id in commits.written if id in target]
+    found: dict[Hashable, Notice] = {}
+    for name in waiting:  # the list grows
+        table = named[name]
+        waiting += [reader for reader in table.record.readers if reader in named and reader not in waiting]
+        then = commits.earliest.stored(table.id)
+        if not table.record.refresh or (then is not None and then.record.refresh == table.record.refresh):
+            continue
+        if commits.may_read(table):
+            message = f"{table.title} may be outdated: it keeps the rows of a later REFRESH"
+            found[table.id] = Notice(message, f"REFRESH MATERIALIZED VIEW {sql_table(name)}", DOUBT)
+        else:
+            found[None] = Notice("a materialized view of another user may be outdated", "tell an administrator", DOUBT)
+    return found
+
+
+async def _deleted_from_successor(commits: Commits, table: Relation, target: Mapping[Id, Relation]) -> Notice | None:
+    """Count the later deletions from a dropped table, if the table that it has replaced takes its name again."""
+    if not any(other.name == table.name for other in target.values()):
+        return None
+    later = [one.deleted async for one in _staying(commits, table, commits.last) if not one.expired]
+    if not (count := sum(later)):
+        return None
+    message = f"later commits have deleted {counted(count, 'row')} from the {table.title} that is dropped"
+    return Notice(message, f"the earlier {table.title} may still have them; delete them again")
+
+
+def _replaced(commits: Commits, table: Relation, target: Mapping[Id, Relation]) -> Notice | None:
+    """Report a table whose name has passed to another one, as after a rebuild."""
+    then = commits.earliest.live.get(table.id)
+    if then is None or then.name == target[table.id].name:
+        return None
+    if not any(other.name == then.name and commits.may_read(other) for other in target.values()):
+        return None
+    message = f"the changes of {then.title} are undone in {target[table.id].name}, because it was renamed later"
+    return Notice(message, f"today's {then.name} is another table; rows that were copied to it keep the changes")
+
+
+async def _missed_updates(commits: Commits, table: Relation, returned: Counter[int]) -> Notice | None:
+    """Count the restored rows that were absent when a commit updated all rows, or may have filled an added column."""
+    if not returned:
+        return None
+    snapshot, oldest = commits.transaction.snapshot, min(returned)
+    past = await layouts.of(commits.transaction, table.record)
+    added = {one.step.number: one.step.revision for one in past.since(oldest) if one.before is None}
+    columns = {one.name: added[one.number] for one in table.record.fields if one.number in added and not one.generated}
+    size = commits.call.engine.size(table.storage)[0]
+    async for page in snapshot.commits(table.storage, oldest, snapshot.revision):
+        await commits.call.work.turn()
+        for commit in page:
+            size -= commit.inserted - commit.deleted  # the size before this commit
+            is_whole = commit.updated >= size
+            if not commit.updated or not (is_whole or columns) or commits.is_chosen(commit.revision):
+                continue
+            # an ALTER and an undo can also count as updates of rows
+            updates = [write for write in statements_of(commit.meta.statements) if write.updates]
+            filled = [
+                name
+                for name, revision in columns.items()
+                if revision <= commit.revision and any(name in write.assigned for write in updates)
+            ]
+            # in a table of one row, each update is one of all rows
+            if filled or (is_whole and any(size > 1 or write.is_whole for write in updates)):
+                count = sum([count for revision, count in returned.items() if revision < commit.revision])
+                what = f"set the added column {listed(filled)}" if filled else "updated all rows"
+                message = f"{counted(count, 'restored row')} missed revision {commit.revision}, which has {what}"
+                return Notice(f"{table.title}: {message}", "repeat the later updates for the restored rows")
+    return None
+
+
+async def _newer_than_scaling(commits: Commits, table: Relation) -> Notice | None:
+    """Count the rows that were inserted after an undone commit had multiplied or divided a column of all rows."""
+    then = commits.earliest.live.get(table.id) or table
+    for revision, statements in commits.traces.statements():
+        for write in statements_of(statements):
+            if not (write.updates and write.is_whole and write.scaled and write.table == then.name):
+                continue
+            if count := sum([one.inserted async for one in _staying(commits, table, revision)]):
+                message = f"{counted(count, 'row')} came after revision {revision} had converted {write.scaled[0]}"
+                return Notice(f"{table.title}: {message}", "they stay as they are; check their unit")
+    return None
+
+
+async def _dropped_columns(commits: Commits, table: Relation) -> Notice | None:
+    """Count the rows whose earlier values cannot come back, because their columns were dropped later."""
+    past = await layouts.of(commits.transaction, table.record)
+    present = {field.number for field in table.record.fields}
+    shapes: dict[int, cells.Shape] = {}
+    for change in past.since(commits.before):
+        revision = change.step.revision
+        if change.after is None and change.step.number not in present and not commits.is_chosen(revision):
+            then = past.fields_at(revision - 1)
+            gone = [field for field in then if field.number not in present]
+            shapes[revision] = cells.Shape(past, revision - 1, then, gone)
+    if not shapes:
+        return None
+    count = 0
+    names: set[str] = set()
+    async for page in Trails(commits, table.storage).episodes(sorted(shapes)):
+        for _, episodes in page:
+            await commits.call.work.turn()
+            changed = set()
+            for episode in episodes:
+                shape = next((one for revision, one in shapes.items() if revision > episode.until), None)
+                if shape is not None and episode.before is not None:
+                    old = shape.cells(episode.before)
+                    new = {} if episode.after is None else shape.cells(episode.after)
+                    changed.update([name for name in shape.fields if old.get(name) != new.get(name)])
+            count += bool(changed)
+            names |= changed
+    if not count:
+        return None
+    message = f"{counted(count, 'row')} had changes in columns that were dropped later: {listed(sorted(names))}"
+    hint = f"check the values that were computed from them; AS OF REVISION {commits.before} reads the earlier values"
+    return Notice(f"{table.title}: {message}", hint)

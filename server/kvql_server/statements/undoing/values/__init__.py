@@ -1,0 +1,1 @@
+"""Merge the values of pairs and the members of collections, and judge whether each result is certain."""

@@ -1,0 +1,218 @@
+"""Decide what becomes of one pair. This takes back its episodes from the newest one on, and writes nothing."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any, Final, NamedTuple
+
+from kvql_server.engines.base import Entry, WholeEntry
+from kvql_server.model.sameness import is_same_value
+from kvql_server.statements.undoing.values import verdicts
+from kvql_server.statements.undoing.values.later import Later, Rules
+from kvql_server.statements.undoing.values.trails import Episode, is_successor
+from kvql_server.statements.undoing.values.value_merge import Documents, Merged
+
+GONE: Final = object()
+"""The value of a pair that is deleted."""
+_REUSED: Final = "its key is in use again"
+NEW_EXPIRY: Final = "its time to live was changed later"
+REMOVED: Final = "it was created again and removed later"
+OUTLIVED: Final = "it was written later, but would have expired without the undone commits"
+
+
+class Outcome(NamedTuple):
+    """The pair after the undo. With a ``conflict``, it is that of KEEP LATER or MERGE if the statement has one, and
+    else that of DO UPDATE."""
+
+    value: Any
+    expires_at: int | None = None
+    conflict: str = ""
+    replaces: bool = False
+    """Whether the key passes from one row to another."""
+    columns: Sequence[str] = ()
+    """The cells that conflict."""
+    stays: bool = False
+    """Whether KEEP LATER has left an episode as it is, because the whole pair conflicts."""
+    other_unit: str = ""
+    """As in ``Merged``."""
+    is_earlier: bool = False
+    """Whether the last episode that was undone has brought back the row from before it, in the place of any other."""
+
+
+class PairMerge:
+    """Merges the pairs of one namespace. Methods raise an ``Error`` for a row that does not fit the target."""
+
+    def __init__(self, rules: Rules, time: int) -> None:
+        self._rules = rules
+        self._trails = rules.trails
+        self._time = time
+
+    async def outcome(
+        self, key: str, episodes: Sequence[tuple[Episode, Documents]], now: Entry | None, later: Later
+    ) -> Outcome | None:
+        """Return None if there is nothing to undo. Each episode comes with the merger of its time."""
+        state = now
+        total: Outcome | None = None
+        for episode, values in reversed(episodes):
+            await self._rules.turn()
+            later.episode = episode
+            if (outcome := await self._of_episode(key, episode, values, state, later)) is None:
+                continue
+            if total is not None:
+                is_other = now is not None and state is None and outcome.value is not GONE
+                outcome = _joined(total, outcome, replaces=is_other)
+            total = outcome
+            if len(episodes) > 1:
+                state = _entry(outcome, episode, state)
+        return total
+
+    async def _of_episode(
+        self, key: str, episode: Episode, values: Documents, now: Entry | None, later: Later
+    ) -> Outcome | None:
+        before, after = episode.before, episode.after
+        keeps = self._rules.keeps
+        is_same = after is not None and now is not None and await self.is_same_row(key, after, episode.until, now)
+        if before is not None and after is not None:
+            is_plain = is_same and is_successor(before, after)
+            if is_plain or not (before.expires_at != after.expires_at or values.differ(before, after)):
+                if now is None or not is_same:
+                    return None
+                if before.expires_at != after.expires_at == now.expires_at:
+                    await later.judge_expiry(now)
+                return self._with_expiry(await values.merged(before, after, now, later), before, after, now)
+        clash = await self._later_change(key, episode, values, now, is_same=is_same)
+        if clash.conflict and await self._trails.is_transient(key, episode):
+            return None
+        if self._rules.merges and now is not None and not later.is_empty:
+            if before is not None and not is_same and (outcome := await self._revived(before, values, now, later)):
+                return outcome
+            if before is None and after and is_same and (made := await values.as_created_later(after, now, later)):
+                value = GONE if made.value is None else made.value
+                if now.expires_at is not None:
+                    later.note(verdicts.kept("it keeps its time to live"))
+                return Outcome(value, now.expires_at, made.conflict, columns=made.columns)
+        if clash.columns and after is not None and now is not None:
+            # the row that the commits have put in the place of another is merged like an updated one
+            if before is not None and (keeps or all(name in self._rules.counters for name in clash.columns)):
+                merged = await values.merged(before, after, now, later)
+                return self._with_expiry(merged, before, after, now)._replace(replaces=True, is_earlier=True)
+            if before is None and keeps:
+                value = await values.without_counted(after, now, later)
+                return Outcome(value, now.expires_at, clash.conflict, columns=clash.columns, stays=True)
+        if after is None and now is None and self._rules.merges and await later.was_removed(self._time):
+            return Outcome(GONE, conflict=REMOVED, stays=True)
+        if before is not None and after is None and now is not None and self.has_passed(before.expires_at):
+            if now.created_at < (before.expires_at or 0):
+                later.note(verdicts.kept(_REUSED))
+            return None  # the key would be free by now anyway
+        if not clash.conflict:
+            await later.judge_whole()
+        if before is None:
+            return self._whole(Outcome(GONE, conflict=clash.conflict, columns=clash.columns), now)
+        restored = await values.restored(before)
+        is_back = now is not None and is_same_value(restored.value, now.value)
+        conflict = "it was restored later" if clash.conflict and is_back else clash.conflict or restored.conflict
+        columns = clash.columns if clash.conflict else restored.columns
+        replaces = now is not None and not is_back
+        outcome = Outcome(restored.value, before.expires_at, conflict, replaces, columns, is_earlier=True)
+        return self._whole(outcome, now)
+
+    async def _revived(self, before: Entry, values: Documents, now: Entry, later: Later) -> Outcome | None:
+        """Merge a pair that the episode has deleted or made expire with the one that later writes have made anew."""
+        episode = later.episode
+        if episode.after is not None and not (episode.changes_expiry and self.has_passed(episode.after.expires_at)):
+            return None
+        if self.has_passed(before.expires_at) or (blank := await later.blank()) is None:
+            return None
+        merged = await values.merged(before, blank, now, later)
+        expires_at = now.expires_at or before.expires_at
+        if expires_at != now.expires_at:
+            await later.judge_expiry(now)
+        return Outcome(merged.value, expires_at, merged.conflict, columns=merged.columns, is_earlier=True)
+
+    def _whole(self, outcome: Outcome, now: Entry | None) -> Outcome:
+        """Return the outcome for a pair that goes back as a whole. KEEP LATER leaves it if it conflicts."""
+        if not (outcome.conflict and self._rules.keeps):
+            return outcome
+        value, expires_at = (GONE, None) if now is None else (now.value, now.expires_at)
+        return Outcome(value, expires_at, outcome.conflict, columns=outcome.columns, stays=True)
+
+    def _with_expiry(self, merged: Merged, before: Entry, after: Entry, now: Entry) -> Outcome:
+        """The time of expiry is merged like a cell."""
+        conflict = merged.conflict
+        expires_at = now.expires_at
+        if before.expires_at != after.expires_at:
+            is_changed_later = now.expires_at != after.expires_at
+            conflict = conflict or (NEW_EXPIRY if is_changed_later else "")
+            if not (is_changed_later and self._rules.keeps):
+                expires_at = before.expires_at
+        return Outcome(merged.value, expires_at, conflict, columns=merged.columns, other_unit=merged.other_unit)
+
+    async def _later_change(
+        self, key: str, episode: Episode, values: Documents, now: Entry | None, *, is_same: bool
+    ) -> Merged:
+        """Describe how the whole pair differs from what an episode left. The result has no value."""
+        after = episode.after
+        if after is None:
+            return Merged(None, "" if now is None else _REUSED)
+        if now is None:
+            return Merged(None, "" if await self._has_expired(key, after, episode.until) else "it was deleted later")
+        if not is_same:
+            return Merged(None, _REUSED)
+        clash = values.later_change(after, now)
+        return clash if clash.conflict or after.expires_at == now.expires_at else Merged(None, NEW_EXPIRY)
+
+    async def _has_expired(self, key: str, after: Entry, revision: int) -> bool:
+        """Return whether a pair has expired as it was at a revision."""
+        if not self.has_passed(after.expires_at):
+            return False
+        first = next((step for step in await self._trails.of(key) if step.revision > revision), None)
+        return first is None or first.is_expiry
+
+    def has_passed(self, expires_at: int | None) -> bool:
+        return expires_at is not None and expires_at <= self._time
+
+    async def is_same_row(self, key: str, then: Entry, revision: int, now: Entry) -> bool:
+        """Return whether a key still belongs to the row that had it at a revision. A deleted row is the same again if
+        it came back as it was, as by an undo."""
+        content = self._rules.values.content
+        if is_successor(then, now) or content(then, is_stored=True) == content(now, is_stored=False):
+            return True
+        last, own = then, then
+        endings: list[bool] = []  # for each deletion and insertion, whether this statement undoes it
+        for step in await self._trails.of(key):
+            await self._rules.turn()
+            if step.revision <= revision or 0 < now.revision < step.revision:
+                continue
+            state = step.after
+            if state is None or not is_successor(last, state):
+                endings.append(self._trails.is_chosen(step.revision))
+            if state is None:
+                continue
+            if is_successor(last, state):
+                own = state if own is last else own
+            elif content(own, is_stored=True) == content(state, is_stored=True):
+                own = state
+            last = state
+        if endings and all(endings) and not now.revision and now.created_at >= self._time:
+            return True  # a newer part has brought it back
+        return is_successor(own, now) or content(own, is_stored=True) == content(now, is_stored=False)
+
+
+def _joined(newer: Outcome, older: Outcome, *, replaces: bool) -> Outcome:
+    """Return the outcome of an older episode, with the conflicts of the newer ones."""
+    return older._replace(
+        conflict=newer.conflict or older.conflict,
+        replaces=replaces or newer.replaces or older.replaces,
+        columns=tuple(dict.fromkeys([*newer.columns, *older.columns])),
+        stays=newer.stays or older.stays,
+    )
+
+
+def _entry(outcome: Outcome, episode: Episode, state: Entry | None) -> Entry | None:
+    """Return the pair after the undo of an episode, with the revision and the age of the row that it is then."""
+    if outcome.value is GONE:
+        return None
+    origin = episode.before if outcome.is_earlier else state
+    assert origin is not None
+    return WholeEntry(outcome.value, origin.revision, origin.version, origin.created_at, 0, "", "", outcome.expires_at)

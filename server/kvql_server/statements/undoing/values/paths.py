@@ -1,0 +1,152 @@
+"""Merge one *part* of a value: a pair, a collection's member, a column, or a field or item at any depth.
+
+This has the table in ``docs/reference/undo.md``. A part is None where it is absent. JSON is kept as its text, so no
+digit changes. A result that goes back or stays is the very object that was passed in.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Sequence
+from typing import Any, NamedTuple
+
+from kvql_server.engines.base import Pause
+from kvql_server.model.facts import Kind, Path
+from kvql_server.model.sameness import is_same_value
+from kvql_server.statements.undoing.catalog import tables
+from kvql_server.statements.undoing.catalog.catalogs import Sides
+from kvql_server.statements.undoing.values import cells, counters, items
+from kvql_server.statements.undoing.values.later import Later
+from kvql_server.statements.undoing.values.verdicts import Action
+
+
+class Part(NamedTuple):
+    """A merged part, with the paths that conflict. These have their later values if the statement keeps them."""
+
+    value: Any
+    clashes: Sequence[Path] = ()
+
+
+async def merged(path: Path, sides: Sides[Any], later: Later) -> Part:
+    """Merge a part that the commits have changed, and let ``later`` judge the result."""
+    if later.is_empty:
+        return Part(sides.before)
+    if cells.is_object(sides.now) and (part := await _by_members(path, sides, later)):
+        return part
+    return await as_one(path, sides, later)
+
+
+async def _by_members(path: Path, sides: Sides[Any], later: Later) -> Part | None:
+    """Return None unless the members of an object can be merged separately."""
+    is_created = cells.is_null(sides.before)
+    if (path or is_created) and not later.rules.is_deep:
+        return None
+    if not all(cells.is_object(side) or cells.is_null(side) for side in sides):
+        return None
+    if cells.is_null(sides.after) and not (later.rules.merges and await later.kind_at(path) is not Kind.SET):
+        return None
+    finding = later.finding
+    part = await _of_objects(sides, lambda name, own: merged((*path, name), own, later), later.rules.turn)
+    if is_created and part.clashes and not await later.would_create(path):
+        later.finding = finding
+        return None  # the later changes alone would be a fragment of the object
+    if is_created and part.value is not sides.before:
+        await later.judge_new_object(path)
+    return part
+
+
+async def _of_objects(sides: Sides[Any], merge: Callable[[str, Sides[Any]], Awaitable[Part]], turn: Pause) -> Part:
+    """Pass each member that the commits have changed to ``merge``, and keep the others."""
+    old, written, current = objects = [cells.members(side) for side in sides]
+    members = {}
+    clashes: list[Path] = []
+    for name in tables.in_order(objects):
+        await turn()
+        cell = current.get(name)
+        if old.get(name) != written.get(name):
+            cell, own = await merge(name, Sides(old.get(name), written.get(name), cell))
+            clashes += own
+        if cell is not None:
+            members[name] = cell
+    if members == old and not clashes:
+        return Part(sides.before)
+    return Part(sides.now if members == current else cells.of_json(members), clashes)
+
+
+async def as_one(path: Path, sides: Sides[Any], later: Later) -> Part:
+    """Do the same as ``merged``, without looking into an object."""
+    old, written, current = sides
+    if is_same_value(written, current) and await later.lets_go_back(path):
+        action, value = Action.RESTORED, old
+    elif await later.counts(path) and (number := counters.taken_back(*sides)) is not None:
+        action, value = Action.SUBTRACTED, counters.part_of(number, like=current)
+    elif later.rules.merges:
+        action, value = await _with_later_work(path, sides, later)
+    elif later.rules.keeps:
+        action, value = Action.LEFT, current
+    else:
+        return Part(old, [path])  # each conflict is named, so it needs no verdict
+    await later.judge(path, action, sides)
+    return Part(value, [path] if action is Action.LEFT else ())
+
+
+async def _with_later_work(path: Path, sides: Sides[Any], later: Later) -> tuple[Action, Any]:
+    kind = await later.kind_at(path)
+    if kind is Kind.ADDED and (total := counters.with_additions(*sides)) is not None:
+        return Action.REPEATED, total
+    if kind is Kind.APPENDED and (array := _with_appended(sides)) is not None:
+        return Action.REPEATED, array
+    if (array := await _by_items(path, sides, later)) is not None:
+        return Action.MATCHED, array
+    return Action.LEFT, sides.now
+
+
+def _with_appended(sides: Sides[Any]) -> cells.Cell:
+    """Return the old items with the later ones, or None if the values do not fit."""
+    old, written, current = map(cells.items, sides)
+    if old is None or written is None or current is None or current[: len(written)] != written:
+        return None
+    return cells.of_json(old + current[len(written) :])
+
+
+# ── the items of arrays ───────────────────────────────────────────────────────────────────────────────────────────
+
+
+async def _by_items(path: Path, sides: Sides[Any], later: Later) -> cells.Cell:
+    """Return None if a part stays as it is."""
+    if sides.after == sides.now or not cells.items(sides.now):
+        return None
+    turn = later.rules.turn
+    # the single writes tell a removal and an insertion from the edit of a field, which the end states do not
+    states = [sides.before, sides.after, *await later.values_at(path), sides.now]
+    fields = await items.identifying(states, turn) or await items.identifying(sides, turn)
+    return await _of_arrays(sides, fields, turn)
+
+
+async def _of_arrays(sides: Sides[Any], fields: dict[str, set[bytes]], turn: Pause) -> cells.Cell:
+    """Return the changed array on which all identifying fields agree, or None."""
+    agreed: list[Any] | None = None
+    last: list[Sides[cells.Cell]] | None = None
+    for name, seen in fields.items():
+        await turn()
+        matches = items.matched(sides, name, seen)
+        if matches == last:
+            continue
+        last = matches
+        array = [item for match in matches if (item := (await _in_item(match, turn)).value) is not None]
+        if array == cells.items(sides.now) or agreed not in (None, array):
+            return None
+        agreed = array
+    return None if agreed is None else cells.of_json(agreed)
+
+
+async def _in_item(sides: Sides[Any], turn: Pause) -> Part:
+    """Merge an item, or a part of one. The facts end at the array, so each later change counts as an assignment."""
+    await turn()
+    if sides.before == sides.after:
+        return Part(sides.now)
+    if sides.after == sides.now:
+        return Part(sides.before)
+    if all(map(cells.is_object, sides)):
+        return await _of_objects(sides, lambda _, own: _in_item(own, turn), turn)
+    fields = await items.identifying(sides, turn) if cells.items(sides.now) else {}
+    return Part(await _of_arrays(sides, fields, turn) or sides.now)

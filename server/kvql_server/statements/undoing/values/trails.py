@@ -1,0 +1,333 @@
+"""Read the *trail* of a pair: each change that it has had since the revision before the commits.
+
+A plain range needs a trail only for a pair that was written later. If other commits lie between the chosen ones, the
+trails show which changes to undo. These are a pair's *episodes*: series of chosen changes without another in between.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections import deque
+from collections.abc import AsyncIterator, Container, Sequence
+from typing import Any, Final, NamedTuple, TypeAlias
+
+from kvql_server.engines.base import Change, Entry, Page, Removed, members_storage
+from kvql_server.engines.sizes import pair_bytes
+from kvql_server.model.facts import Path
+from kvql_server.model.sameness import is_same_value
+from kvql_server.sql.history.reads import CONSTRAINED, MEMBERS, VALUE, of_commit, overlap
+from kvql_server.sql.history.recorded import Recorded, statements_of, writes_to
+from kvql_server.sql.history.row_facts import FactReader, moves
+from kvql_server.statements.undoing.driver.commits import Commits
+
+_LOOK_UPS_MAX: Final = 64
+"""After so many single trails, a scan reads the others, because each look-up goes through all recent changes."""
+_LONG_TRAIL: Final = 64
+"""From so many states on, a trail is charged to the user's memory."""
+_Group: TypeAlias = tuple[str, list[Any]]
+"""A key with its states, as ``Snapshot.history`` returns them."""
+
+
+class Step(NamedTuple):
+    """One change of a pair. Its entries are as the engine has them, or None where the pair does not exist."""
+
+    revision: int
+    time: int
+    before: Entry | None
+    after: Entry | None
+    is_expiry: bool = False
+
+    @property
+    def creates(self) -> bool:
+        return self.after is not None and (self.before is None or not is_successor(self.before, self.after))
+
+
+class Undone(NamedTuple):
+    """The range of an earlier undo. Unless it ``is_whole``, only some of these commits were undone."""
+
+    revisions: range
+    is_whole: bool
+    overwrites: bool
+
+
+class Statements(NamedTuple):
+    """A summary of the writes of one commit to a table, as ``Recorded`` describes them."""
+
+    changes_rows: bool
+    updates: bool
+    """Whether one of them needs its row to exist, as ``UPDATE k v`` does too."""
+    restores: bool
+    undone: Undone | None
+    pops: bool
+    drains: bool
+    needs_number: bool
+    paths: frozenset[Path]
+    """The paths that they have read, as ``sql.history.reads`` spells them."""
+
+    def names_read(self, path: Path) -> bool:
+        """Do the same as ``has_read``, without the reads of constraints. A commit that only counts as having read
+        everything, like a script or one without facts, names nothing."""
+        return () not in self.paths and overlap([(VALUE, *path), (MEMBERS, *path)], self.paths)
+
+    def has_read(self, path: Path) -> bool:
+        """Return whether a part of a value or of a member may have decided more than its own new value."""
+        return overlap([(VALUE, *path), (MEMBERS, *path), (CONSTRAINED, *path)], self.paths)
+
+
+def _undone_by(statements: Sequence[Recorded]) -> Undone | None:
+    ranges = [one.undone for one in statements if one.undone]
+    if not ranges:
+        return None
+    revisions = range(min([one.start for one in ranges]), max([one.stop for one in ranges]))
+    # beside other writes, the share of the undo is not known
+    overwrites = any(one.overwrites or not one.undone for one in statements)
+    return Undone(revisions, len(statements) == 1 and statements[0].is_whole, overwrites)
+
+
+class Episode(NamedTuple):
+    """Changes to undo. ``before`` is the pair at the revision ``since``, and ``after`` at ``until``. The first of the
+    changes was made at ``time``."""
+
+    before: Entry | None
+    after: Entry | None
+    since: int
+    until: int
+    time: int
+
+    @property
+    def is_update(self) -> bool:
+        """Whether the same row has the key before and after."""
+        return self.before is not None and self.after is not None and is_successor(self.before, self.after)
+
+    @property
+    def changes_expiry(self) -> bool:
+        return self.before is not None and self.after is not None and self.before.expires_at != self.after.expires_at
+
+
+def is_successor(earlier: Entry, later: Entry) -> bool:
+    """Return whether a pair was not deleted between two of its states."""
+    if earlier.created_at != later.created_at:
+        return False
+    return later.version > earlier.version or later.revision == earlier.revision
+
+
+class Trails:
+    """The trails of one storage. Ask for ascending keys where possible."""
+
+    def __init__(self, commits: Commits, storage: str, since: int | None = None) -> None:
+        """By default, the trails begin with the part."""
+        self._commits = commits
+        self.is_chosen = commits.is_chosen
+        self._since = commits.before if since is None else since
+        self._whole: Trails | None = None
+        self._storage = storage
+        self._work = commits.call.work
+        self._known: dict[str, list[Step]] = {}
+        self._look_ups = 0
+        self._scan: AsyncIterator[list[_Group]] | None = None
+        self._scanned = deque[_Group]()
+        self._scanned_to = ""
+        self._charged = 0
+        self._statements: dict[str, Statements] = {}
+        tables = [table for catalog in commits.catalogs for table in catalog.live.values()]
+        self._names = {table.name for table in tables if storage in (table.storage, members_storage(table.storage))}
+        self._is_of_pairs = any(table.storage == storage for table in tables)
+        later = self._since if commits.is_mixed else commits.last  # a large accident need not be read again
+        self.facts = FactReader(commits.transaction.snapshot, storage, later, self._work, self._names)
+
+    async def of(self, key: str) -> list[Step]:
+        if key not in self._known:
+            self._look_ups += 1
+            if self._look_ups > _LOOK_UPS_MAX and key > self._scanned_to:
+                states = await self._next_scanned(key)
+            else:
+                states = [state async for page in self._groups(key, key + "\0") for _, own in page for state in own]
+            self._known = {key: self._steps(states)}
+        return self._known[key]
+
+    async def _next_scanned(self, key: str) -> list[Any]:
+        if self._scan is None:
+            self._scan = self._groups(key, None)
+        self._scanned_to = key
+        scanned = self._scanned
+        while not scanned or scanned[0][0] < key:
+            if scanned:
+                scanned.popleft()
+            elif (page := await anext(self._scan, None)) is None:
+                return []
+            else:
+                scanned.extend(page)
+        return scanned[0][1] if scanned[0][0] == key else []
+
+    async def _groups(
+        self, start: str, end: str | None, revisions: Container[int] | None = None
+    ) -> AsyncIterator[list[_Group]]:
+        """Yield the keys of a range with their states; with ``revisions``, only those that one of these has written."""
+        commits = self._commits
+        pages: AsyncIterator[Page] = commits.transaction.snapshot.history(self._storage, start, end, self._since)
+        current = ""
+        states: list[Any] = []
+        is_wanted = False
+        size = 0
+        async for page in pages:
+            await self._work.turn()
+            done = []
+            for key, state in page:
+                if key != current:
+                    if is_wanted:
+                        done.append((current, states))
+                    current = key
+                    states = []
+                    is_wanted = False
+                    size = 0
+                states.append(state)
+                is_wanted = is_wanted or revisions is None or state.revision in revisions
+                if len(states) > _LONG_TRAIL:
+                    size += pair_bytes(key, state.value)
+            if size > self._charged:  # only one long trail is in memory at a time
+                self._work.take(size - self._charged)
+                self._charged = size
+            yield done
+        if is_wanted:
+            yield [(current, states)]
+
+    def _steps(self, states: Sequence[Any]) -> list[Step]:
+        steps = []
+        previous = None
+        for state in states:
+            entry = None if type(state) is Removed else state
+            if state.revision > self._since:
+                steps.append(Step(state.revision, state.updated_at, previous, entry, entry is None and state.expired))
+            previous = entry
+        return steps
+
+    # ── the changes to undo ───────────────────────────────────────────────────────────────────────────────────
+
+    async def episodes(self, boundaries: Sequence[int] = ()) -> AsyncIterator[list[tuple[str, list[Episode]]]]:
+        """Yield the keys that the commits have changed in their order, each with its episodes from the oldest on.
+        No episode of a mixed part goes across one of the sorted revisions in ``boundaries``."""
+        commits = self._commits
+        if not commits.is_mixed:
+            async for changes in commits.changes(self._storage):
+                yield [(one.key, [self.episode_of(one)]) for one in changes]
+            return
+        staying = commits.staying.get(self._storage, ())
+        async for groups in self._groups("", None, commits.chosen):
+            async for piece in self._work.pieces(groups):
+                self._known = {key: self._steps(states) for key, states in piece}
+                found = [(key, self._episodes(steps, boundaries)) for key, steps in self._known.items()]
+                yield [(key, episodes) for key, episodes in found if episodes and key not in staying]
+
+    def episode_of(self, change: Change) -> Episode:
+        commits = self._commits
+        return Episode(change.previous, change.entry, commits.before, commits.last, commits.began_at)
+
+    def _episodes(self, steps: list[Step], boundaries: Sequence[int]) -> list[Episode]:
+        found: list[Episode] = []
+        goes_on = False
+        for step in steps:
+            if step.revision > self._commits.last:
+                break
+            if not self.is_chosen(step.revision):
+                goes_on = False
+            elif goes_on and bisect_left(boundaries, found[-1].until) == bisect_left(boundaries, step.revision):
+                found[-1] = found[-1]._replace(after=step.after, until=step.revision)
+            else:
+                found.append(Episode(step.before, step.after, step.revision - 1, step.revision, step.time))
+                goes_on = True
+        return [one for one in found if one.before is not None or one.after is not None]
+
+    async def is_transient(self, key: str, episode: Episode) -> bool:
+        """Return whether an episode lies between a chosen insertion and a chosen deletion, with no other change in
+        between. Within one part, these cancel each other; across parts, they must not conflict either."""
+        if not self._commits.chosen or not self._commits.has_other_parts:
+            return False
+        if self._whole is None:
+            self._whole = Trails(self._commits, self._storage, min(self._commits.chosen) - 1)
+        steps = await self._whole.of(key)
+        own = [at for at, step in enumerate(steps) if episode.since < step.revision <= episode.until]
+        if not own:
+            return False
+        start, end = own[0], own[-1]
+        while start and steps[start].before is not None:
+            start -= 1
+        while end + 1 < len(steps) and steps[end].after is not None:
+            end += 1
+        is_closed = steps[start].before is None and steps[end].after is None
+        return is_closed and all(self.is_chosen(step.revision) for step in steps[start : end + 1])
+
+    async def removals(self) -> AsyncIterator[tuple[str, Step]]:
+        """Yield the deletions that stay, unless their rows have come back since."""
+        snapshot = self._commits.transaction.snapshot
+        revisions: set[int] = set()
+        async for page in snapshot.commits(self._storage, self._since, snapshot.revision):
+            await self._work.turn()
+            revisions.update([one.revision for one in page if one.deleted and not one.expired])
+        if not (revisions := {revision for revision in revisions if not self.is_chosen(revision)}):
+            return
+        async for groups in self._groups("", None, revisions):
+            for key, states in groups:
+                await self._work.turn()
+                gone: list[Step] = []
+                for step in self._steps(states):
+                    last = gone[-1].before if gone else None
+                    if step.after is None and step.revision in revisions:
+                        gone.append(step)
+                    elif step.after is not None and last is not None and is_same_value(step.after.value, last.value):
+                        gone.pop()
+                for step in gone:
+                    yield key, step
+
+    async def with_expiries(self) -> AsyncIterator[tuple[str, list[Step]]]:
+        """Yield the keys that have expired or were evicted, with their trails."""
+        snapshot = self._commits.transaction.snapshot
+        revisions: set[int] = set()
+        async for page in snapshot.commits(self._storage, self._since, snapshot.revision):
+            await self._work.turn()
+            revisions.update([one.revision for one in page if one.expired])
+        if revisions:
+            async for groups in self._groups("", None, revisions):
+                for key, states in groups:
+                    yield key, self._steps(states)
+
+    async def arrival(self, key: str, since: int) -> tuple[str, Entry | None] | None:
+        """If a row has left its key for another one after a revision, return that key and its first state there."""
+        ends = [step for step in await self.of(key) if step.revision > since and (step.after is None or step.creates)]
+        if not ends:
+            return None
+        revision = ends[0].revision
+        async for move in moves(self._commits.transaction.snapshot, self._storage, revision - 1, revision, self._work):
+            if move.old_key == key:
+                states = {step.revision: step.after for step in await self.of(move.new_key)}
+                return move.new_key, states.get(revision)
+        return None
+
+    async def statements(self, revision: int) -> Statements:
+        lines = await self.facts.statements(revision)
+        if lines not in self._statements:
+            writes = writes_to(lines, self._names)
+            paths = self._paths_read(lines)
+            self._statements[lines] = Statements(
+                changes_rows=any(one.on_old is not None for one in writes),
+                updates=any(one.on_old is not None and not one.inserts for one in writes),
+                restores=any(one.restores for one in writes),
+                undone=_undone_by(statements_of(lines)),
+                pops=any(one.pops for one in writes),
+                drains=not lines or any(one.drains for one in writes),
+                needs_number=not lines or any(one.needs_value for one in writes),
+                paths=paths,
+            )
+        return self._statements[lines]
+
+    def _paths_read(self, lines: str) -> frozenset[Path]:
+        recorded = of_commit(lines)
+        if recorded is None:
+            return frozenset({()})
+        own = [
+            one
+            for one in recorded
+            if one.table in self._names or self._storage in (one.table, members_storage(one.table))
+        ]
+        paths = [path for one in own for path in one.own | one.searched]
+        # a read of members is no evidence against a plain pair that the same commit has written
+        return frozenset([path for path in paths if not (self._is_of_pairs and path[:1] == (MEMBERS,))])
