@@ -110,8 +110,8 @@ def statements(con):
 @pytest.fixture(autouse=True)
 def no_function_is_slow(monkeypatch):
     """A server avoids a function that has taken long, and the counting makes all of them slow."""
-    monkeypatch.setattr("kvql_server.executor.prepared.lookup.thread_time", lambda: 0.0)
-    monkeypatch.setattr("kvql_server.executor.prepared.short_requests.thread_time", lambda: 0.0)
+    monkeypatch.setattr("kvql_server.executor.prepared.cache_lookup.thread_time", lambda: 0.0)
+    monkeypatch.setattr("kvql_server.executor.prepared.fast_requests.thread_time", lambda: 0.0)
 
 
 @pytest.fixture

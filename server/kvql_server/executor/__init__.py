@@ -20,9 +20,9 @@ gets ``UPDATE shop SET n = n + 1 WHERE key = 'a'``, while an open transaction ha
 Inside BEGIN … COMMIT, step 3 tests the guards itself. Only this statement is undone and repeated, on a newer snapshot
 (``blocks``), and the lock stays until the transaction ends (``transactions``).
 
-Two fast paths commit without ``lifecycle``: the short road (``fast_path``) and runs (``write_roads``). The docstring
-of ``lifecycle.finish_write`` lists the writes that they accept. Every commit of a statement passes ``admission``.
-No frontend commits. Modules that only some statements need are loaded through ``on_demand``.
+Two fast paths commit without ``lifecycle``: the short road (``fast_path``) and runs (``autocommit_writes``). The
+docstring of ``lifecycle.finish_write`` lists the writes that they accept. Every commit of a statement passes
+``admission``. No frontend commits. Modules that only some statements need are loaded through ``on_demand``.
 """
 
 from kvql_server.executor.executor import Executor

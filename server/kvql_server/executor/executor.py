@@ -27,7 +27,7 @@ from kvql_server.executor.limits.admission import Admission
 from kvql_server.executor.limits.space import Space
 from kvql_server.executor.locking.write_block import LOOK_S, Hold
 from kvql_server.executor.meter import Meter
-from kvql_server.executor.prepared.fast_path import ShortRoad
+from kvql_server.executor.prepared.fast_path import FastPath
 from kvql_server.model import rules
 from kvql_server.model.key_ranges import prefix_end
 from kvql_server.request.context import Call, Lane, Statement, Work
@@ -46,7 +46,7 @@ if TYPE_CHECKING:
     from kvql_server.collections.expiring import Sweeper
     from kvql_server.request.idempotency import Remembered
     from kvql_server.request.locks import LockTable
-    from kvql_server.statements.prepared.kept import Kept
+    from kvql_server.statements.prepared.plan_cache import PlanCache
 
 _ROLLBACK: Final = pb.TransactionCommand.ROLLBACK
 LANGUAGE: Final = 6
@@ -92,13 +92,13 @@ class Executor:
         return on_demand.expiring.Sweeper(self.engine, self.catalog)
 
     @cached
-    def road(self) -> ShortRoad:
-        """The short road of a server."""
-        return ShortRoad(self, on_demand.direct.ServerReader)
+    def fast_path(self) -> FastPath:
+        """The fast path of a server."""
+        return FastPath(self, on_demand.direct.ServerReader)
 
     @cached
-    def kept(self) -> Kept:
-        return on_demand.kept.Kept()
+    def plan_cache(self) -> PlanCache:
+        return on_demand.plan_cache.PlanCache()
 
     # ── the way of a request ──────────────────────────────────────────────────────────────────────────────────
 
@@ -190,7 +190,7 @@ class Executor:
             case "run":
                 if self.hold.call is not None:
                     await self.hold.passed(call)
-                return await on_demand.write_roads.write(call, self.autocommit, self.statement)
+                return await on_demand.autocommit_writes.write(call, self.autocommit, self.statement)
             case "batches" if getattr(call.request, command).HasField("batch_size"):
                 return await on_demand.batches.carry_out(self, call, handlers.function_of(command), command)
             case "attempts" if call.request.pop.wait_ms:
@@ -234,7 +234,7 @@ class Executor:
         general = handlers.function_of(command)
         if mode or not HANDLERS[command].is_prepared:
             return general
-        return on_demand.lookup.before(self.kept, general)
+        return on_demand.cache_lookup.before(self.plan_cache, general)
 
     # ── before a request ──────────────────────────────────────────────────────────────────────────────────────
 

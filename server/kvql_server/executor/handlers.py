@@ -29,9 +29,9 @@ class Handler(Struct, frozen=True):
     """The module in ``statements`` that has the function."""
     function: str
     commits: Literal["once", "run", "batches", "purge", "attempts"] = "once"
-    """How a write commits outside BEGIN: once; for each statement of its request (``write_roads``); for each batch, if
-    it has BATCHES (``batches``); once, followed by a wait for the erasure (``purging``); or in the first attempt that
-    finds an item (``popping``)."""
+    """How a write commits outside BEGIN: once; for each statement of its request (``autocommit_writes``); for each
+    batch, if it has BATCHES (``batches``); once, followed by a wait for the erasure (``purging``); or in the first
+    attempt that finds an item (``popping``)."""
 
     # steps around the function
     is_prepared: bool = False

@@ -28,9 +28,9 @@ if TYPE_CHECKING:
     from kvql_server.executor.limits import growth as growth
     from kvql_server.executor.locking import key_queues as key_queues
     from kvql_server.executor.locking import statement_locks as statement_locks
+    from kvql_server.executor.prepared import autocommit_writes as autocommit_writes
+    from kvql_server.executor.prepared import cache_lookup as cache_lookup
     from kvql_server.executor.prepared import in_transaction as in_transaction
-    from kvql_server.executor.prepared import lookup as lookup
-    from kvql_server.executor.prepared import write_roads as write_roads
     from kvql_server.executor.transactions import autocommit as autocommit
     from kvql_server.executor.transactions import control as control
     from kvql_server.executor.transactions import in_block as in_block
@@ -52,8 +52,8 @@ if TYPE_CHECKING:
     from kvql_server.statements.admin import table_locks as table_locks
     from kvql_server.statements.admin.tables import large_changes as large_changes
     from kvql_server.statements.constraints import checking as checking
-    from kvql_server.statements.prepared import kept as kept
-    from kvql_server.statements.prepared import plans as plans
+    from kvql_server.statements.prepared import cached_plan as cached_plan
+    from kvql_server.statements.prepared import plan_cache as plan_cache
     from kvql_server.statements.write import in_with as in_with
     from kvql_server.statements.write import own_commits as own_commits
     from kvql_server.statements.write import run_parts as run_parts
@@ -77,13 +77,13 @@ PACKAGES: Final = {
     "statement_locks": "kvql_server.executor.locking",
     "modes": "kvql_server.executor.commands",
     "naming": "kvql_server.executor",
-    "lookup": "kvql_server.executor.prepared",
+    "cache_lookup": "kvql_server.executor.prepared",
     "popping": "kvql_server.executor.commands",
     "purging": "kvql_server.executor.commands",
     "sweeping": "kvql_server.executor.commands",
     "taking": "kvql_server.executor.commands",
     "control": "kvql_server.executor.transactions",
-    "write_roads": "kvql_server.executor.prepared",
+    "autocommit_writes": "kvql_server.executor.prepared",
     "contents": "kvql_server.request",
     "idempotency": "kvql_server.request",
     "lock_modes": "kvql_server.request",
@@ -102,8 +102,8 @@ PACKAGES: Final = {
     "table_locks": "kvql_server.statements.admin",
     "large_changes": "kvql_server.statements.admin.tables",
     "checking": "kvql_server.statements.constraints",
-    "kept": "kvql_server.statements.prepared",
-    "plans": "kvql_server.statements.prepared",
+    "plan_cache": "kvql_server.statements.prepared",
+    "cached_plan": "kvql_server.statements.prepared",
     "in_with": "kvql_server.statements.write",
     "own_commits": "kvql_server.statements.write",
     "run_parts": "kvql_server.statements.write",

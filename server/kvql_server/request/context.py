@@ -47,7 +47,7 @@ if TYPE_CHECKING:
     from kvql_server.sql.expressions.constants import Constants
     from kvql_server.sql.planning.opening import Written
     from kvql_server.sql.schemas.objects import Schema
-    from kvql_server.statements.prepared import kept
+    from kvql_server.statements.prepared import plan_cache
     from kvql_server.statements.watching.running_watches import Watches
     from kvql_server.statements.write.sequences import Numbers
     from kvql_server.system.temporary import Quota, TemporaryFile
@@ -370,7 +370,7 @@ class Lane:
         """The sequences from which the running statement takes numbers."""
         self.audited = ""
         """The id of the transaction in the audit log, if it has entries there."""
-        self.unprepared: list[kept.Statement] = []
+        self.unprepared: list[plan_cache.Statement] = []
         """The records of ``statements.prepared`` that have had no function for the running statement."""
 
     @property

@@ -203,7 +203,8 @@ class TransactionReader(Reader):
     """Reads the pairs that a transaction sees, and adds its guards. With ``weighs``, long values count as many."""
 
     postponed: Any = None
-    """In a folder: the ``executor.prepared.counters.Postponed`` that takes the place of the commits of counters."""
+    """In a folder: the ``executor.prepared.deferred_counters.Postponed`` that takes the place of the commits of
+    counters."""
 
     def __init__(self, transaction: Transaction, direct: Direct, clock: Callable[[], int], *, weighs: bool) -> None:
         super().__init__(direct, transaction.user, clock)

@@ -36,7 +36,7 @@ RIGHTS = ["REVOKE WRITE ON NAMESPACE main FROM ann", "GRANT WRITE ON NAMESPACE m
 def frozen_time(monkeypatch):
     now = SystemClock().now()
     monkeypatch.setattr(SystemClock, "now", lambda _: now)
-    monkeypatch.setattr("kvql_server.executor.prepared.short_requests.thread_time", lambda: 0.0)
+    monkeypatch.setattr("kvql_server.executor.prepared.fast_requests.thread_time", lambda: 0.0)
 
 
 def statements(seed):
@@ -73,7 +73,7 @@ async def effects_on_a_server():
 
 async def test_a_server_with_the_road_on_and_off(monkeypatch):
     on, general_on = await effects_on_a_server()
-    monkeypatch.setattr("kvql_server.statements.prepared.kept.AFTER", 10**9)
+    monkeypatch.setattr("kvql_server.statements.prepared.plan_cache.AFTER", 10**9)
     off, general_off = await effects_on_a_server()
     assert on == off
     assert "Delete(" in repr(on)

@@ -31,8 +31,8 @@ UPSERT = "UPSERT a ?"
 
 @pytest.fixture(autouse=True)
 def no_function_is_slow(monkeypatch):
-    monkeypatch.setattr("kvql_server.executor.prepared.lookup.thread_time", lambda: 0.0)
-    monkeypatch.setattr("kvql_server.executor.prepared.short_requests.thread_time", lambda: 0.0)
+    monkeypatch.setattr("kvql_server.executor.prepared.cache_lookup.thread_time", lambda: 0.0)
+    monkeypatch.setattr("kvql_server.executor.prepared.fast_requests.thread_time", lambda: 0.0)
 
 
 @asynccontextmanager

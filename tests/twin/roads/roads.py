@@ -8,7 +8,14 @@ from typing import Any
 
 from kvql_server.engines.hashtable.frame_cache import Frames
 from kvql_server.engines.hashtable.layers import bulk_indexes, outlines
-from kvql_server.executor.prepared import direct, fast_path, in_transaction, lookup, repeated, short_requests
+from kvql_server.executor.prepared import (
+    bound_statements,
+    cache_lookup,
+    embedded,
+    fast_path,
+    fast_requests,
+    in_transaction,
+)
 from kvql_server.executor.transactions import groups
 from kvql_server.frontends.local.session import LocalSession
 from kvql_server.frontends.postgres import copy_formats, repeating
@@ -19,7 +26,7 @@ from kvql_server.sql.operators.columnar import evaluation
 from kvql_server.sql.planning import access, dependent, narrowing, paging
 from kvql_server.sql.reading import index_choice, indexed, members
 from kvql_server.sql.vectors import stored
-from kvql_server.statements.prepared import kept
+from kvql_server.statements.prepared import plan_cache
 from kvql_server.statements.write import copied_rows, run_parts
 from kvql_server.transaction import bulk_writes, write_set
 
@@ -39,9 +46,9 @@ def _nothing(*_: Any, **__: Any) -> None:
 
 
 NO_FAST_PATH: Changes = {
-    kept: {"AFTER": 10**9, "SLOW_S": 60},
-    short_requests: {"SLOW_S": 60},
-    lookup: {"SLOW_S": 60},
+    plan_cache: {"AFTER": 10**9, "SLOW_S": 60},
+    fast_requests: {"SLOW_S": 60},
+    cache_lookup: {"SLOW_S": 60},
     templates: {"template_of": _nothing},
     repeating.Repeated: {"of": _nothing},
     Frames: {"of": _nothing},
@@ -52,13 +59,16 @@ NO_FAST_PATH: Changes = {
 """Every road begins with these changes, and turns on only what it is about."""
 
 _PREPARED: Changes = {
-    kept: {"AFTER": kept.AFTER},
+    plan_cache: {"AFTER": plan_cache.AFTER},
     templates: {"template_of": templates.template_of},
     repeating.Repeated: {"of": vars(repeating.Repeated)["of"]},
 }
 _MANY: Changes = _PREPARED | {inserts: {"ROWS_MIN": 3}}
 _COLUMNS: Changes = columns.SMALL | {Frames: {"of": Frames.of, "pairs_min": 0}}
-_KEPT_PLANS: Changes = _PREPARED | {kept: {"AFTER": kept.AFTER + 1}, kept.Statement: {"prepare": _nothing}}
+_KEPT_PLANS: Changes = _PREPARED | {
+    plan_cache: {"AFTER": plan_cache.AFTER + 1},
+    plan_cache.Statement: {"prepare": _nothing},
+}
 """No function takes the place of a plan, and plans are made at the execution that has the special constants."""
 _COPY: Changes = {
     copied_rows.Speller: {"of": vars(copied_rows.Speller)["of"]},
@@ -76,11 +86,11 @@ _SPILLED_ROWS: Changes = {
     spilling: {"_PARTITIONS": 3},
 }
 
-_SHORT_COMMIT = (fast_path.ShortRoad, "commit")
+_SHORT_COMMIT = (fast_path.FastPath, "commit")
 _RUN = (run_parts, "write_run")
-_IN_TRANSACTION = (lookup, "_call")
+_IN_TRANSACTION = (cache_lookup, "_call")
 _KEPT_WRITES = (in_transaction.InTransaction, "keep")
-_KEPT_PLAN = (lookup, "_by_kept_plan")
+_KEPT_PLAN = (cache_lookup, "_by_kept_plan")
 _INDEX = (indexed, "read")
 _VECTORS = (evaluation.Terms, "_run")
 
@@ -126,7 +136,13 @@ class Road:
 SENDING = (
     Road(
         "prepared",
-        ((direct.InProcess, "run"), (direct.InProcess, "run_at_once"), _SHORT_COMMIT, _IN_TRANSACTION, _KEPT_WRITES),
+        (
+            (embedded.InProcess, "run"),
+            (embedded.InProcess, "run_at_once"),
+            _SHORT_COMMIT,
+            _IN_TRANSACTION,
+            _KEPT_WRITES,
+        ),
         changes=_PREPARED,
     ),
     Road(
@@ -149,11 +165,11 @@ SENDING = (
     Road("script, asyncio", (_IN_TRANSACTION,), doors.RemoteAsyncio, sending.as_script, _PREPARED),
     Road("pipeline", (_RUN,), send=sending.in_pipeline, changes=_PREPARED),
     Road("pipeline, MongoDB", (_RUN, (groups._Group, "outcomes")), doors.OnMongo, sending.in_pipeline, _PREPARED),
-    Road("asyncio", ((direct.InProcess, "run"),), doors.LocalAsyncio, changes=_PREPARED, in_folder=True),
+    Road("asyncio", ((embedded.InProcess, "run"),), doors.LocalAsyncio, changes=_PREPARED, in_folder=True),
     Road("tasks, server", (_RUN, (single_keys, "_request")), doors.RemoteAsyncio, sending.in_tasks, _PREPARED),
     Road(
         "prepared, port",
-        (_IN_TRANSACTION, (lookup, "repeat"), (repeated.Repeated, "run"), _SHORT_COMMIT),
+        (_IN_TRANSACTION, (cache_lookup, "repeat"), (bound_statements.Repeated, "run"), _SHORT_COMMIT),
         doors.Port,
         changes=_PREPARED,
     ),

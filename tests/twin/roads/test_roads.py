@@ -6,7 +6,7 @@ from collections import Counter
 from datetime import timedelta
 
 import pytest
-from kvql_server.statements.prepared import code
+from kvql_server.statements.prepared import codegen
 
 from tests.repetitions import enough
 from tests.twin.roads import comparing, generating, searching
@@ -77,7 +77,7 @@ def test_a_function_that_keeps_its_first_key_is_found_and_shrunk(monkeypatch):
         self._unused.clear()
         return self.bind(message.keys[at])
 
-    monkeypatch.setattr(code.Code, "hole", stale)
+    monkeypatch.setattr(codegen.Code, "hole", stale)
     [road] = [one for one in ROADS if one.name == "prepared"]
     statements = [Sent("SELECT 1"), *[Sent("GET ?", (key,)) for key in "aaaaaab"], Sent("SELECT 2")]
     case = Case((Sent("PUT a 1, b 2"), Sent("PUT c 3")), tuple(statements))

@@ -6,7 +6,7 @@ Rights and rules are kept until the catalog changes. **Anything unusual goes the
 effect.** So errors, notices, cascades and waits for locks have one source.
 
     entrance                   for                                          runs
-    ``short_requests``         requests on a server                         a prepared function
+    ``fast_requests``         requests on a server                         a prepared function
     ``repeated``               prepared statements on the PostgreSQL port   a prepared function
     ``direct``                 a program with its own store                 a prepared function
     ``frontends.redis.short``  Redis commands, alone or in a pipeline       the command, on a ``ShortTransaction``
@@ -32,7 +32,7 @@ from kvql_server.transaction.write_set import for_writes
 if TYPE_CHECKING:
     from kvql_server.executor.executor import Executor
     from kvql_server.request.idempotency import Key
-    from kvql_server.statements.prepared.kept import Statement
+    from kvql_server.statements.prepared.plan_cache import Statement
     from kvql_server.transaction.direct import Reader
 
 NO_SHIELD: Final = nullcontext()
@@ -40,7 +40,7 @@ _WRITTEN_BYTES_MAX: Final = 32 << 20
 """No short statement writes more. A server with a lower ``statement_bytes_max`` must count in a transaction."""
 
 
-class ShortRoad:
+class FastPath:
     """The road to an engine that has its pairs in this process. All sessions of a server share one."""
 
     def __init__(self, executor: Executor, kind: type[Reader] | None = None) -> None:

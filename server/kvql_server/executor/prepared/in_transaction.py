@@ -24,7 +24,7 @@ from kvql_server.transaction import Transaction
 from kvql_server.transaction.statement_writes import DELETED, INSERTED, UPDATED, UPSERTED, StatementWrites
 
 if TYPE_CHECKING:
-    from kvql_server.statements.prepared.kept import Statement
+    from kvql_server.statements.prepared.plan_cache import Statement
     from kvql_server.transaction.direct import TransactionReader
 
 

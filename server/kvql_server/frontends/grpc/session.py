@@ -31,7 +31,7 @@ from kvql_server.catalog.throttle import host_of
 from kvql_server.catalog.tokens import Claims
 from kvql_server.engines import base
 from kvql_server.executor import Lane, Pages, Work, engine_error
-from kvql_server.executor.prepared import short_requests
+from kvql_server.executor.prepared import fast_requests
 from kvql_server.executor.transactions import groups
 from kvql_server.frontends.grpc.lanes import (
     LaneState,
@@ -88,7 +88,7 @@ class Session(OpenSession):
         self._engine = service.engine
         self._settings = service.settings
         self._scheduler = service.scheduler
-        self._backoff = short_requests.Backoff()
+        self._backoff = fast_requests.Backoff()
         self.claims = claims
         self.peer = peer
         self._id = new_session()
@@ -392,7 +392,7 @@ class Session(OpenSession):
     async def _answer_at_once(self, state: LaneState, request: pb.Request, work: Work) -> bool:
         """Try the short road, and return whether the request was answered."""
         try:
-            result = await short_requests.carry_out(
+            result = await fast_requests.carry_out(
                 self._executor, request, state.lane, self.principal, work, self._backoff
             )
             if result is None:

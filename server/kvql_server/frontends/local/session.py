@@ -30,7 +30,7 @@ from kvql_server.engines import base
 from kvql_server.engines.management import Sharing
 from kvql_server.executor import Lane, Pages, Work, engine_error, step
 from kvql_server.executor.handlers import handler_of
-from kvql_server.executor.prepared.direct import InProcess
+from kvql_server.executor.prepared.embedded import InProcess
 from kvql_server.executor.prepared.fast_path import NO_SHIELD
 from kvql_server.frontends.local.shared import START_NAMESPACE, Shared
 from kvql_server.request.context import Changed
@@ -43,7 +43,7 @@ from kvql_server.transaction import Transaction
 if TYPE_CHECKING:
     from kvql.compiler.templates import Template
     from kvql_server.frontends.local.next_job import NextJob
-    from kvql_server.statements.prepared.kept import Statement
+    from kvql_server.statements.prepared.plan_cache import Statement
     from kvql_server.statements.watching import watcher
 
 TICK_STATEMENTS: Final = 64

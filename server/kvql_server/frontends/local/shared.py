@@ -24,7 +24,7 @@ from kvql_server.system.settings import MEBIBYTE, Settings
 
 if TYPE_CHECKING:
     from kvql_server.executor import Executor, Lane, Work
-    from kvql_server.executor.prepared.counters import Postponed
+    from kvql_server.executor.prepared.deferred_counters import Postponed
     from kvql_server.frontends.local.write_turn import WriteTurn
 
 START_NAMESPACE: Final = "main"
@@ -150,7 +150,7 @@ class Shared:
 
     @cached
     def counters(self) -> Postponed:
-        from kvql_server.executor.prepared.counters import Postponed
+        from kvql_server.executor.prepared.deferred_counters import Postponed
         from kvql_server.frontends.local.write_turn import POSTPONED
 
         self.has_counters = True

@@ -412,10 +412,12 @@ def _as_sent(columns: Columns) -> list[object]:
 
 def _epoch(session: Session) -> object:
     """Return what stands for the newest catalog, or None if the session may see another."""
-    io, own = session.executor.road.reader(monotonic()), session.lane.transaction
+    io, own = session.executor.fast_path.reader(monotonic()), session.lane.transaction
     if io is None:
         return None
-    if own is not None and (own.revision < session.executor.road.catalog_revision or own.writes.of(SYSTEM_NAMESPACE)):
+    if own is not None and (
+        own.revision < session.executor.fast_path.catalog_revision or own.writes.of(SYSTEM_NAMESPACE)
+    ):
         return None
     return io.epoch
 

@@ -10,7 +10,7 @@ from kvql.errors import Error
 from kvql.result import Result
 from kvql_server.executor import Steps
 from kvql_server.executor.handlers import handler_of
-from kvql_server.executor.prepared import repeated
+from kvql_server.executor.prepared import bound_statements
 from kvql_server.frontends.shared.text import TextStatement
 from kvql_server.sql import resolving
 
@@ -25,7 +25,7 @@ class Repeated:
     def __init__(self, session: Session, template: Template, first: TextStatement) -> None:
         self.template = template
         self.first = first
-        kind = repeated.OnPath if session.path.is_active else repeated.Repeated
+        kind = bound_statements.OnPath if session.path.is_active else bound_statements.Repeated
         self._requests = kind(session.executor, template, first.request, session.lane)
 
     @classmethod

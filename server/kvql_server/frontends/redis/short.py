@@ -57,7 +57,7 @@ class ShortCommands:
 
     def __init__(self, session: Session) -> None:
         self._session = session
-        self._road = session.executor.road
+        self._road = session.executor.fast_path
         self._work = _ShortWork(session.account)
         self._pairs: _ShortPairs | None = None
         self._opened_for: object = None

@@ -28,7 +28,7 @@ from kvql.result import Result
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog.auth import Principal
 from kvql_server.executor import Executor, Lane, Pages, Steps, Work
-from kvql_server.executor.prepared import short_requests
+from kvql_server.executor.prepared import fast_requests
 from kvql_server.executor.transactions import groups
 from kvql_server.model import rules
 from kvql_server.request import idempotency
@@ -244,7 +244,7 @@ async def carry_out(
     try:
         # a query may need its transaction, as that of a cursor does
         if lane.account is not None and steps is None and not one.request.HasField("select"):
-            short = await short_requests.carry_out(executor, one.request, lane, principal, work)
+            short = await fast_requests.carry_out(executor, one.request, lane, principal, work)
             if short is not None:
                 return short
         result = await executor.execute(one.request, lane, principal, work, steps)

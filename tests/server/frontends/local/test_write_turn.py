@@ -13,7 +13,7 @@ import pytest
 from kvql_server.engines.base import StoreFull
 from kvql_server.engines.disk.os_files import OsFile
 from kvql_server.executor import Executor, Work
-from kvql_server.executor.prepared.counters import Postponed
+from kvql_server.executor.prepared.deferred_counters import Postponed
 from kvql_server.frontends.local import write_turn
 
 import kvql

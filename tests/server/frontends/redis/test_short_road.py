@@ -127,7 +127,7 @@ async def all_effects(setup, pipelines, *, is_on):
     """Return all that some commands leave behind, and how many requests have gone the general way."""
     async with opened(opening.in_memory(SystemClock())) as door:
         executor = door.here.service.executor
-        executor.road.exists = is_on
+        executor.fast_path.exists = is_on
         root, wire = await door.log_in("root"), await door.log_in()
         assert await root("KVQL", setup.format("main")) == b"OK"
         await wire("CLIENT SETNAME shop")
@@ -253,8 +253,8 @@ async def test_statements_on_one_key_queue_up_after_a_conflict(door, monkeypatch
     wires = [await door.log_in() for _ in range(8)]
     await wires[0]("SET n 0")
     executor = door.here.service.executor
-    executor.road.exists = False
-    executor.road._io = None
+    executor.fast_path.exists = False
+    executor.fast_path._io = None
     attempts = []
 
     async def wait_for_a_file(writes):

@@ -7,7 +7,7 @@ from decimal import Decimal
 
 import pytest
 from kvql_server.sql.reading import indexed
-from kvql_server.statements.prepared import kept
+from kvql_server.statements.prepared import plan_cache
 
 import kvql
 from kvql.values import Json
@@ -203,7 +203,7 @@ class Stores:
         answers = []
         for at, connection in enumerate(self.connections):
             with self._patch.context() as patch:
-                patch.setattr(kept, "AFTER", 10**9 if at else 2)
+                patch.setattr(plan_cache, "AFTER", 10**9 if at else 2)
                 if at == 2:
                     patch.setattr("kvql_server.sql.planning.narrowing.start_of", lambda *_: None)
                     patch.setattr("kvql_server.sql.planning.access.choose_branches", lambda *_: None)
@@ -217,7 +217,7 @@ class Stores:
 
 @pytest.fixture
 def connections(monkeypatch):
-    monkeypatch.setattr(kept, "SLOW_S", 60)
+    monkeypatch.setattr(plan_cache, "SLOW_S", 60)
     made = [kvql.connect(":memory:", autocommit=True) for _ in range(3)]
     yield made
     for one in made:
@@ -251,8 +251,8 @@ def test_short_statements_read_no_table_whole(connections, monkeypatch):
 
 @pytest.mark.long
 def test_short_statements_with_changing_values_run_as_functions(connections, monkeypatch):
-    stores, run, results = Stores(connections[:1], monkeypatch, 0), kept.Statement.run, []
-    monkeypatch.setattr(kept.Statement, "run", lambda *given: results.append(run(*given)) or results[-1])
+    stores, run, results = Stores(connections[:1], monkeypatch, 0), plan_cache.Statement.run, []
+    monkeypatch.setattr(plan_cache.Statement, "run", lambda *given: results.append(run(*given)) or results[-1])
     for text in [one for one in SHORT if "docs" not in one]:  # their notices need the executor
         results.clear()
         for _ in range(40):

@@ -8,8 +8,8 @@ from decimal import Decimal
 import pytest
 from kvql_server.catalog.auth import LOCAL
 from kvql_server.executor import Lane, step
-from kvql_server.executor.prepared.fast_path import ShortRoad
-from kvql_server.statements.prepared import kept
+from kvql_server.executor.prepared.fast_path import FastPath
+from kvql_server.statements.prepared import plan_cache
 
 import kvql
 from kvql.compiler import compile_statement
@@ -136,16 +136,18 @@ def answer(executor, request):
 @pytest.mark.long
 @pytest.mark.parametrize("dialect", [KVQL, POSTGRES], ids=["kvql", "postgres"])
 def test_each_constant_after_each_other(executor, dialect, monkeypatch):
-    monkeypatch.setattr(kept, "AFTER", NEVER)
+    monkeypatch.setattr(plan_cache, "AFTER", NEVER)
     wrong, answered = [], set()
     for text in STATEMENTS:
-        asked = [(*one, kept.shape_of(one[1], "docs")[1], answer(executor, one[1])) for one in requests(text, dialect)]
+        asked = [
+            (*one, plan_cache.shape_of(one[1], "docs")[1], answer(executor, one[1])) for one in requests(text, dialect)
+        ]
         for first, request, holes, _ in asked:
-            statement = kept.Statement()
+            statement = plan_cache.Statement()
             call = executor.call(request, Lane("docs"), LOCAL, executor.work())
             if not statement.prepare(call, range(len(holes)), is_shared=False):
                 continue
-            io = ShortRoad(executor).reader(time.monotonic())
+            io = FastPath(executor).reader(time.monotonic())
             for value, _, others, expected in asked:
                 result = statement.run(io, others)
                 if result is not None and value is not first:

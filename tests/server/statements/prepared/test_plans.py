@@ -16,7 +16,7 @@ from kvql_server.request.context import Call, Work
 from kvql_server.sql.operators import stopping, tables
 from kvql_server.sql.operators.batches import Batch
 from kvql_server.sql.planning import implied, queries
-from kvql_server.statements.prepared import kept
+from kvql_server.statements.prepared import plan_cache
 from kvql_server.transaction import Transaction
 from msgspec.structs import replace
 
@@ -71,7 +71,7 @@ def plannings(monkeypatch):
         return plan(self)
 
     monkeypatch.setattr(queries.Planner, "statement", counting)
-    monkeypatch.setattr(kept.Statement, "prepare", lambda *_, **__: False)
+    monkeypatch.setattr(plan_cache.Statement, "prepare", lambda *_, **__: False)
     return made
 
 
@@ -130,13 +130,13 @@ def test_a_query_is_planned_until_its_constants_have_changed(con, plannings, tex
     plannings.clear()
     answers += [ask(con, text, number) for number in (3, 1, 4)]
     assert not plannings
-    held = [*reached(executor_of(con).kept)]
+    held = [*reached(executor_of(con).plan_cache)]
     assert not [one for one in held if isinstance(one, Entry | Transaction | Work | Lane)]
     assert not [
         one for one in held if (isinstance(one, Batch) and one.columns) or (type(one) is str and "hidden1" in one)
     ]
     for number, answer in zip((1, 2, 3, 1, 4), answers, strict=True):
-        executor_of(con).kept._shares.clear()
+        executor_of(con).plan_cache._shares.clear()
         assert answer == ask(con, text, number)
 
 
@@ -202,13 +202,13 @@ def test_other_bounds_give_the_answer_of_a_new_plan(con, plannings, monkeypatch,
     monkeypatch.setattr(tables, "ROWS_FEW", 0)
     pages = [(1, 1), (2, 2), (3, 1), (1, 3), (0, 1), (5, 4), (200, 0), (None, 2), (2, None), (-1, 1), (2, 2)]
     for page, kept_answer in [(page, answer(page)) for page in pages]:
-        executor_of(con).kept._shares.clear()
+        executor_of(con).plan_cache._shares.clear()
         assert kept_answer == answer(page)
 
 
 def test_a_function_keeps_the_bounds_of_equal_subqueries_apart(con):
     text = "SELECT (SELECT id FROM pets LIMIT 1 OFFSET ?), (SELECT id FROM pets LIMIT 1 OFFSET ?) FROM owners LIMIT 1"
-    for first, second in [*[(1, 1)] * 2 * kept.AFTER, (2, 1), (1, 3)]:
+    for first, second in [*[(1, 1)] * 2 * plan_cache.AFTER, (2, 1), (1, 3)]:
         assert con.execute(text, (first, second)).fetchall() == [(first + 1, second + 1)]
 
 
@@ -312,10 +312,10 @@ def test_two_open_results_do_not_share_a_plan(con, plannings):
 
 
 def test_plans_have_a_limit_of_memory(con, plannings, monkeypatch):
-    monkeypatch.setattr(kept, "SHARE_BYTES", 100_000)
+    monkeypatch.setattr(plan_cache, "SHARE_BYTES", 100_000)
     for number in range(12):
         warmed(con, f"SELECT name AS n{number} FROM pets WHERE id = $1")
-    assert 50_000 < executor_of(con).kept.size <= 100_000
+    assert 50_000 < executor_of(con).plan_cache.size <= 100_000
 
 
 @pytest.mark.long
@@ -325,18 +325,18 @@ def test_each_constant_after_each_other(dialect, plannings, monkeypatch):
     with kvql.connect(":memory:", autocommit=True) as connection:
         connection.executescript(constants.SETUP)
         executor = executor_of(connection)
-        monkeypatch.setattr(kept, "AFTER", NEVER)
+        monkeypatch.setattr(plan_cache, "AFTER", NEVER)
         for text in constants.STATEMENTS:
             asked = [(*one, constants.answer(executor, one[1])) for one in constants.requests(text, dialect)]
             for first, request, _ in asked[dialect.postgres :: 2]:
-                executor.kept._shares.clear()
-                shape, holes = kept.shape_of(request, "docs")
-                plans = executor.kept.statement(LOCAL, shape).plans
+                executor.plan_cache._shares.clear()
+                shape, holes = plan_cache.shape_of(request, "docs")
+                plans = executor.plan_cache.statement(LOCAL, shape).plans
                 plans.changing, plans._wait = set(range(len(holes))), 0
                 constants.answer(executor, request)
                 made = [*plans.idle]
-                for value, other, expected in [one for one in asked if kept.shape_of(one[1], "docs")[0] == shape]:
-                    if not made or not made[0].takes(kept.shape_of(other, "docs")[1]):
+                for value, other, expected in [one for one in asked if plan_cache.shape_of(one[1], "docs")[0] == shape]:
+                    if not made or not made[0].takes(plan_cache.shape_of(other, "docs")[1]):
                         continue
                     plans.idle, plans._wait = [*made], NEVER
                     plannings.clear()

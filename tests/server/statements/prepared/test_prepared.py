@@ -16,7 +16,7 @@ import pytest
 from kvql_server.catalog.auth import LOCAL, Principal
 from kvql_server.engines.entries import Entry
 from kvql_server.executor import Lane, step
-from kvql_server.statements.prepared import kept
+from kvql_server.statements.prepared import plan_cache
 from kvql_server.system import clock
 from kvql_server.transaction import Transaction
 from msgspec.structs import replace
@@ -37,14 +37,14 @@ SCRIPTS = [path for path in harness.scripts() if not (read := harness.read(path)
 @pytest.fixture
 def answered(monkeypatch):
     """Count the results that prepared functions return."""
-    counts, run = Counter(), kept.Statement.run
+    counts, run = Counter(), plan_cache.Statement.run
 
     def counting(self, io, values):
         result = run(self, io, values)
         counts["prepared"] += result is not None
         return result
 
-    monkeypatch.setattr(kept.Statement, "run", counting)
+    monkeypatch.setattr(plan_cache.Statement, "run", counting)
     return counts
 
 
@@ -55,7 +55,7 @@ def executor_of(connection):
 @pytest.mark.long
 @pytest.mark.parametrize("path", SCRIPTS, ids=lambda path: f"{path.parent.name}/{path.stem}")
 def test_golden_scripts_that_are_prepared_at_once(path, monkeypatch):
-    monkeypatch.setattr(kept, "AFTER", 1)
+    monkeypatch.setattr(plan_cache, "AFTER", 1)
     script = harness.read(path)
     with kvql.connect(":memory:", autocommit=True) as first:
         steps = harness.through_api(script, lambda _: kvql.Connection(first._client.sibling(), autocommit=True))
@@ -124,7 +124,7 @@ class Side:
             shared.lock.release()
 
     def answer(self, door, text, given):
-        self._patch.setattr(kept, "AFTER", self._after)
+        self._patch.setattr(plan_cache, "AFTER", self._after)
         try:
             if door == "ann":
                 return repr(self._as_ann(text, given))
@@ -143,7 +143,7 @@ class Side:
 def test_generated_statements_answer_alike_prepared_and_not(seed, tmp_path, monkeypatch, answered):
     chance, folders = random.Random(seed), [str(tmp_path / "prepared"), str(tmp_path / "general")]
     monkeypatch.setattr(clock.SystemClock, "now", lambda self: NOW)
-    monkeypatch.setattr(kept, "SLOW_S", 60)
+    monkeypatch.setattr(plan_cache, "SLOW_S", 60)
     with ExitStack() as stack:
         sides = [Side(*both, stack, monkeypatch) for both in zip(folders, (2, NEVER), strict=True)]
         command = [sys.executable, "-c", OTHER_PROGRAM, *folders]
@@ -223,7 +223,7 @@ def test_a_repeated_statement_is_prepared(con, answered, text, in_transaction):
 
 def test_a_scan_of_columns_is_planned_once_for_each_execution(con, monkeypatch):
     con.execute("INSERT INTO m SELECT 'n' || n, n FROM generate_series(1, 12000) AS n")
-    monkeypatch.setattr(kept, "_prepared", lambda *_: pytest.fail("a function would read too many pairs"))
+    monkeypatch.setattr(plan_cache, "_prepared", lambda *_: pytest.fail("a function would read too many pairs"))
     for least in range(12):
         assert con.execute("SELECT count(*) FROM m WHERE value > ?", [least]).fetchall() == [(12_000 - least,)]
 
@@ -283,7 +283,7 @@ def is_prepared(con, answered, user, text, given=()):
 def test_functions_hold_no_pairs(con, answered):
     for text in [text for text in USUAL if text.startswith("SELECT")]:
         assert [is_prepared(con, answered, "ann", text, [key]) for key in KEYS][-1]
-    found = list(reached(executor_of(con).kept))
+    found = list(reached(executor_of(con).plan_cache))
     assert not [one for one in found if isinstance(one, Entry)]
     # a cache of the process is reached too, and it has the table names of earlier tests, such as "hidden"
     assert not [one for one in found if isinstance(one, str) and ("hidden1" in one or "hidden2" in one)]
@@ -291,7 +291,7 @@ def test_functions_hold_no_pairs(con, answered):
 
 @pytest.mark.long
 def test_a_user_with_many_statements_forgets_only_own_functions(con, answered, monkeypatch):
-    monkeypatch.setattr(kept, "SHARE_BYTES", 1024 * 1024)
+    monkeypatch.setattr(plan_cache, "SHARE_BYTES", 1024 * 1024)
     usual = "SELECT value FROM n WHERE key = 'a'"
     for user in ("ann", "eve"):
         assert [is_prepared(con, answered, user, usual) for _ in range(3)] == [False, False, True]
@@ -299,16 +299,16 @@ def test_a_user_with_many_statements_forgets_only_own_functions(con, answered, m
         is_prepared(con, answered, "eve", f"SELECT value AS v{number // 3} FROM n WHERE key = 'a'")
     assert is_prepared(con, answered, "ann", usual)
     assert not is_prepared(con, answered, "eve", usual)
-    assert kept.SHARE_BYTES // 2 < executor_of(con).kept.size < 2 * kept.SHARE_BYTES
+    assert plan_cache.SHARE_BYTES // 2 < executor_of(con).plan_cache.size < 2 * plan_cache.SHARE_BYTES
 
 
 @pytest.mark.long
 def test_many_users_forget_the_oldest_functions(con, answered, monkeypatch):
-    monkeypatch.setattr(kept, "TOTAL_BYTES", 100_000)
+    monkeypatch.setattr(plan_cache, "TOTAL_BYTES", 100_000)
     usual = "SELECT value FROM n WHERE key = 'a'"
     for number in range(150):
         is_prepared(con, answered, f"user{number // 3}", usual)
-        assert executor_of(con).kept.size < 100_000
+        assert executor_of(con).plan_cache.size < 100_000
     assert is_prepared(con, answered, "user49", usual)
     assert not is_prepared(con, answered, "user0", usual)
 
@@ -337,7 +337,7 @@ def test_a_constant_that_the_builder_has_dropped_is_still_checked(expression, sp
     constants = ["null" if at == special else str(at) for at in range(6)]
 
     def answers(after):
-        monkeypatch.setattr(kept, "AFTER", after)
+        monkeypatch.setattr(plan_cache, "AFTER", after)
         with kvql.connect(":memory:", autocommit=True) as con:
             con.executescript("CREATE TABLE t (d JSONB); INSERT INTO t VALUES ('{\"a\": 4}')")
             executor = executor_of(con)

@@ -39,7 +39,7 @@ from kvql_server.sql.planning import access
 from kvql_server.sql.reading import index_choice, indexed
 from kvql_server.sql.reading.index_choice import Lookup
 from kvql_server.sql.reading.row_keys import key_of
-from kvql_server.statements.prepared.code import Code, need
+from kvql_server.statements.prepared.codegen import Code, need
 from kvql_server.transaction.direct import Pairs, Reader, TooMany
 
 _SEARCHED_MAX: Final = 128

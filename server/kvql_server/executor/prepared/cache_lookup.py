@@ -17,11 +17,11 @@ from kvql_server.executor.prepared.fast_path import NO_SHIELD
 from kvql_server.executor.prepared.in_transaction import InTransaction
 from kvql_server.request import context
 from kvql_server.request.context import Call
-from kvql_server.statements.prepared.kept import (
+from kvql_server.statements.prepared.plan_cache import (
     BYTES_MAX,
     PLAN_BYTES_MAX,
     SLOW_S,
-    Kept,
+    PlanCache,
     Plans,
     Prepared,
     Statement,
@@ -39,7 +39,7 @@ _MANY_HOLES: Final = 64
 """Above this number, a query takes much memory even before it has a plan."""
 
 
-def before(kept: Kept, general: context.Statement) -> context.Statement:
+def before(kept: PlanCache, general: context.Statement) -> context.Statement:
     """Return a function like ``general`` that uses a prepared function if it can."""
 
     async def statement(transaction: Transaction, call: Call) -> Result:
@@ -55,7 +55,7 @@ def before(kept: Kept, general: context.Statement) -> context.Statement:
     return statement
 
 
-async def _run(kept: Kept, transaction: Transaction, call: Call) -> Result | None:
+async def _run(kept: PlanCache, transaction: Transaction, call: Call) -> Result | None:
     request, command = call.request, call.request.WhichOneof("command") or ""
     is_shared, given = not call.principal.local, getattr(request, command)
     if command in ("write", "insert") and len(given.values.types) > BYTES_MAX // 32:
@@ -83,7 +83,9 @@ async def _run(kept: Kept, transaction: Transaction, call: Call) -> Result | Non
     return result
 
 
-async def repeat(kept: Kept, transaction: Transaction, call: Call, shape: bytes, values: list[Any]) -> Result | None:
+async def repeat(
+    kept: PlanCache, transaction: Transaction, call: Call, shape: bytes, values: list[Any]
+) -> Result | None:
     """Carry out the request of ``call`` with other values in its holes, if it has a function or a plan already."""
     statement = kept.statement(call.principal, shape)
     if transaction.writes.cleared:
@@ -117,7 +119,7 @@ async def _by_kept_plan(transaction: Transaction, call: Call, plans: Plans, valu
 
 
 async def _by_new_plan(
-    kept: Kept, transaction: Transaction, call: Call, statement: Statement, values: list[Any]
+    kept: PlanCache, transaction: Transaction, call: Call, statement: Statement, values: list[Any]
 ) -> Result | None:
     """Plan a query so that its plan can be kept, if it has come often enough."""
     user = call.principal.name
@@ -128,11 +130,11 @@ async def _by_new_plan(
     if not is_due:
         return None
 
-    def add(plan: on_demand.plans.KeptPlan) -> None:
+    def add(plan: on_demand.cached_plan.CachedPlan) -> None:
         plans.add(plan)
         kept.trim(user)
 
-    plan = await on_demand.plans.KeptPlan.of(
+    plan = await on_demand.cached_plan.CachedPlan.of(
         transaction, call, essence(call.request, call.lane.namespace), values, plans.changing
     )
     if plan is None:
@@ -143,7 +145,7 @@ async def _by_new_plan(
 
 
 async def _call(
-    kept: Kept,
+    kept: PlanCache,
     transaction: Transaction,
     call: Call,
     io: TransactionReader,

@@ -41,7 +41,7 @@ from kvql_server.sql.expressions.trees import SUBQUERY, Node, walk
 from kvql_server.sql.operators.listings import Listing
 from kvql_server.sql.reading.index_choice import Lookup
 from kvql_server.sql.reading.pushdown import Pushed
-from kvql_server.statements.prepared.code import need
+from kvql_server.statements.prepared.codegen import need
 from kvql_server.system.accounts import Held
 from kvql_server.transaction import Transaction
 
@@ -64,7 +64,7 @@ _UNCHANGED: Final = frozenset({
     "functools._lru_cache_wrapper", "sql.expressions.library.types.base.DataType", "sql.expressions.library.like.Like",
     "sql.expressions.library.match.Regex", "sql.expressions.library.twins.Twins",
     "sql.expressions.library.twins.TimeBounds",
-    # ``KeptPlan`` sets these for each run
+    # ``CachedPlan`` sets these for each run
     "request.context.Call", "sql.expressions.constants.Known",
 })  # fmt: skip
 """Further classes that need no saving, with their subclasses. They have names here because some are imported late."""

@@ -12,10 +12,10 @@ from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog.auth import Principal
 from kvql_server.executor.executor import Executor
 from kvql_server.executor.handlers import Steps
-from kvql_server.executor.prepared import lookup, short_requests
+from kvql_server.executor.prepared import cache_lookup, fast_requests
 from kvql_server.request.context import Call, Lane, Work
 from kvql_server.sql import resolving
-from kvql_server.statements.prepared.kept import shape_of
+from kvql_server.statements.prepared.plan_cache import shape_of
 from kvql_server.transaction import Transaction
 from kvql_server.transaction.direct import Reader
 
@@ -28,17 +28,17 @@ class Repeated:
         self._template = template
         self._request = request
         self._shape, self._holes = shape_of(request, lane.namespace)
-        self._is_handled = short_requests.HANDLED.covers(request)
+        self._is_handled = fast_requests.HANDLED.covers(request)
 
     async def run(self, lane: Lane, principal: Principal, values: list[Any]) -> Result | None:
         """Carry the statement out on the short road. If this returns None, give ``steps`` to the executor."""
         executor = self._executor
-        io = executor.road.enter(lane, principal.name, monotonic()) if self._is_handled else None
+        io = executor.fast_path.enter(lane, principal.name, monotonic()) if self._is_handled else None
         if io is None or not self._is_resolved(io):
             return None
         call = executor.call(self._request, lane, principal, Work(math.inf))
         call.shape = self._shape
-        return await short_requests.run(executor, call, io, self._template.command, self._filled(values))
+        return await fast_requests.run(executor, call, io, self._template.command, self._filled(values))
 
     def _is_resolved(self, io: Reader) -> bool:
         return True
@@ -49,7 +49,9 @@ class Repeated:
         executor = self._executor
 
         async def statement(transaction: Transaction, call: Call) -> Result:
-            result = await lookup.repeat(executor.kept, transaction, call, self._shape, self._filled(values))
+            result = await cache_lookup.repeat(
+                executor.plan_cache, transaction, call, self._shape, self._filled(values)
+            )
             if result is not None:
                 return result
             await self._bind(transaction, call, values)
@@ -81,7 +83,7 @@ class OnPath(Repeated):
 
     def steps(self, values: list[Any]) -> Steps:
         usual = super().steps(values)
-        io = self._executor.road.reader(monotonic()) if self._lane.transaction is None else None
+        io = self._executor.fast_path.reader(monotonic()) if self._lane.transaction is None else None
         state = None if io is None else self._state(io)
 
         async def statement(transaction: Transaction, call: Call) -> Result:

@@ -30,7 +30,7 @@ from kvql_server.transaction.reading import Reading
 
 if TYPE_CHECKING:
     from kvql_server.sql.expressions import Builder
-    from kvql_server.statements.prepared.plans import KeptPlan
+    from kvql_server.statements.prepared.cached_plan import CachedPlan
 
 AFTER = 3
 """The execution at which a statement is prepared. This takes about as long as to plan it three times. A query keeps
@@ -103,7 +103,7 @@ class Plans:
     __slots__ = ("_digests", "_pause", "_wait", "changing", "idle")
 
     def __init__(self) -> None:
-        self.idle: list[KeptPlan] = []
+        self.idle: list[CachedPlan] = []
         """The last one used comes first."""
         self.changing: set[int] = set()
         """The holes that have had different values."""
@@ -133,7 +133,7 @@ class Plans:
     def used(self) -> None:
         self._wait = self._pause = self._pause // 2
 
-    def add(self, plan: KeptPlan) -> None:
+    def add(self, plan: CachedPlan) -> None:
         self.idle = [plan, *self.idle[: _PLANS_MAX - 1]]
 
 
@@ -252,8 +252,8 @@ def pairs_max(builders: Iterable[Builder], tables: int, *, is_shared: bool) -> i
 
 
 def _prepared(given: Call, changing: Sequence[int], ties: bool, is_shared: bool, is_lenient: bool) -> Prepared:
-    from kvql_server.statements.prepared.by_keys import ByKeys
-    from kvql_server.statements.prepared.code import Code, need, need_handled
+    from kvql_server.statements.prepared.codegen import Code, need, need_handled
+    from kvql_server.statements.prepared.codegen_keys import ByKeys
 
     request, work = pb.Request(), Work(0)
     request.CopyFrom(given.request)
@@ -280,7 +280,7 @@ def _prepared(given: Call, changing: Sequence[int], ties: bool, is_shared: bool,
         code = Code(call, transaction.time, changing, ties=ties)
         kind = ByKeys
         if code.steps or not hasattr(ByKeys, command):
-            from kvql_server.statements.prepared.sql import Statements
+            from kvql_server.statements.prepared.codegen_sql import Statements
 
             kind = Statements
         need(hasattr(kind, command))
@@ -318,7 +318,7 @@ def _prepared(given: Call, changing: Sequence[int], ties: bool, is_shared: bool,
         )
 
 
-class Kept:
+class PlanCache:
     """The prepared statements of all users. Each is found by its request without the values of the holes."""
 
     def __init__(self) -> None:

@@ -29,10 +29,10 @@ from kvql_server.sql.operators.listings import Listing
 from kvql_server.sql.operators.tables import Table
 from kvql_server.sql.planning import opening
 from kvql_server.sql.planning.queries import Planner
-from kvql_server.statements.prepared.code import LENGTH_MAX, allows_all, constant_steps, is_same, need
-from kvql_server.statements.prepared.kept import pairs_max
-from kvql_server.statements.prepared.searches import Searches
-from kvql_server.statements.prepared.state import State
+from kvql_server.statements.prepared.codegen import LENGTH_MAX, allows_all, constant_steps, is_same, need
+from kvql_server.statements.prepared.plan_cache import pairs_max
+from kvql_server.statements.prepared.plan_state import State
+from kvql_server.statements.prepared.scan_rebinding import Searches
 from kvql_server.statements.read import planned, select
 from kvql_server.transaction import Transaction
 
@@ -88,7 +88,7 @@ def _lent(transaction: Transaction, call: Call) -> dict[Hashable, object]:
     return {0: transaction, 1: call.work}
 
 
-class KeptPlan:
+class CachedPlan:
     """The plan of a query, and what it relies on. Only one request may use it at a time."""
 
     def __init__(self, call: Call, ready: select.Ready, values: Sequence[Any], numbers: Mapping[int, int]) -> None:
@@ -124,7 +124,7 @@ class KeptPlan:
     @classmethod
     async def of(
         cls, transaction: Transaction, call: Call, request: pb.Request, values: Sequence[Any], changing: set[int]
-    ) -> KeptPlan | None:
+    ) -> CachedPlan | None:
         """Plan a request whose holes have ``values``, and get ready to ``run`` it. Return None if it must be planned
         in the usual way, for example because it has an error."""
         if not _may_keep(request):
@@ -316,7 +316,7 @@ class KeptPlan:
         need(not builder.skipped.doubts)
         builder.skipped.clear()
 
-    async def run(self, transaction: Transaction, call: Call, on_end: Callable[[KeptPlan], None]) -> Result:
+    async def run(self, transaction: Transaction, call: Call, on_end: Callable[[CachedPlan], None]) -> Result:
         """Return the result. If the plan can run again after the last row, ``on_end`` gets it."""
         context = self._ready.context
         call.places = self._call.places

@@ -16,7 +16,7 @@ from kvql_server.model import rules
 from kvql_server.request.context import step
 from kvql_server.request.key_rule import allows_text
 from kvql_server.statements.keys import KEY_EXISTS, KEY_VALUE
-from kvql_server.statements.prepared.code import Code, need
+from kvql_server.statements.prepared.codegen import Code, need
 from kvql_server.statements.write.admission import Admission
 from kvql_server.statements.write.runs import COUNTED_AS, DEFAULT_TTL, PUT, UPDATE, UPSERT, names_columns
 from kvql_server.transaction import Transaction
@@ -153,7 +153,7 @@ class ByKeys:
 
     def _open_list(self, command: pb.PushCommand | pb.PopCommand) -> str:
         """Read the head of a list, and return the variable with the ``Queues`` of its namespace."""
-        from kvql_server.statements.prepared.queues import Queues  # most programs never load collections
+        from kvql_server.statements.prepared.list_commands import Queues  # most programs never load collections
 
         code = self._code
         need(command.key)  # an empty key is not a hole

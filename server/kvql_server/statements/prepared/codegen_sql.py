@@ -31,9 +31,9 @@ from kvql_server.sql.planning.names import Pairs
 from kvql_server.sql.planning.sources import Plan
 from kvql_server.sql.reading.row_keys import key_of
 from kvql_server.statements.constraints import defaults
-from kvql_server.statements.prepared.by_keys import KEYS_MAX, ByKeys, Ending
-from kvql_server.statements.prepared.code import need
-from kvql_server.statements.prepared.queries import Loops
+from kvql_server.statements.prepared.codegen import need
+from kvql_server.statements.prepared.codegen_keys import KEYS_MAX, ByKeys, Ending
+from kvql_server.statements.prepared.codegen_operators import Loops
 from kvql_server.statements.read import planned
 from kvql_server.statements.write import insert_rows
 from kvql_server.statements.write.assignments import Assignments

@@ -20,7 +20,7 @@ from kvql_server.executor.executor import LANGUAGE, Executor
 from kvql_server.request.context import Call, Lane, Work
 from kvql_server.request.idempotency import Key
 from kvql_server.request.scheduler import TURN_S
-from kvql_server.statements.prepared.kept import BYTES_MAX, SLOW_S, Statement, essence, shape_of
+from kvql_server.statements.prepared.plan_cache import BYTES_MAX, SLOW_S, Statement, essence, shape_of
 from kvql_server.statements.write.runs import is_run
 from kvql_server.transaction.direct import Reader
 
@@ -64,7 +64,7 @@ async def carry_out(
         return None
     if command == "pop" and request.pop.HasField("wait_ms"):
         return None  # it may have to replace an earlier copy that still waits (``popping``)
-    io = executor.road.enter(lane, principal.name, work.begun_s)
+    io = executor.fast_path.enter(lane, principal.name, work.begun_s)
     if io is None:
         return None
     call = executor.call(request, lane, principal, work)
@@ -139,7 +139,7 @@ async def run(executor: Executor, call: Call, io: Reader, command: str, values: 
     writes = COMMANDS[command].writes
     if writes and executor.locks.lockers:
         return None  # it may also have to wait for rows that it only reads, such as parents
-    statement = executor.kept.statement(call.principal, call.shape)
+    statement = executor.plan_cache.statement(call.principal, call.shape)
     try:
         key = _begin_write(call, io) if writes else None
         if command in _BY_KEYS:
@@ -156,7 +156,7 @@ async def run(executor: Executor, call: Call, io: Reader, command: str, values: 
         return None
     if writes:
         try:
-            if not await executor.road.finish(call, io, statement, result, key):
+            if not await executor.fast_path.finish(call, io, statement, result, key):
                 return None
         except Error as e:
             executor.meter.ended(command, begun_s, call, e)
@@ -202,7 +202,7 @@ def _prepare(executor: Executor, call: Call, io: Reader, statement: Statement, v
     asked = executor.call(request, call.lane, call.principal, call.work)
     if not statement.prepare(asked, range(len(values)), is_shared=True):
         return None
-    executor.kept.trim(call.principal.name)
+    executor.plan_cache.trim(call.principal.name)
     return statement.run(io, values)
 
 

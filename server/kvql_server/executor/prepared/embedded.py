@@ -13,7 +13,7 @@ from kvql.values.intervals import with_plain_intervals
 from kvql_server.catalog.auth import LOCAL
 from kvql_server.executor import on_demand
 from kvql_server.executor.executor import Executor
-from kvql_server.executor.prepared.fast_path import NO_SHIELD, ShortRoad
+from kvql_server.executor.prepared.fast_path import NO_SHIELD, FastPath
 from kvql_server.request.context import Call, Lane, Work
 from kvql_server.transaction import Transaction
 
@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from kvql.compiler.templates import Template
     from kvql_server.engines.management import Sharing
     from kvql_server.executor.prepared.in_transaction import InTransaction
-    from kvql_server.statements.prepared.kept import Statement
+    from kvql_server.statements.prepared.plan_cache import Statement
 
 
 class InProcess:
@@ -33,7 +33,7 @@ class InProcess:
 
     def __init__(self, executor: Executor, lane: Lane, sharing: Sharing | None, counters: Callable[[], Any]) -> None:
         self._executor = executor
-        self._road = ShortRoad(executor)
+        self._road = FastPath(executor)
         self._lane = lane
         self._sharing = sharing
         self._counters = counters
@@ -76,7 +76,7 @@ class InProcess:
         self._has_tried = False
         statement: Statement | None = template.prepared.get(namespace)
         if statement is None:
-            statement = template.prepared[namespace] = on_demand.kept.Statement()
+            statement = template.prepared[namespace] = on_demand.plan_cache.Statement()
         if not statement.variants:
             if not has_tried:
                 statement.missed()

@@ -12,7 +12,7 @@ from kvql_server.sql.expressions.constants import Known
 from kvql_server.sql.operators.sources import Scan
 from kvql_server.sql.reading import index_choice
 from kvql_server.sql.reading.index_choice import FOUND_MAX, Lookup
-from kvql_server.statements.prepared.code import need
+from kvql_server.statements.prepared.codegen import need
 from kvql_server.transaction import Transaction
 
 _FACTOR: Final = 8
