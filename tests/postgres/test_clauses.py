@@ -9,11 +9,11 @@ from typing import Any
 
 import psycopg
 import pytest
-from kvql_server.request.context import step
 
 from kvql import parser
 from kvql.compiler import compile_statement
 from kvql.errors import Error
+from kvql.support.stepping import step
 from kvql.values.sql_types import BY_OID
 from tests import needs
 from tests.postgres import cluster, compare

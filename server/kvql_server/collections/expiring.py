@@ -20,7 +20,7 @@ from kvql_server.engines.base import Engine, Pause, Snapshot, StoreFull, Unchang
 from kvql_server.engines.management import file_reading
 from kvql_server.engines.sizes import pair_bytes
 from kvql_server.model.rules import is_head
-from kvql_server.request.context import Work
+from kvql_server.request.work import Work
 from kvql_server.transaction import Transaction
 
 EVICTED: Final = 0

@@ -25,9 +25,12 @@ docstring of ``lifecycle.finish_write`` lists the writes that they accept. Every
 ``admission``. No frontend commits. Modules that only some statements need are loaded through ``on_demand``.
 """
 
+from kvql.support.stepping import step
 from kvql_server.executor.executor import Executor
 from kvql_server.executor.handlers import Steps
-from kvql_server.request.context import Lane, Pages, Work, step
 from kvql_server.request.errors import engine_error
+from kvql_server.request.lane import Lane
+from kvql_server.request.pages import Pages
+from kvql_server.request.work import Work
 
 __all__ = ["Executor", "Lane", "Pages", "Steps", "Work", "engine_error", "step"]

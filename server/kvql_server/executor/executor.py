@@ -30,9 +30,11 @@ from kvql_server.executor.meter import Meter
 from kvql_server.executor.prepared.fast_path import FastPath
 from kvql_server.model import rules
 from kvql_server.model.key_ranges import prefix_end
-from kvql_server.request.context import Call, Lane, Statement, Work
+from kvql_server.request.context import Call, Statement
 from kvql_server.request.errors import engine_error, memory_error
+from kvql_server.request.lane import Lane
 from kvql_server.request.sessions import Sessions
+from kvql_server.request.work import Work
 from kvql_server.sql.costing import uses_only
 from kvql_server.sql.history import retention
 from kvql_server.statements.watching.running_watches import Watches

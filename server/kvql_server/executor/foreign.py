@@ -19,7 +19,8 @@ from kvql_server.engines import base
 from kvql_server.engines.foreign import ForeignStore
 from kvql_server.executor.executor import Executor
 from kvql_server.executor.handlers import Steps
-from kvql_server.request.context import Lane, Work
+from kvql_server.request.lane import Lane
+from kvql_server.request.work import Work
 
 _REQUEST: Final = {
     "id",

@@ -22,8 +22,9 @@ from kvql.changes import summed
 from kvql.errors import Error
 from kvql.result import Result
 from kvql_server.executor import on_demand
-from kvql_server.request.context import Call, Pages, Statement
+from kvql_server.request.context import Call, Statement
 from kvql_server.request.errors import Restart
+from kvql_server.request.pages import Pages
 from kvql_server.transaction import Transaction
 
 if TYPE_CHECKING:

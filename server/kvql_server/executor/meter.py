@@ -17,7 +17,8 @@ from kvql.v1 import kvql_pb2 as pb
 from kvql.values import NAMESPACE_LENGTH_MAX
 from kvql_server.executor import on_demand
 from kvql_server.executor.handlers import HANDLERS
-from kvql_server.request.context import Call, Pages
+from kvql_server.request.context import Call
+from kvql_server.request.pages import Pages
 from kvql_server.sql.costing import count_steps
 from kvql_server.system.figures import BOUNDS_S, Figures
 from kvql_server.system.logs import logger

@@ -41,8 +41,9 @@ from kvql_server.system.settings import Settings
 if TYPE_CHECKING:
     import asyncio
 
-    from kvql_server.request.context import Lane, Work
+    from kvql_server.request.lane import Lane
     from kvql_server.request.shared_locks.coordinator import Coordinator
+    from kvql_server.request.work import Work
     from kvql_server.system.accounts import Account
 
 LOCK_BYTES: Final = 450

@@ -15,7 +15,8 @@ from typing import Any, Final, Protocol, TypeVar
 from kvql.values import Json
 from kvql_server.engines import peers
 from kvql_server.engines.base import Page, PartialEntry
-from kvql_server.request.context import Call, Work
+from kvql_server.request.context import Call
+from kvql_server.request.work import Work
 
 T = TypeVar("T")
 

@@ -12,7 +12,8 @@ from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
 from kvql_server.catalog.records import PUBLIC
 from kvql_server.engines.base import DamagedLayer, Page
-from kvql_server.request.context import Call, Pages
+from kvql_server.request.context import Call
+from kvql_server.request.pages import Pages
 from kvql_server.sql import expressions
 from kvql_server.sql.expressions.access_path import FULL, Path
 from kvql_server.sql.expressions.traps import resembles_glob

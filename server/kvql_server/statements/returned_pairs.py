@@ -13,7 +13,9 @@ from typing import Any, Final, TypeAlias
 from kvql import errors
 from kvql_server.engines.base import Entry, Snapshot
 from kvql_server.engines.sizes import value_bytes
-from kvql_server.request.context import PIECE_ROWS, Call, Pages
+from kvql_server.request.context import Call
+from kvql_server.request.pages import Pages
+from kvql_server.request.work import PIECE_ROWS
 from kvql_server.transaction import Transaction
 from kvql_server.transaction.key_pages import PAGE_BYTES
 

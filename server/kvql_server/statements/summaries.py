@@ -16,7 +16,8 @@ from kvql.result import Notice, Result, WarningNotice
 from kvql_server.collections.heads import summary
 from kvql_server.engines.errors import Unusual
 from kvql_server.model.rules import is_head
-from kvql_server.request.context import Call, Pages
+from kvql_server.request.context import Call
+from kvql_server.request.pages import Pages
 
 Rows = list[tuple[Any, ...]]
 

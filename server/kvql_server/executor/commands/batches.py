@@ -18,9 +18,10 @@ from kvql.errors import Error
 from kvql.result import Result
 from kvql_server.engines import base, peers
 from kvql_server.request import idempotency
-from kvql_server.request.context import Call, Changed
+from kvql_server.request.context import Call
 from kvql_server.request.errors import engine_error
 from kvql_server.request.idempotency import BatchStep, Key, Overtaken
+from kvql_server.request.work import Changed
 from kvql_server.sql.expressions.execution import placed
 from kvql_server.statements.write.batches import Batches
 

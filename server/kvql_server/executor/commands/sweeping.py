@@ -20,7 +20,8 @@ from kvql_server.catalog.records import NAMESPACE, SCHEMA, Namespace, decode
 from kvql_server.catalog.schemas import SchemaRecord
 from kvql_server.engines import management
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Put, StoreFull
-from kvql_server.request.context import Call, Lane
+from kvql_server.request.context import Call
+from kvql_server.request.lane import Lane
 from kvql_server.request.lock_modes import ACCESS_SHARE, TABLE
 from kvql_server.request.search_path import SWEEP_S
 from kvql_server.statements.admin.schemas import temporary

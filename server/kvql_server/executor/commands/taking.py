@@ -14,8 +14,9 @@ from kvql.compiler import compile_statement, queues
 from kvql.language.dialects import copy_rules
 from kvql.result import Result
 from kvql.v1 import kvql_pb2 as pb
-from kvql_server.request.context import Call, Statement, pages_of
+from kvql_server.request.context import Call, Statement
 from kvql_server.request.idempotency import Key
+from kvql_server.request.pages import pages_of
 from kvql_server.transaction import Transaction
 
 _Autocommit = Callable[[Call, Statement, Key | None], Awaitable[Result]]

@@ -14,7 +14,9 @@ from kvql_server.catalog.auth import LOCAL
 from kvql_server.executor import on_demand
 from kvql_server.executor.executor import Executor
 from kvql_server.executor.prepared.fast_path import NO_SHIELD, FastPath
-from kvql_server.request.context import Call, Lane, Work
+from kvql_server.request.context import Call
+from kvql_server.request.lane import Lane
+from kvql_server.request.work import Work
 from kvql_server.transaction import Transaction
 
 if TYPE_CHECKING:

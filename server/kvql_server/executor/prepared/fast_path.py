@@ -25,8 +25,9 @@ from kvql_server.catalog.auth import LOCAL
 from kvql_server.engines import base, management
 from kvql_server.engines.base import SYSTEM_NAMESPACE
 from kvql_server.executor import on_demand
-from kvql_server.request.context import Call, Lane
+from kvql_server.request.context import Call
 from kvql_server.request.errors import NotAdmitted, engine_error
+from kvql_server.request.lane import Lane
 from kvql_server.transaction.write_set import for_writes
 
 if TYPE_CHECKING:

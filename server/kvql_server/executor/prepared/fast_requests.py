@@ -17,9 +17,11 @@ from kvql_server.catalog.auth import Principal
 from kvql_server.engines.base import SYSTEM_NAMESPACE, EngineError
 from kvql_server.engines.errors import Unusual
 from kvql_server.executor.executor import LANGUAGE, Executor
-from kvql_server.request.context import Call, Lane, Work
+from kvql_server.request.context import Call
 from kvql_server.request.idempotency import Key
+from kvql_server.request.lane import Lane
 from kvql_server.request.scheduler import TURN_S
+from kvql_server.request.work import Work
 from kvql_server.statements.prepared.plan_cache import BYTES_MAX, SLOW_S, Statement, essence, shape_of
 from kvql_server.statements.write.runs import is_run
 from kvql_server.transaction.direct import Reader

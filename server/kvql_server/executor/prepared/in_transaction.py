@@ -19,7 +19,8 @@ from kvql_server.engines.base import SYSTEM_NAMESPACE, Delete, EngineError, Put,
 from kvql_server.engines.errors import Unusual
 from kvql_server.executor import lifecycle
 from kvql_server.executor.prepared.fast_path import NO_SHIELD
-from kvql_server.request.context import Call, Lane
+from kvql_server.request.context import Call
+from kvql_server.request.lane import Lane
 from kvql_server.transaction import Transaction
 from kvql_server.transaction.statement_writes import DELETED, INSERTED, UPDATED, UPSERTED, StatementWrites
 

@@ -60,8 +60,9 @@ from kvql_server.executor.locking.statement_locks import (
 from kvql_server.executor.retry_policy import Next
 from kvql_server.executor.transactions import renewing
 from kvql_server.request import lock_modes
-from kvql_server.request.context import Call, Statement, Work
+from kvql_server.request.context import Call, Statement
 from kvql_server.request.locks import AskedRows, Locker
+from kvql_server.request.work import Work
 from kvql_server.transaction import Transaction
 from kvql_server.transaction.conflicts import changed_error
 from kvql_server.transaction.guards import Parent, Reads

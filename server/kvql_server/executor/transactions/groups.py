@@ -23,9 +23,11 @@ from kvql_server.engines import base
 from kvql_server.engines.peers import Alone, PeerEngine
 from kvql_server.executor.executor import Executor
 from kvql_server.executor.handlers import Steps
-from kvql_server.request.context import Call, Lane, Work
+from kvql_server.request.context import Call
 from kvql_server.request.errors import engine_error
 from kvql_server.request.idempotency import final
+from kvql_server.request.lane import Lane
+from kvql_server.request.work import Work
 
 WRITES_MAX: Final = 256
 BYTES_MAX: Final = 2 << 20

@@ -16,7 +16,8 @@ from kvql_server.executor.transactions import control
 from kvql_server.executor.transactions.blocks import Block
 from kvql_server.model import rules
 from kvql_server.request import idempotency
-from kvql_server.request.context import STATEMENT_TIME, Call, Pages, Statement
+from kvql_server.request.context import STATEMENT_TIME, Call, Statement
+from kvql_server.request.pages import Pages
 from kvql_server.transaction import Transaction
 from kvql_server.transaction.statement_writes import StatementWrites
 

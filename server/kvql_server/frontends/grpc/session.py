@@ -55,10 +55,11 @@ from kvql_server.frontends.shared.answers import (
     fill_rows,
 )
 from kvql_server.frontends.shared.backend import unforeseen
-from kvql_server.request.context import Changed, pages_of
 from kvql_server.request.origin import Origin, new_session
+from kvql_server.request.pages import pages_of
 from kvql_server.request.scheduler import TURN_S
 from kvql_server.request.sessions import STOPPED, OpenSession
+from kvql_server.request.work import Changed
 from kvql_server.statements.watching.positions import Progress
 from kvql_server.statements.watching.watcher import Watching
 from kvql_server.system.accounts import IDLE_TIMEOUT, Held

@@ -29,7 +29,7 @@ from kvql_server.frontends.shared.answers import (
     fill_rows,
     write_in_time,
 )
-from kvql_server.request.context import pages_of
+from kvql_server.request.pages import pages_of
 from kvql_server.request.sessions import FORCE_S, OpenSession
 from kvql_server.statements.watching.watcher import Watching
 

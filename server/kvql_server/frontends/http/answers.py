@@ -25,7 +25,7 @@ from kvql_server.frontends.http import values
 from kvql_server.frontends.http.listener import Connection
 from kvql_server.frontends.http.store_access import Caller, Events, Row
 from kvql_server.frontends.shared.answers import chunks
-from kvql_server.request.context import pages_of
+from kvql_server.request.pages import pages_of
 
 HELD_BYTES: Final = 1 << 20
 """The size up to which an answer is held back."""

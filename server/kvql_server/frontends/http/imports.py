@@ -34,7 +34,7 @@ from kvql_server.frontends.http.importer import DONE, HEAD, Task
 from kvql_server.frontends.http.store_access import Caller, Row
 from kvql_server.frontends.shared.answers import fill_done, fill_error
 from kvql_server.frontends.shared.text import TextStatement
-from kvql_server.request.context import pages_of
+from kvql_server.request.pages import pages_of
 from kvql_server.system.settings import Settings
 
 _AT_ONCE_MAX: Final = 4

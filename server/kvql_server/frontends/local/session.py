@@ -33,10 +33,10 @@ from kvql_server.executor.handlers import handler_of
 from kvql_server.executor.prepared.embedded import InProcess
 from kvql_server.executor.prepared.fast_path import NO_SHIELD
 from kvql_server.frontends.local.shared import START_NAMESPACE, Shared
-from kvql_server.request.context import Changed
 from kvql_server.request.errors import memory_error
 from kvql_server.request.origin import Origin
 from kvql_server.request.search_path import SearchPath
+from kvql_server.request.work import Changed
 from kvql_server.system.settings import Settings
 from kvql_server.transaction import Transaction
 

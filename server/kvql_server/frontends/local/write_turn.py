@@ -19,7 +19,8 @@ from kvql_server.engines.store_lock import HAS_LOCK, PROCESS_BITS, new_program_i
 
 if TYPE_CHECKING:
     from kvql_server.engines.management import Words
-    from kvql_server.request.context import Lane, Work
+    from kvql_server.request.lane import Lane
+    from kvql_server.request.work import Work
 
 HOLDER, HELD_UNTIL, NEXT, NEXT_UNTIL, LAST, POSTPONED, BUSY = range(16, 23)
 """The words of the page that ``docs/internals/format/folder.md`` describes. Times are those of ``monotonic_ns``."""

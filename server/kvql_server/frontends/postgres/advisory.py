@@ -12,8 +12,10 @@ from typing import Final, NamedTuple
 
 from kvql import errors
 from kvql_server.request import lock_modes
-from kvql_server.request.context import Call, Lane, Work
+from kvql_server.request.context import Call
+from kvql_server.request.lane import Lane
 from kvql_server.request.locks import Locker
+from kvql_server.request.work import Work
 
 LOCKS_MAX: Final = 1_000
 

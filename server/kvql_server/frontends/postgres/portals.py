@@ -16,8 +16,9 @@ from kvql_server.frontends.postgres import wire
 from kvql_server.frontends.postgres.prepared import Prepared, computed, table
 from kvql_server.frontends.postgres.rows import Columns, Row, Shape, columns_of
 from kvql_server.frontends.postgres.session import Session
-from kvql_server.request.context import Call, Statement, pages_of
+from kvql_server.request.context import Call, Statement
 from kvql_server.request.memory import Memory
+from kvql_server.request.pages import pages_of
 from kvql_server.statements.read import described
 from kvql_server.statements.watching.watcher import Watching
 from kvql_server.transaction import Transaction

@@ -14,7 +14,7 @@ from kvql.v1 import kvql_pb2 as pb
 from kvql_server.executor import Work
 from kvql_server.frontends.redis.replies import OK
 from kvql_server.frontends.redis.values import bytes_of, value_of
-from kvql_server.request.context import pages_of
+from kvql_server.request.pages import pages_of
 from kvql_server.statements.keys import AT_ONCE_MAX
 from kvql_server.statements.watching.watcher import Watching
 

@@ -24,8 +24,9 @@ from kvql_server.model import rules
 from kvql_server.model.facts import KEPT
 from kvql_server.model.key_ranges import Reach, denied
 from kvql_server.model.statement_lines import ANY_KEYS, OWN_KEYS, read_line
-from kvql_server.request.context import SHORT_BYTES, Call, value_limit
+from kvql_server.request.context import Call, value_limit
 from kvql_server.request.key_rule import padded
+from kvql_server.request.work import SHORT_BYTES
 from kvql_server.sql.history import texts
 from kvql_server.statements.keys import AT_ONCE_MAX
 from kvql_server.statements.write import writes

@@ -29,9 +29,10 @@ from kvql_server.frontends.redis.replies import Refusal
 from kvql_server.frontends.redis.values import key_of
 from kvql_server.model import rules
 from kvql_server.model.facts import KEPT
-from kvql_server.request.context import SHORT_BYTES, Call, Work
+from kvql_server.request.context import Call
 from kvql_server.request.key_rule import padded
 from kvql_server.request.scheduler import TURN_S
+from kvql_server.request.work import SHORT_BYTES, Work
 from kvql_server.sql.history import texts
 from kvql_server.statements.keys import AT_ONCE_MAX
 from kvql_server.statements.write.admission import Admission

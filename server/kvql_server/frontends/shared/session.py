@@ -12,8 +12,9 @@ from kvql_server.catalog.throttle import host_of
 from kvql_server.executor import Steps
 from kvql_server.frontends.shared import text
 from kvql_server.frontends.shared.backend import Backend
-from kvql_server.request.context import Lane, Work
+from kvql_server.request.lane import Lane
 from kvql_server.request.sessions import STOPPED, OpenSession
+from kvql_server.request.work import Work
 from kvql_server.system.accounts import Held
 
 

@@ -28,7 +28,8 @@ from kvql_server.engines.row_layouts import Conversion
 from kvql_server.engines.sizes import pair_bytes
 from kvql_server.model.key_ranges import Reach
 from kvql_server.request import time_slices
-from kvql_server.request.context import SUBQUERIES_MAX, Call, Work
+from kvql_server.request.context import SUBQUERIES_MAX, Call
+from kvql_server.request.work import Work
 from kvql_server.sql.costing import costs, count_steps
 from kvql_server.sql.expressions import Builder, Scope
 from kvql_server.sql.expressions.access_path import Path

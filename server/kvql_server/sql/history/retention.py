@@ -17,6 +17,7 @@ from heapq import heapify, heappush
 from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
 from kvql.result import Notice
+from kvql.support.stepping import step
 from kvql.values import Json, display
 from kvql_server.catalog.records import (
     DROPPED,
@@ -35,7 +36,7 @@ from kvql_server.engines.base import MEMBERS, SYSTEM_NAMESPACE, Put, Write, memb
 from kvql_server.engines.index_entries import Definition
 from kvql_server.engines.management import ManagedEngine, archiving, scrubbing
 from kvql_server.model.key_ranges import prefix_end
-from kvql_server.request.context import Call, step
+from kvql_server.request.context import Call
 from kvql_server.system.logs import logger
 from kvql_server.transaction import Transaction
 

@@ -14,7 +14,7 @@ from kvql.values import Json
 from kvql_server.engines.base import Entry, RowFacts, Snapshot
 from kvql_server.model import facts
 from kvql_server.model.facts import Facts, Kind, Path
-from kvql_server.request.context import Work
+from kvql_server.request.work import Work
 from kvql_server.sql.history.recorded import Recorded, writes_to
 
 _LOOK_UPS_MAX: Final = 8

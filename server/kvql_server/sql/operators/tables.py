@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from kvql.protocol.inputs import Input
     from kvql_server.catalog.caches import Marks
     from kvql_server.engines.columns.frame import Frame, View
-    from kvql_server.request.context import Work
+    from kvql_server.request.work import Work
 
 GUARDED_MAX: Final = 10_000
 """The maximum number of keys that a source guards one by one. If it looks up more, its transaction conflicts with every

@@ -8,8 +8,8 @@ from itertools import groupby
 from operator import itemgetter
 from typing import Any, Final, TypeAlias
 
-from kvql_server.request.context import Work
 from kvql_server.request.memory import Memory
+from kvql_server.request.work import Work
 
 Rows: TypeAlias = list[Any]
 Stream: TypeAlias = AsyncIterator[Rows]

@@ -21,7 +21,7 @@ from kvql_server.engines.columns.frame import Frame, as_array
 from kvql_server.engines.columns.growing import Array, Growing
 from kvql_server.engines.columns.pieces import NO_PIECE, inside, items_in
 from kvql_server.engines.row_layouts import Conversion
-from kvql_server.request.context import PIECE_ROWS, Work
+from kvql_server.request.work import PIECE_ROWS, Work
 from kvql_server.sql.expressions import runtime
 from kvql_server.sql.expressions.execution import execute
 from kvql_server.sql.expressions.library import arrays

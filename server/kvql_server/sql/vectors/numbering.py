@@ -10,8 +10,8 @@ from typing import Any, Final, TypeVar
 import numpy as np
 
 from kvql_server.engines.columns.growing import Array, Growing
-from kvql_server.request.context import Work
 from kvql_server.request.memory import weight
+from kvql_server.request.work import Work
 from kvql_server.sql.expressions.library.ordering import group_key
 from kvql_server.sql.vectors.base import Constant
 from kvql_server.sql.vectors.dictionary import NULL, STEP, TRUTH, Dictionary, Translation

@@ -15,7 +15,7 @@ from kvql.language.dialects import Dialect
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type, sql_types, to_micros, type_of
 from kvql.values.json_text import JSON_NULL
-from kvql_server.request.context import Work
+from kvql_server.request.work import Work
 from kvql_server.sql.expressions import Builder, Item, branches, comparands, doubts, values
 from kvql_server.sql.expressions.constants import Known
 from kvql_server.sql.expressions.items import HAS_ELSE, HAS_OPERAND, NEGATED, OR_FIELD

@@ -23,7 +23,7 @@ from kvql_server.engines.columns.pieces import NO_PIECE, NUMBER, Lines, inside, 
 from kvql_server.engines.columns.segments import Segment
 from kvql_server.engines.columns.stored_frame import StoredFrame
 from kvql_server.engines.row_layouts import Conversion
-from kvql_server.request.context import Work
+from kvql_server.request.work import Work
 from kvql_server.sql.vectors import decoding
 from kvql_server.sql.vectors.base import Constant, Vector
 from kvql_server.sql.vectors.concatenation import GrowingVector, leader, recoded

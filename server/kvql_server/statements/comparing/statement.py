@@ -16,8 +16,9 @@ from kvql.values.differences import Difference
 from kvql_server.collections.heads import Head, summary
 from kvql_server.engines.base import Compacted
 from kvql_server.model.rules import is_head
-from kvql_server.request.context import Call, Pages
+from kvql_server.request.context import Call
 from kvql_server.request.memory import Memory, weight
+from kvql_server.request.pages import Pages
 from kvql_server.sql.costing import count_steps
 from kvql_server.sql.expressions.traps import resembles_glob
 from kvql_server.sql.history import as_of

@@ -6,6 +6,7 @@ from typing import Any, Final
 
 from kvql.changes import of_table
 from kvql.protocol.codec import decode_values
+from kvql.support.stepping import step
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json, sum_in
 from kvql_server.catalog.auth import READ, WRITE
@@ -13,7 +14,6 @@ from kvql_server.catalog.records import Namespace
 from kvql_server.engines.base import Delete, Put
 from kvql_server.engines.errors import Unusual
 from kvql_server.model import rules
-from kvql_server.request.context import step
 from kvql_server.request.key_rule import allows_text
 from kvql_server.statements.keys import KEY_EXISTS, KEY_VALUE
 from kvql_server.statements.prepared.codegen import Code, need

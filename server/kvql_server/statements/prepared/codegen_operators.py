@@ -9,12 +9,12 @@ from functools import partial
 from operator import itemgetter
 from typing import Any, Final
 
+from kvql.support.stepping import step
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values.sql_types import named
 from kvql_server.catalog.records import PRIMARY_KEY, Index
 from kvql_server.engines.errors import Unusual
 from kvql_server.engines.index_entries import AFTER_NULL, PART, Search
-from kvql_server.request.context import step
 from kvql_server.request.memory import weight
 from kvql_server.sql.expressions.access_path import Path
 from kvql_server.sql.expressions.constants import EVERYWHERE

@@ -9,13 +9,13 @@ from typing import Any, Final
 
 from kvql.language.dialects import dialect_of
 from kvql.protocol.codec import decode_values
+from kvql.support.stepping import step
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog.records import NAMESPACE, ON_NULL, SEQUENCE, Field, Namespace, formula_in
 from kvql_server.engines.base import SYSTEM_NAMESPACE, WholeEntry
 from kvql_server.engines.errors import Unusual
 from kvql_server.engines.index_entries import Definition, entries_of, is_null
 from kvql_server.engines.index_entries import Search as IndexSearch
-from kvql_server.request.context import step
 from kvql_server.request.memory import weight
 from kvql_server.sql.costing import count_steps, steps_of
 from kvql_server.sql.expressions import Builder, Scope

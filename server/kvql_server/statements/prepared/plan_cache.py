@@ -23,7 +23,9 @@ from kvql_server.catalog.auth import Principal
 from kvql_server.engines import base
 from kvql_server.engines.base import SYSTEM_NAMESPACE
 from kvql_server.engines.errors import Unusual
-from kvql_server.request.context import Call, Lane, Work
+from kvql_server.request.context import Call
+from kvql_server.request.lane import Lane
+from kvql_server.request.work import Work
 from kvql_server.transaction import Transaction
 from kvql_server.transaction.direct import Opened, Reader, Relied, TooMany, state_of
 from kvql_server.transaction.reading import Reading

@@ -12,8 +12,9 @@ from kvql.result import Notice, Result, ResultColumn
 from kvql.support.records import NamedTuple
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog.records import Namespace
-from kvql_server.request.context import Call, Pages
+from kvql_server.request.context import Call
 from kvql_server.request.memory import weight
+from kvql_server.request.pages import Pages
 from kvql_server.sql import expressions
 from kvql_server.sql.costing import steps_of, total_steps
 from kvql_server.sql.expressions.execution import placed

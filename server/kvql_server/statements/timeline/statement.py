@@ -12,8 +12,9 @@ from kvql.result import Result
 from kvql.values import Json, from_micros
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Compacted
 from kvql_server.request import time_slices
-from kvql_server.request.context import Call, Pages
+from kvql_server.request.context import Call
 from kvql_server.request.origin import parts_of
+from kvql_server.request.pages import Pages
 from kvql_server.sql.costing import count_steps
 from kvql_server.sql.expressions.execution import placed
 from kvql_server.statements.read.history_columns import columns

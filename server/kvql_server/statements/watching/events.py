@@ -24,7 +24,8 @@ from kvql_server.engines.base import Change, Commit, Page, WholeEntry
 from kvql_server.engines.sizes import run_bytes
 from kvql_server.model.key_ranges import Keys, Reach
 from kvql_server.request import expiry, time_slices
-from kvql_server.request.context import Call, Work
+from kvql_server.request.context import Call
+from kvql_server.request.work import Work
 from kvql_server.sql import expressions
 from kvql_server.sql.expressions import Builder, Scope
 from kvql_server.sql.expressions.access_path import FULL, Path

@@ -29,8 +29,9 @@ from kvql_server.catalog.records import ColumnChange, Namespace
 from kvql_server.engines import base, peers
 from kvql_server.engines.base import Page, Snapshot
 from kvql_server.model.key_ranges import Reach
-from kvql_server.request.context import Call, Pages
+from kvql_server.request.context import Call
 from kvql_server.request.errors import engine_error
+from kvql_server.request.pages import Pages
 from kvql_server.sql.expressions.execution import placed
 from kvql_server.sql.reading import pairs
 from kvql_server.statements.watching import altered_rows, events, replicas, rights

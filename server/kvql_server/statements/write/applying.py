@@ -18,8 +18,9 @@ from kvql_server.catalog.records import Namespace
 from kvql_server.engines.base import Entry, Put, WholeEntry
 from kvql_server.engines.sizes import entries_bytes, run_bytes
 from kvql_server.request import lock_modes
-from kvql_server.request.context import PIECE_ROWS, Call
+from kvql_server.request.context import Call
 from kvql_server.request.key_rule import rule_of
+from kvql_server.request.work import PIECE_ROWS
 from kvql_server.sql.operators.batches import Batch
 from kvql_server.sql.planning.names import Pairs
 from kvql_server.statements.write.assignments import Assignments

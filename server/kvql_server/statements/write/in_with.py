@@ -19,7 +19,8 @@ from kvql_server.catalog.auth import WRITE
 from kvql_server.catalog.records import Field, Namespace
 from kvql_server.engines.base import members_storage
 from kvql_server.request.contents import command_of
-from kvql_server.request.context import Call, pages_of
+from kvql_server.request.context import Call
+from kvql_server.request.pages import pages_of
 from kvql_server.sql.costing import expressions_of
 from kvql_server.sql.expressions.decoding import nodes_with
 from kvql_server.sql.expressions.library import functions

@@ -22,9 +22,11 @@ from kvql.values import Json, literal, type_of
 from kvql_server.catalog.records import ALWAYS, ON_NULL, Field, Namespace
 from kvql_server.engines.sizes import run_bytes
 from kvql_server.model.rules import values_are_valid
-from kvql_server.request.context import PIECE_ROWS, Call, Pages, pages_of
+from kvql_server.request.context import Call
 from kvql_server.request.memory import Memory, Unwritten, weight
+from kvql_server.request.pages import Pages, pages_of
 from kvql_server.request.time_slices import aside
+from kvql_server.request.work import PIECE_ROWS
 from kvql_server.sql import expressions
 from kvql_server.sql.costing import costs, count_steps, expressions_of, uses
 from kvql_server.sql.expressions import Builder, Item, Scope

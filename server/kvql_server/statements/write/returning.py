@@ -11,8 +11,8 @@ from kvql.protocol.codec import encode_rows
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values.limits import LARGE_VALUE_BYTES_MAX
 from kvql_server.engines.base import Entry
-from kvql_server.request.context import PIECE_ROWS
 from kvql_server.request.memory import Memory, weight
+from kvql_server.request.work import PIECE_ROWS
 from kvql_server.sql.expressions import Item
 from kvql_server.sql.expressions.library.types import class_of
 from kvql_server.sql.expressions.runtime import ttl_of

@@ -23,9 +23,10 @@ from kvql_server.engines.errors import Unusual
 from kvql_server.engines.index_entries import Definition
 from kvql_server.model.key_ranges import Keys, denied, prefix_end
 from kvql_server.request import lock_modes
-from kvql_server.request.context import Call, Pages, pages_of
+from kvql_server.request.context import Call
 from kvql_server.request.errors import Restart
 from kvql_server.request.memory import Memory
+from kvql_server.request.pages import Pages, pages_of
 from kvql_server.sql.expressions.index_terms import part
 from kvql_server.sql.reading.row_keys import key_of
 from kvql_server.statements import formats

@@ -21,7 +21,7 @@ from kvql_server.catalog.users import Listed
 from kvql_server.engines import base
 from kvql_server.executor import Executor, Lane
 from kvql_server.frontends.shared import text
-from kvql_server.request.context import pages_of
+from kvql_server.request.pages import pages_of
 from kvql_server.system.clock import SystemClock
 from kvql_server.system.settings import Settings
 

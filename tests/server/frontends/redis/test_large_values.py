@@ -12,7 +12,7 @@ from kvql_server.catalog.auth import LOCAL
 from kvql_server.executor import Lane, Pages
 from kvql_server.frontends.redis.server import RedisServer
 from kvql_server.frontends.shared.listener import listen
-from kvql_server.request.context import pages_of
+from kvql_server.request.pages import pages_of
 
 import kvql
 from kvql.compiler import compile_statement

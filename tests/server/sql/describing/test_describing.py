@@ -8,13 +8,13 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from kvql_server.request.context import step
 from kvql_server.sql.describing import seen
 from kvql_server.statements.read.described import describe
 from kvql_server.transaction import Transaction
 
 from kvql import parser
 from kvql.errors import Error
+from kvql.support.stepping import step
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values.sql_types import named
 from tests.rights.people import add_user

@@ -8,8 +8,8 @@ from typing import Any
 from kvql_server.engines.columns import frame
 from kvql_server.engines.columns.frame import View, as_array
 from kvql_server.engines.columns.stored_frame import StoredFrame
-from kvql_server.request.context import Work
 from kvql_server.request.memory import Memory
+from kvql_server.request.work import Work
 from kvql_server.sql.expressions.trees import Slot
 from kvql_server.sql.operators import batches
 from kvql_server.sql.operators.base import Batches, Operator

@@ -27,8 +27,9 @@ from kvql_server.collections.sorted_sets import SortedSet
 from kvql_server.collections.streams import Stream
 from kvql_server.model import rules
 from kvql_server.model.statement_lines import ANY_MEMBERS, OWN_KEYS, read_line
-from kvql_server.request.context import Call, Pages, pages_of
+from kvql_server.request.context import Call
 from kvql_server.request.memory import Memory
+from kvql_server.request.pages import Pages, pages_of
 from kvql_server.sql.expressions.execution import placed
 from kvql_server.sql.planning.targets import EXPIRES_AT
 from kvql_server.sql.reading.explain import Stage, explained, with_totals

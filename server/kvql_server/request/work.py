@@ -1,0 +1,272 @@
+"""Track one running request: its deadline, its cancellation, its share of the CPU and the memory that it holds."""
+
+from __future__ import annotations
+
+import math
+import time
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from contextvars import copy_context
+from functools import partial
+from typing import TYPE_CHECKING, Any, Final, TypeVar
+
+from kvql import errors
+from kvql.errors import Error
+from kvql.protocol.codec import encode_rows
+from kvql.support.records import NamedTuple
+from kvql.v1 import kvql_pb2 as pb
+from kvql_server.system.accounts import Account, Held
+from kvql_server.system.settings import Settings
+from kvql_server.transaction import Transaction
+
+if TYPE_CHECKING:
+    from kvql_server.request.scheduler import Scheduler
+
+T = TypeVar("T")
+
+_DEFAULTS: Final = Settings()
+PIECE_ROWS: Final = 256
+SHORT_BYTES: Final = 1 << 20
+"""A request that takes more memory at once is not short."""
+SPILLING_S: Final = 600.0
+CHECK_S: Final = 0.5
+"""The time, in seconds, after which the rights of a user are checked again while rows are sent."""
+
+
+class Changed(NamedTuple):
+    """The progress of a statement with BATCHES."""
+
+    pairs: int
+    commits: int
+    percent: int
+    """How much of the namespace was read; 0 if this is unknown."""
+
+
+class Work:
+    """The deadline and progress of one running request.
+
+    ``revision`` is the number of the newest commit that the request has read or made. This commit must be durable
+    before any part of the result is sent.
+    """
+
+    __slots__ = (
+        "_deadline_s",
+        "_end_s",
+        "_is_new",
+        "begun_s",
+        "cancelled",
+        "computed_s",
+        "discarded",
+        "held",
+        "is_done",
+        "limit_s",
+        "on_cancel",
+        "on_commit",
+        "on_result",
+        "on_wait",
+        "page_limit_s",
+        "pairs_expected",
+        "pairs_read",
+        "reply_bytes_max",
+        "request",
+        "revision",
+        "scheduler",
+        "spilled",
+        "standby",
+        "user",
+        "waited_ms",
+        "why",
+    )  # fmt: skip
+
+    def __init__(self, limit_s: float, deadline_ms: int = 0) -> None:
+        self.begun_s = now_s = time.monotonic()
+        self._end_s = end_s = now_s + deadline_ms / 1000 if deadline_ms else math.inf
+        self._deadline_s = min(end_s, now_s + limit_s) if deadline_ms else now_s + limit_s
+        self._is_new = True
+        self.limit_s = limit_s
+        self.cancelled = False
+        self.discarded = False
+        """Whether the client does not need the remaining rows of the result."""
+        self.is_done = False
+        """Whether the statement has committed a write, and only its rows are not sent yet. Then it cannot be cancelled,
+        because the client could repeat the write."""
+        self.why: Error | None = None
+        self.on_cancel: Callable[[], None] | None = None
+        """A function that is called when the request is cancelled, to wake it if it waits. Signal handlers and other
+        threads may call it."""
+        self.on_commit: Callable[[Changed], None] | None = None
+        """A function that is called after each commit of a statement with BATCHES, unless it was the last one."""
+        self.on_result: Callable[[Transaction], Awaitable[None]] | None = None
+        """A function that gets the transaction of a statement that has run and commits nothing. A cursor learns from it
+        which rights its rows need."""
+        self.on_wait: Callable[[], bool] | None = None
+        """A function that is called when the request begins to wait for a lock. It returns False if the request
+        should wait only for firm locks."""
+        self.request: pb.Request | None = None
+        """The statement that is being carried out, or None if the request still waits. A request with a text can
+        contain several statements."""
+        self.waited_ms = 0
+        """For a repeated POP … WAIT, the part of its wait that has passed before it arrived."""
+        self.page_limit_s = 0.0
+        """For an export, the time that each page of pairs may take. Otherwise 0."""
+        self.revision = 0
+        self.reply_bytes_max: int | None = None
+        """The maximum size, in bytes, of a result that must fit into one message; otherwise None. Writes check it
+        before they commit."""
+        self.scheduler: Scheduler | None = None
+        """The scheduler that decides when a long request must let others run. None for short requests, and in a store
+        that only this program uses."""
+        self.standby: tuple[Scheduler, Account] | None = None
+        """The arguments of ``share`` for a short request, in case it turns out to be long."""
+        self.user = ""
+        """The user who sent the request. Each user has one thread, for work that would block other requests for
+        long."""
+        self.held: Held | None = None
+        """Counts the memory that the request holds for its user. None for short requests, and in a store without a
+        server."""
+        self.pairs_read = self.pairs_expected = self.spilled = 0
+        """For progress: the pairs that the last large scan has read and will read, and the bytes in temporary files."""
+        self.computed_s = 0.0
+        """The CPU time, in seconds, that the request has spent on rows so far. The module ``time_slices`` uses it to
+        decide how many rows to compute at a time."""
+
+    def share(self, scheduler: Scheduler, account: Account) -> None:
+        """Let the request share the server with others: let them run in between, and count its memory. Then call
+        ``free`` when the request has ended."""
+        self.scheduler, self.user, self.held = scheduler, account.user, Held(account)
+
+    def lengthen(self) -> None:
+        """Let other requests run from now on, because a request that looked short has met much data."""
+        if self.standby is not None:
+            self.share(*self.standby)
+            self.standby = None
+
+    def take(self, size: int) -> None:
+        """Count ``size`` more bytes that the request holds. Raises error 53400 if this exceeds the user's memory
+        limit."""
+        if size > SHORT_BYTES:
+            self.lengthen()
+        if self.held is not None:
+            self.held.take(size)
+
+    def check_room(self, size: int) -> None:
+        """Raise error 53400 unless the user has room for ``size`` more bytes, which the request holds for a moment."""
+        self.take(size)
+        if self.held is not None:
+            self.held.give_back(size)
+
+    def free(self) -> None:
+        """Stop counting the memory that the request held until now."""
+        if self.held is not None:
+            self.held.free()
+
+    async def turn(self) -> None:
+        """Let other requests run if this one has computed for a millisecond. Call this often. Raises error 57014 if
+        this request was cancelled, or if its deadline has passed."""
+        now_s = time.monotonic()
+        if self.cancelled or now_s > self._deadline_s:
+            self.check()
+        if self.scheduler is not None and not self.scheduler.goes_on(now_s):
+            is_new, self._is_new = self._is_new, False
+            await self.scheduler.wait(first=is_new)
+            self.check()
+
+    async def aside(self, function: Callable[..., T], *arguments: Any) -> T:
+        """Call ``function`` and return its result. On a server, a thread does this, so that other requests can run
+        meanwhile."""
+        if self.scheduler is None:
+            return function(*arguments)
+        return await self.scheduler.threads.run(self, partial(copy_context().run, function, *arguments))
+
+    def in_loop(self, function: Callable[..., T], *arguments: Any) -> T:
+        """Call a function that uses sessions or locks, from an expression that a thread may be computing."""
+        if self.scheduler is None:
+            return function(*arguments)
+        return self.scheduler.threads.in_loop(partial(function, *arguments))
+
+    async def pause(self) -> None:
+        """Let other requests run if this one has computed for a millisecond. Does not check whether it was
+        cancelled."""
+        if self.scheduler is not None:
+            await self.scheduler.pause()
+
+    async def pieces(self, rows: list[T], size: int = PIECE_ROWS) -> AsyncIterator[list[T]]:
+        """Split rows into pieces that take less than a millisecond to compute. Other requests can run between two
+        pieces."""
+        for at in range(0, len(rows), size):
+            await self.turn()
+            yield rows if len(rows) <= size else rows[at : at + size]
+
+    @property
+    def is_old(self) -> bool:
+        """Whether the request began so long ago that the rights of its user must be checked again."""
+        return time.monotonic() - self.begun_s > CHECK_S
+
+    @property
+    def yields(self) -> bool:
+        """Whether other requests may run before this one has ended."""
+        return self.scheduler is not None
+
+    def cancel(self, why: Error | None = None) -> None:
+        """Cancel the request: it ends with the error ``why``, or with error 57014. Signal handlers and other threads
+        may call this."""
+        self.why = why
+        self.cancelled = True
+        if self.on_cancel is not None:
+            self.on_cancel()
+
+    def forever(self) -> None:
+        """Remove the deadline of the request, so that it can run without a time limit."""
+        self._deadline_s = float("inf")
+
+    def renew(self, limit_s: float) -> None:
+        """Give the request ``limit_s`` more seconds from now on, but not more than its client allows."""
+        self._deadline_s = min(self._end_s, time.monotonic() + limit_s)
+
+    def begin_again(self) -> None:
+        """Restart the time limit of a huge statement, which runs again now that it has the lock on its table."""
+        self.renew(self._deadline_s - self.begun_s)
+
+    def prolong(self) -> None:
+        """Give a statement whose writes spill more time, unless somebody has chosen its limit."""
+        if self.limit_s == _DEFAULTS.statement_timeout_s:
+            self._deadline_s = max(self._deadline_s, min(self._end_s, self.begun_s + SPILLING_S))
+
+    def page_done(self) -> None:
+        """Start the timeout of an export again. Call this when a page of pairs was read or sent."""
+        if self.page_limit_s:
+            self.renew(self.page_limit_s)
+
+    def check(self) -> None:
+        """Raise error 57014 if the request was cancelled or its deadline has passed. Call it before each commit."""
+        if self.is_done:
+            return
+        if self.cancelled:
+            raise self.why or errors.cancelled()
+        if time.monotonic() > self._deadline_s:
+            raise errors.overdue()
+
+    @property
+    def left_s(self) -> float | None:
+        """The number of seconds until the deadline of the request; None if it has no deadline."""
+        return None if self._deadline_s == float("inf") else max(0.0, self._deadline_s - time.monotonic())
+
+    def check_reply(self, rows: Sequence[tuple[Any, ...]], before: int = 0) -> int:
+        """Add the size of the encoded rows, in bytes, to ``before``, and return the sum. Raises error 54001 if the
+        whole result would not fit into one message.
+
+        Call this before the commit, so that a write whose answer cannot be sent changes nothing.
+        """
+        if self.reply_bytes_max is None or not rows:
+            return before
+        size = before + int(encode_rows(rows, len(rows[0])).ByteSize())
+        if size > self.reply_bytes_max:
+            raise errors.error(
+                errors.TOO_COMPLEX,
+                "the answer does not fit into one message",
+                hint="nothing was written; use Session, or return fewer rows",
+            )
+        return size
+
+    def saw(self, revision: int) -> None:
+        if revision > self.revision:
+            self.revision = revision
