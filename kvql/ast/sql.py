@@ -4,11 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from operator import is_
-from typing import Any, TypeAlias, TypeGuard
+from typing import TYPE_CHECKING, Any, TypeAlias, TypeGuard
 
 from kvql.ast.administration import FieldDef, Option
 from kvql.ast.expressions import Call, Column, Each, Expression, Field, Index, Name, Operand, Window
 from kvql.node import Node, applied, changed, node, with_parts
+
+if TYPE_CHECKING:
+    from kvql.ast.transactions import ShowDiff, ShowHistory
 
 
 @node
@@ -223,6 +226,14 @@ class Summary(Node):
     select: Select
 
 
+@node
+class Report(Node):
+    """The rows of SHOW DIFF or SHOW HISTORY where a query is expected, as in ``FROM (SHOW DIFF REVISION 8) AS d``. The
+    query in the parentheses is a ``Select`` of ``*`` with this source."""
+
+    statement: ShowDiff | ShowHistory
+
+
 FromItem: TypeAlias = Source | Sampled | Derived | TableFunction | File | Joined
 
 
@@ -284,7 +295,7 @@ class Select(Node):
 
     items: tuple[Item, ...]
     distinct: bool = False
-    source: FromItem | Values | Combined | Summary | None = None
+    source: FromItem | Values | Combined | Summary | Report | None = None
     where: Expression | None = None
     group_by: tuple[Expression, ...] = ()
     group_all: bool = False

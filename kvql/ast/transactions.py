@@ -100,7 +100,8 @@ class DiffState(Node):
 
 @node
 class ShowDiff(Node):
-    """The statement SHOW DIFF. It has either an ``old_state``, or the commit ``first``."""
+    """The statement SHOW DIFF. It compares either an ``old_state`` with another state, or the states around the commits
+    that ``first``, ``last`` and ``where`` select, or those around the current ``transaction``."""
 
     old_state: DiffState | None = None
     new_state: DiffState | None = None
@@ -108,6 +109,9 @@ class ShowDiff(Node):
     limit: Operand | None = None
     first: Operand | None = None
     last: Operand | None = None
+    where: Expression | None = None
+    verbose: bool = False
+    transaction: bool = False
 
 
 @node
@@ -121,9 +125,10 @@ class Counter(Node):
 @node
 class RestoreRevision(Node):
     """The statement RESTORE REVISION, which undoes the commit ``first``, or those from ``first`` to ``last``.
-    ``on_conflict`` is ``NOTHING``, ``UPDATE``, ``KEEP LATER``, ``MERGE`` or None."""
+    Without ``first``, it undoes all commits that satisfy ``where``. ``on_conflict`` is ``NOTHING``, ``UPDATE``,
+    ``KEEP LATER``, ``MERGE`` or None."""
 
-    first: Operand
+    first: Operand | None = None
     last: Operand | None = None
     on_conflict: str | None = None
     comment: Operand | None = None

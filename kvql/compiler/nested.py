@@ -23,6 +23,8 @@ ACROSS_OBJECTS: Final = 6
 """The same for a path with ``.*``."""
 WITH_MEMBERS: Final = 5
 """The same for PUSH, POP and MEMBERS OF."""
+WITH_REPORTS: Final = 7
+"""The same for SHOW DIFF or SHOW HISTORY after FROM, and for all else that ``kvql.proto`` marks as language 7."""
 
 
 class Waiting(NamedTuple):
@@ -50,6 +52,8 @@ class Nested:
         """Whether a path has ``.*``."""
         self.has_members = False
         """Whether the statement has MEMBERS OF."""
+        self.has_reports = False
+        """Whether the statement has SHOW DIFF or SHOW HISTORY in the place of a query."""
         self.resolves = False
         """Whether the statement names an enum or the temporary schema."""
         self.in_public: set[str] = set()

@@ -161,6 +161,8 @@ def _parts(statement: ast.Statement, dialect: Dialect) -> Iterator[ast.Expressio
             yield from grouping_sets(statement.group_by)[0]
             yield from filter(None, [statement.having])
             yield from (order.expression for order in statement.order_by)
+            if isinstance(statement.source, ast.Report):
+                yield from _parts(statement.source.statement, dialect)
             yield from _of_sources(statement.source)
             yield from statement.distinct_on
             yield from filter(None, [statement.qualify])
@@ -176,6 +178,7 @@ def _parts(statement: ast.Statement, dialect: Dialect) -> Iterator[ast.Expressio
             yield from (
                 _moment(state.as_of) for state in (statement.old_state, statement.new_state) if state and state.as_of
             )
+            yield from filter(None, [statement.where])
         case ast.RestoreRevision(where=where):
             yield from filter(None, [where])
         case ast.Assert(condition=value) | ast.Let(value=value):

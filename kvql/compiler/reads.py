@@ -6,7 +6,7 @@ from typing import Final
 
 from kvql import ast, errors
 from kvql.compiler.expressions import PLACE, compile_expression
-from kvql.compiler.nested import ACROSS_OBJECTS, LANGUAGE, NEWEST, WITH_MEMBERS, WITH_PATHS
+from kvql.compiler.nested import ACROSS_OBJECTS, LANGUAGE, NEWEST, WITH_MEMBERS, WITH_PATHS, WITH_REPORTS
 from kvql.compiler.operands import AGGREGATES, name_of, projections, table_of
 from kvql.compiler.parameters import Parameters, encodable, number_of, text_of, value_of
 from kvql.compiler.rewrites import grouping_sets, without_named_windows
@@ -61,6 +61,8 @@ def select(statement: ast.Select, bound: Parameters) -> pb.SelectCommand:
             if join.alias is not None:
                 joined.alias = name_of(join.alias)
             compile_expression(join.condition, bound, joined.condition)
+    elif isinstance(source, ast.Report):
+        _report(source.statement, bound, out.sources.add(kind=pb.Source.REPORT))
     else:
         compile_sources(source, bound, out.sources)
     for expression in statement.distinct_on:
@@ -80,6 +82,15 @@ def select(statement: ast.Select, bound: Parameters) -> pb.SelectCommand:
         bound.nested.locks_rows = True
         out.locks.append(_row_lock(lock))
     return out
+
+
+def _report(statement: ast.ShowDiff | ast.ShowHistory, bound: Parameters, into: pb.Source) -> None:
+    bound.nested.is_newest = True
+    bound.nested.has_reports = True
+    if isinstance(statement, ast.ShowDiff):
+        into.show_diff.CopyFrom(diff(statement, bound).show_diff)
+    else:
+        into.show_history.CopyFrom(history(statement, bound).show_history)
 
 
 def _row_lock(lock: ast.RowLock) -> pb.RowLock:
@@ -125,6 +136,8 @@ def add_queries(request: pb.Request, bound: Parameters) -> None:
         request.language = max(request.language, ACROSS_OBJECTS if nested.crosses_objects else WITH_PATHS)
     if nested.has_members:
         request.language = max(request.language, WITH_MEMBERS)
+    if nested.has_reports:
+        request.language = max(request.language, WITH_REPORTS)
     if nested.is_newest or nested.writes or nested.has_paths or nested.has_members:
         request.language = max(request.language, NEWEST)
         request.inputs.extend([one.message for one in nested.inputs])
@@ -193,7 +206,7 @@ def history(statement: ast.ShowHistory, bound: Parameters) -> pb.Request:
 
 
 def diff(statement: ast.ShowDiff, bound: Parameters) -> pb.Request:
-    out = pb.ShowDiffCommand()
+    out = pb.ShowDiffCommand(verbose=statement.verbose, transaction=statement.transaction)
     for state, into in ((statement.old_state, out.old_state), (statement.new_state, out.new_state)):
         if state is not None:
             into.namespace = table_of(state.namespace, bound)
@@ -203,11 +216,14 @@ def diff(statement: ast.ShowDiff, bound: Parameters) -> pb.Request:
         out.first = number_of(statement.first, bound, "a revision")
     if statement.last is not None:
         out.last = number_of(statement.last, bound, "a revision")
+    if statement.where is not None:
+        compile_expression(statement.where, bound, out.where)
     if statement.pattern is not None:
         out.pattern = text_of(statement.pattern, bound, "a pattern")
     if statement.limit is not None:
         out.limit = number_of(statement.limit, bound, "LIMIT")
-    return pb.Request(show_diff=out, language=6)
+    is_new = statement.verbose or statement.transaction or statement.where is not None
+    return pb.Request(show_diff=out, language=WITH_REPORTS if is_new else 6)
 
 
 def watch(statement: ast.Watch, bound: Parameters) -> pb.Request:

@@ -13,7 +13,7 @@ from kvql.node import found
 from kvql.support.records import NamedTuple
 from kvql.v1 import kvql_pb2 as pb
 
-From = ast.FromItem | ast.Values | ast.Combined | ast.Summary
+From = ast.FromItem | ast.Values | ast.Combined | ast.Summary | ast.Report
 _KINDS: Final[dict[str, Any]] = {**dict(pb.Source.Kind.items()), "CROSS": pb.Source.INNER, ",": pb.Source.INNER}
 
 
@@ -61,6 +61,8 @@ def parts_of(source: From | None) -> Iterator[Part]:
             yield Part(pb.Source.INPUT, alias=source.alias, columns=source.columns, file=source)
         case ast.Summary():
             yield Part(pb.Source.SUMMARY, select=source.select)
+        case ast.Report():
+            yield Part(pb.Source.REPORT)
         case ast.Values(rows=rows):
             for row in rows:
                 if len(row) != len(rows[0]):

@@ -271,6 +271,23 @@ def _as_of(node: ast.AsOf) -> Any:
     return node
 
 
+def _undo(node: ast.RestoreRevision) -> Any:
+    if node.first is None and (node.where is None or node.last is not None):
+        raise TypeError("RestoreRevision needs a first revision, unless it has a condition and no last revision")
+    return node
+
+
+def _diff(node: ast.ShowDiff) -> Any:
+    has_commits = node.first is not None or node.where is not None
+    if node.where is not None and node.old_state is not None:
+        raise TypeError("ShowDiff.where selects commits, and can't be combined with old_state")
+    if node.transaction and (has_commits or node.old_state is not None):
+        raise TypeError("ShowDiff.transaction can't be combined with states or commits")
+    if node.where is not None and node.first is None and node.last is not None:
+        raise TypeError("ShowDiff.last needs a first revision")
+    return node
+
+
 def _values(node: ast.Values | ast.Insert) -> Any:
     if not all(node.rows):
         raise TypeError(f"each of {type(node).__name__}.rows needs at least one value")
@@ -325,6 +342,8 @@ _RULES: Final[dict[type, Callable[[Any], Any]]] = {
     ast.OnConflict: _on_conflict,
     ast.Param: _param,
     ast.AsOf: _as_of,
+    ast.RestoreRevision: _undo,
+    ast.ShowDiff: _diff,
     ast.Values: _values,
     ast.Insert: _values,
     ast.Joined: _joined,

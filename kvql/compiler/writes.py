@@ -219,7 +219,10 @@ def restore(statement: ast.Restore, bound: Parameters) -> pb.Request:
 def restore_revision(statement: ast.RestoreRevision, bound: Parameters) -> pb.Request:
     request = pb.Request(language=3)
     command = request.restore_revision
-    command.first = _revision_of(statement.first, bound)
+    if statement.first is None:
+        command.whole_history = True
+    else:
+        command.first = _revision_of(statement.first, bound)
     if statement.last is not None:
         command.last = _revision_of(statement.last, bound)
     if statement.where is not None:
@@ -232,7 +235,9 @@ def restore_revision(statement: ast.RestoreRevision, bound: Parameters) -> pb.Re
         command.on_conflict = command.MERGE
     elif statement.on_conflict:
         command.on_conflict = command.DO_NOTHING if statement.on_conflict == "NOTHING" else command.DO_UPDATE
-    if command.on_conflict == command.MERGE:
+    if command.whole_history:
+        request.language = 7
+    elif command.on_conflict == command.MERGE:
         request.language = 5
     elif statement.where is not None or command.counters or command.on_conflict == command.KEEP_LATER:
         request.language = 4  # an older server would undo all commits of the range

@@ -68,6 +68,7 @@ _PLACES: Final[dict[type, str]] = {
     ast.Push: "PUSH",
     ast.AsOf: "AS OF",
     ast.ShowHistory: "SHOW HISTORY",
+    ast.ShowDiff: "SHOW DIFF",
     ast.RestoreRevision: "RESTORE REVISION",
     ast.CreateIndex: "the condition of an index",
     ast.Option: "a setting",

@@ -40,6 +40,10 @@ def _body(node: ast.Select) -> str:
         return f"DESCRIBE {_file(node.source)}"
     if isinstance(node.source, ast.Summary):
         return f"SUMMARIZE {select(node.source.select)}"
+    if isinstance(node.source, ast.Report):
+        from kvql.printer.statements import statement
+
+        return statement(node.source.statement)
     windows = ", ".join(f"{name(w.name.text)} AS {window(w.window)}" for w in node.windows)
     parts = [
         "SELECT DISTINCT" if node.distinct else "SELECT",

@@ -115,8 +115,17 @@ def _comment(node: Operand | None) -> str:
     return "" if node is None else f" COMMENT {operand(node)}"
 
 
+def _revisions(node: ast.ShowDiff | ast.RestoreRevision) -> str:
+    """Return the clauses that select commits, from REVISION to WHERE."""
+    return (_clause("REVISION", node.first) or " REVISION") + _clause("TO", node.last) + _clause("WHERE", node.where)
+
+
 def _show_diff(node: ast.ShowDiff) -> str:
-    text = "SHOW DIFF" + _clause("REVISION", node.first) + _clause("TO", node.last)
+    text = "SHOW DIFF VERBOSE" if node.verbose else "SHOW DIFF"
+    if node.transaction:
+        text += " TRANSACTION"
+    elif node.old_state is None:
+        text += _revisions(node)
     for keyword, state in (("FROM", node.old_state), ("TO", node.new_state)):
         if state is not None:
             text += _clause(keyword, state.namespace)
@@ -218,7 +227,7 @@ def _scope(node: ast.Update | ast.Delete, keyword: str) -> str:
 
 
 def _undo(node: ast.RestoreRevision) -> str:
-    text = f"RESTORE{_clause('REVISION', node.first)}{_clause('TO', node.last)}{_clause('WHERE', node.where)}"
+    text = f"RESTORE{_revisions(node)}"
     if node.counters:
         columns = [f"{name(one.namespace.text)}.{name(one.column.text)}" for one in node.counters]
         text += f" COUNTERS ({', '.join(columns)})"

@@ -579,6 +579,7 @@ class Tokens(_message.Message):
           language_4   understand requests with Request.language = 4
           language_5   understand requests with Request.language = 5
           language_6   understand requests with Request.language = 6
+          language_7   understand requests with Request.language = 7
           all_active   all servers of the store work; a client with several addresses should choose one at random
         """
 
@@ -846,7 +847,7 @@ class Request(_message.Message):
     language: _builtins.int
     """2 if the request uses a field or an Op that is marked "language 2". Older servers ignore unknown fields, so send such
     a request only if Tokens.features has language_2. A server refuses a higher number than it knows with 0A000.
-    The same holds for 3, 4 and 5.
+    The same holds for the higher numbers.
     """
     postgres: _builtins.bool
     """Language 3. Follow PostgreSQL's rules where KVQL's differ. In a text, names without quotes are read in lower case."""
@@ -2111,6 +2112,8 @@ class Source(_message.Message):
         """language 3: TABLESAMPLE of the NAMESPACE before it. `expressions` has the percentage, and the seed"""
         MEMBERS: Source._Kind.ValueType  # 18
         """language 5: MEMBERS OF `name`"""
+        REPORT: Source._Kind.ValueType  # 19
+        """language 7: the rows of `show_diff` or `show_history`"""
 
     class Kind(_Kind, metaclass=_KindEnumTypeWrapper): ...
     UNSPECIFIED: Source.Kind.ValueType  # 0
@@ -2145,6 +2148,8 @@ class Source(_message.Message):
     """language 3: TABLESAMPLE of the NAMESPACE before it. `expressions` has the percentage, and the seed"""
     MEMBERS: Source.Kind.ValueType  # 18
     """language 5: MEMBERS OF `name`"""
+    REPORT: Source.Kind.ValueType  # 19
+    """language 7: the rows of `show_diff` or `show_history`"""
 
     KIND_FIELD_NUMBER: _builtins.int
     NAME_FIELD_NUMBER: _builtins.int
@@ -2155,6 +2160,8 @@ class Source(_message.Message):
     WIDTH_FIELD_NUMBER: _builtins.int
     OPTION_FIELD_NUMBER: _builtins.int
     DEFINITIONS_FIELD_NUMBER: _builtins.int
+    SHOW_DIFF_FIELD_NUMBER: _builtins.int
+    SHOW_HISTORY_FIELD_NUMBER: _builtins.int
     kind: Global___Source.Kind.ValueType
     name: _builtins.str
     query: _builtins.int
@@ -2175,6 +2182,12 @@ class Source(_message.Message):
     def definitions(self) -> _containers.RepeatedCompositeFieldContainer[Global___FieldDefinition]:
         """Language 3. For a function: the types of `columns`, as in AS t (sku text)."""
 
+    @_builtins.property
+    def show_diff(self) -> Global___ShowDiffCommand:
+        """Language 7. A REPORT has one of these two. For PART_STEP, their expressions take the place of `expressions`."""
+
+    @_builtins.property
+    def show_history(self) -> Global___ShowHistoryCommand: ...
     def __init__(
         self,
         *,
@@ -2187,10 +2200,12 @@ class Source(_message.Message):
         width: _builtins.int = ...,
         option: _builtins.bool = ...,
         definitions: _abc.Iterable[Global___FieldDefinition] | None = ...,
+        show_diff: Global___ShowDiffCommand | None = ...,
+        show_history: Global___ShowHistoryCommand | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["show_diff", b"show_diff", "show_history", b"show_history"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["alias", b"alias", "columns", b"columns", "definitions", b"definitions", "expressions", b"expressions", "kind", b"kind", "name", b"name", "option", b"option", "query", b"query", "width", b"width"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["alias", b"alias", "columns", b"columns", "definitions", b"definitions", "expressions", b"expressions", "kind", b"kind", "name", b"name", "option", b"option", "query", b"query", "show_diff", b"show_diff", "show_history", b"show_history", "width", b"width"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -2789,10 +2804,13 @@ class RestoreRevisionCommand(_message.Message):
     ON_CONFLICT_FIELD_NUMBER: _builtins.int
     WHERE_FIELD_NUMBER: _builtins.int
     COUNTERS_FIELD_NUMBER: _builtins.int
+    WHOLE_HISTORY_FIELD_NUMBER: _builtins.int
     first: _builtins.int
     last: _builtins.int
     """The last commit to undo. The default is `first`."""
     on_conflict: Global___RestoreRevisionCommand.OnConflict.ValueType
+    whole_history: _builtins.bool
+    """Language 7. In place of `first` and `last`: search the whole history for the commits that satisfy `where`."""
     @_builtins.property
     def where(self) -> Global___Expression:
         """Language 4. Undo only the commits that satisfy this condition, which is that of ShowHistoryCommand."""
@@ -2809,10 +2827,11 @@ class RestoreRevisionCommand(_message.Message):
         on_conflict: Global___RestoreRevisionCommand.OnConflict.ValueType = ...,
         where: Global___Expression | None = ...,
         counters: _abc.Iterable[Global___RestoreRevisionCommand.Counter] | None = ...,
+        whole_history: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_last", b"_last", "last", b"last", "where", b"where"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_last", b"_last", "counters", b"counters", "first", b"first", "last", b"last", "on_conflict", b"on_conflict", "where", b"where"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_last", b"_last", "counters", b"counters", "first", b"first", "last", b"last", "on_conflict", b"on_conflict", "where", b"where", "whole_history", b"whole_history"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__last: _TypeAlias = _typing.Literal["last"]  # noqa: Y015
     _WhichOneofArgType__last: _TypeAlias = _typing.Literal["_last", b"_last"]  # noqa: Y015
@@ -2957,16 +2976,29 @@ class ShowDiffCommand(_message.Message):
     LIMIT_FIELD_NUMBER: _builtins.int
     FIRST_FIELD_NUMBER: _builtins.int
     LAST_FIELD_NUMBER: _builtins.int
+    WHERE_FIELD_NUMBER: _builtins.int
+    VERBOSE_FIELD_NUMBER: _builtins.int
+    TRANSACTION_FIELD_NUMBER: _builtins.int
     pattern: _builtins.str
     limit: _builtins.int
     first: _builtins.int
     """In place of the states: compare all namespaces before the commit `first` and after `last`, whose default is `first`."""
     last: _builtins.int
+    verbose: _builtins.bool
+    """Language 7. Add rows for changed expiry times and definitions."""
+    transaction: _builtins.bool
+    """Language 7. In place of the states: show the uncommitted changes of the current transaction."""
     @_builtins.property
     def old_state(self) -> Global___ShowDiffCommand.State: ...
     @_builtins.property
     def new_state(self) -> Global___ShowDiffCommand.State:
         """Its default namespace is that of `old_state`."""
+
+    @_builtins.property
+    def where(self) -> Global___Expression:
+        """Language 7. Show only the changes of the commits that satisfy this condition, which is that of ShowHistoryCommand.
+        Without `first`, search the whole history for them.
+        """
 
     def __init__(
         self,
@@ -2977,10 +3009,13 @@ class ShowDiffCommand(_message.Message):
         limit: _builtins.int | None = ...,
         first: _builtins.int | None = ...,
         last: _builtins.int | None = ...,
+        where: Global___Expression | None = ...,
+        verbose: _builtins.bool = ...,
+        transaction: _builtins.bool = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["_first", b"_first", "_last", b"_last", "_limit", b"_limit", "_pattern", b"_pattern", "first", b"first", "last", b"last", "limit", b"limit", "new_state", b"new_state", "old_state", b"old_state", "pattern", b"pattern"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_first", b"_first", "_last", b"_last", "_limit", b"_limit", "_pattern", b"_pattern", "first", b"first", "last", b"last", "limit", b"limit", "new_state", b"new_state", "old_state", b"old_state", "pattern", b"pattern", "where", b"where"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_first", b"_first", "_last", b"_last", "_limit", b"_limit", "_pattern", b"_pattern", "first", b"first", "last", b"last", "limit", b"limit", "new_state", b"new_state", "old_state", b"old_state", "pattern", b"pattern"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_first", b"_first", "_last", b"_last", "_limit", b"_limit", "_pattern", b"_pattern", "first", b"first", "last", b"last", "limit", b"limit", "new_state", b"new_state", "old_state", b"old_state", "pattern", b"pattern", "transaction", b"transaction", "verbose", b"verbose", "where", b"where"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__first: _TypeAlias = _typing.Literal["first"]  # noqa: Y015
     _WhichOneofArgType__first: _TypeAlias = _typing.Literal["_first", b"_first"]  # noqa: Y015

@@ -136,7 +136,7 @@ _Limit = Expression | tuple[Expression] | None
 """The number of rows. For WITH TIES, it is in a tuple."""
 
 
-def _all_of(source: FromItem | ast.Values | ast.Combined | ast.Summary, span: Span | None) -> Select:
+def _all_of(source: FromItem | ast.Values | ast.Combined | ast.Summary | ast.Report, span: Span | None) -> Select:
     items = (_item(Star(span=span), None, span),)
     return _select(items, False, source, None, (), False, None, (), None, None, (), (), None, None, False, (), span)
 
@@ -196,6 +196,10 @@ def summarize(query: Select | Name | ast.File, *, span: Span) -> Select:
     if not isinstance(query, Select):
         query = _all_of(table_or_file(query, None, span=span) if isinstance(query, Name) else query, query.span)
     return _all_of(ast.Summary(query, span=span), span)
+
+
+def report(statement: ast.ShowDiff | ast.ShowHistory, *, span: Span) -> Select:
+    return _all_of(ast.Report(changed(statement, span=span), span=span), span)
 
 
 def limited(query: Select, limits: _Limits, *, span: Span) -> Select:

@@ -55,6 +55,7 @@ FEATURES: Final = (
     "language_4",
     "language_5",
     "language_6",
+    "language_7",
 )
 """Names of abilities, by which clients recognize older servers. ``Tokens.features`` in ``kvql.proto`` explains them."""
 ISSUER: Final = "kvql"

@@ -51,7 +51,7 @@ if TYPE_CHECKING:
     from kvql_server.statements.prepared.plan_cache import PlanCache
 
 _ROLLBACK: Final = pb.TransactionCommand.ROLLBACK
-LANGUAGE: Final = 6
+LANGUAGE: Final = 7
 """The highest ``Request.language`` that the server understands."""
 
 

@@ -220,7 +220,7 @@ class Decompiler:
             ast.Counter(self._table(one.namespace), style.name(one.column)) for one in style.some(command.counters)
         ]
         return ast.RestoreRevision(
-            ast.Literal(command.first),  # revisions are no values
+            None if command.whole_history else ast.Literal(command.first),  # revisions are no values
             ast.Literal(command.last) if command.HasField("last") else None,
             _ON_CONFLICT.get(command.on_conflict),
             where=self.tree(command.where),
