@@ -3057,6 +3057,10 @@ class TransactionCommand(_message.Message):
         """
         RELEASE: TransactionCommand._Action.ValueType  # 6
         """Remove the savepoint and later ones, and keep the changes."""
+        PREVIEW: TransactionCommand._Action.ValueType  # 7
+        """Make the open transaction a preview, which can only be rolled back. From now on, COMMIT fails and leaves the
+        transaction open. So does a statement whose effect would outlast the rollback, apart from taking sequence numbers.
+        """
 
     class Action(_Action, metaclass=_ActionEnumTypeWrapper): ...
     UNSPECIFIED: TransactionCommand.Action.ValueType  # 0
@@ -3070,6 +3074,10 @@ class TransactionCommand(_message.Message):
     """
     RELEASE: TransactionCommand.Action.ValueType  # 6
     """Remove the savepoint and later ones, and keep the changes."""
+    PREVIEW: TransactionCommand.Action.ValueType  # 7
+    """Make the open transaction a preview, which can only be rolled back. From now on, COMMIT fails and leaves the
+    transaction open. So does a statement whose effect would outlast the rollback, apart from taking sequence numbers.
+    """
 
     ACTION_FIELD_NUMBER: _builtins.int
     READ_ONLY_FIELD_NUMBER: _builtins.int

@@ -27,6 +27,7 @@ from contextlib import AbstractAsyncContextManager, AbstractContextManager, null
 from copy import copy
 from typing import TYPE_CHECKING, Any
 
+from kvql import errors
 from kvql.result import Notice
 from kvql_server.engines import base
 from kvql_server.engines.base import Conflict, Duplicate, Engine, Entry, Guard, Order, Page, Put
@@ -74,6 +75,7 @@ class Transaction:
         "guards",
         "idempotency_key",
         "is_block",
+        "is_preview",
         "last_used_s",
         "names",
         "on_abandon",
@@ -98,6 +100,8 @@ class Transaction:
         self.user = user
         self.time = self.snapshots.time
         self.is_block = is_block
+        self.is_preview = False
+        """Whether the client has asked that nothing in this transaction may have a lasting effect."""
         self.idempotency_key = b""
         self.last_used_s = 0.0
         self.failed = False
@@ -113,6 +117,12 @@ class Transaction:
 
             self._indexes = IndexUse(self.reading)
         return self._indexes
+
+    def refuse_in_preview(self, action: str) -> None:
+        """Raise 25001 if this is a preview. Call this before an action that a rollback can't take back."""
+        if self.is_preview:
+            message = f"{action} cannot run in a preview, because it cannot be rolled back"
+            raise errors.error(errors.ACTIVE_TRANSACTION, message)
 
     def newest(self) -> Transaction:
         """Return a transaction that reads the newest commits. The caller must close it."""

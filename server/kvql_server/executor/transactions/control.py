@@ -71,6 +71,8 @@ async def _act(call: Call) -> Result:
         return await _begin(call, command)
     if command.action == pb.TransactionCommand.COMMIT:
         return await _commit(call)
+    if command.action == pb.TransactionCommand.PREVIEW:
+        return _start_preview(call.lane.transaction)
     if command.action == pb.TransactionCommand.ROLLBACK:
         transaction = call.lane.transaction
         if transaction is not None and transaction.is_large:
@@ -79,6 +81,13 @@ async def _act(call: Call) -> Result:
         call.lane.rollback()
         return Result(notices=[] if transaction is not None else [NONE_OPEN])
     raise errors.error(errors.INVALID, "unknown transaction command")
+
+
+def _start_preview(transaction: Transaction | None) -> Result:
+    if transaction is None:
+        raise errors.error(errors.NO_TRANSACTION, "a preview needs an open transaction", hint="start one with BEGIN")
+    transaction.is_preview = True
+    return Result(revision=transaction.revision)
 
 
 async def _begin(call: Call, command: pb.TransactionCommand) -> Result:
@@ -165,6 +174,9 @@ async def _commit(call: Call) -> Result:
         return Result(notices=[NONE_OPEN]) if key is None else await _commit_again(call, key)
     if transaction.failed:
         raise aborted(transaction)
+    if transaction.is_preview:
+        # Clients know that this error leaves the transaction open. Otherwise, their next statement would commit.
+        raise errors.error(errors.TRANSACTION_ABORTED, "a preview cannot be committed", hint="end it with ROLLBACK")
     call.work.check()
     # remove expired pairs in small steps now; otherwise, the commit would remove all of them at once
     if transaction.guards.has_ranges:

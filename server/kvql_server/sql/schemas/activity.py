@@ -121,6 +121,7 @@ def _statements(schema: Schema) -> Rows:
 def reset_statements(call: Call, schema: Schema) -> str:
     if not schema.subject.is_admin:
         raise errors.error(errors.PERMISSION_DENIED, "permission denied for function pg_stat_statements_reset")
+    _refuse_in_preview(call, "pg_stat_statements_reset")
     if (totals := call.sessions.figures.totals) is not None:
         totals.clear()
     return ""
@@ -198,7 +199,13 @@ def blocking(call: Call, schema: Schema, number: int) -> Json:
     return Json.dump([] if session is None else call.sessions.blocking(session))
 
 
+def _refuse_in_preview(call: Call, function: str) -> None:
+    if call.lane.transaction is not None:
+        call.lane.transaction.refuse_in_preview(function)
+
+
 def cancel(call: Call, schema: Schema, number: int) -> bool:
+    _refuse_in_preview(call, "pg_cancel_backend")
     if (session := _numbered(schema, number)) is not None:
         audit.event("cancel", "ok", actor=call.principal.name, what=str(number))
         session.cancel()
@@ -206,6 +213,7 @@ def cancel(call: Call, schema: Schema, number: int) -> bool:
 
 
 def terminate(call: Call, schema: Schema, number: int) -> bool:
+    _refuse_in_preview(call, "pg_terminate_backend")
     if (session := _numbered(schema, number)) is not None:
         audit.event("cancel", "ok", actor=call.principal.name, what=str(number))
         session.end(errors.error(errors.SHUTTING_DOWN, "terminating connection due to administrator command"))

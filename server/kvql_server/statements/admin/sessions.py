@@ -74,6 +74,7 @@ def _seconds(seconds: float) -> timedelta:
 async def cancel(transaction: Transaction, call: Call) -> Result:
     """Carry out ``CANCEL s``. Raise 42704 if there is no such session, or if it is another user's and the caller is no
     administrator."""
+    transaction.refuse_in_preview("CANCEL")
     name = call.request.cancel.session
     is_seen = await _seen(transaction, call)
     found = next((session for session in call.sessions if str(session.number or "") == name), None)

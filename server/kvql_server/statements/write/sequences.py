@@ -216,6 +216,8 @@ class Numbers:
 
     def set(self, name: str, number: int, *, is_called: bool) -> None:
         counter = self._loaded(name)
+        if counter.is_apart:  # a sequence that this transaction has created is rolled back with it
+            self._transaction.refuse_in_preview("setval")
         low, high = counter.sequence.minimum, counter.sequence.maximum
         if not low <= number <= high:
             message = f'setval: value {number} is out of bounds for sequence "{name}" ({low}..{high})'
