@@ -623,6 +623,7 @@ class ClientBatch(_message.Message):
     REQUESTS_FIELD_NUMBER: _builtins.int
     SENDS_DURING_WAITS_FIELD_NUMBER: _builtins.int
     WAITED_MS_FIELD_NUMBER: _builtins.int
+    MIN_REVISION_FIELD_NUMBER: _builtins.int
     access_token: _builtins.str
     """A new access token of the same user. Without one, the session ends when its token expires."""
     sends_during_waits: _builtins.bool
@@ -632,6 +633,11 @@ class ClientBatch(_message.Message):
     waited_ms: _builtins.int
     """For a message with one request, a POP with WAIT that is sent again: the milliseconds since it was first sent. The server
     shortens the wait by them. The request itself must not change, or its stored outcome would not match.
+    """
+    min_revision: _builtins.int
+    """The highest ServerBatch.write_revision that the client has received, on any of its connections. From now on, reads in
+    this session see at least this revision, even in a namespace with max_read_lag. For a call of Select, send the number
+    as the metadata kvql-min-revision; without it, such a call is always exact.
     """
     @_builtins.property
     def cancel(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
@@ -659,10 +665,11 @@ class ClientBatch(_message.Message):
         requests: _abc.Iterable[Global___Request] | None = ...,
         sends_during_waits: _builtins.bool = ...,
         waited_ms: _builtins.int = ...,
+        min_revision: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["access_token", b"access_token", "cancel", b"cancel", "discard", b"discard", "error_seen", b"error_seen", "requests", b"requests", "sends_during_waits", b"sends_during_waits", "waited_ms", b"waited_ms"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["access_token", b"access_token", "cancel", b"cancel", "discard", b"discard", "error_seen", b"error_seen", "min_revision", b"min_revision", "requests", b"requests", "sends_during_waits", b"sends_during_waits", "waited_ms", b"waited_ms"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -677,8 +684,13 @@ class ServerBatch(_message.Message):
     RESPONSES_FIELD_NUMBER: _builtins.int
     RENEW_TOKEN_FIELD_NUMBER: _builtins.int
     WAITING_LANES_FIELD_NUMBER: _builtins.int
+    WRITE_REVISION_FIELD_NUMBER: _builtins.int
     renew_token: _builtins.bool
     """The key that signed the access token was replaced. Send a new token within a second, or the session ends."""
+    write_revision: _builtins.int
+    """Set only if several servers share the store: a revision that includes all the writes of this session so far, even those
+    of a request that then failed. See ClientBatch.min_revision.
+    """
     @_builtins.property
     def responses(self) -> _containers.RepeatedCompositeFieldContainer[Global___Response]: ...
     @_builtins.property
@@ -693,10 +705,11 @@ class ServerBatch(_message.Message):
         responses: _abc.Iterable[Global___Response] | None = ...,
         renew_token: _builtins.bool = ...,
         waiting_lanes: _abc.Iterable[_builtins.int] | None = ...,
+        write_revision: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["renew_token", b"renew_token", "responses", b"responses", "waiting_lanes", b"waiting_lanes"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["renew_token", b"renew_token", "responses", b"responses", "waiting_lanes", b"waiting_lanes", "write_revision", b"write_revision"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
