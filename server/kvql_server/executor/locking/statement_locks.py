@@ -276,11 +276,12 @@ class Locking:
 
 
 async def lock_alone(
-    transaction: Transaction, call: Call, before_wait: Callable[[], None], *, has_failed: bool
+    transaction: Transaction, call: Call, before_wait: Callable[[], None], *, restarts: int, has_failed: bool
 ) -> None:
     """Take the locks of a statement outside BEGIN … COMMIT. Raise ``Repeat`` if it must run again.
 
-    In a deadlock, this raises ``Restart``. After a few of them it locks whole tables, so that it gets through."""
+    In a deadlock, this raises ``Restart``. After a few ``restarts`` it locks whole tables, so that it gets through.
+    """
     locker = call.sessions.locks.locker(call.lane)
     locker.release_tentative(0)
     locking = Locking(transaction, call, locker, is_firm=False)
@@ -295,7 +296,7 @@ async def lock_alone(
         if transaction.writes and not await locker.confirm(call.work):  # a query releases its locks at once
             raise Repeat
         written = transaction.writes.keys_since(None)
-        await locking.written(written, written if retry_policy.locks_tables(call.restarts) else ())
+        await locking.written(written, written if retry_policy.locks_tables(restarts) else ())
     finally:
         locker.can_restart = False
         locker.before_wait = None

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import time
+from collections.abc import Awaitable
 from contextlib import ExitStack
 from typing import TYPE_CHECKING
 
@@ -46,6 +47,8 @@ class Autocommit(Scope):
         self._has_peers = has_peers
         self._scheduler = call.work.scheduler
         self._conflicts = 0
+        self._restarts = 0
+        """How often the statement has given up its locks to end a deadlock."""
         self._alone: ExitStack | None = None
         """Set while the statement runs alone."""
         self._is_open = False
@@ -91,7 +94,7 @@ class Autocommit(Scope):
     async def recover(self, error: Error) -> Result | None:
         locks = self._locks
         if locks is not None and retry_policy.waits_after_error(error.sqlstate) and locks.has_others(self.call.lane):
-            await on_demand.statement_locks.lock_alone(self.transaction, self.call, self._before_wait, has_failed=True)
+            await self._lock(has_failed=True)
         return None
 
     async def lock(self) -> None:
@@ -105,9 +108,14 @@ class Autocommit(Scope):
         self._takes_locks = bool(self._locks.lockers or transaction.is_large or asks_peers)
         self._is_huge = self._takes_locks and transaction.writes.is_spilled
         if self._takes_locks:
-            await on_demand.statement_locks.lock_alone(transaction, self.call, self._before_wait, has_failed=False)
+            await self._lock(has_failed=False)
         else:
             self._locks.unlocked.add(self.call)  # a transaction that takes a lock now waits for this commit
+
+    def _lock(self, *, has_failed: bool) -> Awaitable[None]:
+        return on_demand.statement_locks.lock_alone(
+            self.transaction, self.call, self._before_wait, restarts=self._restarts, has_failed=has_failed
+        )
 
     def _before_wait(self) -> None:
         self._hold.release(self.call)  # the holder of the lock must be able to commit
@@ -180,7 +188,7 @@ class Autocommit(Scope):
     async def restart(self) -> None:
         self.end()
         self._conflicts = 0
-        self.call.restarts += 1
+        self._restarts += 1
 
     async def undo(self) -> None:
         self._close()
