@@ -101,6 +101,10 @@ class PeerEngine(ManagedEngine, Protocol):
         server, before a snapshot shows them. It also gets the revision and the time of their commit."""
 
     @property
+    def is_in_strict_group(self) -> bool:
+        """Whether the caller is running inside ``as_group`` with ``is_strict``."""
+
+    @property
     def grouped(self) -> tuple[int, int]:
         """Inside ``as_group``: the number of commits so far, and their bytes with those that they replace."""
 

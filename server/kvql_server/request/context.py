@@ -83,8 +83,6 @@ class Call(Struct, eq=False):
     error happened."""
     schema: Schema | None = None
     """The catalog as ``sql.schemas`` has read it for this statement."""
-    may_wait: bool = True
-    """False inside a group of commits, where a wait for a lock would stop its holder."""
     written: Written | None = None
     """The results of the writes in the statement's WITH."""
     shape: bytes | None = None

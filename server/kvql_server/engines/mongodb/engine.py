@@ -309,6 +309,11 @@ class MongoEngine:
         return time.monotonic() - begun_s
 
     @property
+    def is_in_strict_group(self) -> bool:
+        draft = _DRAFT.get()
+        return draft is not None and draft.is_strict
+
+    @property
     def grouped(self) -> tuple[int, int]:
         draft = _DRAFT.get()
         return (0, 0) if draft is None else (len(draft.commits), draft.bytes)

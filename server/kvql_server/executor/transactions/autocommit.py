@@ -120,8 +120,8 @@ class Autocommit(Scope):
     def _before_wait(self) -> None:
         self._hold.release(self.call)  # the holder of the lock must be able to commit
         self._leave_queue()
-        if not self.call.may_wait:
-            raise peers.Alone
+        if (engine := peers.of(self.call.engine)) is not None and engine.is_in_strict_group:
+            raise peers.Alone  # a wait inside a group of commits would also stop the holder of the lock
         if retry_policy.runs_alone(self._conflicts, has_peers=self._has_peers):
             raise Restart
 

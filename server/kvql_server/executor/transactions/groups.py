@@ -136,7 +136,6 @@ class _Group:
             if size > BYTES_MAX or time.monotonic() > ends_s or not (steps or _fits(call.request)):
                 return
             work.request, work.is_done, seen = call.request, False, work.revision
-            call.may_wait = False
             try:
                 await work.turn()
                 self._results.append(await self._executor.dispatch(call, call.request.WhichOneof("command"), steps))
