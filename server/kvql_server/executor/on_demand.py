@@ -39,6 +39,7 @@ if TYPE_CHECKING:
     from kvql_server.request import lock_modes as lock_modes
     from kvql_server.request import time_slices as time_slices
     from kvql_server.request.shared_locks import coordinator as coordinator
+    from kvql_server.sql import describing as describing
     from kvql_server.sql import resolving as resolving
     from kvql_server.sql import session_settings as session_settings
     from kvql_server.sql.expressions import execution as execution
@@ -89,6 +90,7 @@ PACKAGES: Final = {
     "lock_modes": "kvql_server.request",
     "time_slices": "kvql_server.request",
     "coordinator": "kvql_server.request.shared_locks",
+    "describing": "kvql_server.sql",
     "resolving": "kvql_server.sql",
     "session_settings": "kvql_server.sql",
     "execution": "kvql_server.sql.expressions",

@@ -30,7 +30,6 @@ from kvql_server.transaction.write_set import WriteSet
 if TYPE_CHECKING:
     from kvql_server.catalog.caches import Marks
     from kvql_server.request.sessions import Sessions
-    from kvql_server.sql.describing import Column
     from kvql_server.sql.expressions.constants import Constants
     from kvql_server.sql.planning.opening import Written
     from kvql_server.sql.schemas.objects import Schema
@@ -87,8 +86,6 @@ class Call(Struct, eq=False):
     """The results of the writes in the statement's WITH."""
     shape: bytes | None = None
     """The request without its values, if the search for a prepared function has found that out."""
-    described: tuple[Column, ...] | None = None
-    """The columns of a query for the PostgreSQL port, if its plan has shown them."""
     written_keys: list[str] | None = None
     """If this is set, INSERT and UPDATE add the keys of their rows, for the CHECK OPTION of a view."""
     sent: pb.Request | None = None

@@ -186,8 +186,7 @@ async def _call(
         inside.abandon()
         return None
     if not COMMANDS[command].writes:
-        call.described = last.described
-        return result
+        return result if last.described is None else on_demand.describing.DescribedResult.of(result, last.described)
     call.work.check_reply(list(result.rows))
     return result if inside.keep(statement, result) else None
 

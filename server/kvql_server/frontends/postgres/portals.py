@@ -19,6 +19,7 @@ from kvql_server.frontends.postgres.session import Session
 from kvql_server.request.context import Call, Statement
 from kvql_server.request.memory import Memory
 from kvql_server.request.pages import pages_of
+from kvql_server.sql.describing import DescribedResult
 from kvql_server.statements.read import described
 from kvql_server.statements.watching.watcher import Watching
 from kvql_server.transaction import Transaction
@@ -115,15 +116,16 @@ class Portal:
     async def _describing(self, select: Statement, transaction: Transaction, call: Call) -> Result:
         """Run a query, and take its columns from its plan. Only one on documents needs a second plan for this."""
         result = await select(transaction, call)
+        if isinstance(result, DescribedResult):
+            self.columns = result.described
+            return result
         try:
-            if call.described is None:
-                with self.session.unchanged():
-                    call.described = await described.columns_of(transaction, call)
+            with self.session.unchanged():
+                self.columns = await described.columns_of(transaction, call)
         except BaseException:
             if isinstance(result.rows, Pages):
                 result.rows.close()
             raise
-        self.columns = call.described
         return result
 
     async def _remember_rights(self, transaction: Transaction) -> None:

@@ -9,6 +9,9 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, NamedTuple
 from zlib import crc32
 
+from msgspec.structs import astuple
+
+from kvql.result import Result
 from kvql.values.sql_types import SQL_TYPES, SqlType
 from kvql_server.sql.expressions.library.operand_types import OperandType
 from kvql_server.sql.expressions.library.readings import OF_FIELD
@@ -37,6 +40,19 @@ class Column(NamedTuple):
         sql = own.sql
         is_mixed = bool(own.stored) and own.stored < OF_FIELD
         return cls(name, sql or SQL_TYPES["jsonb" if is_mixed else "text"], sql is not None)
+
+
+class DescribedResult(Result):
+    """The result of a query whose plan shows the PostgreSQL types of its columns. The PostgreSQL port then doesn't have
+    to plan the query again to describe it."""
+
+    described: tuple[Column, ...] = ()
+
+    @classmethod
+    def of(cls, result: Result, described: tuple[Column, ...]) -> DescribedResult:
+        own = cls(*astuple(result))
+        own.described = described
+        return own
 
 
 class Description(NamedTuple):

@@ -138,7 +138,7 @@ class Code:
         self.of_tables = False
         self.columns: tuple[ResultColumn, ...] | None = None
         self.described: Any = None
-        """As ``Call.described``."""
+        """See ``planned.description``."""
         self.steps = 0
         self.is_query = False
         """Whether the function reports absent fields itself, because they are usual in documents."""

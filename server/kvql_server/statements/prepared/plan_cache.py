@@ -85,7 +85,7 @@ class Prepared:
     hides_rows: bool
     """Whether the user may read only some keys of a namespace in ``opened``."""
     described: Any
-    """As ``Call.described``."""
+    """See ``planned.description``."""
     line: str
     """The text and the facts that commits record for the statement."""
     epoch: object = None

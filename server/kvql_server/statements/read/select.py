@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import ExitStack
 from functools import partial
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from kvql import errors
 from kvql.result import Notice, Result, ResultColumn
@@ -29,6 +29,9 @@ from kvql_server.statements.read.sparse_fields import correct_hints, has_field
 from kvql_server.transaction import Transaction
 from kvql_server.transaction.interfaces import SharedSnapshot
 
+if TYPE_CHECKING:
+    from kvql_server.sql.describing import Column
+
 AtEnd = Callable[[], None] | None
 
 
@@ -40,8 +43,8 @@ class Ready(NamedTuple):
     tables: list[Table]
     views: list[tuple[str, Namespace]]
     columns: tuple[ResultColumn, ...]
-    described: Any
-    """As ``Call.described``."""
+    described: tuple[Column, ...] | None
+    """See ``planned.description``."""
 
     @classmethod
     def of(cls, planner: Planner, plan: Plan, call: Call) -> Ready:
@@ -92,7 +95,10 @@ async def select(
 async def result_of(transaction: Transaction, call: Call, ready: Ready, at_end: AtEnd = None) -> Result:
     """Run the plan of a query. ``at_end`` is called if its last row is read without an error."""
     pages, result = planned.rows_of(ready.plan), Result(ready.columns)
-    call.described = ready.described
+    if ready.described is not None:
+        from kvql_server.sql import describing
+
+        result = describing.DescribedResult.of(result, ready.described)
     if ready.context.is_small and not transaction.reading.missed_columns:
         first = await anext(pages, planned.Last())
         if type(first) is planned.Last:
