@@ -228,7 +228,7 @@ async def _through_views(statement: Statement, transaction: Transaction, call: C
             raise
     if on_demand.contents.writes_members(call.request):
         raise errors.error(errors.WRONG_OBJECT, "a view has no collections", hint="name a namespace after MEMBERS OF")
-    return await on_demand.through_views.write(statement, transaction, call)
+    return await on_demand.through_views.write(transaction, call)
 
 
 def _defining(statement: Statement, transaction: Transaction, call: Call) -> Awaitable[Result]:

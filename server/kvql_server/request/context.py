@@ -86,8 +86,6 @@ class Call(Struct, eq=False):
     """The results of the writes in the statement's WITH."""
     shape: bytes | None = None
     """The request without its values, if the search for a prepared function has found that out."""
-    written_keys: list[str] | None = None
-    """If this is set, INSERT and UPDATE add the keys of their rows, for the CHECK OPTION of a view."""
     sent: pb.Request | None = None
     """The client's request, if the server has made ``statement`` of it. Only this one may be shown to the user."""
     doubts: tuple[Notice, ...] = ()

@@ -59,6 +59,8 @@ class Applier:
         self.returning = returning
         self.count = 0
         """The number of rows written so far."""
+        self.written_keys: list[str] | None = None
+        """If this is a list, it collects the keys of the written rows, for the CHECK OPTION of a view."""
 
     def result(self) -> Result:
         if self.returning is None:
@@ -136,9 +138,9 @@ class Applier:
     async def written(self, keys: Sequence[str], olds: Sequence[Entry | None], rows: Batch) -> None:
         """Finish written rows. ``keys`` are those that they had before, and ``rows`` has their other sources."""
         self.count += len(keys)
-        if self._call.written_keys is not None:
+        if self.written_keys is not None:
             self._call.work.take(_KEY_BYTES * len(keys))
-            self._call.written_keys += keys
+            self.written_keys += keys
         if self.returning is not None:
             await self.returning.add(keys, olds, rows)
 

@@ -31,20 +31,22 @@ from kvql_server.transaction import Transaction
 _MANY_VALUES: Final = 2048
 
 
-async def insert(transaction: Transaction, call: Call, source: SourceOf = source_of) -> Result:
+async def insert(
+    transaction: Transaction, call: Call, source: SourceOf = source_of, *, written_keys: list[str] | None = None
+) -> Result:
     """Carry out ``INSERT INTO ns …``: insert all rows in one commit. Create the namespace if it does not exist.
-    COPY passes a ``source`` for rows that are not in the request."""
+    COPY passes a ``source`` for rows that are not in the request. ``written_keys`` collects the keys of the rows."""
     if call.request.insert.members:
         from kvql_server.statements.write.collections import inserting
 
         return await inserting.insert(transaction, call)
     if call.work.yields or len(call.request.insert.values.types) < _MANY_VALUES:
-        return await _insert(transaction, call, source)
+        return await _insert(transaction, call, source, written_keys)
     with garbage.without_collector():  # it would take a fifth of a program's load
-        return await _insert(transaction, call, source)
+        return await _insert(transaction, call, source, written_keys)
 
 
-async def _insert(transaction: Transaction, call: Call, source: SourceOf) -> Result:
+async def _insert(transaction: Transaction, call: Call, source: SourceOf, written_keys: list[str] | None) -> Result:
     started = time.perf_counter()
     command = call.request.insert
     if command.ttl_ms:
@@ -68,7 +70,7 @@ async def _insert(transaction: Transaction, call: Call, source: SourceOf) -> Res
             return explained([*rows.stages, stage])
         planner, plan = await plan_insert(transaction, call, namespace, record, opened)
         await (rows.read(plan.values) if isinstance(rows, Values) else rows.read())
-        result = await _insert_all(transaction, call, namespace, record, rows, plan, is_new=new)
+        result = await _insert_all(transaction, call, namespace, record, rows, plan, written_keys, is_new=new)
     if planner is not None:
         result.notices[:0] = expressions.notices(planner.context.builder)
     result.notices[:0] = rows.notices
@@ -84,6 +86,7 @@ async def _insert_all(
     record: Namespace,
     rows: Source,
     plan: InsertPlan,
+    written_keys: list[str] | None,
     *,
     is_new: bool,
 ) -> Result:
@@ -99,6 +102,7 @@ async def _insert_all(
         transaction.put(SYSTEM_NAMESPACE, NAMESPACE + namespace, encode(record), None)
     default = default_end(call, record, now)
     applier = Applier(transaction, call, namespace, record, returning)
+    applier.written_keys = written_keys
     updated = 0
     async for page in rows.pages():
         changes = await applier.insert(page, conflicts, default)

@@ -20,6 +20,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from copy import copy
+from functools import partial
 from typing import Final
 
 from kvql import errors
@@ -36,7 +37,7 @@ from kvql_server.sql.definitions.updatable import TARGET
 from kvql_server.sql.expressions import encoding
 from kvql_server.sql.expressions.library.environment import Rules, rules_of, rules_of_view
 from kvql_server.statements.read import select
-from kvql_server.statements.write import sequences
+from kvql_server.statements.write import insert, sequences, update_delete
 from kvql_server.statements.write.view_columns import Translation
 from kvql_server.transaction import Transaction
 
@@ -44,8 +45,8 @@ _VERBS: Final = {"insert": "insert into", "update_rows": "update", "delete_rows"
 _CHECKED_KEYS: Final = 500
 
 
-async def write(statement: Statement, transaction: Transaction, call: Call) -> Result:
-    """Rewrite a request for the table behind its view, and carry it out with ``statement``."""
+async def write(transaction: Transaction, call: Call) -> Result:
+    """Rewrite a request for the table behind its view, and carry it out."""
     kind = call.request.WhichOneof("command") or ""
     try:
         request, checks = await _rewritten(transaction, call, kind)
@@ -55,12 +56,15 @@ async def write(statement: Statement, transaction: Transaction, call: Call) -> R
             raise errors.error(errors.READ_ONLY, "cannot write in a read-only transaction")
         own = call.other(request, call.lane, call.principal, call.work)
         own.places = {}
-        own.written_keys = [] if checks.delete_rows.returning else None
+        keys: list[str] | None = [] if checks.delete_rows.returning else None
+        statement: Statement = partial(update_delete.change, written_keys=keys)
+        if kind == "insert":
+            statement = partial(insert.insert, written_keys=keys)
         if call.lane.numbers is None and may_change_sequences(request, kind):
             result = await sequences.run(statement, transaction, own)
         else:
             result = await statement(transaction, own)
-        await _check(transaction, call, checks, own.written_keys or ())
+        await _check(transaction, call, checks, keys or ())
     except Error as e:
         if e.part != pb.PART_NAMESPACE:  # the positions are those of the rewritten statement
             e.item, e.part = 0, pb.PART_UNSPECIFIED

@@ -188,14 +188,17 @@ def _steps(command: batches.Command) -> int:
     return total_steps([part.expression for part in (*assigned, *command.returning)])
 
 
-async def change(transaction: Transaction, call: Call, some: Batches | None = None) -> Result:
+async def change(
+    transaction: Transaction, call: Call, some: Batches | None = None, *, written_keys: list[str] | None = None
+) -> Result:
     """Carry out ``UPDATE ns SET …`` or ``DELETE FROM ns …``. ``some`` chooses the pairs of one commit if the statement
-    has BATCHES."""
+    has BATCHES. ``written_keys`` collects the keys of the written rows."""
     request = call.request
     command = request.update_rows if request.HasField("update_rows") else request.delete_rows
     batches.check(call, command)
     with ExitStack() as closing:
         made = await _class_for(command).of(transaction, call, command, closing)
+        made.applier.written_keys = written_keys
         if made.assignments is not None or request.mode:
             transaction.will_read(("value", "key.ttl"))
         if request.mode == pb.MODE_EXPLAIN:
