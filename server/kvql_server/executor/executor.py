@@ -12,9 +12,9 @@ from kvql import errors
 from kvql.errors import Error
 from kvql.language.dialects import dialect_of
 from kvql.language.full_names import TEMPORARY
-from kvql.language.names import suggesting
+from kvql.language.names import new_namespace_notice, suggesting
 from kvql.protocol.commands import COMMANDS
-from kvql.result import Result
+from kvql.result import Notice, Result
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog.auth import Access, Principal
 from kvql_server.catalog.records import SCHEMA, Catalog
@@ -111,6 +111,7 @@ class Executor:
         may see. With ``steps``, carry out these. The request then contains only the namespace."""
         work.request = request
         work.is_done = False
+        work.misspelling = None
         work.page_limit_s = work.limit_s if request.export and _only_reads_pairs(request) else 0.0
         call = self.call(request, lane, principal, work)
         if steps is not None:
@@ -126,8 +127,8 @@ class Executor:
             if self.peers is not None:
                 await on_demand.across_servers.prepare(self.peers, call, command)
             result = await self.dispatch(call, command, steps)
-            if call.doubts:
-                result.notices += call.doubts
+            if work.misspelling is not None:
+                result.notices.append(Notice(*new_namespace_notice(*work.misspelling)))
             if lane.locker is not None and lane.locker.table.shared is not None:
                 await lane.locker.table.shared.settle(lane.locker)
         except base.EngineError as e:
@@ -164,9 +165,12 @@ class Executor:
             return await on_demand.in_block.carry_out(call, command, steps, self.statement)
         while HANDLERS.get(command, NO_NEEDS).sweeps_first and self.sessions.temporary.is_due:
             await self.tick()
-        if call.request.resolves or lane.path.is_active:
-            await on_demand.naming.resolve_alone(call)
-        return await self._outside_block(call, command, steps)
+        if not (call.request.resolves or lane.path.is_active):
+            return await self._outside_block(call, command, steps)
+        name_notices = await on_demand.naming.resolve_alone(call)
+        result = await self._outside_block(call, command, steps)
+        result.notices += name_notices
+        return result
 
     def _outside_block(self, call: Call, command: str | None, steps: Steps | None) -> Awaitable[Result]:
         """Choose the scope of a statement outside BEGIN … COMMIT."""
@@ -332,10 +336,10 @@ def _explained(error: Error, request: pb.Request, call: Call) -> Error:
     is_unhandled = error.sqlstate == errors.KEY_EXISTS and request.insert.HasField("on_conflict")
     if is_unhandled and error.hint and not dialect_of(request).conflicts_on_any_index:
         error.hint = f"{error.hint}; to handle this, name its columns after ON CONFLICT"
-    if call.meant_namespace is not None:
+    if call.work.misspelling is not None:
         # the hint for an unknown column would explain how to create the misspelt table
         advice = None if error.sqlstate == errors.UNKNOWN_COLUMN else error.hint
-        error.hint = suggesting(call.meant_namespace, advice)
+        error.hint = suggesting(call.work.misspelling.meant, advice)
     if peers.is_too_large(error):
         error.hint = on_demand.large_changes.hint_for(request) or error.hint
     return on_demand.execution.placed(error, call.places) if call.places else error

@@ -11,8 +11,7 @@ from msgspec import Struct
 
 from kvql import errors
 from kvql.language.dialects import Dialect, dialect_of
-from kvql.language.names import new_namespace_notice
-from kvql.result import Notice, Result
+from kvql.result import Result
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog.auth import Access, Principal
 from kvql_server.catalog.records import MAX_VALUE_BYTES, Namespace
@@ -20,7 +19,7 @@ from kvql_server.engines.base import PutRun, Write
 from kvql_server.engines.management import ManagedEngine
 from kvql_server.model import rules
 from kvql_server.request.lane import Lane
-from kvql_server.request.work import Work
+from kvql_server.request.work import Misspelling, Work
 from kvql_server.system.clock import Clock
 from kvql_server.system.settings import Settings
 from kvql_server.transaction import Transaction
@@ -88,10 +87,6 @@ class Call(Struct, eq=False):
     """The request without its values, if the search for a prepared function has found that out."""
     sent: pb.Request | None = None
     """The client's request, if the server has made ``statement`` of it. Only this one may be shown to the user."""
-    doubts: tuple[Notice, ...] = ()
-    """The notices about the names in the statement. The executor adds them to its result."""
-    meant_namespace: str | None = None
-    """The existing namespace whose name resembles that of a namespace which the statement creates."""
     records_reads: bool = False
     """Whether the statement is a write or a part of one, so that the commit keeps the paths that its plans read."""
 
@@ -142,9 +137,8 @@ class Call(Struct, eq=False):
         """Call this when a write creates a namespace. If the name is probably misspelt, as in ``INSERT INTO custmers``,
         the executor names the existing one: in a notice, or in the hint if the write fails."""
         meant = await self.access.misspelt(transaction, self.principal, name, self.work.turn)
-        if meant is not None and self.meant_namespace is None:  # a retry comes here again
-            self.meant_namespace = meant
-            self.doubts += (Notice(*new_namespace_notice(name, meant)),)
+        if meant is not None and self.work.misspelling is None:  # a retry comes here again
+            self.work.misspelling = Misspelling(name, meant)
 
     def other(self, request: pb.Request, lane: Lane, principal: Principal, work: Work) -> Call:
         """Return a call for another request to the same store."""

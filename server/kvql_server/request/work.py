@@ -41,6 +41,13 @@ class Changed(NamedTuple):
     """How much of the namespace was read; 0 if this is unknown."""
 
 
+class Misspelling(NamedTuple):
+    """The name of a namespace that a statement creates, and the existing name that the user probably meant."""
+
+    created: str
+    meant: str
+
+
 class Work:
     """The deadline and progress of one running request.
 
@@ -59,6 +66,7 @@ class Work:
         "held",
         "is_done",
         "limit_s",
+        "misspelling",
         "on_cancel",
         "on_commit",
         "on_result",
@@ -104,6 +112,9 @@ class Work:
         self.request: pb.Request | None = None
         """The statement that is being carried out, or None if the request still waits. A request with a text can
         contain several statements."""
+        self.misspelling: Misspelling | None = None
+        """A probable typo in that statement. It outlives the attempt that found it, because it is reported whether
+        the statement succeeds or fails."""
         self.waited_ms = 0
         """For a repeated POP … WAIT, the part of its wait that has passed before it arrived."""
         self.page_limit_s = 0.0

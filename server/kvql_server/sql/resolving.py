@@ -79,13 +79,13 @@ def _uses_sequences(expression: pb.Expression) -> bool:
     return not _OF_SEQUENCES.isdisjoint(map(str.lower, expression.names))
 
 
-async def resolve(transaction: Transaction, call: Call) -> None:
-    """Give a call a resolved copy of its request."""
+async def resolve(transaction: Transaction, call: Call) -> list[Notice]:
+    """Give a call a resolved copy of its request. Return notices about names that may not mean what they seem to."""
     request = copy(call.request)
     resolver = await Resolver.of(transaction, call)
     await resolver.request(request)
     call.request = call.statement = request
-    call.doubts = tuple([_hidden(name) for name in sorted(resolver.temporary_names.intersection(request.in_public))])
+    return [_hidden(name) for name in sorted(resolver.temporary_names.intersection(request.in_public))]
 
 
 def _hidden(name: str) -> Notice:

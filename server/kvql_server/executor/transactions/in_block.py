@@ -8,7 +8,7 @@ from typing import Final
 from kvql import errors
 from kvql.errors import Error
 from kvql.protocol.commands import COMMANDS
-from kvql.result import Result
+from kvql.result import Notice, Result
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.executor import handlers, lifecycle, on_demand
 from kvql_server.executor.handlers import HANDLERS, NO_NEEDS, Steps
@@ -38,7 +38,7 @@ async def carry_out(
         statement = statement_of(handlers.known(command), mode) if steps is None else steps.function
         if command is not None and mode:
             statement = on_demand.modes.applied(statement, mode, command)
-        await _prepare(block, call, writes=writes)
+        name_notices = await _prepare(block, call, writes=writes)
         block.reads_comments |= HANDLERS.get(command, NO_NEEDS).shows_comments
         if not block.is_alone and _takes_locks(call.request, command, steps):
             result = await block.write(call, statement)  # ``lifecycle.run``, with the scope ``Attempts``
@@ -56,6 +56,7 @@ async def carry_out(
     if block.notice is not None:
         result.notices.append(block.notice)
         block.notice = None
+    result.notices += name_notices
     result.revision = transaction.revision
     return result
 
@@ -73,8 +74,8 @@ class Unlocked(lifecycle.Scope):
         return self.statement(self.transaction.pinned() if self._is_pinned else self.transaction, self.call)
 
 
-async def _prepare(block: Block, call: Call, *, writes: bool) -> None:
-    """Do the steps that all attempts share."""
+async def _prepare(block: Block, call: Call, *, writes: bool) -> list[Notice]:
+    """Do the steps that all attempts share. Return the notices about the names in the statement."""
     transaction = block.transaction
     request = call.request
 
@@ -100,12 +101,14 @@ async def _prepare(block: Block, call: Call, *, writes: bool) -> None:
     transaction.writes.on_spill = call.work.prolong
 
     # Resolve the names. Only then is it known which tables are temporary.
+    notices: list[Notice] = []
     if request.resolves or call.lane.path.is_active:
-        await on_demand.resolving.resolve(transaction, call)
+        notices = await on_demand.resolving.resolve(transaction, call)
     if must_be_temporary and not on_demand.naming.writes_only_temporary(call):
         raise _read_only()
     if writes:
         transaction.statement_writes = StatementWrites()
+    return notices
 
 
 def _takes_locks(request: pb.Request, command: str | None, steps: Steps | None) -> bool:
