@@ -35,6 +35,7 @@ from kvql_server.request.errors import engine_error, memory_error
 from kvql_server.request.lane import Lane
 from kvql_server.request.sessions import Sessions
 from kvql_server.request.work import Work
+from kvql_server.sql.context import SqlContext, sql_context
 from kvql_server.sql.costing import uses_only
 from kvql_server.sql.history import retention
 from kvql_server.statements.watching.running_watches import Watches
@@ -252,7 +253,7 @@ class Executor:
     def call(self, request: pb.Request, lane: Lane, principal: Principal, work: Work) -> Call:
         """Return a request together with all that a statement needs to carry it out."""
         store = self.engine, self.clock, self.access, self.settings, self.watches, self.sessions, self.admission
-        return Call(request, lane, principal, work, *store, request)
+        return Call(request, lane, principal, work, *store, request, SqlContext())
 
     async def delay(self, call: Call, count: int = 0) -> None:
         """Wait until the user may run another statement, or ``count`` of them."""
@@ -342,7 +343,8 @@ def _explained(error: Error, request: pb.Request, call: Call) -> Error:
         error.hint = suggesting(call.work.misspelling.meant, advice)
     if peers.is_too_large(error):
         error.hint = on_demand.large_changes.hint_for(request) or error.hint
-    return on_demand.execution.placed(error, call.places) if call.places else error
+    places = sql_context(call).places
+    return on_demand.execution.placed(error, places) if places else error
 
 
 def _only_reads_pairs(request: pb.Request) -> bool:

@@ -8,6 +8,7 @@ from contextvars import ContextVar
 from typing import TYPE_CHECKING, Final, Protocol
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from kvql import errors
 from kvql.language.dialects import Dialect, dialect_of
@@ -29,9 +30,6 @@ from kvql_server.transaction.write_set import WriteSet
 if TYPE_CHECKING:
     from kvql_server.catalog.caches import Marks
     from kvql_server.request.sessions import Sessions
-    from kvql_server.sql.expressions.constants import Constants
-    from kvql_server.sql.planning.opening import Written
-    from kvql_server.sql.schemas.objects import Schema
     from kvql_server.statements.watching.running_watches import Watches
     from kvql_server.system.temporary import TemporaryFile
 
@@ -58,6 +56,15 @@ class Admission(Protocol):
     async def check_quotas(self, call: Call, writes: WriteSet) -> None: ...
 
 
+class StatementState(Protocol):
+    """The private state of the layer that plans statements, which is ``sql.context.SqlContext``. A call only carries
+    it, and asks it what another call inherits."""
+
+    def for_nested(self, outer: pb.Request) -> StatementState: ...
+
+    def for_part(self) -> StatementState: ...
+
+
 class Call(Struct, eq=False):
     """A request, together with all objects that a statement needs to carry it out."""
 
@@ -74,21 +81,9 @@ class Call(Struct, eq=False):
     _admission: Admission
     statement: pb.Request
     """The whole request, even in a copy whose ``request`` is only the SELECT of an INSERT."""
-    constants: Constants | None = None
-    """While the statement is being prepared: what all its builders share."""
-    places: dict[str, int] = {}
-    """Maps the generated Python source of each operand to the number of the operand in the statement, to find where an
-    error happened."""
-    schema: Schema | None = None
-    """The catalog as ``sql.schemas`` has read it for this statement."""
-    written: Written | None = None
-    """The results of the writes in the statement's WITH."""
+    state: StatementState
     shape: bytes | None = None
     """The request without its values, if the search for a prepared function has found that out."""
-    sent: pb.Request | None = None
-    """The client's request, if the server has made ``statement`` of it. Only this one may be shown to the user."""
-    records_reads: bool = False
-    """Whether the statement is a write or a part of one, so that the commit keeps the paths that its plans read."""
 
     @property
     def is_served(self) -> bool:
@@ -98,11 +93,6 @@ class Call(Struct, eq=False):
     @property
     def dialect(self) -> Dialect:
         return dialect_of(self.statement)
-
-    @property
-    def makes_function(self) -> bool:
-        """Whether the statement is planned only for the function of a prepared statement."""
-        return self.constants is not None and bool(self.constants.is_for_function)
 
     @property
     def comment(self) -> str:
@@ -140,20 +130,38 @@ class Call(Struct, eq=False):
         if meant is not None and self.work.misspelling is None:  # a retry comes here again
             self.work.misspelling = Misspelling(name, meant)
 
-    def other(self, request: pb.Request, lane: Lane, principal: Principal, work: Work) -> Call:
-        """Return a call for another request to the same store."""
-        rest = self.engine, self.clock, self.access, self.settings, self.watches, self.sessions, self._admission
+    def nested(
+        self,
+        request: pb.Request,
+        *,
+        principal: Principal | None = None,
+        lane: Lane | None = None,
+        work: Work | None = None,
+    ) -> Call:
+        """Return the call for another statement that this one runs, such as the INSERT of CREATE TABLE … AS.
+
+        It has the same services. Unless you pass others, it also has the same user, lane and work, and so shares the
+        open transaction and the deadline. ``sql.context`` lists what it inherits of the SQL layer's state."""
         return Call(
             request,
-            lane,
-            principal,
-            work,
-            *rest,
+            lane or self.lane,
+            principal or self.principal,
+            work or self.work,
+            self.engine,
+            self.clock,
+            self.access,
+            self.settings,
+            self.watches,
+            self.sessions,
+            self._admission,
             request,
-            written=self.written,
-            sent=self.sent or self.statement,
-            records_reads=self.records_reads,
+            self.state.for_nested(self.statement),
         )
+
+    def part(self, request: pb.Request) -> Call:
+        """Return the call for a clause of this statement that is planned separately, such as the SELECT of an INSERT.
+        Unlike a nested call, it keeps ``statement``, with its subqueries and its dialect."""
+        return replace(self, request=request, state=self.state.for_part())
 
     def temporary_file(self) -> TemporaryFile:
         """Return a new temporary file, which is charged to the user. Close it after use."""

@@ -45,7 +45,7 @@ def call_for(call: Call, statement: ast.Statement) -> Call:
     bound.dialect = call.dialect
     request = compile_statement(statement, bound)
     copy_rules(call.request, request)
-    return call.other(request, call.lane, call.principal, call.work)
+    return call.nested(request)
 
 
 class RevivedJobs:

@@ -22,6 +22,7 @@ from kvql_server.request.context import Call
 from kvql_server.request.errors import engine_error
 from kvql_server.request.idempotency import BatchStep, Key, Overtaken
 from kvql_server.request.work import Changed
+from kvql_server.sql.context import sql_context
 from kvql_server.sql.expressions.execution import placed
 from kvql_server.statements.write.batches import Batches
 
@@ -48,7 +49,7 @@ async def carry_out(executor: Executor, call: Call, statement: Statement, comman
         except base.EngineError as e:
             raise _interrupted(engine_error(e), batches, command) from e
         except Error as e:
-            raise _interrupted(placed(e, call.places), batches, command) from e
+            raise _interrupted(placed(e, sql_context(call).places), batches, command) from e
         finally:
             if batches.earlier is not None:
                 await batches.earlier.close()

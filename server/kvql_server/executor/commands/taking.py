@@ -90,7 +90,7 @@ class _Take:
         request = pb.Request()
         request.CopyFrom(call.request)
         request.update_rows.job_wait_ms = 0
-        return self._statement_of("update_rows")(transaction, call.other(request, call.lane, call.principal, call.work))
+        return self._statement_of("update_rows")(transaction, call.nested(request))
 
     async def _job_or_nothing(self, transaction: Transaction, call: Call) -> Result:
         result = await self._update(transaction, call)
@@ -99,7 +99,7 @@ class _Take:
         self.empty = result
         self.revision = result.revision = transaction.revision
         if call.is_served:
-            look = call.other(look_for(call.request), call.lane, call.principal, call.work)
+            look = call.nested(look_for(call.request))
             self.due_in_s = await seconds_in(await self._statement_of("select")(transaction, look)) or _REFUSED_S
             self.tables = list({self.queue, *transaction.names.opened})
         raise _NoJob

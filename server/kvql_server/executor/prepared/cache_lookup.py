@@ -170,7 +170,7 @@ async def _call(
 
     result = await _result_of(io, run)
     if result is None and prepares and statement.is_due:
-        asked = call.other(essence(call.request, call.lane.namespace), call.lane, call.principal, call.work)
+        asked = call.nested(essence(call.request, call.lane.namespace))
         if statement.prepare(asked, range(len(values)), is_shared=is_shared):
             kept.trim(call.principal.name)
             result = await _result_of(io, run)

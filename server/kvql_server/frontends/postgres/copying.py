@@ -208,7 +208,7 @@ class _Load:
             if not self._session.has_own_limit:
                 call.work.renew(self._session.limit_s)
             await call.work.turn()
-            own = call.other(request, call.lane, call.principal, call.work)
+            own = call.nested(request)
             source = piece.source if isinstance(piece, Piece) else source_of
             count += (await insert(transaction, own, source=source)).row_count
         return Result(row_count=count)

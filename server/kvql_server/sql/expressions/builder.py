@@ -30,6 +30,7 @@ from kvql.values import NESTING_MAX, Type, from_micros, type_of
 from kvql.values.sql_types import SQL_TYPES, SqlType, named, spelling
 from kvql_server.catalog.records import Field
 from kvql_server.request.context import Call
+from kvql_server.sql.context import sql_context
 from kvql_server.sql.costing import count_steps
 from kvql_server.sql.expressions import (
     calls,
@@ -220,9 +221,11 @@ class Builder(CodeWriter):
     @classmethod
     def of(cls, call: Call, scope: Scope, now: int, *, is_checked: bool = False, places: bool = True) -> Builder:
         """Return a builder for expressions of a statement. ``is_checked`` is for those that compute only one row.
-        With ``places``, errors of the generated code get their position from ``call.places``."""
-        check, known = call.work.check if is_checked else None, call.places if places else None
-        made = cls(scope, now, call.settings.expression_steps_max, known, check, call.principal.name, call.constants)
+        With ``places``, errors of the generated code get their position from ``SqlContext.places``."""
+        context = sql_context(call)
+        check = call.work.check if is_checked else None
+        known = context.places if places else None
+        made = cls(scope, now, call.settings.expression_steps_max, known, check, call.principal.name, context.constants)
         made.rules, made.call = rules_of(call.statement), call
         made.bytes_max = operand_bytes_max(call)
         return made

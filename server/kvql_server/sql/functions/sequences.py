@@ -10,6 +10,7 @@ from kvql.language.dialects import Dialect
 from kvql.language.full_names import written_name
 from kvql.language.functions import Volatility
 from kvql.values import Type
+from kvql_server.sql.context import sql_context
 from kvql_server.sql.expressions.library import functions
 from kvql_server.sql.expressions.library.functions import Help, Scalar, define
 from kvql_server.sql.expressions.library.signatures import BIGINT, BOOLEAN, VALUE, Signature
@@ -25,8 +26,9 @@ _SEQUENCE: Final = VALUE._replace(sql="text")
 
 def _name(call: Call, given: Any) -> str:
     if type(given) is int:
-        if call.schema is not None and (found := call.schema.relation(given)) is not None:
-            return str(found.full_name)
+        schema = sql_context(call).schema
+        if schema is not None and (found := schema.relation(given)) is not None:
+            return found.full_name
         given = functions.get("regclassout", Scalar).bound(call).call(given)
     return name_in(str(given), call.dialect)
 

@@ -30,6 +30,7 @@ from kvql_server.model.key_ranges import Reach
 from kvql_server.request import time_slices
 from kvql_server.request.context import SUBQUERIES_MAX, Call
 from kvql_server.request.work import Work
+from kvql_server.sql.context import sql_context
 from kvql_server.sql.costing import costs, count_steps
 from kvql_server.sql.expressions import Builder, Scope
 from kvql_server.sql.expressions.access_path import Path
@@ -320,7 +321,9 @@ async def as_of(
 
 def _value(transaction: Transaction, call: Call, program: pb.Expression, base: int) -> Any:
     scope = Scope(hint="AS OF cannot refer to columns")
-    builder = Builder(scope, transaction.time, call.settings.expression_steps_max, call.places, check=call.work.check)
+    builder = Builder(
+        scope, transaction.time, call.settings.expression_steps_max, sql_context(call).places, check=call.work.check
+    )
     builder.clause = "AS OF"
     return builder.compiled(builder.program(program, base).code)(None, None)
 

@@ -18,6 +18,7 @@ from kvql.result import Notice
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.request.context import Call
 from kvql_server.request.memory import Memory, Overflow
+from kvql_server.sql.context import sql_context
 from kvql_server.sql.expressions import Builder, Scope
 from kvql_server.sql.expressions import text as sql
 from kvql_server.sql.expressions.comparands import name_of
@@ -76,9 +77,11 @@ class Context:
         self.work = call.work
         self.settings = call.settings
         self.builder = Builder.of(call, Scope(""), transaction.time, is_checked=has_one_row)
-        self.row_bytes_max = call.settings.message_bytes_max if has_one_row and call.constants is None else 0
+        self.row_bytes_max = (
+            call.settings.message_bytes_max if has_one_row and sql_context(call).constants is None else 0
+        )
         """For a query without sources: the maximum size of its row, which is checked while it is computed."""
-        self.is_prepared = call.makes_function
+        self.is_prepared = sql_context(call).makes_function
         """Whether the plan is made for the function of a prepared statement. Then it never runs itself."""
         self.is_small = True
         """Whether the plan is expected to read few rows."""

@@ -17,6 +17,7 @@ from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
 from kvql.values.sql_types import SQL_TYPES, VECTORS, SqlType, named
 from kvql_server.engines.peers import Grouping
+from kvql_server.sql.context import sql_context
 from kvql_server.sql.expressions import own_order
 from kvql_server.sql.expressions.calls import unknown
 from kvql_server.sql.expressions.items import (
@@ -160,7 +161,7 @@ def _add_grouping_sets(flow: Flow, groups: _Groups, marks: Sequence[Node], sets:
 def _add_count(flow: Flow, calls: Sequence[Call]) -> bool:
     """Ask the store for the number of pairs in a namespace, if the calls need nothing else. Return True if so."""
     scan = flow.last
-    if flow.context.call.written is not None or not isinstance(scan, Scan) or scan.searches:
+    if sql_context(flow.context.call).written is not None or not isinstance(scan, Scan) or scan.searches:
         return False
     if any(call.reads for call in calls) or scan.table.namespace == flow.context.changed:
         return False

@@ -13,6 +13,7 @@ from kvql.language.names import KEY, MEMBER, SCORE
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.model import statement_lines as lines
 from kvql_server.model.facts import Path
+from kvql_server.sql.context import sql_context
 from kvql_server.sql.expressions.items import NEGATED
 from kvql_server.sql.expressions.trees import VOLATILE, Node, terms_of, walk
 from kvql_server.sql.history import reads
@@ -100,7 +101,7 @@ def _of_target(planner: Planner, write: BoundWrite, target: Pairs) -> str:
     if any(one.value is None and not one.written.remove for one in write.assignments):
         own.add((reads.DEFINITION,))
     key = _key_columns(target)
-    written = planner.context.call.written
+    written = sql_context(planner.context.call).written
     if written is not None and written.is_inside:  # the rest of the statement computes from RETURNING
         returned = _names_in(write.results.difference(*[one.nodes for one in write.assignments]))
         own |= _paths(target, returned, of_any_state=True)

@@ -22,6 +22,7 @@ from kvql_server.engines.base import members_storage
 from kvql_server.engines.errors import Unusual
 from kvql_server.model.rules import is_head
 from kvql_server.request.context import SOURCES_MAX, SUBQUERIES_MAX, Call
+from kvql_server.sql.context import sql_context
 from kvql_server.sql.costing import count_steps, expressions_of, steps_of
 from kvql_server.sql.expressions import encoding
 from kvql_server.sql.expressions.decoding import nodes_with
@@ -32,7 +33,6 @@ from kvql_server.sql.history import as_of
 from kvql_server.sql.operators.listings import Listing
 from kvql_server.sql.operators.tables import Table
 from kvql_server.transaction import Transaction
-from kvql_server.transaction.interfaces import Decided
 
 if TYPE_CHECKING:
     from kvql.protocol.inputs import Input
@@ -51,15 +51,6 @@ class Computed(NamedTuple):
     rows: Listing | Sequence[Sequence[Any]]
     hidden: Sequence[str] = ()
     """The columns that are not a part of ``*``."""
-
-
-class Written(NamedTuple):
-    """The rows of the writes in WITH by their indexes, and the transaction's earlier writes to each namespace."""
-
-    rows: dict[int, Computed]
-    before: dict[str, Decided]
-    is_inside: bool = False
-    """Whether the running write is one of those, so that its rows do not go to the client."""
 
 
 class View(NamedTuple):
@@ -133,7 +124,8 @@ async def opened(
     commands, bases = [command, *queries], [base, *accumulate(map(steps_of, queries), initial=end)]
     out: dict[int, Query] = {}
     sights: dict[int, Mapping[str, Sight]] = {}
-    call.schema = None
+    context = sql_context(call)
+    context.schema = None
     count, computed = 0, dict[str, Computed]()
     for index, one in enumerate(commands, STATEMENT):  # views add to the list
         if index >= len(queries):
@@ -150,11 +142,10 @@ async def opened(
             others=others,
             sights=sights.get(index, {}),
         )
-        if call.written is not None and index in call.written.rows:
-            reader, others[0] = (
-                pb.SelectCommand(projections=[STAR], column_names=one.column_names),
-                call.written.rows[index],
-            )
+        if context.written is not None and index in context.written.rows:
+            returned = context.written.rows[index]
+            others[0] = Computed(returned.fields, returned.rows)
+            reader = pb.SelectCommand(projections=[STAR], column_names=one.column_names)
             out[index] = query._replace(command=reader, sources=[pb.Source(name="WITH")])
             continue
         await load_if_needed(transaction, call, expressions_of(one))
@@ -164,8 +155,8 @@ async def opened(
             ):
                 from kvql_server.sql.planning.records import with_definitions
 
-                if call.constants is not None:  # the columns follow from a table that is no source
-                    call.constants.is_reusable &= call.makes_function
+                if context.constants is not None:  # the columns follow from a table that is no source
+                    context.constants.is_reusable &= context.makes_function
                 defined = await with_definitions(transaction, call, source)
                 query = out[index] = query._replace(sources=[*query.sources[:at], defined, *query.sources[at + 1 :]])
         named = [(at, source) for at, source in enumerate(query.sources) if source.name or source.kind in READ]
@@ -266,7 +257,7 @@ async def _members_hint(transaction: Transaction, call: Call, key: str) -> str |
 def _schemas(call: Call) -> ModuleType:
     from kvql_server.sql import schemas
 
-    if call.makes_function:  # it would keep the rows
+    if sql_context(call).makes_function:  # it would keep the rows
         raise Unusual
     return schemas
 
@@ -329,8 +320,9 @@ async def _table(
     table = Table(transaction, namespace, record, reader, size)
     if call.request.HasField("select"):
         table.marks = call.marks(transaction, namespace)
-    if call.written is not None and namespace in call.written.before:
-        table.freeze(call.written.before[namespace])
+    written = sql_context(call).written
+    if written is not None and namespace in written.before:
+        table.freeze(written.before[namespace])
     if source.kind == pb.Source.MEMBERS:
         return _members(transaction, call, table, is_known=is_known)
     if table.has_large_hashes and is_known and size >= _COLUMNS_MIN and call.request.HasField("select"):
@@ -340,7 +332,9 @@ async def _table(
     if is_known and len(query.sources) > 1:
         from kvql_server.sql.planning import samples
 
-        table.sampled = await samples.distinct(transaction, namespace, size, may_wait=not call.makes_function)
+        table.sampled = await samples.distinct(
+            transaction, namespace, size, may_wait=not sql_context(call).makes_function
+        )
     table.scan_size = transaction.reading.scan_size(namespace) if call.request.mode else ""
     return table
 
@@ -350,23 +344,24 @@ async def _may_meet_hashes(transaction: Transaction, call: Call, table: Table) -
     from kvql_server.collections import hashes
 
     storage = transaction.storage(table.namespace)
-    if call.makes_function or not table.is_current or transaction.writes.of(members_storage(storage)):
+    if sql_context(call).makes_function or not table.is_current or transaction.writes.of(members_storage(storage)):
         return True
     if await hashes.may_exist(transaction.snapshot, storage, _HASH_LOOKS, call.work.turn):
         return True
-    if call.constants is not None:  # the next execution may meet one
-        call.constants.is_reusable = False
+    if (constants := sql_context(call).constants) is not None:  # the next execution may meet one
+        constants.is_reusable = False
     return False
 
 
 def _members(transaction: Transaction, call: Call, heads: Table, *, is_known: bool) -> Table:
     from kvql_server.sql.operators.member_tables import MemberTable
 
-    if call.makes_function:
+    if sql_context(call).makes_function:
         raise Unusual
     storage = members_storage(transaction.storage(heads.namespace))
     size = call.engine.size(storage)[0] if is_known else _USUAL_SIZE
-    return MemberTable(transaction, heads, size, None if call.written is None else call.written.before.get(storage))
+    written = sql_context(call).written
+    return MemberTable(transaction, heads, size, None if written is None else written.before.get(storage))
 
 
 def size_of(transaction: Transaction, call: Call, namespace: str) -> tuple[int, bool]:

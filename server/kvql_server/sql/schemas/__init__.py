@@ -12,6 +12,7 @@ from typing import Any, Final
 from kvql.values import zones
 from kvql_server.catalog.records import Field
 from kvql_server.request.context import Call
+from kvql_server.sql.context import sql_context
 from kvql_server.sql.operators.listings import Listing
 from kvql_server.sql.schemas import (
     activity,
@@ -54,10 +55,11 @@ _WITH_COLUMNS: Final = ("pg_attribute", "information_schema.columns")
 
 
 async def load(transaction: Transaction, call: Call) -> Schema:
-    """Read the catalog for a statement, unless this is done. Its functions find it in ``call.schema``."""
-    schema: Schema | None = call.schema
-    if schema is None:
-        schema = call.schema = await keeping.schema_for(transaction, call)
+    """Read the catalog for a statement, unless this is done. Its functions find it with ``schema_of``."""
+    context = sql_context(call)
+    schema = context.schema
+    if not isinstance(schema, Schema):
+        schema = context.schema = await keeping.schema_for(transaction, call)
     return schema
 
 

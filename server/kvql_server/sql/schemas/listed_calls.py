@@ -3,15 +3,16 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from typing import Any, cast
+from typing import Any
 
 from kvql.language.functions import Volatility
 from kvql_server.request.context import Call
 from kvql_server.sql.expressions.library.functions import Help, define_rows
 from kvql_server.sql.expressions.library.signatures import Signature
 from kvql_server.sql.expressions.scope import type_of_field
+from kvql_server.sql.schemas.functions.base import schema_of
 from kvql_server.sql.schemas.layouts import LAYOUTS
-from kvql_server.sql.schemas.objects import ROWS, Schema
+from kvql_server.sql.schemas.objects import ROWS
 
 
 def _define_for(view: str, name: str, without: Sequence[str] = ()) -> None:
@@ -21,7 +22,7 @@ def _define_for(view: str, name: str, without: Sequence[str] = ()) -> None:
 
     def rows(call: Call) -> Iterator[tuple[Any, ...]]:
         maker, _ = ROWS[view]
-        for row in map(layout.row, maker(cast("Schema", call.schema))):
+        for row in map(layout.row, maker(schema_of(call))):
             yield tuple([row[at] for at in fields])
 
     define_rows(

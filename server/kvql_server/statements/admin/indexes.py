@@ -22,6 +22,7 @@ from kvql_server.engines.index_entries import Index as BuiltIndex
 from kvql_server.request import time_slices
 from kvql_server.request.context import Call
 from kvql_server.request.errors import about
+from kvql_server.sql.context import sql_context
 from kvql_server.sql.expressions import Scope, member_terms, partial
 from kvql_server.sql.expressions.index_terms import definition
 from kvql_server.statements import formats
@@ -51,7 +52,7 @@ async def create(transaction: Transaction, call: Call) -> Result:
         formats.require(call.engine, formats.INDEX_CLAUSES)
         condition = await formulas.for_index(schema, scope, command.where, is_truth=True)
     elif command.HasField("where"):
-        condition = partial.encoded(command.where, scope, call.settings.expression_steps_max, call.places)
+        condition = partial.encoded(command.where, scope, call.settings.expression_steps_max, sql_context(call).places)
         if record.fields and own_name(namespace) in command.where.names:
             condition = formulas.renamed(condition, scope, "", "")
     index = _with_clauses(Index(command.name, paths, command.unique, condition), command, scope)

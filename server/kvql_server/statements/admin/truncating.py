@@ -10,6 +10,7 @@ from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog.auth import ADMIN
 from kvql_server.engines.base import DamagedLayer
 from kvql_server.request.context import Call
+from kvql_server.sql.context import sql_context
 from kvql_server.sql.history import reads
 from kvql_server.sql.reading.explain import Stage, explained, with_totals
 from kvql_server.transaction import Transaction
@@ -34,7 +35,7 @@ async def truncate(transaction: Transaction, call: Call) -> Result:
             pairs = await transaction.count(namespace, call.work.turn)
         except DamagedLayer:  # TRUNCATE is a way to get rid of damaged pairs
             pairs = call.engine.size(transaction.storage(namespace))[0]
-        if call.records_reads:  # like a DELETE, it misses the pairs that a mistake has removed
+        if sql_context(call).records_reads:  # like a DELETE, it misses the pairs that a mistake has removed
             transaction.writes.record(reads.line_of(transaction.storage(namespace), (), [(reads.EXISTENCE,)]))
         transaction.clear(namespace)
         transaction.writing.count_unlisted(of_table(namespace, deleted=pairs))

@@ -20,6 +20,7 @@ from kvql_server.catalog.records import Namespace
 from kvql_server.engines.errors import Unusual
 from kvql_server.request import time_slices
 from kvql_server.request.context import Call
+from kvql_server.sql.context import sql_context
 from kvql_server.sql.costing import steps_of
 from kvql_server.sql.expressions import runtime
 from kvql_server.sql.expressions.access_path import FULL, Path
@@ -95,8 +96,9 @@ class CachedPlan:
         """``call`` belongs to the plan. ``numbers`` has the index of the parameter for each hole that is one."""
         self._call = call
         self._ready = ready
-        assert call.constants is not None
-        self._constants = call.constants
+        constants = sql_context(call).constants
+        assert constants is not None
+        self._constants = constants
         self._fixed = [(at, value) for at, value in enumerate(values) if at not in numbers]
         first = {number: at for at, number in reversed([*numbers.items()])}
         self._holes = [first[number] for number in range(len(first))]
@@ -108,7 +110,7 @@ class CachedPlan:
         self._documents: list[Any] = []
         """The ``seen.Relied`` for the types of fields."""
         self._limits = _limits(call)
-        self._reads_catalog = call.schema is not None
+        self._reads_catalog = sql_context(call).schema is not None
         self._makers: list[Callable[[], Any]] = []
         self._tests: list[Callable[[Any], bool]] = []
         """One for each parameter, and then for each derived value."""
@@ -136,9 +138,9 @@ class CachedPlan:
             firsts = {equals[at] for at in changing}
             changing = {at for at, first in enumerate(equals) if first in firsts}
         for ties in attempts:
-            own = call.other(pb.Request(), call.lane, call.principal, call.work)
+            own = call.nested(pb.Request())
             own.request.CopyFrom(request)
-            own.sent = None  # the plan serves later requests too
+            sql_context(own).sent = None  # the plan serves later requests too
             command = own.request.select
             with ExitStack() as closing:
                 try:
@@ -146,9 +148,10 @@ class CachedPlan:
                     numbers = _tag(places, values, changing, ties=ties)
                     bounds = _number_bounds(places, changing, numbers)
                     known = {n: Known(f"p{n}", values[at], is_fixed=False) for at, n in numbers.items()}
-                    own.constants = Constants(transaction.time, [*known.values()], is_for_function=False)
-                    own.constants.bounds = {place: known[numbers[hole]] for place, hole in bounds.items()}
-                    own.constants.bounded = [one.message for one in places if (id(one.message), one.name) in bounds]
+                    constants = Constants(transaction.time, [*known.values()], is_for_function=False)
+                    sql_context(own).constants = constants
+                    constants.bounds = {place: known[numbers[hole]] for place, hole in bounds.items()}
+                    constants.bounded = [one.message for one in places if (id(one.message), one.name) in bounds]
                     planner, plan = await planned.unprepared(
                         transaction, own, command, range(steps_of(command)), closing, planned.of_select
                     )
@@ -319,7 +322,7 @@ class CachedPlan:
     async def run(self, transaction: Transaction, call: Call, on_end: Callable[[CachedPlan], None]) -> Result:
         """Return the result. If the plan can run again after the last row, ``on_end`` gets it."""
         context = self._ready.context
-        call.places = self._call.places
+        sql_context(call).places = sql_context(self._call).places
 
         def end() -> None:
             self._end()
@@ -339,7 +342,8 @@ class CachedPlan:
         assert self._state is not None
         self._state.restore()
         call: Any = self._call
-        call.lane = call.work = call.schema = None
+        call.lane = call.work = None
+        sql_context(self._call).schema = None
 
 
 def _tag(places: Sequence[holes.Place], values: Sequence[Any], changing: set[int], *, ties: bool) -> dict[int, int]:

@@ -20,6 +20,7 @@ from kvql.result import Notice, Result, ResultColumn
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json
 from kvql_server.engines.errors import Unusual
+from kvql_server.sql.context import sql_context
 from kvql_server.sql.costing import total_steps
 
 if TYPE_CHECKING:
@@ -180,12 +181,12 @@ class Code:
         """Get ready for expressions. Call this before a builder is made."""
         from kvql_server.sql.expressions.constants import Constants, Known
 
-        if self.call.constants is None:
+        context = sql_context(self.call)
+        if context.constants is None:
             known = [Known(name, self._values[hole], is_fixed=False) for hole, name in self._parameters.items()]
-            self.call.constants = made = Constants(self._now, known)
+            context.constants = made = Constants(self._now, known)
             made.variables, made.numbers = self.variables, self._numbers
-        constants: Constants = self.call.constants
-        return constants
+        return context.constants
 
     # ── writing ───────────────────────────────────────────────────────────────────────────────────────────────
 
@@ -241,7 +242,8 @@ class Code:
 
     def function(self, rows: str, number: str, completed: int = 0) -> tuple[Callable[..., Result | None], str]:
         """Return the function and its source. ``rows`` and ``number`` are the code for the rows and the row count."""
-        before, after = ([], []) if self.call.constants is None else self._around(self.call.constants)
+        constants = sql_context(self.call).constants
+        before, after = ([], []) if constants is None else self._around(constants)
         for hole in sorted(self._unused):  # the planner may have read it from the request, as it reads a LIMIT
             if type(value := self._values[hole]) is not pb.Expression:
                 self._checks.append(f"if not is_same({self._parameters[hole]}, {self.bind(value)}): return None")

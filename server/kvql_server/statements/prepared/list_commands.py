@@ -12,6 +12,7 @@ from kvql_server.collections.lists import List
 from kvql_server.engines.base import Entry
 from kvql_server.engines.errors import Unusual
 from kvql_server.request.context import Call
+from kvql_server.sql.context import sql_context
 from kvql_server.statements.write.admission import stored
 from kvql_server.transaction import Transaction
 from kvql_server.transaction.direct import Reader
@@ -24,8 +25,8 @@ class Queues:
 
     def __init__(self, call: Call, namespace: str, storage: str, record: Namespace) -> None:
         # a kept function must not hold the values of the request that has made it
-        self._call = call.other(pb.Request(), call.lane, call.principal, call.work)
-        self._call.sent = None
+        self._call = call.nested(pb.Request())
+        sql_context(self._call).sent = None
         self._namespace = namespace
         self._storage = storage
         self._record = record

@@ -26,6 +26,7 @@ from kvql_server.engines.errors import Unusual
 from kvql_server.request.context import Call
 from kvql_server.request.lane import Lane
 from kvql_server.request.work import Work
+from kvql_server.sql.context import sql_context
 from kvql_server.transaction import Transaction
 from kvql_server.transaction.direct import Opened, Reader, Relied, TooMany, state_of
 from kvql_server.transaction.reading import Reading
@@ -260,7 +261,9 @@ def _prepared(given: Call, changing: Sequence[int], ties: bool, is_shared: bool,
     request, work = pb.Request(), Work(0)
     request.CopyFrom(given.request)
     work.forever()
-    call = given.other(request, Lane(given.lane.namespace), replace(given.principal, login=""), work)
+    call = given.nested(
+        request, principal=replace(given.principal, login=""), lane=Lane(given.lane.namespace), work=work
+    )
     command = request.WhichOneof("command") or ""
     need_handled(request)
     need(request.ByteSize() <= BYTES_MAX or not is_shared)
@@ -274,8 +277,8 @@ def _prepared(given: Call, changing: Sequence[int], ties: bool, is_shared: bool,
         need(len(own) <= _OWN_RECORDS_MAX)
         for one in own.values():
             transaction.writes.add(one, 0)
-        call.records_reads = COMMANDS[command].writes
-        if call.records_reads:
+        sql_context(call).records_reads = COMMANDS[command].writes
+        if sql_context(call).records_reads:
             from kvql_server.sql.history import texts
 
             transaction.writes.record(texts.recorded(given))
@@ -293,7 +296,8 @@ def _prepared(given: Call, changing: Sequence[int], ties: bool, is_shared: bool,
 
             rows = f"{code.bind(without_heads)}({rows})"
         function, source = code.function(rows, number, completed)
-        builders = () if call.constants is None else call.constants.builders
+        constants = sql_context(call).constants
+        builders = () if constants is None else constants.builders
         relied, passes = reading.relied(), None
         if statements.table and statements.is_table:
             from kvql_server.statements.constraints.screen import Screen

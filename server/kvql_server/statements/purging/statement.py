@@ -5,7 +5,6 @@ from __future__ import annotations
 import time
 from collections.abc import AsyncIterator, Iterator
 from contextlib import ExitStack, suppress
-from copy import copy
 from functools import partial
 from typing import Final
 
@@ -56,7 +55,7 @@ async def purge(transaction: Transaction, call: Call) -> Result:
     if record.view is not None:
         raise of_view(name)
     if record.materialized:  # its history has copies that no REFRESH erases
-        call = copy(call)
+        call = call.part(call.request)
         call.principal = replace(call.principal, writes_into=name)
     started = time.perf_counter()
     statement = _Purge(transaction, call, name, _engine(transaction, call))

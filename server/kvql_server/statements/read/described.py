@@ -22,6 +22,7 @@ from kvql.values.sql_types import OF_STORED, SQL_TYPES, SqlType, named
 from kvql_server.request import time_slices
 from kvql_server.request.contents import command_of
 from kvql_server.request.context import Call
+from kvql_server.sql.context import sql_context
 from kvql_server.sql.costing import steps_of, total_steps
 from kvql_server.sql.describing import Column, Description
 from kvql_server.sql.describing.parameters import BOOL, INT8, INTERVAL, MARK, TEXT, Parameters, type_of
@@ -259,8 +260,7 @@ async def _columns(transaction: Transaction, call: Call, request: pb.Request, pa
     if not has_rows and None not in parameters.types:
         return _Columns(())
     planning = _Planning(request, parameters)
-    own, command = call.other(planning.request, call.lane, call.principal, call.work), planning.request.select
-    own.places = {}
+    own, command = call.nested(planning.request), planning.request.select
     steps = range(planning.own_steps, planning.own_steps + steps_of(command))
     try:
         with ExitStack() as closing:
@@ -323,7 +323,8 @@ class _Planning:
 
         context.describes = True
         context.builder.literals = {}
-        finished = {} if context.call.written is None else context.call.written.rows  # these are plain rows by now
+        written = sql_context(context.call).written
+        finished = {} if written is None else written.rows  # these are plain rows by now
         planner.writes = {index: partial(of_write, index) for index in self.writes if index not in finished}
         planner.binder.parameter = partial(self.constant, context.nodes)
         try:

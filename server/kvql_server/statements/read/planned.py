@@ -15,6 +15,7 @@ from kvql_server.engines.errors import Unusual
 from kvql_server.request import time_slices
 from kvql_server.request.context import Call
 from kvql_server.request.memory import WIDE_CELLS, row_bytes_max, weight
+from kvql_server.sql.context import sql_context
 from kvql_server.sql.costing import costs, steps_of
 from kvql_server.sql.expressions.metering import row_too_large
 from kvql_server.sql.operators.base import columnar, peeked
@@ -72,7 +73,7 @@ def weight_of(call: Call, queries: dict[int, Query], steps: int) -> int:
     last = queries[max(queries)]
     weight = _STEP_COST * (max(steps, last.base + steps_of(last.command)) + 10 * len(queries))
     weight += _STEP_COST * 10 * len(queries[STATEMENT].sources)
-    if not call.makes_function and not call.statement.inputs:  # a long list after ANY is only one step
+    if not sql_context(call).makes_function and not call.statement.inputs:  # a long list after ANY is only one step
         weight = max(weight, call.statement.ByteSize() // 8)
     if not queries[STATEMENT].sources:  # constant expressions are computed while they are planned
         weight += costs([one.expression for one in queries[STATEMENT].command.projections])
@@ -90,7 +91,7 @@ async def of_opened(
     """Call ``plan``, and call it again whenever it needs to know more about the rows."""
     fields: dict[Hashable, Any] = {}
     fields_first = False
-    needs_counts = not (transaction.abilities.has_local_indexes or call.makes_function)
+    needs_counts = not (transaction.abilities.has_local_indexes or sql_context(call).makes_function)
     while True:
         planner = Planner(transaction, call, queries, asks_engine=not time_slices.goes_aside(call.work, weight))
         planner.fields, planner.fields_first = fields, fields_first
@@ -120,7 +121,7 @@ async def of_opened(
                 continue
         if planner.context.builder.starred:
             await _count_wildcards(transaction, call, planner)
-        if call.records_reads and not planner.context.describes:
+        if sql_context(call).records_reads and not planner.context.describes:
             from kvql_server.sql.planning import facts
 
             transaction.writes.record(await time_slices.aside(call.work, weight, partial(facts.lines_of, planner)))
@@ -133,7 +134,7 @@ async def _count_wildcards(transaction: Transaction, call: Call, planner: Planne
 
     builder = planner.context.builder
     builder.constants.is_reusable = False
-    if call.makes_function:
+    if sql_context(call).makes_function:
         raise Unusual
     for reference, pattern, ignores_case in builder.starred[:_PATTERNS_MAX]:
         path = (reference.found.column, *reference.found.path)

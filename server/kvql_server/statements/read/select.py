@@ -16,6 +16,7 @@ from kvql_server.request.context import Call
 from kvql_server.request.memory import weight
 from kvql_server.request.pages import Pages
 from kvql_server.sql import expressions
+from kvql_server.sql.context import sql_context
 from kvql_server.sql.costing import steps_of, total_steps
 from kvql_server.sql.expressions.execution import placed
 from kvql_server.sql.expressions.trees import Slot
@@ -173,4 +174,4 @@ def _failed(error: errors.Error, transaction: Transaction, call: Call) -> errors
     the error the place in the statement where it occurred."""
     if (own := call.lane.transaction) is not None and own.writes is transaction.writes:  # it may be a pinned twin
         own.failed = True
-    return placed(error, call.places)
+    return placed(error, sql_context(call).places)

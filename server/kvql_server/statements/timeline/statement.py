@@ -15,6 +15,7 @@ from kvql_server.request import time_slices
 from kvql_server.request.context import Call
 from kvql_server.request.origin import parts_of
 from kvql_server.request.pages import Pages
+from kvql_server.sql.context import sql_context
 from kvql_server.sql.costing import count_steps
 from kvql_server.sql.expressions.execution import placed
 from kvql_server.statements.read.history_columns import columns
@@ -50,7 +51,7 @@ async def show(transaction: Transaction, call: Call) -> Result:
         reader = _Reader(sight, of or command.namespace, condition)
         rows = Pages(_rows(reader, limit, _verbose_row if command.verbose else _row), closing.pop_all().close)
     rows.check = call.access.check_while_reading(newest, call.principal, sight.existing)
-    rows.on_error = lambda error: placed(error, call.places)
+    rows.on_error = lambda error: placed(error, sql_context(call).places)
     return Result(columns(verbose=command.verbose), rows, notices=condition.notices if condition else [])
 
 

@@ -27,6 +27,7 @@ from kvql_server.request import expiry, time_slices
 from kvql_server.request.context import Call
 from kvql_server.request.work import Work
 from kvql_server.sql import expressions
+from kvql_server.sql.context import sql_context
 from kvql_server.sql.expressions import Builder, Scope
 from kvql_server.sql.expressions.access_path import FULL, Path
 from kvql_server.sql.expressions.decoding import nodes_with
@@ -165,7 +166,9 @@ def condition(call: Call, namespace: str, record: Namespace, where: pb.Expressio
         scope = Scope(namespace, dialect=call.dialect, strangers=_STRANGERS, members=True)
     else:
         scope = Scope.of(namespace, record, call.dialect, strangers=_STRANGERS)
-    builder = Builder(scope, now, call.settings.expression_steps_max, call.places, user=call.principal.name)
+    builder = Builder(
+        scope, now, call.settings.expression_steps_max, sql_context(call).places, user=call.principal.name
+    )
     builder.shows_notices = False
     if call.request.watch.replica:
         made = Condition(builder, FULL, "", b"%d" % replicas.shape_of(namespace, record), call.request)

@@ -32,6 +32,7 @@ from kvql_server.model.key_ranges import Reach
 from kvql_server.request.context import Call
 from kvql_server.request.errors import engine_error
 from kvql_server.request.pages import Pages
+from kvql_server.sql.context import sql_context
 from kvql_server.sql.expressions.execution import placed
 from kvql_server.sql.reading import pairs
 from kvql_server.statements.watching import altered_rows, events, replicas, rights
@@ -159,7 +160,7 @@ class Watcher:
         except base.EngineError as e:
             raise engine_error(e) from e
         except Error as e:
-            raise placed(e, self._call.places) from None
+            raise placed(e, sql_context(self._call).places) from None
 
     async def _begin(self) -> Shown:
         """Start the watch, and tell the client at which revision. Raise an error if the commits after it are no longer

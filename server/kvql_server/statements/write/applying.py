@@ -21,6 +21,7 @@ from kvql_server.request import lock_modes
 from kvql_server.request.context import Call
 from kvql_server.request.key_rule import rule_of
 from kvql_server.request.work import PIECE_ROWS
+from kvql_server.sql.context import sql_context
 from kvql_server.sql.operators.batches import Batch
 from kvql_server.sql.planning.names import Pairs
 from kvql_server.statements.write.assignments import Assignments
@@ -192,7 +193,7 @@ async def _pass(transaction: Transaction, call: Call, namespace: str, values: li
     """Return whether many new rows clearly satisfy the constraints of their table."""
     if (
         len(values) < _MANY
-        or call.written is not None
+        or sql_context(call).written is not None
         or not transaction.writing.is_constrained(transaction.storage(namespace))
     ):
         return False

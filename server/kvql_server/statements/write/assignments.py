@@ -23,6 +23,7 @@ from kvql_server.engines.base import Entry
 from kvql_server.engines.errors import Unusual
 from kvql_server.model import rules
 from kvql_server.request.context import Call
+from kvql_server.sql.context import sql_context
 from kvql_server.sql.expressions import Builder, Item
 from kvql_server.sql.expressions.calls import call as function_call
 from kvql_server.sql.expressions.fields import kvql, plain, resembles_path, shown, with_member
@@ -288,7 +289,7 @@ class Assignments:
         for at, check in enumerate(self._slip_checks):
             if check.is_needed:
                 check.count([entry.value for entry in entries], [values[at] for values in rows], builder.skipped)
-        if builder.skipped.types and builder.call is not None and builder.call.makes_function:
+        if builder.skipped.types and builder.call is not None and sql_context(builder.call).makes_function:
             builder.skipped.clear()
             raise Unusual  # only the executor has notices
 
@@ -298,7 +299,7 @@ class Assignments:
             return
         builder = self._builder
         for doubt in changed_forms([entry.value for entry in entries], values):
-            if builder.call is not None and builder.call.makes_function:
+            if builder.call is not None and sql_context(builder.call).makes_function:
                 raise Unusual  # only the executor has notices
             builder.skipped.doubts[doubt] = doubt
 

@@ -10,6 +10,7 @@ from kvql_server.catalog.records import Index, Namespace
 from kvql_server.engines.base import Put
 from kvql_server.request import lock_modes
 from kvql_server.request.context import Call
+from kvql_server.sql.context import sql_context
 from kvql_server.sql.expressions.access_path import EMPTY
 from kvql_server.sql.history import reads
 from kvql_server.sql.history.actions import proposes_several
@@ -60,10 +61,10 @@ class Conflicts:
             from kvql_server.statements.write import arbiters
 
             self.by_key, self.indexes = arbiters.of(call.request, namespace, record)
-        if self.indexes and call.records_reads:  # their values choose the row
+        if self.indexes and sql_context(call).records_reads:  # their values choose the row
             chosen_by = {path for index in self.indexes for path in reads.of_index(index, record.fields)}
             transaction.writes.record(reads.line_of(record.storage_of(namespace), (), chosen_by))
-        if self.ignores and call.records_reads and proposes_several(command):
+        if self.ignores and sql_context(call).records_reads and proposes_several(command):
             transaction.writes.record(reads.line_of(record.storage_of(namespace), (), [(reads.EXISTENCE,)]))
         if plan is None:
             return

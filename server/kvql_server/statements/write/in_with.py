@@ -21,10 +21,11 @@ from kvql_server.engines.base import members_storage
 from kvql_server.request.contents import command_of
 from kvql_server.request.context import Call
 from kvql_server.request.pages import pages_of
+from kvql_server.sql.context import ReturnedRows, WritesInWith, sql_context
 from kvql_server.sql.costing import expressions_of
 from kvql_server.sql.expressions.decoding import nodes_with
 from kvql_server.sql.expressions.library import functions
-from kvql_server.sql.planning.opening import STAR, Computed, Written, queries_of
+from kvql_server.sql.planning.opening import STAR, queries_of
 from kvql_server.statements.read.described import columns_of
 from kvql_server.transaction import Transaction
 
@@ -32,7 +33,7 @@ Statement = Callable[[Transaction, Call], Awaitable[Result]]
 
 
 async def run(function_of: Callable[[str | None], Statement], transaction: Transaction, call: Call) -> Result:
-    request, written, notices = call.request, Written({}, {}), []
+    request, written, notices = call.request, WritesInWith({}, {}), []
     explains = request.mode in (pb.MODE_EXPLAIN, pb.MODE_EXPLAIN_ANALYZE)
     if explains or request.update_rows.HasField("batch_size") or request.delete_rows.HasField("batch_size"):
         raise errors.error(errors.NOT_SUPPORTED, "EXPLAIN and BATCHES are not supported with a write in WITH")
@@ -54,8 +55,8 @@ async def run(function_of: Callable[[str | None], Statement], transaction: Trans
             written.before.setdefault(namespace, transaction.reading.decided(namespace))
             members = members_storage(transaction.storage(namespace))
             written.before.setdefault(members, transaction.reading.decided(members))
-        part = call.other(own, call.lane, call.principal, call.work)
-        part.places, part.written = {}, written._replace(is_inside=True)
+        part = call.nested(own)
+        sql_context(part).written = WritesInWith(written.rows, written.before, is_inside=True)
         try:
             columns = await columns_of(transaction, part)
             result = await function_of(kind)(transaction, part)
@@ -70,8 +71,8 @@ async def run(function_of: Callable[[str | None], Statement], transaction: Trans
                 for name, sql, is_known, *_ in columns
             ]
             rows = [row[: len(fields)] async for page in pages_of(result) for row in page]
-            written.rows[index] = Computed(fields, rows)
-    call.written = written
+            written.rows[index] = ReturnedRows(fields, rows)
+    sql_context(call).written = written
     result = await function_of(request.WhichOneof("command"))(transaction, call)
     result.notices[:0] = notices
     return result

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping, Sequence
-from copy import copy
 from datetime import timedelta
 from decimal import Decimal
 from functools import partial
@@ -28,6 +27,7 @@ from kvql_server.request.pages import Pages, pages_of
 from kvql_server.request.time_slices import aside
 from kvql_server.request.work import PIECE_ROWS
 from kvql_server.sql import expressions
+from kvql_server.sql.context import sql_context
 from kvql_server.sql.costing import costs, count_steps, expressions_of, uses
 from kvql_server.sql.expressions import Builder, Item, Scope
 from kvql_server.sql.expressions.decoding import is_default, nodes_with
@@ -505,12 +505,10 @@ class Selected:
     @classmethod
     async def of(cls, transaction: Transaction, call: Call, namespace: str, record: Namespace) -> Selected:
         """Begin the SELECT. Its errors, also later ones, contain the position in the whole statement."""
-        request, inner = call.request, copy(call)
+        request = call.request
         mode = pb.MODE_RUN if request.mode == pb.MODE_DRY_RUN else request.mode
-        inner.places, inner.request = (
-            {},
-            pb.Request(namespace=request.namespace, select=request.insert.select, mode=mode),
-        )
+        inner = call.part(pb.Request(namespace=request.namespace, select=request.insert.select, mode=mode))
+        sql_context(inner).places = {}
         stages: list[Stage] = []
         slots: list[Slot] = []
         opened, transaction.names.opened = transaction.names.opened, {}

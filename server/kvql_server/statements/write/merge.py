@@ -5,7 +5,6 @@ from __future__ import annotations
 import time
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import ExitStack
-from copy import copy
 from functools import partial
 from itertools import repeat
 from typing import Any, Final, NamedTuple
@@ -19,6 +18,7 @@ from kvql_server.request.context import Call
 from kvql_server.request.memory import Memory
 from kvql_server.request.time_slices import aside
 from kvql_server.sql import expressions
+from kvql_server.sql.context import sql_context
 from kvql_server.sql.costing import total_steps
 from kvql_server.sql.expressions import Item, summary_fields
 from kvql_server.sql.expressions.trees import Node, Slot
@@ -69,7 +69,7 @@ async def merge(transaction: Transaction, call: Call) -> Result:
             doubts = await _wrong_names(names, command) if made.count else []
     except errors.Error as e:
         e.item = e.part = 0  # clients do not number the steps of MERGE
-        call.places.clear()
+        sql_context(call).places.clear()
         raise
     if call.request.mode == pb.MODE_EXPLAIN_ANALYZE:
         return with_totals(made.stages(), made.count, started)
@@ -202,9 +202,9 @@ class _Merge:
         await self._applier.update(rows, assignments)
 
     def _insertion(self, clause: When, feed: Feed) -> _Action:
-        transaction, call, namespace, record = self._transaction, copy(self._call), self._namespace, self._record
+        transaction, namespace, record = self._transaction, self._namespace, self._record
         command = pb.InsertCommand(columns=clause.written.columns, overriding=clause.written.overriding)
-        call.request = pb.Request(insert=command, mode=call.request.mode)
+        call = self._call.part(pb.Request(insert=command, mode=self._call.request.mode))
         convert = Converter(transaction, call, namespace, record, len(clause.values))
         values = clause.values or [None] * len(convert.named)
         if len(values) != len(convert.named):

@@ -13,6 +13,7 @@ from kvql.values.limits import LARGE_VALUE_BYTES_MAX
 from kvql_server.engines.base import Entry
 from kvql_server.request.memory import Memory, weight
 from kvql_server.request.work import PIECE_ROWS
+from kvql_server.sql.context import sql_context
 from kvql_server.sql.expressions import Item
 from kvql_server.sql.expressions.library.types import class_of
 from kvql_server.sql.expressions.runtime import ttl_of
@@ -107,7 +108,8 @@ def _shown(context: Context, node: Node) -> Item:
     """Translate a result column. As after SELECT, a type such as ``regclass`` is shown as a name."""
     item = context.builder.translate(node)
     sql = item.type.declared
-    is_passed_on = context.call.written is not None and context.call.written.is_inside
+    written = sql_context(context.call).written
+    is_passed_on = written is not None and written.is_inside
     if is_passed_on or sql is None or not class_of(sql.element or sql).names_objects:
         return item
     return context.builder.translate(context.nodes.operator(pb.OP_CAST, [node], "text"))

@@ -32,6 +32,7 @@ from kvql_server.catalog.auth import WRITE
 from kvql_server.catalog.records import Namespace
 from kvql_server.request.contents import command_of, may_change_sequences
 from kvql_server.request.context import Call, Statement
+from kvql_server.sql.context import sql_context
 from kvql_server.sql.definitions import updatable
 from kvql_server.sql.definitions.updatable import TARGET
 from kvql_server.sql.expressions import encoding
@@ -54,8 +55,7 @@ async def write(transaction: Transaction, call: Call) -> Result:
         # a read-only transaction admits writes to a temporary view, whose table need not be temporary
         if transaction.read_only and is_run and not is_temporary(command_of(request).namespace):
             raise errors.error(errors.READ_ONLY, "cannot write in a read-only transaction")
-        own = call.other(request, call.lane, call.principal, call.work)
-        own.places = {}
+        own = call.nested(request)
         keys: list[str] | None = [] if checks.delete_rows.returning else None
         statement: Statement = partial(update_delete.change, written_keys=keys)
         if kind == "insert":
@@ -157,10 +157,9 @@ async def _check(transaction: Transaction, call: Call, checks: pb.Request, keys:
         request.select.CopyFrom(
             pb.SelectCommand(namespace=command.namespace, alias=TARGET, projections=conditions, where=where)
         )
-        own = call.other(request, call.lane, call.principal, call.work)
-        own.records_reads = False  # a check changes nothing that is written
-        own.places = {}
-        own.written = None  # the query must see the writes
+        own = call.nested(request)
+        sql_context(own).records_reads = False  # a check changes nothing that is written
+        sql_context(own).written = None  # the query must see the writes
         result = await sequences.whole(await select.select(transaction, own), own)
         for row in result.rows:
             for condition, holds in zip(conditions, row, strict=False):

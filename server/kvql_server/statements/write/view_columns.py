@@ -22,6 +22,7 @@ from kvql.values import literal
 from kvql_server.catalog.records import Namespace
 from kvql_server.request.contents import command_of, messages_in
 from kvql_server.request.context import Call
+from kvql_server.sql.context import sql_context
 from kvql_server.sql.costing import expressions_of
 from kvql_server.sql.definitions.printing import Printer
 from kvql_server.sql.definitions.spelling import QUALIFIED
@@ -95,7 +96,7 @@ class Translation:
         # each name gets its schema, so that the search path of the session does not count
         request: pb.Request = compiler.compile_statement(with_public(select), parameters)
         copy_rules(call.request, request)
-        await (await Resolver.of(self._transaction, copy(call))).request(request)
+        await (await Resolver.of(self._transaction, call.part(call.request))).request(request)
         return request
 
     # ── the parts of the view ─────────────────────────────────────────────────────────────────────────────────────
@@ -238,7 +239,7 @@ class Translation:
         query.mode = pb.MODE_RUN
         query.select.CopyFrom(request.insert.select)
         call = self._call
-        return len(await columns_of(self._transaction, call.other(query, call.lane, call.principal, call.work)) or ())
+        return len(await columns_of(self._transaction, call.nested(query)) or ())
 
     def _add_to_query(self, request: pb.Request, added: Sequence[str]) -> None:
         select = request.insert.select
@@ -311,9 +312,8 @@ class Translation:
                 planner.binder.bind(expression, 0, names)
             return names
 
-        call = self._call.other(request, self._call.lane, self._call.principal, self._call.work)
-        call.places = {}
-        call.records_reads = False  # this plan never runs
+        call = self._call.nested(request)
+        sql_context(call).records_reads = False  # this plan never runs
         with ExitStack() as closing:
             planner, names = await planned(self._transaction, call, query, range(0), closing, plan)
         return names, planner.binder.bound

@@ -102,7 +102,7 @@ def reached(start):
         yield (item := work.pop())
         parts = () if isinstance(item, ModuleType | type | BuiltinFunctionType) else gc.get_referents(item)
         if isinstance(item, Call):
-            parts = [item.request, item.lane, item.work, item.schema, item.constants]
+            parts = [item.request, item.lane, item.work, item.state.schema, item.state.constants]
         for one in parts:
             is_global = isinstance(one, dict) and one is vars(sys.modules.get(one.get("__name__"), sys))
             if id(one) not in seen and not is_global:

@@ -12,6 +12,7 @@ from kvql.node import Node
 from kvql.printer import unparse
 from kvql.result import Notice
 from kvql.v1 import kvql_pb2 as pb
+from kvql_server.sql.context import sql_context
 from kvql_server.sql.expressions.constants import Constants
 from kvql_server.sql.expressions.decompiler.statements import statement_of
 from kvql_server.sql.expressions.fields import FieldPath
@@ -34,7 +35,7 @@ def of_builder(builder: Builder, missing: Sequence[FieldPath]) -> list[Notice]:
     counts |= builder.slips
     counts |= {slip: count for slip, count in builder.skipped.types.items() if isinstance(slip, Slip)}
     call = builder.call
-    return of_request(counts, None if call is None else call.sent or call.statement, builder.constants)
+    return of_request(counts, None if call is None else sql_context(call).sent or call.statement, builder.constants)
 
 
 def of_request(

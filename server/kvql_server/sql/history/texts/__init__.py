@@ -30,6 +30,7 @@ from kvql_server.model.statement_lines import (
     line_of,
 )
 from kvql_server.request.context import Call, Statement
+from kvql_server.sql.context import sql_context
 from kvql_server.transaction import Transaction
 
 _VERBS: Final[dict[int, str]] = {
@@ -68,7 +69,7 @@ def recording(statement: Statement, transaction: Transaction, call: Call, **more
     """Add the text of a statement to its transaction, and run it. A prepared function has its text ready instead."""
     if call.request.mode in _WRITING:
         transaction.writes.record(recorded(call))
-        call.records_reads = True
+        sql_context(call).records_reads = True
     return statement(transaction, call, **more)
 
 

@@ -9,6 +9,7 @@ from kvql import errors
 from kvql.language.functions import Volatility
 from kvql.values import Type
 from kvql_server.request.context import Call
+from kvql_server.sql.context import sql_context
 from kvql_server.sql.expressions.library import casts
 from kvql_server.sql.expressions.library.functions import Help, define
 from kvql_server.sql.expressions.library.signatures import Parameter
@@ -23,8 +24,8 @@ NAME_MAX: Final = 1024
 
 
 def schema_of(call: Call) -> Schema:
-    schema: Schema | None = call.schema
-    if schema is None:
+    schema = sql_context(call).schema
+    if not isinstance(schema, Schema):
         hint = "use a subquery; instead of PUT, write INSERT VALUES ('k', (SELECT …))"
         raise errors.error(errors.NOT_SUPPORTED, "only a query can read the catalog", hint=hint)
     return schema

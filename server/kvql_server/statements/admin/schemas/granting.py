@@ -84,5 +84,5 @@ async def _on_tables(changes: Schema, command: pb.GrantSchemaCommand) -> None:
         await call.work.turn()
         if schema_of(table) == command.name:
             one = pb.GrantCommand(revoke=command.revoke, grantee=command.grantee, rights=rights, namespace=table)
-            own = call.other(pb.Request(grant=one), call.lane, call.principal, call.work)
+            own = call.nested(pb.Request(grant=one))
             changes.notices += (await grants.grant(changes.transaction, own)).notices

@@ -69,7 +69,7 @@ async def _from_query(schema: Schema, command: pb.CreateNamespaceCommand) -> Res
         return schema.result()
     request.locks_rows = call.request.locks_rows
     request.insert.CopyFrom(pb.InsertCommand(namespace=name, select=command.select))
-    return await insert(schema.transaction, call.other(request, call.lane, call.principal, call.work))
+    return await insert(schema.transaction, call.nested(request))
 
 
 async def sequence(transaction: Transaction, call: Call) -> Result:

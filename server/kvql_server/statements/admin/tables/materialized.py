@@ -132,7 +132,7 @@ async def _as_owner(schema: Schema, name: str, record: Namespace) -> Call:
         request.time_zone = call.request.time_zone
     request.insert.namespace = name
     request.insert.select.CopyFrom(pb.SelectCommand(namespace=name, projections=[STAR]))
-    return call.other(request, call.lane, replace(principal, writes_into=name, expands=name), call.work)
+    return call.nested(request, principal=replace(principal, writes_into=name, expands=name))
 
 
 def _digests(value: Any, identifying: Sequence[str]) -> tuple[bytes, bytes, bool]:

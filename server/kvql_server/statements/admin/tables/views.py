@@ -58,7 +58,7 @@ async def fields_of(schema: Schema, request: pb.Request, names: Sequence[str], u
     from kvql_server.statements.read.described import columns_of
 
     call = schema.call
-    columns = await columns_of(schema.transaction, call.other(request, call.lane, user, call.work)) or ()
+    columns = await columns_of(schema.transaction, call.nested(request, principal=user)) or ()
     if len(names) > len(columns):
         raise errors.error(errors.SYNTAX, "too many column names were specified")
     out: dict[str, Field] = {}
@@ -150,7 +150,7 @@ async def _pin_times(schema: Schema, request: pb.Request) -> str:
     from kvql_server.statements.admin.tables.view_times import pin
 
     call = schema.call
-    in_zone = call.other(request_for(call, request.select), call.lane, call.principal, call.work)
+    in_zone = call.nested(request_for(call, request.select))
     return await pin(schema.transaction, in_zone, request, call.request.create_view.text)
 
 
@@ -305,7 +305,7 @@ def definition_call(schema: Schema, name: str) -> Call:
     call = schema.call
     star = pb.Projection(expression=encoding.star())
     request = request_for(call, pb.SelectCommand(namespace=name, projections=[star]))
-    return call.other(request, call.lane, replace(LOCAL, temporary=schema_of(name), expands=name), call.work)
+    return call.nested(request, principal=replace(LOCAL, temporary=schema_of(name), expands=name))
 
 
 async def check_fit(schema: Schema, name: str) -> None:

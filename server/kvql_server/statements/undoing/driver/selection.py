@@ -22,6 +22,7 @@ from kvql_server.engines.base import SYSTEM_NAMESPACE, Compacted, Summary
 from kvql_server.request import time_slices
 from kvql_server.request.context import Call
 from kvql_server.request.origin import parts_of
+from kvql_server.sql.context import sql_context
 from kvql_server.sql.costing import count_steps
 from kvql_server.sql.expressions.execution import placed
 from kvql_server.statements.read.history_columns import ERASED, ORIGIN, TOTALS
@@ -83,7 +84,7 @@ class Selection:
                     self._inputs = await time_slices.aside(call.work, count_steps(where), make_inputs)
                 await self._read_all()
             except Error as e:
-                raise placed(e, call.places) from None
+                raise placed(e, sql_context(call).places) from None
 
     async def _read_all(self) -> None:
         after = self._first - 1

@@ -29,6 +29,7 @@ from kvql_server.engines.base import Page
 from kvql_server.model import rules
 from kvql_server.model.facts import Path
 from kvql_server.model.redis_texts import bytes_of, value_of
+from kvql_server.sql.context import sql_context
 from kvql_server.sql.expressions.fields import json_in
 from kvql_server.sql.expressions.trees import Node
 from kvql_server.sql.history.effects import Effects, Write
@@ -74,7 +75,7 @@ class MemberChange(Change):
         target = self.plan.target
         renamed = _Renamed()
         # an UPDATE can move a member ahead of the scan; a DELETE need not hold all values
-        is_streamed = self.assignments is None and self.call.written is None
+        is_streamed = self.assignments is None and sql_context(self.call).written is None
         async for found in self.found() if is_streamed else self.found_first():
             if self.assignments is None:
                 await self._delete(found)
@@ -108,7 +109,9 @@ class MemberChange(Change):
 
     async def _open_for(self, key: str, members: Sequence[MemberEntry]) -> Collection:
         collection = await self._open(key)
-        if self.call.written is not None and not await collection.has_places([one.place for one in members]):
+        if sql_context(self.call).written is not None and not await collection.has_places(
+            [one.place for one in members]
+        ):
             raise _changed_twice(key)
         return collection
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import time
 from collections.abc import Sequence
-from copy import copy
 from itertools import groupby
 from typing import Any, Final, NamedTuple
 
@@ -30,6 +29,7 @@ from kvql_server.model.statement_lines import ANY_MEMBERS, OWN_KEYS, read_line
 from kvql_server.request.context import Call
 from kvql_server.request.memory import Memory
 from kvql_server.request.pages import Pages, pages_of
+from kvql_server.sql.context import sql_context
 from kvql_server.sql.expressions.execution import placed
 from kvql_server.sql.planning.targets import EXPIRES_AT
 from kvql_server.sql.reading.explain import Stage, explained, with_totals
@@ -128,9 +128,8 @@ async def _selected(
     """Read all rows of the query, so that it cannot see the new members."""
     request = call.request
     mode = pb.MODE_RUN if request.mode == pb.MODE_DRY_RUN else request.mode
-    inner = copy(call)
-    inner.places = {}
-    inner.request = pb.Request(namespace=request.namespace, select=request.insert.select, mode=mode)
+    inner = call.part(pb.Request(namespace=request.namespace, select=request.insert.select, mode=mode))
+    sql_context(inner).places = {}
     try:
         result = await select.select(transaction, inner, stages)
     except Error as e:
