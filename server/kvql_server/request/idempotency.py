@@ -73,6 +73,7 @@ _UNSENT: Final[tuple[Any, ...]] = (
     "id",
     "lane",
     "deadline_ms",
+    "has_parameters",
     "idempotency_key",
     "on_error",
     "repeat_key",

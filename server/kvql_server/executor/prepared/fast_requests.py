@@ -26,7 +26,9 @@ from kvql_server.statements.prepared.plan_cache import BYTES_MAX, SLOW_S, Statem
 from kvql_server.statements.write.runs import is_run
 from kvql_server.transaction.direct import Reader
 
-_AROUND: Final = "id lane deadline_ms on_error application session_comment repeat_key repeat_sequence needs_namespace"
+_AROUND: Final = (
+    "id lane deadline_ms on_error application session_comment repeat_key repeat_sequence needs_namespace has_parameters"
+)
 _BY_KEYS: Final = frozenset({"get", "write", "delete", "expire", "push", "pop"})
 """The road prepares these commands itself. In a transaction, most of them need no function."""
 _COMMANDS: Final = _BY_KEYS | {"select", "insert", "update_rows", "delete_rows"}
