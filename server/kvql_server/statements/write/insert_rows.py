@@ -517,7 +517,7 @@ class Selected:
         except Error as e:
             if e.part == pb.PART_NAMESPACE:
                 e.item = max(e.item, 1) + 1  # the first namespace of the statement is the one after INTO
-            raise placed(e, inner.places) from None
+            raise placed(e, sql_context(inner).places) from None
         finally:
             reads_target = namespace in transaction.names.opened
             transaction.names.opened = opened | transaction.names.opened

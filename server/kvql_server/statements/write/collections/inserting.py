@@ -135,7 +135,7 @@ async def _selected(
     except Error as e:
         if e.part == pb.PART_NAMESPACE:
             e.item = max(e.item, 1) + 1  # the first namespace of the statement is its target
-        raise placed(e, inner.places) from None
+        raise placed(e, sql_context(inner).places) from None
     rows: list[Sequence[Any]] = []
     try:
         _check_width(len(result.columns or ()), width)
