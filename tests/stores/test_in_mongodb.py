@@ -37,6 +37,11 @@ def test_pairs_history_users_and_indexes_are_there(kept, mongodb, tmp_path):
                     admin.execute("INSERT INTO people (name) VALUES (?)", [name])
             user.execute("UPDATE box007 8")
             assert user.get("box007") == 8
+            if kept.stem == "mongodb-7":  # written by 0.7.0
+                [(update, *_)] = user.execute("SHOW HISTORY OF values1 WHERE comment = 'why'")
+                user.execute(f"RESTORE REVISION {update}")
+                [(text,)] = user.execute("SELECT value FROM values1 WHERE key = 'text'")
+                assert text.startswith("two words")
             with pytest.raises(kvql.Error, match="does not exist"):
                 user.execute("SELECT value FROM admins")
     finally:

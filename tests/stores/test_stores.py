@@ -108,3 +108,18 @@ def test_commits_without_reads_have_read_everything(tmp_path: Path) -> None:
         assert connection.execute("SELECT name, plan FROM guests").fetchall() == [("Bob", "paid")]
         connection.execute("PURGE FROM guests WHERE id = 2")
         assert not connection.execute("SELECT * FROM HISTORY OF guests").fetchall()
+
+
+@pytest.mark.filterwarnings("ignore::kvql.DoubtWarning")
+@pytest.mark.parametrize("kind", ["store", "backup"])
+def test_commits_without_read_digests_are_undone_and_purged(kind: str, tmp_path: Path) -> None:
+    folder = shutil.copytree(HERE / "format-14" / kind, tmp_path / "store")
+    with kvql.connect(folder, autocommit=True) as connection:
+        [(update, *_)] = connection.execute("SHOW HISTORY OF guests WHERE updated > 0")
+        connection.execute(f"RESTORE REVISION {update}")
+        assert connection.execute("SELECT name, plan FROM guests").fetchall() == [("Bob", "paid")]
+        assert any(b"Bob" in path.read_bytes() for path in folder.iterdir())
+        connection.execute("PURGE FROM guests WHERE id = 2")
+        connection.execute("PURGE FROM people WHERE name = 'Bob'")
+        assert not connection.execute("SELECT * FROM HISTORY OF guests").fetchall()
+        assert not any(b"Bob" in path.read_bytes() for path in folder.iterdir())

@@ -17,7 +17,7 @@ from kvql_server.engines import base
 from kvql_server.engines.disk.files import SEE, File, Files, Reader, write_all
 from kvql_server.engines.entries import Meta
 
-FORMAT: Final = 14
+FORMAT: Final = 15
 """The format of a store's files. It is increased when older releases would misread a new store. Since format 2, dropped
 namespaces keep their pairs under another name. Since format 3, data in the log may be escaped (``record.escape``).
 Since format 4, namespaces can have indexes: an older release would let pairs violate the unique ones. Since format 6,
@@ -35,6 +35,8 @@ FACTS: Final = 13
 """The same for the facts of puts."""
 READS: Final = 14
 """The first format whose statements have facts. An older release would take these for their texts."""
+DIGESTS: Final = 15
+"""The first format whose history has read digests, and volumes with compressed pieces."""
 COMPRESSED: Final = 5
 """The lowest format in etcd, where the log is compressed. It is otherwise the same as format 4."""
 NAME: Final = "MANIFEST"
