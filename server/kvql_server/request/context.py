@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import AbstractAsyncContextManager
 from contextvars import ContextVar
-from typing import TYPE_CHECKING, Final, Protocol
+from typing import TYPE_CHECKING, Final
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -29,8 +29,8 @@ from kvql_server.transaction.write_set import WriteSet
 
 if TYPE_CHECKING:
     from kvql_server.catalog.caches import Marks
+    from kvql_server.request.protocols import Admission, StatementState, WatchListener
     from kvql_server.request.sessions import Sessions
-    from kvql_server.statements.watching.running_watches import Watches
     from kvql_server.system.temporary import TemporaryFile
 
 _DEFAULTS: Final = Settings()
@@ -46,27 +46,12 @@ STATEMENT_TIME: Final = ContextVar("statement_time", default=(0, 0))
 """The time of the open transaction, and that of its current statement. The defaults of columns have no ``Call``."""
 
 
-class Admission(Protocol):
-    """The checks before a commit. ``executor.limits.admission`` describes them."""
-
-    def admitted(
-        self, call: Call, writes: Sequence[Write] | PutRun | WriteSet, *, has_locks: bool
-    ) -> AbstractAsyncContextManager[FullDisk]: ...
-
-    async def check_quotas(self, call: Call, writes: WriteSet) -> None: ...
-
-
-class StatementState(Protocol):
-    """The private state of the layer that plans statements, which is ``sql.context.SqlContext``. A call only carries
-    it, and asks it what another call inherits."""
-
-    def for_nested(self, outer: pb.Request) -> StatementState: ...
-
-    def for_part(self) -> StatementState: ...
-
-
 class Call(Struct, eq=False):
-    """A request, together with all objects that a statement needs to carry it out."""
+    """A request, the user who sent it, and the services of the store that carries it out.
+
+    Every layer gets the call, so it is no place for notes from one layer to another. Pass an argument, return a value,
+    or keep the state in the object that owns it: see "Who owns what" in ``docs/internals/architecture.md``.
+    """
 
     request: pb.Request
     lane: Lane
@@ -76,11 +61,11 @@ class Call(Struct, eq=False):
     clock: Clock
     access: Access
     settings: Settings
-    watches: Watches
+    watches: WatchListener
     sessions: Sessions
     _admission: Admission
     statement: pb.Request
-    """The whole request, even in a copy whose ``request`` is only the SELECT of an INSERT."""
+    """The whole request, even if ``request`` is only a ``part`` of it, such as the SELECT of an INSERT."""
     state: StatementState
     shape: bytes | None = None
     """The request without its values, if the search for a prepared function has found that out."""

@@ -23,7 +23,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from contextlib import closing
 from hashlib import blake2b
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final, Protocol
 
 import msgspec
 
@@ -56,9 +56,6 @@ from kvql_server.model.key_ranges import prefix_end
 from kvql_server.request.context import Call
 from kvql_server.request.sessions import Sessions
 from kvql_server.transaction import Transaction
-
-if TYPE_CHECKING:
-    from kvql_server.statements.write.batches import Batches
 
 OUTCOME: Final = "outcome/"
 """The prefix of the keys under which results are stored. After it come the idempotency key, in hexadecimal digits, and
@@ -309,11 +306,20 @@ class Step:
         self._key.remember(transaction, progress, self._index + 1)
 
 
+class BatchPosition(Protocol):
+    """How far a statement with BATCHES has read. ``statements.write.batches.Batches`` implements it."""
+
+    is_last: bool
+
+    @property
+    def position(self) -> str: ...
+
+
 class BatchStep(Step):
     """One commit of a statement with BATCHES, if its request has an idempotency key. The commit also records the last
     key that the statement has read."""
 
-    def __init__(self, key: Key, index: int, batch: Batches) -> None:
+    def __init__(self, key: Key, index: int, batch: BatchPosition) -> None:
         super().__init__(key, index, Result())
         self._batch = batch
 

@@ -17,10 +17,9 @@ from kvql_server.system.accounts import Account
 from kvql_server.transaction import Transaction
 
 if TYPE_CHECKING:
-    from kvql_server.executor.transactions.blocks import Block
     from kvql_server.request.locks import AskedRows, Locker
+    from kvql_server.request.protocols import ExplicitTransaction, SequenceNumbers
     from kvql_server.statements.prepared import plan_cache
-    from kvql_server.statements.write.sequences import Numbers
     from kvql_server.system.temporary import Quota
 
 
@@ -61,7 +60,7 @@ class Lane:
         to limit the number of watches in a session."""
         self.path: SearchPath = getattr(group, "path", NO_SESSION)
         self.transaction: Transaction | None = None
-        self.block: Block | None = None
+        self.block: ExplicitTransaction | None = None
         """The locks and the isolation of the open transaction."""
         self.locker: Locker | None = None
         self.asked_rows: AskedRows | None = None
@@ -77,7 +76,7 @@ class Lane:
         """Whether ``PRAGMA foreign_keys = OFF`` is in force."""
         self.taken: dict[str, Any] = {}
         """The last number from each sequence; under the empty name, the name of the sequence that gave the last."""
-        self.numbers: Numbers | None = None
+        self.numbers: SequenceNumbers | None = None
         """The sequences from which the running statement takes numbers."""
         self.audited = ""
         """The id of the transaction in the audit log, if it has entries there."""
@@ -85,7 +84,7 @@ class Lane:
         """The records of ``statements.prepared`` that have had no function for the running statement."""
 
     @property
-    def open_block(self) -> Block:
+    def open_block(self) -> ExplicitTransaction:
         """The block of a lane that has an open transaction."""
         assert self.block is not None
         return self.block

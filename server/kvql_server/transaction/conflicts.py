@@ -6,12 +6,10 @@ from typing import TYPE_CHECKING
 
 from kvql import errors
 from kvql.errors import Error
-from kvql.values import Type
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Conflict, Duplicate, IndexUnchanged, NoDuplicates, RangeUnchanged
 from kvql_server.model.key_ranges import Reach
 
 if TYPE_CHECKING:
-    from kvql_server.catalog.records import Namespace
     from kvql_server.transaction import Transaction
 
 
@@ -39,27 +37,6 @@ def conflict_error(conflict: Conflict, transaction: Transaction) -> Error:
     else:
         what = f"key {guard.key!r} of namespace {namespace} changed"
     return changed_error(what, transaction)
-
-
-def row_title(record: Namespace, key: str) -> str:
-    """Return the primary key of a row if the key of its pair shows it (``row_keys.key_of``), and otherwise that key."""
-    columns = record.primary_key.columns if record.primary_key and record.keyed else ()
-    parts = key.split(":")
-    if len(parts) != len(columns) or "%%" in key:  # this marks a digest or JSON
-        return repr(key)
-    types = {field.name: field.type for field in record.fields}
-    values = [_shown_part(part, types[column]) for part, column in zip(parts, columns, strict=True)]
-    return f"({', '.join(columns)})=({', '.join(values)})"
-
-
-def _shown_part(part: str, type_name: str) -> str:
-    from urllib.parse import unquote  # every start loads this module, and these two are slow to import
-
-    from kvql.values.sql_types import named
-
-    if part.isdecimal() and named(type_name).stored in (Type.INTEGER, Type.DECIMAL, Type.FLOAT):
-        return str(int(part))
-    return "" if part == "%" else unquote(part)
 
 
 def changed_error(what: str, transaction: Transaction) -> Error:

@@ -12,6 +12,7 @@ from kvql.result import Result
 from kvql_server.request.context import Call, Statement
 from kvql_server.request.idempotency import Key
 from kvql_server.statements.keys import KEY_VALUE
+from kvql_server.statements.watching.running_watches import watches_of
 from kvql_server.transaction import Transaction
 
 
@@ -26,7 +27,7 @@ async def carry_out(
     # two living clients may share an idempotency key, and both must get the result
     if key is None or key.own or not call.is_served:
         return await _attempts(call, statement, autocommit)
-    with call.watches.waiters.only_copy(key.name, call):
+    with watches_of(call).waiters.only_copy(key.name, call):
         return await _attempts(call, statement, autocommit)
 
 
@@ -55,7 +56,7 @@ async def _attempts(
         return Result(KEY_VALUE, [], 0, revision=work.revision)
     work.renew(max(command.wait_ms - work.waited_ms, 0) / 1000)  # the client's own deadline may come first
     if (
-        result := await call.watches.waiters.wait(call, call.namespace(), [command.key], attempt, work.left_s)
+        result := await watches_of(call).waiters.wait(call, call.namespace(), [command.key], attempt, work.left_s)
     ) is not None:
         return result
     # This attempt stores even an empty outcome. If the client has repeated its request after a broken connection, the

@@ -17,6 +17,7 @@ from kvql.v1 import kvql_pb2 as pb
 from kvql_server.request.context import Call, Statement
 from kvql_server.request.idempotency import Key
 from kvql_server.request.pages import pages_of
+from kvql_server.statements.watching.running_watches import watches_of
 from kvql_server.transaction import Transaction
 
 _Autocommit = Callable[[Call, Statement, Key | None], Awaitable[Result]]
@@ -39,7 +40,7 @@ async def carry_out(call: Call, statement_of: Callable[[str], Statement], autoco
     key = Key.of(call)
     if key is None or key.own:
         return await take.wait()
-    with call.watches.waiters.only_copy(key.name, call):
+    with watches_of(call).waiters.only_copy(key.name, call):
         return await take.wait()
 
 
@@ -64,7 +65,7 @@ class _Take:
             return result
         wait_ms = self._call.request.update_rows.job_wait_ms
         work.renew(max(wait_ms - work.waited_ms, 0) / 1000)  # the client's own deadline may come first
-        if (result := await self._call.watches.waiters.wait_for_job(self._call, self, work.left_s)) is not None:
+        if (result := await watches_of(self._call).waiters.wait_for_job(self._call, self, work.left_s)) is not None:
             return result
         # this stores even an empty outcome, so that a copy of the request on another server takes nothing
         work.renew(work.limit_s)
@@ -82,7 +83,7 @@ class _Take:
         call = self._call
         if not call.is_served:
             return await self._autocommit(call, statement, Key.of(call))
-        async with call.watches.waiters.one_at_a_time(call, self.queue):
+        async with watches_of(call).waiters.one_at_a_time(call, self.queue):
             return await self._autocommit(call, statement, Key.of(call))
 
     def _update(self, transaction: Transaction, call: Call) -> Awaitable[Result]:

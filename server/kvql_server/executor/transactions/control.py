@@ -9,6 +9,7 @@ from typing import Final
 from kvql import errors
 from kvql.result import Notice, Result, WarningNotice
 from kvql.v1 import kvql_pb2 as pb
+from kvql.values import Type
 from kvql_server.catalog.records import NAMESPACE, Namespace, decode
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Absent, Conflict, Guard, Put, Unchanged
 from kvql_server.executor import on_demand
@@ -22,7 +23,7 @@ from kvql_server.request.idempotency import Key, fence, refused_inside
 from kvql_server.sql.history import retention
 from kvql_server.system.accounts import Held
 from kvql_server.transaction import Transaction
-from kvql_server.transaction.conflicts import changed_error, conflict_error, row_title
+from kvql_server.transaction.conflicts import changed_error, conflict_error
 from kvql_server.transaction.expired import Expired
 
 NONE_OPEN: Final = Notice("there is no transaction in progress", sqlstate=errors.NO_TRANSACTION)
@@ -235,7 +236,7 @@ async def _conflict(conflict: Conflict, transaction: Transaction, call: Call) ->
         return conflict_error(conflict, transaction)
     if not isinstance(conflict.guard, Absent | Unchanged):
         return changed_error(f"rows of table {name} changed", transaction)
-    return changed_error(f"row {row_title(record, conflict.guard.key)} of table {name} changed", transaction)
+    return changed_error(f"row {_row_title(record, conflict.guard.key)} of table {name} changed", transaction)
 
 
 async def _prefer_conflict(transaction: Transaction, call: Call) -> None:
@@ -286,3 +287,24 @@ def aborted(transaction: Transaction) -> errors.Error:
     return errors.error(
         errors.TRANSACTION_ABORTED, "current transaction is aborted, commands ignored until ROLLBACK", hint=hint
     )
+
+
+def _row_title(record: Namespace, key: str) -> str:
+    """Return the primary key of a row if the key of its pair shows it (``row_keys.key_of``), and otherwise that key."""
+    columns = record.primary_key.columns if record.primary_key and record.keyed else ()
+    parts = key.split(":")
+    if len(parts) != len(columns) or "%%" in key:  # this marks a digest or JSON
+        return repr(key)
+    types = {field.name: field.type for field in record.fields}
+    values = [_shown_part(part, types[column]) for part, column in zip(parts, columns, strict=True)]
+    return f"({', '.join(columns)})=({', '.join(values)})"
+
+
+def _shown_part(part: str, type_name: str) -> str:
+    from urllib.parse import unquote  # these two are slow to import, and only this error needs them
+
+    from kvql.values.sql_types import named
+
+    if part.isdecimal() and named(type_name).stored in (Type.INTEGER, Type.DECIMAL, Type.FLOAT):
+        return str(int(part))
+    return "" if part == "%" else unquote(part)

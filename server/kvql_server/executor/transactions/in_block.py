@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from kvql import errors
 from kvql.errors import Error
@@ -13,13 +13,15 @@ from kvql.v1 import kvql_pb2 as pb
 from kvql_server.executor import handlers, lifecycle, on_demand
 from kvql_server.executor.handlers import HANDLERS, NO_NEEDS, Steps
 from kvql_server.executor.transactions import control
-from kvql_server.executor.transactions.blocks import Block
 from kvql_server.model import rules
 from kvql_server.request import idempotency
 from kvql_server.request.context import STATEMENT_TIME, Call, Statement
 from kvql_server.request.pages import Pages
 from kvql_server.transaction import Transaction
 from kvql_server.transaction.statement_writes import StatementWrites
+
+if TYPE_CHECKING:
+    from kvql_server.request.protocols import ExplicitTransaction
 
 _WRITE_NOTHING: Final = (pb.MODE_EXPLAIN, pb.MODE_DRY_RUN)
 
@@ -64,7 +66,7 @@ async def carry_out(
 class Unlocked(lifecycle.Scope):
     """A statement that needs no locks, and so runs once: a read, EXPLAIN, DRY RUN, or a write with ``is_alone``."""
 
-    def __init__(self, call: Call, statement: Statement, block: Block, *, writes: bool) -> None:
+    def __init__(self, call: Call, statement: Statement, block: ExplicitTransaction, *, writes: bool) -> None:
         super().__init__(call, statement)
         self.transaction = block.transaction
         # the client may still read the rows when the next statement has moved the transaction
@@ -74,7 +76,7 @@ class Unlocked(lifecycle.Scope):
         return self.statement(self.transaction.pinned() if self._is_pinned else self.transaction, self.call)
 
 
-async def _prepare(block: Block, call: Call, *, writes: bool) -> list[Notice]:
+async def _prepare(block: ExplicitTransaction, call: Call, *, writes: bool) -> list[Notice]:
     """Do the steps that all attempts share. Return the notices about the names in the statement."""
     transaction = block.transaction
     request = call.request

@@ -43,6 +43,7 @@ from kvql_server.request.context import Call, Statement
 from kvql_server.request.origin import Origin
 from kvql_server.request.scheduler import TURN_S
 from kvql_server.statements.keys import AT_ONCE_MAX
+from kvql_server.statements.watching.running_watches import watches_of
 from kvql_server.statements.watching.watcher import Watching
 from kvql_server.system.accounts import IDLE_TIMEOUT, Held
 from kvql_server.transaction import Transaction
@@ -266,7 +267,7 @@ class Session(LaneSession):
         self._watches.add(work)
         try:
             async with self.connection.blocked():
-                reply = await call.watches.waiters.wait(
+                reply = await watches_of(call).waiters.wait(
                     call, self.namespace, keys, attempt, first.timeout_s, takes=takes
                 )
         except Error as e:

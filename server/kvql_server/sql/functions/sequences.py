@@ -17,6 +17,7 @@ from kvql_server.sql.expressions.library.signatures import BIGINT, BOOLEAN, VALU
 
 if TYPE_CHECKING:
     from kvql_server.request.context import Call
+    from kvql_server.request.protocols import SequenceNumbers
 
 
 _help: Final = partial(Help, "sequences")
@@ -38,7 +39,7 @@ def name_in(argument: str, dialect: Dialect) -> str:
     return written_name(argument, folds=dialect.folds_names)
 
 
-def _numbers(call: Call) -> Any:
+def _numbers(call: Call) -> SequenceNumbers:
     if call.lane.numbers is None:
         hint = "call it directly in SELECT, INSERT, UPDATE … SET or MERGE"
         raise errors.error(errors.NOT_SUPPORTED, "a sequence cannot be changed here", hint=hint)

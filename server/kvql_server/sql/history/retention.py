@@ -43,7 +43,7 @@ from kvql_server.transaction import Transaction
 if TYPE_CHECKING:
     from kvql_server.engines.management import Copy
     from kvql_server.engines.peers import PeerEngine
-    from kvql_server.statements.watching.running_watches import Watches
+    from kvql_server.request.protocols import WatchListener
 
 
 HISTORY: Final = "history"
@@ -156,7 +156,7 @@ def follow(call: Call, writes: Iterable[Write]) -> bool:
     return any(isinstance(write, Put) and write.key.startswith(DROPPED) for write in writes)
 
 
-async def follow_peers(engine: PeerEngine, catalog: Catalog, watches: Watches) -> None:
+async def follow_peers(engine: PeerEngine, catalog: Catalog, watches: WatchListener) -> None:
     """Let all changes of the catalog take effect from now on, whichever server commits them."""
     missed: list[tuple[Sequence[Write], int, int]] = []
     has_begun = False
@@ -175,7 +175,12 @@ async def follow_peers(engine: PeerEngine, catalog: Catalog, watches: Watches) -
 
 
 def _take_effect(
-    engine: ManagedEngine, catalog: Catalog, watches: Watches, writes: Iterable[Write], revision: int = 0, time: int = 0
+    engine: ManagedEngine,
+    catalog: Catalog,
+    watches: WatchListener,
+    writes: Iterable[Write],
+    revision: int = 0,
+    time: int = 0,
 ) -> bool:
     """``revision`` and ``time`` are those of the commit. They date its changes of columns."""
     purged = False

@@ -17,6 +17,7 @@ from kvql_server.request.context import Call
 from kvql_server.sql.costing import count_steps
 from kvql_server.statements.watching import events, members, positions, replicas, rights
 from kvql_server.statements.watching.positions import Start, View
+from kvql_server.statements.watching.running_watches import watches_of
 from kvql_server.statements.watching.watcher import Position, Watcher, Watching, compacted, dropped
 from kvql_server.transaction import Transaction
 
@@ -59,7 +60,7 @@ async def watch(transaction: Transaction, call: Call) -> Result:
         await time_slices.expiry(call)
 
     # no other request may run between this check and the call of ``enter``, or the user could start too many watches
-    call.watches.check(call.principal.name, call.lane.group)
+    watches_of(call).check(call.principal.name, call.lane.group)
     call.work.take(WATCH_BYTES)
     snapshot = _snapshot(call, since) if command.initial else None
     position = _position(command, since, transaction, snapshot)
@@ -68,7 +69,7 @@ async def watch(transaction: Transaction, call: Call) -> Result:
     size = call.engine.size(record.storage_of(namespace)) if command.replica and keys is None else (0, 0)
     start = Start(call.clock.now(), transaction.revision, *size)
     watcher = Watcher(call, namespace, record, since, condition, position, snapshot, start, reach)
-    call.watches.enter(watcher)
+    watches_of(call).enter(watcher)
     columns: tuple[ResultColumn, ...] = events.COLUMNS
     if command.whole:
         columns = events.WHOLE
@@ -108,7 +109,7 @@ def _check_view(call: Call, namespace: str, record: Namespace, keys: Keys | None
     if not command.replica:
         return
     replicas.check_shape(namespace, record, view.shape)
-    if command.whole and view.server != call.watches.id:
+    if command.whole and view.server != watches_of(call).id:
         # the store may have been restored since, so send all pairs of that revision
         command.initial = True
         command.after_key = ""

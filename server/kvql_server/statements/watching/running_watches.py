@@ -14,6 +14,7 @@ from kvql_server.sql.history import retention
 from kvql_server.system.settings import Settings
 
 if TYPE_CHECKING:
+    from kvql_server.request.context import Call
     from kvql_server.statements.watching import events
     from kvql_server.statements.watching.waiters import Waiters
     from kvql_server.statements.watching.watcher import Watcher
@@ -179,6 +180,12 @@ class Watches:
 
     def __len__(self) -> int:
         return len(self._running)
+
+
+def watches_of(call: Call) -> Watches:
+    """Return the watches of a call's store. The call itself knows them only as a ``WatchListener``."""
+    assert isinstance(call.watches, Watches)
+    return call.watches
 
 
 _T = TypeVar("_T")

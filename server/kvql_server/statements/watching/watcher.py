@@ -38,7 +38,7 @@ from kvql_server.sql.reading import pairs
 from kvql_server.statements.watching import altered_rows, events, replicas, rights
 from kvql_server.statements.watching.commit_parts import CommitParts
 from kvql_server.statements.watching.positions import Progress, Start, View
-from kvql_server.statements.watching.running_watches import Batch, may_rest
+from kvql_server.statements.watching.running_watches import Batch, may_rest, watches_of
 from kvql_server.transaction import Transaction
 from kvql_server.transaction.converted import as_it_was
 
@@ -103,7 +103,7 @@ class Watcher:
         self._start = start
         self._view = View(rights.prefixes_of(where.keys))
         if where.is_replica:
-            self._view = View(self._view.prefixes, replicas.shape_of(namespace, record), call.watches.id)
+            self._view = View(self._view.prefixes, replicas.shape_of(namespace, record), watches_of(call).id)
         self._owed = start.newest if where.is_replica else 0
         """A revision that the client waits for, or 0. It is reported as soon as the watch has reached it."""
         self._is_inside_commit = bool(position.after_key) and snapshot is None
@@ -203,7 +203,7 @@ class Watcher:
     @property
     def _due_s(self) -> float:
         """The number of seconds until the next progress report, if there are no events."""
-        interval_s: float = self._call.watches.progress_s(self._call.request.watch.progress_ms)
+        interval_s: float = watches_of(self._call).progress_s(self._call.request.watch.progress_ms)
         left_s = self._reported_at + interval_s - time.monotonic()
         if self._is_inside_commit:
             return 0.0
@@ -262,7 +262,7 @@ class Watcher:
             rows = await self._next_rows()
             whole = changes[self._at][0].revision > self._seen if self._at < len(changes) else not self._has_more
             if self._at == len(changes) < EVENTS and self._may_rest and whole and not self._owed:
-                self._rests_until = self._call.watches.rest_until(
+                self._rests_until = watches_of(self._call).rest_until(
                     self.namespace, sent=bool(rows), is_replica=self._where.is_replica
                 )
             if rows or (due and whole):
@@ -296,7 +296,7 @@ class Watcher:
         assert commits is not None
         if commits.has_more:
             return Batch(await commits.next_part())
-        watches, position = self._call.watches, (self._storage, commits.revision, commits.keys)
+        watches, position = watches_of(self._call), (self._storage, commits.revision, commits.keys)
         shared: Batch | None = watches.batch(position) if self._call.work.yields else None
         if shared is not None:
             commits.skip(shared.changes[-1][0].revision)
@@ -477,7 +477,7 @@ class Watcher:
             self._commits.close()
         if self._altered is not None:
             self._altered.close()
-        self._call.watches.leave(self)
+        watches_of(self._call).leave(self)
 
     @property
     def user(self) -> str:

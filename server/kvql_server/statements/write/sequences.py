@@ -127,8 +127,8 @@ def _may_begin_with(keys: Keys, number: int) -> bool:
 
 async def fill(transaction: Transaction, call: Call, name: str, column: list[Any], missing: object) -> None:
     """Replace ``missing`` in the values of a column by the next numbers of its sequence."""
-    numbers: Numbers | None = call.lane.numbers
-    counter = await (_counter(transaction, call, name) if numbers is None else numbers.load(name))
+    numbers = call.lane.numbers
+    counter = await (numbers.load(name) if isinstance(numbers, Numbers) else _counter(transaction, call, name))
     floor = counter.floor
     table = counter.sequence.table
     writable = await _writable_keys(transaction, call, counter.sequence)
