@@ -48,7 +48,7 @@ SUPPORTED: Final[dict[str, set[str]]] = {
     "has": {"keys"},
     "list": {"what", "namespace", "pattern", "limit"},
     "select": _SELECT,
-    "show_diff": {"old_state", "new_state", "pattern", "limit"},
+    "show_diff": {"old_state", "new_state", "pattern", "limit", "verbose"},
     "assertion": {"condition", "message", "subqueries"},
     "namespaces": {"tables"},
     "use": {"namespace"},
@@ -70,7 +70,8 @@ _NAMES: Final = {
     "locks_rows": "FOR UPDATE or FOR SHARE", "locks": "FOR UPDATE or FOR SHARE", "grant_schema": "GRANT ON SCHEMA",
     "writing_select": "a write in WITH", "write": "a write in WITH", "resolution": "INSERT OR …",
     "limit_expression": "an expression in LIMIT", "offset_expression": "an expression in OFFSET",
-    "resolves": "a temporary table or an enum", "first": "SHOW DIFF REVISION",
+    "resolves": "a temporary table or an enum", "first": "SHOW DIFF REVISION", "where": "SHOW DIFF REVISION",
+    "transaction": "SHOW DIFF TRANSACTION",
 }  # fmt: skip
 
 

@@ -128,11 +128,12 @@ class Transaction:
         """Return a transaction that reads the newest commits. The caller must close it."""
         return Transaction(self.snapshots.engine, self.user, tracked=False, read_only=True)
 
-    def pinned(self) -> Transaction:
-        """Return a twin for one query, which keeps this snapshot and guards nothing. Do not close it."""
+    def pinned(self, names: Names | None = None) -> Transaction:
+        """Return a twin for one query, which keeps this snapshot and guards nothing. Do not close it. With its own
+        ``names``, the twin can open namespaces without affecting this transaction."""
         self.snapshots.share().release()
         twin = copy(self)
-        twin.names = copy(self.names)
+        twin.names = copy(self.names) if names is None else names
         twin.snapshots = copy(self.snapshots)
         twin.guards = Guards(twin.names, twin.snapshots, is_tracked=False)
         twin.guards.reads_committed = self.guards.reads_committed

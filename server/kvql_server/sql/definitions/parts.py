@@ -100,19 +100,7 @@ class Parts:
         return " ".join(filter(None, clauses))
 
     def _column(self, field: Field, printer: Printer) -> str:
-        # The type keeps its spelling, which both dialects can read.
-        clauses = [in_quotes(field.name), spelt_type(field), collate(field.collation), "NOT NULL" * field.not_null]
-        if field.identity == ON_NULL:
-            clauses.append("PRIMARY KEY AUTOINCREMENT")  # this syntax needs the key, which is a part of its own
-        elif field.identity:
-            clauses.append(f"GENERATED {field.identity} AS IDENTITY")
-        elif field.sequence:
-            clauses.append(f"DEFAULT nextval({literal(spelt(field.sequence))})")
-        elif field.generated:
-            clauses.append(f"GENERATED ALWAYS AS ({printer.expression(field)}) STORED")
-        elif field.default:
-            clauses.append(f"DEFAULT ({printer.expression(field)})")
-        return f"ALTER TABLE {self._table} ADD COLUMN {' '.join(filter(None, clauses))}"
+        return f"ALTER TABLE {self._table} ADD COLUMN {in_quotes(field.name)} {column_definition(field, printer)}"
 
     def _constraint(self, constraint: Constraint, printer: Printer) -> str:
         return f"ALTER TABLE {self._table} ADD CONSTRAINT {in_quotes(constraint.name)} {printer.constraint(constraint)}"
@@ -135,6 +123,23 @@ class Parts:
         for name, sequence in sequences.items():
             if sequence.table in ("", self._name):
                 yield f"sequence {name}", f"SEQUENCE {in_quotes(name)}", sequence.comment
+
+
+def column_definition(field: Field, printer: Printer) -> str:
+    """Return what follows the name of a column in ADD COLUMN."""
+    # The type keeps its spelling, which both dialects can read.
+    clauses = [spelt_type(field), collate(field.collation), "NOT NULL" * field.not_null]
+    if field.identity == ON_NULL:
+        clauses.append("PRIMARY KEY AUTOINCREMENT")  # this syntax needs the key, which is a part of its own
+    elif field.identity:
+        clauses.append(f"GENERATED {field.identity} AS IDENTITY")
+    elif field.sequence:
+        clauses.append(f"DEFAULT nextval({literal(spelt(field.sequence))})")
+    elif field.generated:
+        clauses.append(f"GENERATED ALWAYS AS ({printer.expression(field)}) STORED")
+    elif field.default:
+        clauses.append(f"DEFAULT ({printer.expression(field)})")
+    return " ".join(filter(None, clauses))
 
 
 def _plain(part: str, statement: str) -> PartRow:

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from bisect import bisect_right
-from collections.abc import AsyncIterator, Sequence
-from typing import Any, NamedTuple, TypeAlias
+from collections.abc import AsyncIterator, Callable, Sequence
+from typing import Any, NamedTuple, Protocol, TypeAlias
 
 from kvql.values.differences import ABSENT, is_identical
 from kvql_server.engines.base import Page, Snapshot
@@ -14,9 +14,17 @@ from kvql_server.request.work import Work
 from kvql_server.sql.expressions.access_path import Path, point
 from kvql_server.sql.operators.tables import Table
 from kvql_server.transaction import Transaction
+from kvql_server.transaction.interfaces import Decided
 
 Candidate: TypeAlias = tuple[str, Any, Any]
 """A key, its old entry and its new entry. A missing entry is None."""
+
+
+class Written(Protocol):
+    """Knows which keys were written between two states. No other keys can differ."""
+
+    def keys(self, work: Work) -> AsyncIterator[list[str]]:
+        """Yield the keys in order. A page may be empty."""
 
 
 class Span(NamedTuple):
@@ -27,6 +35,12 @@ class Span(NamedTuple):
     revisions: Sequence[int]
     """Its start and its end. A third revision adds the changes up to that one."""
 
+    async def keys(self, work: Work) -> AsyncIterator[list[str]]:
+        between = _written(self, self.revisions[0], self.revisions[1])
+        later = _written(self, self.revisions[1], self.revisions[-1])
+        async for page in side_by_side(between, later, work):
+            yield [key for key, _, _ in page]
+
 
 class States(NamedTuple):
     """Two states to compare. None stands for a namespace that did not exist."""
@@ -35,7 +49,9 @@ class States(NamedTuple):
     namespace: str
     old: Table | None
     new: Table | None
-    span: Span | None = None
+    written: Written | None = None
+    members: Callable[[str], Decided] | None = None
+    """Returns the uncommitted writes to the members of a collection. By default, these are all writes so far."""
 
 
 def value_in(entry: Any) -> Any:
@@ -46,15 +62,16 @@ async def candidates(states: States, path: Path, work: Work, memory: Memory) -> 
     """Yield the pairs in ``path`` that are not identical, in the order of their keys. A page may be empty."""
     is_ordered = states.transaction.abilities.sorts_keys
     async for keys in (
-        _keys_to_read(states.span, path, work) if is_ordered else _sorted_keys(states, path, work, memory)
+        _keys_to_read(states.written, path, work) if is_ordered else _sorted_keys(states, path, work, memory)
     ):
         async for page in side_by_side(_read(states.old, keys), _read(states.new, keys), work):
-            yield [
-                (key, old, new)
-                for key, old, new in page
-                # equal heads can have different members
-                if old is None or new is None or not is_identical(old.value, new.value) or is_head(old.value)
-            ]
+            yield [(key, old, new) for key, old, new in page if _may_differ(old, new)]
+
+
+def _may_differ(old: Any, new: Any) -> bool:
+    if old is None or new is None or old.expires_at != new.expires_at:
+        return True
+    return not is_identical(old.value, new.value) or is_head(old.value)  # equal heads can have different members
 
 
 async def _read(table: Table | None, path: Path) -> AsyncIterator[Page]:
@@ -75,14 +92,12 @@ async def _sorted_keys(states: States, path: Path, work: Work, memory: Memory) -
         yield point(*some)
 
 
-async def _keys_to_read(span: Span | None, path: Path, work: Work) -> AsyncIterator[Path]:
-    if span is None or path.keys is not None:
+async def _keys_to_read(written: Written | None, path: Path, work: Work) -> AsyncIterator[Path]:
+    if written is None or path.keys is not None:
         yield path
         return
-    between = _written(span, span.revisions[0], span.revisions[1])
-    later = _written(span, span.revisions[1], span.revisions[-1])
-    async for page in side_by_side(between, later, work):
-        if keys := [key for key, _, _ in page if path.holds(key)]:
+    async for page in written.keys(work):
+        if keys := list(filter(path.holds, page)):
             yield point(*keys)
 
 

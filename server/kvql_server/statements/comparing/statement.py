@@ -1,79 +1,148 @@
-"""Carry out ``SHOW DIFF FROM a [AS OF …] [TO b [AS OF …]]`` and ``SHOW DIFF REVISION n [TO m]``."""
+"""Carry out SHOW DIFF, and open the states of ``SHOW DIFF FROM a [AS OF …] [TO b [AS OF …]]``."""
 
 from __future__ import annotations
 
-import sys
-from collections.abc import AsyncIterator, Iterable, Iterator
-from contextlib import ExitStack
-from typing import Any, Final
+from collections.abc import Sequence
+from contextlib import ExitStack, suppress
+from typing import Final, NamedTuple
 
 from kvql import errors
 from kvql.errors import Error
 from kvql.result import Notice, Result, ResultColumn
 from kvql.v1 import kvql_pb2 as pb
-from kvql.values import Json, Type, differences
-from kvql.values.differences import Difference
-from kvql_server.collections.heads import Head, summary
-from kvql_server.engines.base import Compacted
-from kvql_server.model.rules import is_head
+from kvql.values import Type, differences
+from kvql_server.catalog.records import NAMESPACE, Namespace, decode_entry
+from kvql_server.engines.base import SYSTEM_NAMESPACE, Compacted
 from kvql_server.request.context import Call
-from kvql_server.request.memory import Memory, weight
-from kvql_server.request.pages import Pages
+from kvql_server.request.reports import Report
 from kvql_server.sql.costing import count_steps
 from kvql_server.sql.expressions.traps import resembles_glob
 from kvql_server.sql.history import as_of
-from kvql_server.sql.operators.member_tables import MemberTable
 from kvql_server.sql.operators.tables import Table
-from kvql_server.statements.comparing import members
-from kvql_server.statements.comparing.pairs import Span, States, candidates, value_in
+from kvql_server.statements.comparing import definitions
+from kvql_server.statements.comparing.chosen import ChosenCommits
+from kvql_server.statements.comparing.definitions import Named, Redefinition
+from kvql_server.statements.comparing.pairs import Span, States
 from kvql_server.statements.comparing.revisions import Commits, has_same_columns
-from kvql_server.statements.lists import Rows, keys_of
+from kvql_server.statements.comparing.rows import Compared, DiffRows
+from kvql_server.statements.comparing.uncommitted import Uncommitted
+from kvql_server.statements.lists import keys_of
 from kvql_server.statements.timeline.sight import Sight
 from kvql_server.transaction import Transaction
 
 COLUMNS: Final = tuple(
     [ResultColumn(name, None if name.endswith("_value") else Type.TEXT) for name in differences.COLUMNS]
 )
-_PAGE_BYTES: Final = 1 << 18
-_SHORT_BYTES: Final = 2_000
-"""Larger values are compared in a thread, so that other requests can run meanwhile."""
-_PARSED_FACTOR: Final = 10
-"""A parsed document needs about so many times the memory of its text."""
+
+
+class _Found(NamedTuple):
+    """What one form of the statement compares. ``reader`` has opened the tables in ``used``."""
+
+    redefinitions: Sequence[Redefinition]
+    compared: Compared
+    notices: list[Notice]
+    reader: Transaction
+    used: Sequence[tuple[str, Namespace]]
 
 
 async def show(transaction: Transaction, call: Call) -> Result:
-    command = call.request.show_diff
+    return (await open_report(transaction, call, call.request.show_diff)).result(COLUMNS)
+
+
+async def open_report(transaction: Transaction, call: Call, command: pb.ShowDiffCommand) -> Report:
+    """Check the statement and open its snapshots. The values are compared only when the rows are read."""
+    _check_form(command)
     with ExitStack() as closing:
-        newest = transaction.newest()
-        closing.callback(newest.close)
-        compared: Iterable[States]
-        if command.HasField("first"):
-            call.work.saw(newest.revision)
-            sight = await Sight.read(newest, call)
-            transaction.names.opened.update(newest.names.opened)  # a cursor checks these rights before each fetch
-            commits = Commits(newest, sight, command.first, command.last if command.HasField("last") else command.first)
-            notices = await commits.prepare()
-            compared = commits.states(closing.enter_context(ExitStack()))
-            check = call.access.check_while_reading(newest, call.principal, sight.existing)
+        if command.transaction:
+            found = await _of_transaction(transaction, call, closing)
+        elif command.HasField("first") or command.HasField("where"):
+            found = await _of_commits(transaction, call, command, closing)
         else:
-            closing.callback(transaction.share().release)
-            old, new = await _open(transaction, call, closing)
-            notices = _slips(command, old, new)
-            compared = [States(transaction, old.namespace, old, new, _span(transaction, newest, old, new))]
-            used = [(table.namespace, table.record) for table in (old, new)]
-            check = call.access.check_while_reading(transaction, call.principal, used)
-        limit = command.limit if command.HasField("limit") else sys.maxsize
-        rows = Pages(_limited(_pages(call, compared), limit), closing.pop_all().close)
-    rows.check = check
-    transaction.will_read(("key", "value"), notices)
-    return Result(COLUMNS, rows, notices=notices)
+            found = await _of_states(transaction, call, command, closing)
+        check = call.access.check_while_reading(found.reader, call.principal, found.used)
+        columns = ("key", "value", "key.expires_at") if command.verbose else ("key", "value")
+        transaction.will_read(columns, found.notices)
+        kept = closing.pop_all()
+    rows = DiffRows(call, command, found.redefinitions, found.compared, found.notices, kept)
+    return Report(rows.pages, found.notices, check, kept)
+
+
+def _check_form(command: pb.ShowDiffCommand) -> None:
+    """Reject a command that mixes the forms. Only a client that builds its own requests can send one."""
+    has_commits = command.HasField("first") or command.HasField("where")
+    has_states = command.HasField("old_state") or command.HasField("pattern")
+    if (command.transaction and (has_commits or has_states)) or (command.HasField("where") and has_states):
+        raise errors.error(errors.INVALID, "SHOW DIFF compares either two states, some commits or a transaction")
+
+
+async def _of_transaction(transaction: Transaction, call: Call, closing: ExitStack) -> _Found:
+    if not transaction.is_block:
+        hint = "run BEGIN before the changes; for a committed change, use SHOW DIFF REVISION"
+        raise errors.error(errors.NO_TRANSACTION, "SHOW DIFF TRANSACTION can only be used in a transaction", hint=hint)
+    closing.callback(transaction.share().release)
+    own = Uncommitted(transaction, call)
+    await own.prepare()
+    return _Found(own.redefinitions, lambda _: own.states, [], own.reader, own.used)
+
+
+async def _of_commits(transaction: Transaction, call: Call, command: pb.ShowDiffCommand, closing: ExitStack) -> _Found:
+    newest = transaction.newest()
+    closing.callback(newest.close)
+    call.work.saw(newest.revision)
+    sight = await Sight.read(newest, call)
+    transaction.names.opened.update(newest.names.opened)  # a cursor checks these rights before each fetch
+    if command.HasField("where"):
+        chosen = ChosenCommits(newest, sight, command)
+        notices = await chosen.prepare(transaction)
+        return _Found(chosen.redefinitions, chosen.states, notices, newest, sight.existing)
+    commits = Commits(newest, sight, command.first, command.last if command.HasField("last") else command.first)
+    notices = await commits.prepare()
+    return _Found(commits.redefinitions, commits.states, notices, newest, sight.existing)
 
 
 # ── FROM … TO ─────────────────────────────────────────────────────────────────────────────────────────────────────
 
 
-async def _open(transaction: Transaction, call: Call, closing: ExitStack) -> list[Table]:
-    command = call.request.show_diff
+async def _of_states(transaction: Transaction, call: Call, command: pb.ShowDiffCommand, closing: ExitStack) -> _Found:
+    newest = transaction.newest()
+    closing.callback(newest.close)
+    closing.callback(transaction.share().release)
+    old, new = await _open(transaction, call, command, closing)
+    states = States(transaction, old.namespace, old, new, _span(transaction, newest, old, new))
+    is_one_table = old.namespace == new.namespace
+    before, after = [
+        definitions.of_table(*await _definition(transaction, call, table), call.dialect, has_own_names=is_one_table)
+        for table in (old, new)
+    ]
+    # LIKE asks about certain keys, and a definition has none
+    redefinitions = [] if command.HasField("pattern") else [Redefinition(old.namespace, None, before, after)]
+    used = [(table.namespace, table.record) for table in (old, new)]
+    return _Found(redefinitions, lambda _: [states], _slips(command, old, new), transaction, used)
+
+
+async def _definition(transaction: Transaction, call: Call, table: Table) -> Named:
+    """Return the name and the record that a table had in one of the compared states."""
+    present = Named(table.namespace, table.record)
+    if not isinstance(table.reader, as_of.AsOf):
+        return present
+    revision = table.reader.revision
+    if table.reader.time != as_of.AS_COMMITTED:  # that revision is the table's last write before the time
+        with suppress(Compacted):
+            revision = max(revision, await call.engine.find_revision(SYSTEM_NAMESPACE, table.reader.time))
+    oldest, _ = await call.engine.find_oldest(SYSTEM_NAMESPACE)
+    revision = max(revision, oldest)
+    storage = table.record.storage_of(table.namespace)
+    # without a later commit to the record, the stored one applies, which lacks the transaction's own changes
+    stored = await transaction.snapshot.get(SYSTEM_NAMESPACE, NAMESPACE + table.namespace)
+    earlier = [] if stored is None else [Named(table.namespace, decode_entry(stored, Namespace))]
+    if revision < transaction.revision:
+        async for page in transaction.snapshot.changes(SYSTEM_NAMESPACE, revision, transaction.revision):
+            await call.work.turn()
+            earlier += [old for old, _ in definitions.tables_in(page).values() if old is not None]
+    return next((one for one in reversed(earlier) if one.record.storage_of(one.name) == storage), present)
+
+
+async def _open(transaction: Transaction, call: Call, command: pb.ShowDiffCommand, closing: ExitStack) -> list[Table]:
     tables = []
     steps = 0
     for item, state in enumerate((command.old_state, command.new_state), 1):
@@ -118,71 +187,3 @@ def _slips(command: pb.ShowDiffCommand, old: Table, new: Table) -> list[Notice]:
     if resembles_glob(command.pattern):
         return [Notice("* and ? are ordinary characters in LIKE", "write % for any text", errors.DOUBT)]
     return []
-
-
-# ── the rows ──────────────────────────────────────────────────────────────────────────────────────────────────────
-
-
-async def _limited(pages: AsyncIterator[Rows], limit: int) -> AsyncIterator[Rows]:
-    """Join small pages, and end after ``limit`` rows."""
-    rows: Rows = []
-    size = 0
-    try:
-        while limit and (page := await anext(pages, None)) is not None:
-            del page[limit:]
-            limit -= len(page)
-            rows += page
-            size += weight(tuple(page))
-            if size >= _PAGE_BYTES:
-                yield rows
-                rows = []
-                size = 0
-    except Compacted:  # the engine's message may name a storage that the user must not know
-        raise errors.error(errors.COMPACTED, "the history does not reach back so far") from None
-    if rows:
-        yield rows
-
-
-async def _pages(call: Call, compared: Iterable[States]) -> AsyncIterator[Rows]:
-    work = call.work
-    path, matches = keys_of(call.request.show_diff)
-    memory = Memory(call.settings.query_bytes_max, work.held)
-    of_pair = memory.part()
-    for states in compared:
-        async for page in candidates(states, path, work, memory):
-            for key, old, new in page:
-                await work.turn()
-                if matches is not None and not matches(key):
-                    continue
-                found, is_long = await _compare(call, states, key, value_in(old), value_in(new), of_pair)
-                rows = (one.row(states.namespace, key) for one in found)
-                while some := await work.aside(_next_page, rows) if is_long else _next_page(rows):
-                    yield some
-                of_pair.free()
-
-
-async def _compare(
-    call: Call, states: States, key: str, old: Any, new: Any, memory: Memory
-) -> tuple[Iterable[Difference], bool]:
-    """Return the differences of one pair, and whether reading them may take long."""
-    kinds = [Head.of(value).kind for value in (old, new) if is_head(value)]
-    if len(kinds) == 2 and kinds[0] == kinds[1]:
-        assert states.old is not None
-        assert states.new is not None
-        before = MemberTable(states.transaction, states.old, 0, None)
-        after = MemberTable(states.transaction, states.new, 0, None)
-        return differences.differences(*await members.contents(before, after, key, kinds[0], call.work, memory)), True
-    if kinds or type(old) is not Json or type(new) is not Json:
-        return [Difference((), summary(old), summary(new))], False
-    size = len(old.text) + len(new.text)
-    memory.take(_PARSED_FACTOR * size)
-    return differences.differences(old, new), size > _SHORT_BYTES
-
-
-def _next_page(rows: Iterator[tuple[Any, ...]]) -> Rows:
-    page = []
-    size = 0
-    while size < _PAGE_BYTES and (row := next(rows, None)) is not None:
-        page.append(row)
-        size += weight(row)
-    return page

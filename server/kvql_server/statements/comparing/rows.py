@@ -1,0 +1,197 @@
+"""Turn the states that SHOW DIFF compares into its rows."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Sequence
+from contextlib import ExitStack
+from itertools import chain
+from typing import Any, Final
+
+from kvql import errors
+from kvql.result import Notice
+from kvql.v1 import kvql_pb2 as pb
+from kvql.values import Json, differences, from_micros
+from kvql.values.differences import ABSENT, Difference, is_identical
+from kvql_server.collections.heads import Head, summary
+from kvql_server.engines.base import Compacted
+from kvql_server.model.rules import is_head
+from kvql_server.request.context import Call
+from kvql_server.request.memory import Memory, weight
+from kvql_server.sql.operators.member_tables import MemberTable
+from kvql_server.statements.comparing import members
+from kvql_server.statements.comparing.chosen import Interleaved, PairChange, joined
+from kvql_server.statements.comparing.definitions import Redefinition
+from kvql_server.statements.comparing.pairs import States, candidates, value_in
+from kvql_server.statements.lists import Rows, keys_of
+
+Compared = Callable[[ExitStack], Iterable[States | Interleaved]]
+"""Opens the states of each namespace in turn. The stack closes those that are open when reading stops."""
+
+_EXPIRY: Final = ("\0expires_at",)
+"""The path of an expiry time. No field has this name, because no document contains a NUL."""
+_PAGE_BYTES: Final = 1 << 18
+_SHORT_BYTES: Final = 2_000
+"""Larger values are compared in a thread, so that other requests can run meanwhile."""
+_PARSED_FACTOR: Final = 10
+"""A parsed document needs about so many times the memory of its text."""
+
+
+class DiffRows:
+    """Computes the rows of one SHOW DIFF. After the last row, ``notices`` says what only VERBOSE would have shown."""
+
+    def __init__(
+        self,
+        call: Call,
+        command: pb.ShowDiffCommand,
+        redefinitions: Sequence[Redefinition],
+        compared: Compared,
+        notices: list[Notice],
+        closing: ExitStack,
+    ) -> None:
+        self._call = call
+        self._command = command
+        self._redefinitions = redefinitions
+        self._compared = compared
+        self._notices = notices
+        self._closing = closing
+        self._hides_expiry = False
+        self._with_rows: set[str] = set()
+
+    async def pages(self) -> AsyncIterator[Rows]:
+        """Join small pages, and end at the LIMIT."""
+        limit = self._command.limit if self._command.HasField("limit") else sys.maxsize
+        memory = Memory(self._call.settings.query_bytes_max, self._call.work.held).part()
+        opened = self._closing.enter_context(ExitStack())
+        pages = self._small_pages(opened, memory)
+        rows: Rows = []
+        size = 0
+        try:
+            while limit and (page := await anext(pages, None)) is not None:
+                del page[limit:]
+                limit -= len(page)
+                rows += page
+                size += weight(tuple(page))
+                if size >= _PAGE_BYTES:
+                    yield rows
+                    rows = []
+                    size = 0
+        except Compacted:  # the engine's message may name a storage that the user must not know
+            raise errors.error(errors.COMPACTED, "the history does not reach back so far") from None
+        opened.close()
+        memory.free()
+        self._note_omissions()
+        if rows:
+            yield rows
+
+    def _note_omissions(self) -> None:
+        if self._command.verbose:
+            return
+        # the rows of a new namespace already show that it exists
+        hides_definitions = any(
+            not (one.is_bare_namespace and one.name in self._with_rows) and any(one.rows())
+            for one in self._redefinitions
+        )
+        kinds = {"expiry times": self._hides_expiry, "definitions": hides_definitions}
+        if hidden := " and ".join([kind for kind, is_hidden in kinds.items() if is_hidden]):
+            notice = Notice(f"changes to {hidden} are not shown", "to include them, write SHOW DIFF VERBOSE")
+            if notice not in self._notices:  # a query can read the rows twice
+                self._notices.append(notice)
+
+    async def _small_pages(self, opened: ExitStack, memory: Memory) -> AsyncIterator[Rows]:
+        for redefinition in self._redefinitions if self._command.verbose else ():
+            yield list(redefinition.rows())
+        work = self._call.work
+        for table in self._compared(opened):
+            of_table = memory.part()
+            pairs = self._of_states(table, of_table) if isinstance(table, States) else self._of_runs(table, of_table)
+            async for key, found, is_long in pairs:
+                rows = self._rows(table.namespace, key, found)
+                while some := await work.aside(_next_page, rows) if is_long else _next_page(rows):
+                    self._with_rows.add(table.namespace)
+                    yield some
+            of_table.free()
+
+    def _rows(self, namespace: str, key: str, found: Iterable[Difference]) -> Iterator[tuple[Any, ...]]:
+        for one in found:
+            if one.path != _EXPIRY:
+                yield one.row(namespace, key)
+            elif self._command.verbose:
+                yield one.change, namespace, key, "key.expires_at", None if one.old is ABSENT else one.old, one.new
+            else:
+                self._hides_expiry = True
+
+    async def _of_states(self, states: States, memory: Memory) -> AsyncIterator[tuple[str, Iterable[Difference], bool]]:
+        """Yield each key with its differences, and with whether reading them may take long."""
+        path, matches = keys_of(self._command)
+        of_pair = memory.part()
+        async for page in candidates(states, path, self._call.work, memory):
+            for key, old, new in page:
+                await self._call.work.turn()
+                if matches is None or matches(key):
+                    yield key, *await self._compare(lambda: states, key, old, new, of_pair)
+                    of_pair.free()
+
+    async def _of_runs(
+        self, table: Interleaved, memory: Memory
+    ) -> AsyncIterator[tuple[str, Iterable[Difference], bool]]:
+        """Do the same as ``_of_states`` for a table with several runs of chosen commits."""
+        changes = await table.changes(memory)
+        of_pair = memory.part()
+        for key in sorted(changes):
+            steps = [await self._of_change(table, key, change, of_pair) for change in changes.pop(key)]
+            is_long = len(steps) > 1 or steps[0][1]
+            yield key, joined([*found] for found, _ in steps) if len(steps) > 1 else steps[0][0], is_long
+            of_pair.free()
+
+    async def _of_change(
+        self, table: Interleaved, key: str, change: PairChange, memory: Memory
+    ) -> tuple[Iterable[Difference], bool]:
+        await self._call.work.turn()
+        with ExitStack() as closing:
+            return await self._compare(lambda: table.states_of(change.run, closing), key, *change[1:], memory)
+
+    async def _compare(
+        self, states: Callable[[], States], key: str, old: Any, new: Any, memory: Memory
+    ) -> tuple[Iterable[Difference], bool]:
+        """Return the differences of two entries, and whether reading them may take long. Only collections need the
+        ``states``."""
+        found, is_long = await self._compare_values(states, key, value_in(old), value_in(new), memory)
+        if new is None or new.expires_at == (old and old.expires_at):
+            return found, is_long
+        was = ABSENT if old is None else _expiry(old)
+        return chain(found, [Difference(_EXPIRY, was, _expiry(new))]), is_long
+
+    async def _compare_values(
+        self, states: Callable[[], States], key: str, old: Any, new: Any, memory: Memory
+    ) -> tuple[Iterable[Difference], bool]:
+        kinds = [Head.of(value).kind for value in (old, new) if is_head(value)]
+        if len(kinds) == 2 and kinds[0] == kinds[1]:
+            before, after = _member_tables(states(), key)
+            contents = await members.contents(before, after, key, kinds[0], self._call.work, memory)
+            return differences.differences(*contents), True
+        if is_identical(old, new):
+            return (), False
+        if kinds or type(old) is not Json or type(new) is not Json:
+            return [Difference((), summary(old), summary(new))], False
+        size = len(old.text) + len(new.text)
+        memory.take(_PARSED_FACTOR * size)
+        return differences.differences(old, new), size > _SHORT_BYTES
+
+
+def _member_tables(states: States, key: str) -> list[MemberTable]:
+    own = states.members and states.members(key)
+    return [MemberTable(states.transaction, table, 0, own) for table in (states.old, states.new) if table is not None]
+
+
+def _expiry(entry: Any) -> Any:
+    return None if entry.expires_at is None else from_micros(entry.expires_at)
+
+
+def _next_page(rows: Iterator[tuple[Any, ...]]) -> Rows:
+    page = []
+    size = 0
+    while size < _PAGE_BYTES and (row := next(rows, None)) is not None:
+        page.append(row)
+        size += weight(row)
+    return page
