@@ -80,6 +80,7 @@ def _named_in(message: str, node: ast.Statement) -> ast.Name | None:
     nested = [
         part.name for one in found(node, ast.Source) for part in parts_of(one) if part.name and part.name not in own
     ]
+    nested += [name for one in found(node, ast.Report) for name in _namespaces(one.statement) if name]
     if not nested:
         return own[0] if own else None
     words = re.findall(r"(?:namespace|table) (\w+)", message)
@@ -128,6 +129,9 @@ def spans_of_steps(statement: ast.Statement, dialect: Dialect) -> Iterator[Span 
                 continue
             yield from [span or node.span for span in step_spans(node, nested)]
         statements += nested
+    for one in statements:  # the steps of SHOW DIFF and SHOW HISTORY after FROM come last
+        if isinstance(one, ast.Select) and isinstance(one.source, ast.Report):
+            yield from spans_of_steps(one.source.statement, dialect)
 
 
 def _names(statement: ast.Statement) -> tuple[ast.Name | ast.Expression | ast.Assignment | ast.Removal, ...]:
@@ -161,8 +165,6 @@ def _parts(statement: ast.Statement, dialect: Dialect) -> Iterator[ast.Expressio
             yield from grouping_sets(statement.group_by)[0]
             yield from filter(None, [statement.having])
             yield from (order.expression for order in statement.order_by)
-            if isinstance(statement.source, ast.Report):
-                yield from _parts(statement.source.statement, dialect)
             yield from _of_sources(statement.source)
             yield from statement.distinct_on
             yield from filter(None, [statement.qualify])

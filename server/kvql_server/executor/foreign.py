@@ -104,8 +104,13 @@ class ForeignExecutor(Executor):
         queries = [*request.queries, *request.assertion.subqueries, request.insert.select, request.select]
         for query in queries:
             self._check_fields(query, _SELECT)
-        for state in (request.show_diff.old_state, request.show_diff.new_state):
-            self._check_fields(state, {"namespace"})
+        reports = [source for query in queries for source in query.sources if source.kind == source.REPORT]
+        if any(source.HasField("show_history") for source in reports):
+            raise self._unsupported("show_history")
+        for diff in (request.show_diff, *[source.show_diff for source in reports]):
+            self._check_fields(diff, SUPPORTED["show_diff"])
+            self._check_fields(diff.old_state, {"namespace"})
+            self._check_fields(diff.new_state, {"namespace"})
         clauses = [request.update_rows.sources, request.delete_rows.sources, *[query.sources for query in queries]]
         if any(source.kind == source.HISTORY for sources in clauses for source in sources):
             raise self._unsupported("history")

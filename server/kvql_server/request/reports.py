@@ -6,7 +6,9 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import ExitStack
 from typing import Any, Self, TypeAlias
 
+from kvql.errors import Error
 from kvql.result import Notice, Result, ResultColumn
+from kvql.v1 import kvql_pb2 as pb
 from kvql_server.request.pages import Pages
 
 RowPages: TypeAlias = AsyncIterator[list[tuple[Any, ...]]]
@@ -38,11 +40,12 @@ class Report:
         rows.check = self._check
         return rows
 
-    def result(self, columns: tuple[ResultColumn, ...]) -> Result:
+    def result(self, columns: tuple[ResultColumn, ...], on_error: Callable[[Error], Error] | None = None) -> Result:
         """Hand the report over to the result of a statement, which releases it after the last row."""
-        result = Result(columns, self.pages(), notices=self.notices)
+        rows = self.pages()
+        rows.on_error = on_error
         self.release()
-        return result
+        return Result(columns, rows, notices=self.notices)
 
     def share(self) -> Self:
         self._holders += 1
@@ -52,3 +55,22 @@ class Report:
         self._holders -= 1
         if not self._holders:
             self._closing.close()
+
+
+class ReportSource:
+    """A report after FROM. ``base`` is the number of expression steps that the statement has before its own."""
+
+    def __init__(self, name: str, columns: tuple[ResultColumn, ...], base: int) -> None:
+        self.name = name
+        self.columns = columns
+        self._base = base
+        self.report: Report | None = None
+        """None until the statement has been planned."""
+
+    def placed(self, error: Error) -> Error:
+        """Convert the position of an error in the report to its position in the whole statement."""
+        if error.part == pb.PART_STEP and error.item:
+            error.item += self._base
+        elif error.part == pb.PART_NAMESPACE:
+            error.item = 0  # the client finds it by its name, as in any subquery
+        return error

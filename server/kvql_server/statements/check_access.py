@@ -240,10 +240,17 @@ def _reads(call: Call, request: pb.Request, command: pb.SelectCommand) -> list[N
     has_sources = properties_of(request).searches_rows
     for query in (command, *queries_of(request)):
         named = [source.name for source in sources_of(query) if source.kind in opening.READ]
+        named += [name for source in query.sources for name in _named_in_report(source) if name]
         # without FROM, a subquery of a query with sources reads their rows
         read += [call.namespace(name) for name in named if name or not has_sources]
         has_sources = has_sources or (query is command and bool(sources_of(query)))
     return [Needs(READ, name, (), creates=False, is_source=True) for name in [*dict.fromkeys(read)][:SUBQUERIES_MAX]]
+
+
+def _named_in_report(source: pb.Source) -> tuple[str, ...]:
+    """Return the tables that SHOW DIFF or SHOW HISTORY names after FROM. Other tables are simply left out of a report
+    if the user may not read them."""
+    return source.show_diff.old_state.namespace, source.show_diff.new_state.namespace, source.show_history.namespace
 
 
 def decide(subject: Subject, needs: Needs, record: Namespace | None, *, creates: bool) -> tuple[bool, str]:

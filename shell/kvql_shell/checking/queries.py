@@ -73,6 +73,7 @@ def harmless(statement: ast.Statement, nodes: list[Node]) -> ast.Statement | Non
         case ast.Insert(members=False) if not any(isinstance(node, ast.Select | ast.OnConflict) for node in nodes):
             return ast.DryRun(statement)  # this also compares the values with the types and constraints
         case ast.Select() | ast.Insert() | ast.Update() | ast.Delete() | ast.Merge():
+            statement = replaced(statement, ast.ShowDiff, _without_history)
             return ast.DryRun(statement) if _writes_in_with(nodes) else ast.Explain(statement)
         case ast.Truncate() | ast.PurgeRows() | ast.Take():
             return ast.Explain(statement)
@@ -82,13 +83,21 @@ def harmless(statement: ast.Statement, nodes: list[Node]) -> ast.Statement | Non
             return ast.Explain(_filter(statement.namespace, statement.where, members=statement.members))
         case ast.Restore():
             return ast.Explain(_filter(statement.namespace, statement.where))
-        case ast.ShowDiff(old_state=ast.DiffState() as old, new_state=new):  # a check has no earlier states
-            return ast.ShowDiff(ast.DiffState(old.namespace), new and ast.DiffState(new.namespace))
+        case ast.ShowDiff():
+            return _without_history(statement)
         case ast.ShowHistory():
             return statement
         case ast.Count() | ast.ShowKeys() | ast.ShowData() | ast.Describe() | ast.ShowCreate() | ast.Assert():
             return statement
     return None
+
+
+def _without_history(diff: ast.ShowDiff) -> ast.ShowDiff:
+    """Keep only the tables and the condition of a SHOW DIFF, because a check has no earlier states."""
+    if diff.old_state is None:
+        return ast.ShowDiff(where=diff.where or ast.Literal(False))
+    new = diff.new_state and ast.DiffState(diff.new_state.namespace)
+    return ast.ShowDiff(ast.DiffState(diff.old_state.namespace), new)
 
 
 def with_written_keys(statement: ast.Statement) -> ast.Get | ast.Has | ast.ShortWrite | ast.Insert | None:

@@ -173,7 +173,7 @@ def _is_in_file(part: Any) -> bool:
         return not any(is_metadata(names) or is_metadata(names[1:]) for names in columns if len(names) > 1)
     if isinstance(part, pb.SelectCommand):
         return not (part.history or part.HasField("as_of"))
-    return not (isinstance(part, pb.Source) and part.kind in (pb.Source.HISTORY, pb.Source.MEMBERS))
+    return not (isinstance(part, pb.Source) and part.kind in (pb.Source.HISTORY, pb.Source.MEMBERS, pb.Source.REPORT))
 
 
 def _reads(request: pb.Request, namespace: str) -> bool:

@@ -70,6 +70,8 @@ def _sources(write: pb.Request, whole: pb.Request, in_use: str) -> set[str]:
         found.add(in_use if query.from_session else query.namespace)
         found.add(query.write.delete_rows.namespace)
         found.update([source.name for source in query.sources], [join.namespace for join in query.joins])
+        if any(source.HasField("show_diff") for source in query.sources):  # it can have the rows of any table
+            found.add(write.insert.namespace or write.merge.namespace or in_use)
     return found
 
 

@@ -69,7 +69,7 @@ def _names_state(select: pb.SelectCommand) -> bool:
     if select.history or select.HasField("as_of"):
         return True
     sources = select.sources
-    return bool(sources) and any(one.kind == one.HISTORY for one in sources[:_SOURCES])
+    return bool(sources) and any(one.kind in (one.HISTORY, one.REPORT) for one in sources[:_SOURCES])
 
 
 # ── readers ───────────────────────────────────────────────────────────────────────────────────────────────────────

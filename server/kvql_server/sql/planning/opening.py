@@ -36,6 +36,7 @@ from kvql_server.transaction import Transaction
 
 if TYPE_CHECKING:
     from kvql.protocol.inputs import Input
+    from kvql_server.request.reports import ReportSource
 
 STATEMENT: Final = -1
 """Stands for the command itself, among the indexes of the queries inside it."""
@@ -82,6 +83,8 @@ class Query(NamedTuple):
     """The names among ``sources`` that have no pairs, by their index."""
     sights: Mapping[str, Sight] = {}
     """In a view: the columns that each namespace had when the view was created."""
+    reports: Mapping[int, ReportSource] = {}
+    """The SHOW DIFF and SHOW HISTORY among ``sources``, by their index."""
 
 
 def queries_of(request: pb.Request) -> Sequence[pb.SelectCommand]:
@@ -190,6 +193,8 @@ async def opened(
                     e.item = item if index == STATEMENT else 0
                 if e.sqlstate == errors.NO_SUCH_NAMESPACE and _is_named(source.name, [command, *queries]):
                     e.hint = "a query of WITH can use only those before it; to let it use itself, write WITH RECURSIVE"
+                if e.sqlstate == errors.NO_SUCH_NAMESPACE and (hint := _report_hint(source)):
+                    e.hint = hint
                 if source.name or e.sqlstate != errors.NO_SUCH_NAMESPACE:
                     raise
                 query.tables[at] = e
@@ -295,6 +300,13 @@ async def _add_inputs(call: Call, queries: dict[int, Query]) -> None:
                 table.times = times.get(table.namespace, {})
 
 
+def _report_hint(source: pb.Source) -> str | None:
+    """Explain ``(SHOW HISTORY)``, which means the table ``show`` with the alias ``history``."""
+    if source.name.rpartition(".")[2].lower() != "show":
+        return None
+    return _REPORT_HINTS.get(source.alias.lower())
+
+
 def _is_named(name: str, queries: Sequence[pb.SelectCommand]) -> bool:
     """Return whether any query of the statement reads a query of WITH by this name."""
     return any(one.kind == one.NAMED and one.name.lower() == name.lower() for query in queries for one in query.sources)
@@ -390,4 +402,8 @@ def _check_row_security(call: Call, namespace: str) -> None:
 _COLUMNS_MIN: Final = 2_500
 """A scan of fewer pairs gains little from columns."""
 _HASH_LOOKS: Final = 32
+_REPORT_HINTS: Final = {
+    "history": "to query the commits, add a clause: FROM (SHOW HISTORY VERBOSE) or FROM (SHOW HISTORY WHERE TRUE)",
+    "diff": "to query changes, say which ones, as in FROM (SHOW DIFF TRANSACTION) or FROM (SHOW DIFF REVISION 8)",
+}
 _USUAL_SIZE: Final = 1_000

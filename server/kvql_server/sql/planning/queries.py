@@ -105,6 +105,12 @@ class Planner:
         """Whether the query that is being planned is a subquery of an expression, or a part of one."""
         return self._repeats > 0
 
+    @property
+    def may_repeat(self) -> bool:
+        """Whether the query that is being planned may run several times: for each outer row, or in each round of a
+        recursion."""
+        return self._repeats > 0 or any(one.last for one in self._definitions.values())
+
     def nest_in(self, parent: Nest) -> Nest:
         return Nest(self.context, parent)
 
@@ -206,7 +212,7 @@ class Planner:
             definition.shared = Shared(plan.last, plan.slots), plan
             definition.shared[0].is_private = uses == 1
         shared, plan = definition.shared
-        shared.is_repeated |= self._repeats > 0 or any(one.last for one in self._definitions.values())
+        shared.is_repeated |= self.may_repeat
         reader = Named(shared, name)
         return plan._replace(last=reader, slots=reader.added), nest
 

@@ -15,6 +15,8 @@ from kvql.language.names import sql_name, sql_table
 from kvql.support.records import NamedTuple
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
+from kvql.values.sql_types import OF_STORED
+from kvql_server.catalog.records import Field
 from kvql_server.request.context import SOURCES_MAX
 from kvql_server.sql.costing import starts
 from kvql_server.sql.expressions.decoding import lone
@@ -22,13 +24,15 @@ from kvql_server.sql.expressions.items import malformed
 from kvql_server.sql.expressions.library import functions, implicit
 from kvql_server.sql.expressions.library.environment import rules_of_view
 from kvql_server.sql.expressions.library.functions import RowFunction
-from kvql_server.sql.expressions.library.operand_types import exactly, united
+from kvql_server.sql.expressions.library.operand_types import ANY_TYPE, OperandType, exactly, united
 from kvql_server.sql.expressions.scope import type_of_field
 from kvql_server.sql.expressions.trees import AGGREGATE, ROWS, STARS, VOLATILE, WINDOW, Node, Slot
 from kvql_server.sql.operators.base import Operator
 from kvql_server.sql.operators.joins import Expand, Join, Producer
 from kvql_server.sql.operators.rows import Compute
 from kvql_server.sql.operators.sources import Listed, OneRow, Scan
+from kvql_server.sql.operators.sources import Named as NamedRows
+from kvql_server.sql.operators.sources import Shared as SharedRows
 from kvql_server.sql.operators.subqueries import LATERAL, Lateral, Subquery
 from kvql_server.sql.operators.tables import Table
 from kvql_server.sql.planning import joining
@@ -40,6 +44,7 @@ from kvql_server.sql.planning.names import Member, Named, Names, Nest, Pairs, Ro
 from kvql_server.sql.planning.opening import READ, Computed, Query, View, too_many
 
 if TYPE_CHECKING:
+    from kvql_server.request.reports import ReportSource
     from kvql_server.sql.planning.queries import Planner
 
 Source: Final = pb.Source
@@ -165,6 +170,8 @@ class From:
             return _side(member, Unit(frozenset(member.slots), scan, member.name))
         if at in self._query.inputs:
             return self._input(at, source)
+        if at in self._query.reports:
+            return self._report(self._query.reports[at], source)
         if source.kind == Source.SUMMARY:
             return self._summary(source)
         if source.kind == Source.NAMED:
@@ -236,6 +243,18 @@ class From:
         rows = InputRows(self._context, given, lent)
         member = Rows(self._context, source.alias, rows.added, renamed(given.columns, source.columns, source.alias))
         return _side(member, Unit(frozenset(rows.added), rows, member.name))
+
+    def _report(self, report: ReportSource, source: pb.Source) -> Side:
+        from kvql_server.sql.operators.reports import ReportRows
+
+        context = self._context
+        slots = [context.slot(_type_in_report(column.type), column.name) for column in report.columns]
+        # like a query of WITH, it is computed only once, even if a subquery runs for each row
+        shared = SharedRows(ReportRows(context, report, slots), slots)
+        shared.is_repeated = self._queries.may_repeat
+        reader = NamedRows(shared, report.name)
+        reader.name = ""  # EXPLAIN shows only the report
+        return self._of_plan(Plan(reader, reader.added, [column.name for column in report.columns]), None, source)
 
     def _summary(self, source: pb.Source) -> Side:
         from kvql_server.sql.operators.summary import COLUMNS, Summary
@@ -453,6 +472,11 @@ def _columns_meant(side: Side, name: str, node: Node) -> set[tuple[str, int]]:
     """Return the names and identities of the columns that a name of USING replaces. An exact match wins."""
     fitting = {(own, one.identity) for own, one in side.columns if one.identity == node.identity}
     return fitting & {(name, node.identity)} or {one for one in fitting if one[0].lower() == name.lower()}
+
+
+def _type_in_report(stored: Type | None) -> OperandType:
+    """Return the type of a column of SHOW DIFF or SHOW HISTORY. None stands for values of any type."""
+    return ANY_TYPE if stored is None else type_of_field(Field("", OF_STORED[stored].name))
 
 
 def _side(member: Member, unit: Unit) -> Side:

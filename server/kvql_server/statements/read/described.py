@@ -184,7 +184,9 @@ def _compiled(
         plain = replaced(plain, ast.In, partial(_shortened, parameters.types))
     if isinstance(plain, ast.Watch | ast.Restore | ast.PurgeRows) and plain.namespace is not None and count:
         inner, plain = None, ast.Delete(plain.namespace, plain.where, members=getattr(plain, "members", False))
-    if isinstance(plain, ast.RestoreRevision) and plain.where is not None and count:
+    if found(plain, ast.Report):
+        plain = replaced(plain, ast.Select, _with_bare_report)
+    if isinstance(plain, ast.RestoreRevision | ast.ShowDiff) and plain.where is not None and count:
         plain = ast.ShowHistory(where=plain.where)
     if isinstance(plain, ast.ShowHistory) and count:
         inner, plain = None, history_columns.as_select(plain, history_key)
@@ -195,6 +197,19 @@ def _compiled(
     marks = compiler.Parameters(range(MARK, MARK + count))
     marks.dialect = POSTGRES
     return inner, pb.Request() if plain is None else compiler.compile_statement(plain, marks)
+
+
+def _with_bare_report(query: ast.Select) -> ast.Select:
+    """Reduce a report after FROM to its columns, and move its condition to where the planning types the parameters."""
+    if not isinstance(query.source, ast.Report):
+        return query
+    report = query.source.statement
+    where = None
+    if found(report.where, ast.Param):
+        listing = report if isinstance(report, ast.ShowHistory) else ast.ShowHistory(where=report.where)
+        where = ast.Exists(history_columns.as_select(listing, ()))
+    made: ast.Select = changed(query, source=ast.Report(type(report)(verbose=report.verbose)), where=where)
+    return made
 
 
 def _shortened(types: Sequence[SqlType | None], test: ast.In) -> ast.In:

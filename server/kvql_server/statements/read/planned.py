@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import AsyncIterator, Callable, Hashable
 from contextlib import ExitStack
 from functools import partial
+from types import ModuleType
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from kvql import errors
@@ -29,6 +30,7 @@ from kvql_server.sql.planning.sources import Plan
 from kvql_server.transaction import Transaction
 
 if TYPE_CHECKING:
+    from kvql_server.request.reports import Report
     from kvql_server.sql.describing import Column
 
 T = TypeVar("T")
@@ -36,6 +38,8 @@ _FIRST_ROWS, _FIRST_BYTES = 256, 65_536
 _OF_ALIASES = (errors.GROUPING, errors.WINDOWING, errors.INVALID_REFERENCE)
 """The errors after which a statement is planned again, because an alias may have hidden the field that was meant."""
 _PATTERNS_MAX = 8
+_WITH_REPORTS = 7
+"""The first ``Request.language`` in which a source can be a report."""
 _STEP_COST = 4
 """How much longer planning takes for each step than translating a single expression."""
 
@@ -91,6 +95,7 @@ async def of_opened(
     """Call ``plan``, and call it again whenever it needs to know more about the rows."""
     fields: dict[Hashable, Any] = {}
     fields_first = False
+    reports = _reports_in(call, queries) if call.statement.language >= _WITH_REPORTS else None
     needs_counts = not (transaction.abilities.has_local_indexes or sql_context(call).makes_function)
     while True:
         planner = Planner(transaction, call, queries, asks_engine=not time_slices.goes_aside(call.work, weight))
@@ -105,6 +110,8 @@ async def of_opened(
         except NeedsRows as needed:
             if planner.context.is_prepared:  # the next execution may have other columns
                 raise Unusual from None
+            if reports is not None and not planner.context.describes:
+                await reports.open_all(transaction, call, queries, closing)
             fields[needed.place] = await needed.read()
             continue
         except errors.Error as e:
@@ -119,6 +126,8 @@ async def of_opened(
             needs_counts = False
             if await remote_counts.fetch(planner.context):
                 continue
+        if reports is not None and not planner.context.describes:
+            await reports.open_all(transaction, call, queries, closing)
         if planner.context.builder.starred:
             await _count_wildcards(transaction, call, planner)
         if sql_context(call).records_reads and not planner.context.describes:
@@ -126,6 +135,16 @@ async def of_opened(
 
             transaction.writes.record(await time_slices.aside(call.work, weight, partial(facts.lines_of, planner)))
         return planner, made
+
+
+def _reports_in(call: Call, queries: dict[int, Query]) -> ModuleType | None:
+    """Add SHOW DIFF and SHOW HISTORY to the queries that read them. Return the module that opens them, if any do."""
+    if not any(source.kind == pb.Source.REPORT for query in queries.values() for source in query.sources):
+        return None
+    from kvql_server.statements.read import report_sources
+
+    report_sources.add(call, queries)
+    return report_sources
 
 
 async def _count_wildcards(transaction: Transaction, call: Call, planner: Planner) -> None:
@@ -153,6 +172,10 @@ def of_select(planner: Planner) -> Plan:
 
 def tables_of(planner: Planner) -> list[Table]:
     return [table for query in planner.queries.values() for table in query.tables.values() if isinstance(table, Table)]
+
+
+def reports_of(planner: Planner) -> list[Report]:
+    return [one.report for query in planner.queries.values() for one in query.reports.values() if one.report]
 
 
 def views_of(planner: Planner, call: Call) -> list[tuple[str, Namespace]]:

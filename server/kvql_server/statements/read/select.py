@@ -31,6 +31,7 @@ from kvql_server.transaction import Transaction
 from kvql_server.transaction.interfaces import SharedSnapshot
 
 if TYPE_CHECKING:
+    from kvql_server.request.reports import Report
     from kvql_server.sql.describing import Column
 
 AtEnd = Callable[[], None] | None
@@ -43,13 +44,14 @@ class Ready(NamedTuple):
     plan: Plan
     tables: list[Table]
     views: list[tuple[str, Namespace]]
+    reports: list[Report]
     columns: tuple[ResultColumn, ...]
     described: tuple[Column, ...] | None
     """See ``planned.description``."""
 
     @classmethod
     def of(cls, planner: Planner, plan: Plan, call: Call) -> Ready:
-        sources = planned.tables_of(planner), planned.views_of(planner, call)
+        sources = planned.tables_of(planner), planned.views_of(planner, call), planned.reports_of(planner)
         return cls(planner.context, plan, *sources, planned.columns_of(plan), planned.description(planner, plan))
 
 
@@ -120,7 +122,8 @@ def _read_later(
     for table in tables:
         table.freeze()
     context.users += 1
-    result.rows = rows = Pages(pages, partial(_release, context, [table.reader.share() for table in tables]))
+    shared = [*[table.reader.share() for table in tables], *[report.share() for report in ready.reports]]
+    result.rows = rows = Pages(pages, partial(_release, context, shared))
     used = [(table.namespace, table.record) for table in tables] + ready.views
     rows.check = call.access.check_while_reading(transaction, call.principal, used)
     rows.on_error = lambda e: _failed(e, transaction, call)
@@ -163,7 +166,7 @@ async def _finish(notices: list[Notice], ready: Ready, call: Call, at_end: AtEnd
         at_end()
 
 
-def _release(context: Context, shared: Sequence[SharedSnapshot]) -> None:
+def _release(context: Context, shared: Sequence[SharedSnapshot | Report]) -> None:
     context.release()
     for snapshot in shared:
         snapshot.release()

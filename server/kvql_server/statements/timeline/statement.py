@@ -9,12 +9,13 @@ from functools import partial
 from typing import Any, Final, TypeAlias
 
 from kvql.result import Result
+from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json, from_micros
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Compacted
 from kvql_server.request import time_slices
 from kvql_server.request.context import Call
 from kvql_server.request.origin import parts_of
-from kvql_server.request.pages import Pages
+from kvql_server.request.reports import Report
 from kvql_server.sql.context import sql_context
 from kvql_server.sql.costing import count_steps
 from kvql_server.sql.expressions.execution import placed
@@ -31,8 +32,13 @@ _Row: TypeAlias = tuple[Any, ...]
 
 
 async def show(transaction: Transaction, call: Call) -> Result:
-    """List the newest commits, even in an older transaction. Reading them causes no conflict."""
     command = call.request.show_history
+    report = await open_report(transaction, call, command)
+    return report.result(columns(verbose=command.verbose), lambda error: placed(error, sql_context(call).places))
+
+
+async def open_report(transaction: Transaction, call: Call, command: pb.ShowHistoryCommand) -> Report:
+    """List the newest commits, even in an older transaction. Reading them causes no conflict."""
     with ExitStack() as closing:
         newest = transaction.newest()
         closing.callback(newest.close)
@@ -48,11 +54,13 @@ async def show(transaction: Transaction, call: Call) -> Result:
             make = partial(Condition, call, command.where, transaction.time, of, primary_key)
             condition = await time_slices.aside(call.work, count_steps(command.where), make)
         limit = command.limit if command.HasField("limit") else sys.maxsize
-        reader = _Reader(sight, of or command.namespace, condition)
-        rows = Pages(_rows(reader, limit, _verbose_row if command.verbose else _row), closing.pop_all().close)
-    rows.check = call.access.check_while_reading(newest, call.principal, sight.existing)
-    rows.on_error = lambda error: placed(error, sql_context(call).places)
-    return Result(columns(verbose=command.verbose), rows, notices=condition.notices if condition else [])
+        row_of = _verbose_row if command.verbose else _row
+        return Report(
+            lambda: _rows(_Reader(sight, of or command.namespace, condition), limit, row_of),
+            condition.notices if condition else [],
+            call.access.check_while_reading(newest, call.principal, sight.existing),
+            closing.pop_all(),
+        )
 
 
 async def _rows(reader: _Reader, limit: int, row_of: Callable[[Commit], _Row]) -> AsyncIterator[list[_Row]]:

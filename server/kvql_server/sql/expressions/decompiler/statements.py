@@ -322,7 +322,7 @@ class Decompiler:
             source = ast.Source(
                 self._table(command.namespace), None, command.history, self._name(command.alias), tuple(joins)
             )
-        if isinstance(source, ast.Values | ast.Combined | ast.Summary) and not _takes_all(command):
+        if isinstance(source, ast.Values | ast.Combined | ast.Summary | ast.Report) and not _takes_all(command):
             source = ast.Derived(ast.Select((ast.Item(ast.Star()),), source=source))
         if not command.HasField("as_of"):
             return source
@@ -348,7 +348,7 @@ class Decompiler:
                 stack.append(self._source(one))
         return stack[0] if stack else None
 
-    def _source(self, one: pb.Source) -> ast.FromItem | ast.Values | ast.Summary:
+    def _source(self, one: pb.Source) -> ast.FromItem | ast.Values | ast.Summary | ast.Report:
         alias = self._name(one.alias)
         columns = self._names(one.columns)
         match one.kind:
@@ -370,7 +370,25 @@ class Decompiler:
         self._need(False)
         if one.kind == pb.Source.SUMMARY:
             return ast.Summary(self.query(one.query))
+        if one.kind == pb.Source.REPORT:
+            return ast.Report(self._report(one))
         return ast.File(MASK if one.kind == pb.Source.INPUT else OMITTED, alias=alias, columns=columns)
+
+    def _report(self, source: pb.Source) -> ast.ShowDiff | ast.ShowHistory:
+        if source.HasField("show_history"):
+            listing = source.show_history
+            table = self._table(listing.namespace) if listing.namespace else None
+            limit = MASK if listing.HasField("limit") else None
+            return ast.ShowHistory(table, self.tree(listing.where), limit, listing.verbose)
+        diff = source.show_diff
+        old, new = [
+            ast.DiffState(self._table(one.namespace), self._as_of(one.as_of) if one.HasField("as_of") else None)
+            if one.namespace
+            else None
+            for one in (diff.old_state, diff.new_state)
+        ]
+        masked = [MASK if diff.HasField(name) else None for name in ("pattern", "limit", "first", "last")]
+        return ast.ShowDiff(old, new, *masked, self.tree(diff.where), diff.verbose, diff.transaction)
 
     def _field(self, field: pb.FieldDefinition) -> ast.FieldDef:
         kind = ast.TypeName(sql_types.shown(field.type), tuple(self._style.some(field.type_arguments)))

@@ -75,6 +75,11 @@ async def create(transaction: Transaction, call: Call) -> Result:
     """Carry out ``CREATE [OR REPLACE] VIEW``."""
     schema, command = Schema(transaction, call), call.request.create_view
     name = command.name
+    queries = (command.select, *call.request.queries)
+    if any(source.kind == pb.Source.REPORT for query in queries for source in query.sources):
+        # their rows depend on the reader's privileges on all tables, and a view can't list what they read
+        hint = "to keep the rows, use CREATE TABLE … AS SELECT"
+        raise errors.error(errors.NOT_SUPPORTED, "a view cannot read SHOW DIFF or SHOW HISTORY", hint=hint)
     if command.materialized:
         from kvql_server.statements.admin.tables import materialized
 

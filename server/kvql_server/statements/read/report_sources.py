@@ -1,0 +1,71 @@
+"""Open SHOW DIFF and SHOW HISTORY where they stand in the place of a query, as in ``FROM (SHOW DIFF REVISION 8)``.
+
+Planning needs only their columns. They are opened after it, but before the statement reads or writes any row. So a
+description of the statement runs nothing, and SHOW DIFF TRANSACTION doesn't see the writes of its own statement.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import ExitStack
+
+from kvql import errors
+from kvql.errors import Error
+from kvql.v1 import kvql_pb2 as pb
+from kvql_server.engines.errors import Unusual
+from kvql_server.request.context import Call
+from kvql_server.request.reports import ReportSource
+from kvql_server.sql.context import sql_context
+from kvql_server.sql.costing import steps_of, total_steps
+from kvql_server.sql.planning.opening import Query, queries_of
+from kvql_server.statements.comparing import statement as comparing
+from kvql_server.statements.read import history_columns
+from kvql_server.statements.timeline import statement as timeline
+from kvql_server.transaction import Transaction
+
+
+def add(call: Call, queries: dict[int, Query]) -> None:
+    """Give each report among the sources of the queries its columns."""
+    if sql_context(call).constants is not None:  # a cached plan would keep the rows of its first execution
+        raise Unusual
+    last = queries.get(len(queries_of(call.statement)) - 1)
+    base = 0 if last is None else last.base + steps_of(last.command)
+    for index, query in queries.items():
+        reports = {}
+        for at, source in enumerate(query.sources):
+            if source.kind == pb.Source.REPORT:
+                reports[at] = _described(source, base)
+                base += total_steps(_expressions(source))
+        queries[index] = query._replace(reports=reports)
+
+
+def _described(source: pb.Source, base: int) -> ReportSource:
+    if source.HasField("show_diff") == source.HasField("show_history"):
+        raise errors.error(errors.INVALID, "a report must be either SHOW DIFF or SHOW HISTORY")
+    if source.HasField("show_diff"):
+        return ReportSource("SHOW DIFF", comparing.COLUMNS, base)
+    return ReportSource("SHOW HISTORY", history_columns.columns(verbose=source.show_history.verbose), base)
+
+
+def _expressions(source: pb.Source) -> Iterator[pb.Expression]:
+    for state in (source.show_diff.old_state, source.show_diff.new_state):
+        yield from (state.as_of.revision, state.as_of.timestamp)
+    yield from (source.show_diff.where, source.show_history.where)
+
+
+async def open_all(transaction: Transaction, call: Call, queries: dict[int, Query], closing: ExitStack) -> None:
+    """Open the reports that aren't open yet. ``closing`` releases them."""
+    for query in queries.values():
+        for at, unopened in query.reports.items():
+            if unopened.report is not None:
+                continue
+            await call.work.turn()
+            source = query.sources[at]
+            try:
+                if source.HasField("show_diff"):
+                    unopened.report = await comparing.open_report(transaction, call, source.show_diff)
+                else:
+                    unopened.report = await timeline.open_report(transaction, call, source.show_history)
+            except Error as e:
+                raise unopened.placed(e) from None
+            closing.callback(unopened.report.release)
