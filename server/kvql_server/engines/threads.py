@@ -15,15 +15,13 @@ import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from itertools import islice
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import TYPE_CHECKING, Any, Final, Protocol, TypeVar
 
 from kvql_server.engines import base
 from kvql_server.engines.errors import Unusual
 
 if TYPE_CHECKING:
     from concurrent.futures import Future, ThreadPoolExecutor
-
-    from kvql_server.engines.disk.files import File
 
 T = TypeVar("T")
 
@@ -64,7 +62,11 @@ def pace() -> None:
         _own.until_s = time.monotonic() + SLICE_S
 
 
-def read_at(file: File, length: int, offset: int) -> bytes:
+class ReadableFile(Protocol):
+    def read_at(self, length: int, offset: int, /) -> bytes: ...
+
+
+def read_at(file: ReadableFile, length: int, offset: int) -> bytes:
     """Read from a layer. Inside :meth:`Threads.read_cached`, raise ``Unusual`` instead of waiting for the disk."""
     if _own.cached_bytes is None:
         return file.read_at(length, offset)

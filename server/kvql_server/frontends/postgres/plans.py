@@ -15,7 +15,7 @@ from typing import Any, Final
 from kvql import ast
 from kvql.language.full_names import own_name, schema_of
 from kvql_server.catalog.records import FOREIGN_KEY, Index
-from kvql_server.sql.operators.base import Operator
+from kvql_server.sql.operators.base import Operator, operator_of
 from kvql_server.sql.operators.joins import HashJoin, Join, KeyJoin
 from kvql_server.sql.operators.sources import Count, Listed, Scan
 from kvql_server.sql.operators.subqueries import Apply
@@ -86,7 +86,7 @@ def _of_scan(scan: Scan) -> _Fields:
 
 def _kind_of(stage: Stage) -> _Fields:
     """Return the type of a node, and the fields that belong to this type."""
-    name, operator = stage.name.strip(), stage.operator
+    name, operator = stage.name.strip(), operator_of(stage)
     if isinstance(operator, Scan):
         return _of_scan(operator)
     if isinstance(operator, Listed):
@@ -121,7 +121,7 @@ class _Tree:
             if stage.time_s is not None:
                 node.own_s += max(0.0, stage.time_s - before_s)
                 before_s = stage.time_s
-            self._unread[stage.operator] = node
+            self._unread[operator_of(stage)] = node
         last = [*self._unread.values()]
         self.root = last[0] if len(last) == 1 else _Node({"Node Type": "Result"}, last)
 
@@ -133,7 +133,7 @@ class _Tree:
                 yield from self._below(one)
 
     def _node(self, stage: Stage) -> _Node:
-        name, operator = stage.name.strip(), stage.operator
+        name, operator = stage.name.strip(), operator_of(stage)
         if operator is None:  # such a stage works on the result of all before it
             children = [*self._unread.values()]
             self._unread.clear()

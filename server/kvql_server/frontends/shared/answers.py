@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Iterator, Sequence
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final, Protocol
 
 from kvql import errors
 from kvql.errors import Error
@@ -17,9 +17,6 @@ from kvql_server.request.work import Changed
 from kvql_server.statements.watching.events import InitialPairs
 from kvql_server.statements.watching.positions import Progress
 from kvql_server.statements.watching.whole_pairs import encode_whole
-
-if TYPE_CHECKING:
-    import grpc
 
 _ROWS_MAX: Final = 2048
 ANSWER_BYTES: Final = 24
@@ -111,7 +108,13 @@ def fill_progress(response: pb.Response, progress: Changed | Progress) -> None:
         to.position = progress.position
 
 
-async def write_in_time(context: grpc.aio.ServicerContext[Any, Any], response: pb.Response, work: Work) -> None:
+class ResponseStream(Protocol):
+    """The part of gRPC's servicer context that sends responses."""
+
+    async def write(self, response: pb.Response, /) -> None: ...
+
+
+async def write_in_time(context: ResponseStream, response: pb.Response, work: Work) -> None:
     """Send the response. Raises error 57014 if the client does not read it before the deadline of the request."""
     try:
         async with asyncio.timeout(work.left_s):

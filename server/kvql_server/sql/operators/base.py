@@ -9,6 +9,7 @@ from collections import Counter, defaultdict
 from collections.abc import AsyncIterator, Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from copy import copy
+from dataclasses import dataclass
 from importlib import import_module
 from typing import TYPE_CHECKING, Any, Final, Self, TypeAlias
 
@@ -65,6 +66,17 @@ async def chained(batches: list[Batch], rest: Batches | None = None) -> Batches:
     if rest is not None:
         async for batch in rest:
             yield batch
+
+
+@dataclass(slots=True)
+class OperatorStage(Stage):
+    """The row of EXPLAIN for an operator, from which the PostgreSQL port takes further details."""
+
+    operator: Operator | None = None
+
+
+def operator_of(stage: Stage) -> Operator | None:
+    return stage.operator if isinstance(stage, OperatorStage) else None
 
 
 class Context:
@@ -304,7 +316,9 @@ class Operator(ABC):
         if self.name:
             spilled = self.spilled and f"temporary file: {-(-self.spilled // 1024):,} kB"
             detail = "; ".join(filter(None, [self.detail, self._slowness(), spilled or ""]))
-            stage = Stage("  " * level + self.name, detail, rows=self._returned, time_s=self._time_s, operator=self)
+            stage = OperatorStage(
+                "  " * level + self.name, detail, rows=self._returned, time_s=self._time_s, operator=self
+            )
             yield stage, max(0.0, (self._time_s or 0.0) - before)
 
     def _slowness(self) -> str:

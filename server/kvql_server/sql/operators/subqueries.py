@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Hashable, Iterator, Sequence
 from copy import copy
 from decimal import Decimal
-from typing import TYPE_CHECKING, Any, Final, cast
+from typing import Any, Final, Protocol, cast
 
 from kvql.errors import Error
 from kvql.support.records import NamedTuple
@@ -27,11 +27,8 @@ from kvql_server.sql.operators.batches import BATCH_ROWS, ONE_ROW, Batch
 from kvql_server.sql.operators.evaluation import Evaluator
 from kvql_server.sql.operators.joins import Join, Partners
 from kvql_server.sql.operators.rows import KEY_BYTES
-from kvql_server.sql.operators.sources import Given
+from kvql_server.sql.operators.sources import Given, Scan
 from kvql_server.sql.vectors.base import Constant
-
-if TYPE_CHECKING:
-    from kvql_server.sql.planning.variants import Variants
 
 LATERAL: Final = pb.OP_UNSPECIFIED
 """The use of a subquery after FROM, beside the operators for those in expressions."""
@@ -42,6 +39,12 @@ _PIECE_BYTES: Final = _KEPT_BYTES_MAX // 8
 _FIRST_PIECE: Final = 4
 _OUTER_FEW: Final = 16
 """For so few different outer values, it is faster to list the rows after IN than to ask for each value."""
+
+
+class Replanner(Protocol):
+    """Plans a subquery again with further conditions. ``planning.variants.Variants`` implements it."""
+
+    def choose_partners(self, scan: Scan, exists: Node) -> None: ...
 
 
 class Subquery:
@@ -63,7 +66,7 @@ class Subquery:
         self._kept_bytes = 0
         self.taken_bytes = 0
         """The memory of all results so far, also of the forgotten ones."""
-        self.variants: Variants | None = None
+        self.variants: Replanner | None = None
         self.sought: Node | None = None
         """After IN: the column that is looked for, if ``variants`` may ask for its values."""
         last.stream()[0].may_stop |= use == pb.OP_EXISTS

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
-from typing import Any
+from typing import TYPE_CHECKING, Any, cast
 
 from kvql import errors
 from kvql.language.functions import takes
@@ -29,6 +29,9 @@ from kvql_server.sql.operators.sorting import SortKey
 from kvql_server.sql.operators.subqueries import Apply
 from kvql_server.sql.planning.binding import refuse
 from kvql_server.sql.planning.guards import guards_in
+
+if TYPE_CHECKING:
+    from kvql_server.sql.planning.variants import Variants
 
 
 class Flow:
@@ -85,7 +88,8 @@ class Flow:
                 guard = None  # the expression would get another value
             outer = self.slots(subquery.children)
             rows = subquery.value
-            question = rows.variants and rows.variants.question(self, rows, outer)
+            variants = cast("Variants | None", rows.variants)  # the operator knows it only as a ``Replanner``
+            question = variants and variants.question(self, rows, outer)
             self.last = apply = Apply(self.last, rows, outer, guard)
             apply.question = question
             apply.detail = f"{subquery.step.argument + 1}" + (", as a join" if outer else ", once")

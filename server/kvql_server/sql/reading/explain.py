@@ -7,15 +7,12 @@ import time
 from collections.abc import Sequence
 from dataclasses import dataclass
 from decimal import Decimal
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from kvql.result import Notice, Result, ResultColumn
 from kvql.values import Type, literal
 from kvql_server.engines.base import Order
 from kvql_server.sql.expressions.access_path import Path
-
-if TYPE_CHECKING:
-    from kvql_server.sql.operators.base import Operator
 
 EXPLAIN: Final = (ResultColumn("stage", Type.TEXT), ResultColumn("detail", Type.TEXT))
 ANALYZE: Final = (*EXPLAIN, ResultColumn("rows", Type.INTEGER), ResultColumn("time_ms", Type.DECIMAL))
@@ -31,7 +28,6 @@ class Stage:
     detail: str
     rows: int | None = None
     time_s: float | None = None
-    operator: Operator | None = None
     target: str = ""
     """The namespace that the stage writes."""
 
