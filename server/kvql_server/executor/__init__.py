@@ -8,6 +8,14 @@ Read the modules in this order:
 - The scope carries out the steps that differ: ``autocommit`` outside BEGIN … COMMIT, and ``in_block`` inside.
 - ``retry_policy`` decides from plain values when a statement is repeated, blocks other writers, or runs alone.
 
+The rest is grouped into subpackages:
+
+- ``transactions`` has the scopes, and carries out BEGIN, COMMIT and savepoints.
+- ``locking`` decides which locks a statement needs, and takes them.
+- ``limits`` checks every commit against the quotas and the size of the store.
+- ``prepared`` runs prepared statements, and has the fast path.
+- ``commands`` has the commands that wait or commit more than once, and EXPLAIN and DRY RUN.
+
 A statement runs first and locks afterwards (``locking``), because only then are its rows known. Suppose that a server
 gets ``UPDATE shop SET n = n + 1 WHERE key = 'a'``, while an open transaction has changed ``n`` from 1 to 5:
 
@@ -20,7 +28,7 @@ gets ``UPDATE shop SET n = n + 1 WHERE key = 'a'``, while an open transaction ha
 Inside BEGIN … COMMIT, step 3 tests the guards itself. Only this statement is undone and repeated, on a newer snapshot
 (``blocks``), and the lock stays until the transaction ends (``transactions``).
 
-Two fast paths commit without ``lifecycle``: the short road (``fast_path``) and runs (``autocommit_writes``). The
+Two kinds of write commit without ``lifecycle``: those on the ``fast_path``, and runs (``autocommit_writes``). The
 docstring of ``lifecycle.finish_write`` lists the writes that they accept. Every commit of a statement passes
 ``admission``. No frontend commits. Modules that only some statements need are loaded through ``on_demand``.
 """
