@@ -7,7 +7,7 @@ have many lanes, which run concurrently. On the other ports, a connection is one
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Protocol
 
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.request.origin import Origin
@@ -19,8 +19,11 @@ from kvql_server.transaction import Transaction
 if TYPE_CHECKING:
     from kvql_server.request.locks import AskedRows, Locker
     from kvql_server.request.protocols import ExplicitTransaction, SequenceNumbers
-    from kvql_server.statements.prepared import plan_cache
     from kvql_server.system.temporary import Quota
+
+
+class _Unprepared(Protocol):
+    def postpone(self) -> None: ...
 
 
 class Lane:
@@ -80,7 +83,7 @@ class Lane:
         """The sequences from which the running statement takes numbers."""
         self.audited = ""
         """The id of the transaction in the audit log, if it has entries there."""
-        self.unprepared: list[plan_cache.Statement] = []
+        self.unprepared: list[_Unprepared] = []
         """The records of ``statements.prepared`` that have had no function for the running statement."""
 
     @property
