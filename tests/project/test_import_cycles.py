@@ -28,7 +28,7 @@ def modules_in(package):
 
 def import_statements(node, *, with_types):
     """Yield the import statements below a node, at any depth."""
-    is_for_types = isinstance(node, ast.If) and ast.unparse(node.test) in ("TYPE_CHECKING", "typing.TYPE_CHECKING")
+    is_for_types = isinstance(node, ast.If) and isinstance(node.test, ast.Name) and node.test.id == "TYPE_CHECKING"
     children = node.orelse if is_for_types and not with_types else ast.iter_child_nodes(node)
     for child in children:
         if isinstance(child, ast.Import | ast.ImportFrom):
