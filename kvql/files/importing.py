@@ -7,7 +7,7 @@ import time
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import replace
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from kvql import ast, errors
 from kvql.errors import Error
@@ -25,6 +25,9 @@ from kvql.language.names import KEY, counted, listed, new_namespace_notice, quot
 from kvql.result import Result, ResultColumn
 from kvql.values import Json, Type, display, literal, quote, type_of
 from kvql.values.differences import ABSENT
+
+if TYPE_CHECKING:
+    from kvql.files.rehearsal import Rehearsal
 
 _PREVIEW: Final = tuple([ResultColumn(name, Type.TEXT) for name in ("kind", "name", "value")])
 _ROWS_SHOWN: Final = 5
@@ -262,7 +265,10 @@ class _Import:
         shown: list[tuple[str, str | None, str]] = []
         types: dict[str, dict[str, None]] = {}
         count, first = 0, self._target.highest_generated() + 1 if self._statement.key is None else 1
+        rehearsal = self._rehearsal()
         for item in self._items():
+            if rehearsal is not None and self._may_overwrite(item):
+                rehearsal.add(item)
             if isinstance(item, Statement):
                 shown += [("row", None, item.origin.text)][: _ROWS_SHOWN - len(shown)]
                 count += 1
@@ -276,6 +282,8 @@ class _Import:
             count += len(item.values)
         are_generated = count > 0 and self._keys.are_generated and not self._target.is_table
         self._note_outcome([f"{n:0{GENERATED_DIGITS}}" for n in (first, first + count - 1)] if are_generated else [])
+        if rehearsal is not None:
+            self._findings.notices += rehearsal.notices(self._target.noun)
         found = self._findings.types or {name: " or ".join(kinds) or "NULL" for name, kinds in types.items()}
         keys = "the primary key" if self._target.found.keyed else self._keys.shown
         rows = [
@@ -288,6 +296,21 @@ class _Import:
             ("count", "rejected", f"{self._rejected.count}"),
         ]
         return Report("nothing was changed", Result(_PREVIEW, rows, len(rows), self._findings.notices))
+
+    def _rehearsal(self) -> Rehearsal | None:
+        """Return the object that finds the overwritten rows, or None if the import can't overwrite any."""
+        if not self._target.exists or not (self._form == formats.KVQL or _updates(self._statement)):
+            return None
+        from kvql.files.rehearsal import Rehearsal
+
+        # the preview counts only the rows that the file itself gets wrong
+        writer = Writer(self._host, self._statement, self._target, lambda *_: None, is_table=False)
+        return Rehearsal(self._host, writer, expires=self._statement.ttl is not None)
+
+    def _may_overwrite(self, item: Pairs | Statement) -> bool:
+        if isinstance(item, Statement):
+            return _updates(item.statement)
+        return item.keys is not None or self._target.is_table  # generated keys are always new
 
     def _key(self, key: Any) -> str:
         if type(key) is str:

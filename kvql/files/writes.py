@@ -69,7 +69,7 @@ class Writer:
 
     def write(self, items: Iterator[Pairs | Statement]) -> None:
         """Write all rows. An error of ``items`` is raised when the rows before it are written."""
-        batches = (batch for item in items for batch in self._cut(item))
+        batches = (batch for item in items for batch in self.batches_of(item))
         waiting: deque[Pairs | Statement] = deque()
         window, mistake = 1, None
         while True:
@@ -94,7 +94,7 @@ class Writer:
         parts, size = list[Any](), 0
         for one in islice(waiting, count) if self._host.session.transaction_state == "none" else ():
             if (
-                not (isinstance(one, Statement) and _is_plain(one))
+                not (isinstance(one, Statement) and is_plain_upsert(one))
                 or (size := size + len(one.origin.text)) > _CHARACTERS_MAX
             ):
                 break
@@ -106,7 +106,7 @@ class Writer:
             waiting.appendleft(Statement(joined, parts[-1].origin, [key for one in parts for key in one.keys], parts))
         return len(parts) > 1
 
-    def _cut(self, item: Pairs | Statement) -> Iterator[Pairs | Statement]:
+    def batches_of(self, item: Pairs | Statement) -> Iterator[Pairs | Statement]:
         """Yield parts that fit into a message. Reject rows that are too large for any."""
         if isinstance(item, Statement):
             yield item
@@ -142,11 +142,11 @@ class Writer:
                     break
                 self._target.prepare(batch.keys or ())
             sent.append(self._numbered(batch))
-        statements = [(self._statement_of(batch), None) for batch in sent]
+        statements = [(self.statement_of(batch), None) for batch in sent]
         results = list(self._host.session.run_many(statements, parameters=self._host.variables or None))
         for batch, (_, result) in zip(sent, results, strict=False):
             if isinstance(result, Error) and isinstance(batch, Statement) and batch.parts:
-                if not self._is_of_row(result) and result.sqlstate not in (errors.MORE_THAN_ONE_ROW, errors.LIMIT):
+                if not self.is_of_row(result) and result.sqlstate not in (errors.MORE_THAN_ONE_ROW, errors.LIMIT):
                     raise result
                 waiting.popleft()
                 waiting.extendleft(reversed(batch.parts))
@@ -171,7 +171,7 @@ class Writer:
             raise errors.error(errors.LIMIT, message, hint="add KEY and a column, or import into a new namespace")
         return batch._replace(keys=list(map(f"%0{GENERATED_DIGITS}d".__mod__, range(first, self._next))))
 
-    def _statement_of(self, batch: Pairs | Statement) -> ast.Statement:
+    def statement_of(self, batch: Pairs | Statement) -> ast.Statement:
         if isinstance(batch, Statement):
             return batch.statement
         ttl, conflict, comment = self._statement.ttl, self._statement.on_conflict, self._statement.comment
@@ -202,7 +202,7 @@ class Writer:
     def _refused(self, batch: Pairs | Statement, error: Error, *, is_generated: bool) -> bool:
         """Reject the rows of a batch that cannot be written, and write the others. Return true if the batch must be
         sent again instead, because another client has taken its generated keys."""
-        if not self._is_of_row(error):
+        if not self.is_of_row(error):
             raise error
         if isinstance(batch, Pairs):
             self._advise(error)
@@ -224,12 +224,12 @@ class Writer:
         """Write some rows of a refused batch with one statement, or return why one of them cannot be written."""
         self._host.check()
         part = batch.part(rows.start, rows.stop)
-        statements = [(self._statement_of(part), None)]
+        statements = [(self.statement_of(part), None)]
         [(_, result)] = self._host.session.run_many(statements, parameters=self._host.variables or None)
         if not isinstance(result, Error):
             self._done(part, result.row_count, is_generated=is_generated)
             return None
-        if not self._is_of_row(result) and result.sqlstate != errors.MORE_THAN_ONE_ROW:
+        if not self.is_of_row(result) and result.sqlstate != errors.MORE_THAN_ONE_ROW:
             raise result
         return result
 
@@ -237,12 +237,12 @@ class Writer:
         """Write or reject some rows of a refused batch one by one. Return how many were accepted."""
         before = self.accepted
         singles = [single for at in rows if self._is_valid(single := batch.part(at, at + 1))]
-        statements = [(self._statement_of(single), None) for single in singles]
+        statements = [(self.statement_of(single), None) for single in singles]
         results = list(self._host.session.run_many(statements, carry_on=True))
         for single, (_, result) in zip(singles, results, strict=True):
             if not isinstance(result, Error):
                 self._done(single, result.row_count, is_generated=is_generated)
-            elif self._is_of_row(result):
+            elif self.is_of_row(result):
                 self._advise(result)
                 self._reject(single.origin(0), result)
             else:
@@ -255,7 +255,7 @@ class Writer:
             remedy = "use IMPORT with" if self._statement.is_copy else "add"
             error.hint = f"{remedy} ON CONFLICT DO NOTHING, or ON CONFLICT DO UPDATE SET value = EXCLUDED.value"
 
-    def _is_of_row(self, error: Error) -> bool:
+    def is_of_row(self, error: Error) -> bool:
         return error.sqlstate.startswith(self._of_rows) and error.part != pb.PART_NAMESPACE
 
     def _is_valid(self, single: Pairs) -> bool:
@@ -266,7 +266,7 @@ class Writer:
         return wrong is None
 
 
-def _is_plain(one: Statement) -> bool:
+def is_plain_upsert(one: Statement) -> bool:
     """Return whether a statement is an UPSERT of constants, without other clauses."""
     if not isinstance(upsert := one.statement, ast.Upsert) or upsert != ast.Upsert(upsert.pairs):
         return False

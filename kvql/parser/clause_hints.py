@@ -44,9 +44,27 @@ def nested_loop(m: Mistake) -> str | None:
     return "an assignment has one FOR; for nested arrays, write FOR p IN items[*].parts[*]"
 
 
-def order_of_clauses(m: Mistake) -> str | None:
-    if m.word == "WHERE" and "DIFF" in m.own_keywords():
+def _in_diff(m: Mistake) -> str | None:
+    """Explain a clause that this form of SHOW DIFF doesn't have, or has in another place."""
+    keywords = m.own_keywords()
+    if m.word == "VERBOSE":
+        return "write VERBOSE right after SHOW DIFF"
+    if m.word == "WHERE" and "FROM" in keywords:
         return "to choose keys, write SHOW DIFF FROM … LIKE 'app/%'"
+    if m.word == "WHERE" and {"REVISION", "LIMIT"} <= set(keywords):
+        return "WHERE comes before LIMIT"
+    if m.word in ("WHERE", "LIKE") and "FROM" not in keywords:
+        return "to choose rows, write SELECT * FROM (SHOW DIFF …) WHERE key LIKE 'app/%'"
+    return None
+
+
+def order_of_clauses(m: Mistake) -> str | None:
+    if "DIFF" in m.own_keywords() and (hint := _in_diff(m)):
+        return hint
+    if m.word in ("FROM", "REVISION", "TRANSACTION", "VERBOSE", "OF") and m.last(2)[1].upper() == "SHOW":
+        report = m.last()[1].upper()
+        if report in ("DIFF", "HISTORY") and m.last(3)[1].upper() in ("FROM", "JOIN"):
+            return f"put it in parentheses: FROM (SHOW {report} …)"
     if m.word == "WHERE" and m.first() in ("SHOW", "EXPORT") and {"LIMIT", "FORMAT"} & set(m.can.keywords):
         return "WHERE comes before TO" if m.first() == "EXPORT" else "to filter, write SELECT * FROM … WHERE …"
     if m.word == "AS" and re.match(r"AS\s+OF\b", m.text[m.start :], re.IGNORECASE):

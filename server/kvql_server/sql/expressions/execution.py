@@ -29,7 +29,7 @@ _compiled_once = lru_cache(maxsize=1024)(_compiled)
 def placed(error: Error, places: Mapping[str, int]) -> Error:
     """Add to an error the position of the operator or operand that caused it while a row was computed, if this position
     can be found."""
-    if not error.item and error.span is None and places:
+    if not error.item and error.span is None and places and error.part != pb.PART_NAMESPACE:
         error.item = _raised_by(error, places)
         error.part = pb.PART_STEP if error.item else 0
     return error
