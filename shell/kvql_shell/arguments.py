@@ -115,6 +115,7 @@ class Arguments:
     limit: list[str] = field(default_factory=list)
     carry_on: bool = False
     strict: bool = False
+    preview: bool = False
     ca: str | None = None
     plain_text: bool = False
     read_only: bool = False
@@ -137,6 +138,7 @@ class Arguments:
     status: bool = False
     dry_run: bool = False
     exit_code: bool = False
+    if_revision: int | None = None
     table: str = "kvql_migrations"
     sql: bool = False
     baseline: int | None = None
@@ -281,6 +283,12 @@ def _folder(name: str) -> str:
     return path
 
 
+def _revision(text: str) -> int:
+    if not (text.isascii() and text.isdigit() and len(text) < 19):
+        raise argparse.ArgumentTypeError(f"{text!r} is not a revision number")
+    return int(text)
+
+
 def _statements(parser: _Parser) -> None:
     add = parser.add_argument
     add(
@@ -296,6 +304,7 @@ def _statements(parser: _Parser) -> None:
     _scripts(parser)
     add("--read-only", action="store_true", help="open the store without modifying any files")
     add("--continue", dest="carry_on", action="store_true", help="continue after errors")
+    add("--preview", action="store_true", help="run in one transaction, print the changes, and roll back")
 
 
 def _own_store(parser: _Parser) -> None:
@@ -388,6 +397,7 @@ def _migrate() -> _Parser:
     only = parser.add_mutually_exclusive_group().add_argument
     only("--status", action="store_true", help="list the scripts as applied, pending, changed or missing")
     only("--dry-run", action="store_true", help="run the pending scripts in one transaction, and roll it back")
+    only("--preview", action="store_true", help="like --dry-run, but print the changes that the scripts would make")
     only("--baseline", type=int, metavar="NUMBER", help="record the scripts up to NUMBER without running them")
     only("--accept", type=int, metavar="NUMBER", help="accept a change to an applied script without running it")
     parser.add_argument("--undo", action="store_true", help="undo the last applied script, including its data changes")
@@ -429,6 +439,12 @@ def _copy() -> _Parser:
         help="the output format for --dry-run",
     )
     add("--strict", action="store_true", help="copy everything in one commit, or nothing")
+    add(
+        "--if-revision",
+        type=_revision,
+        metavar="N",
+        help="copy in one commit, and only if TARGET hasn't changed since revision N (--dry-run prints N)",
+    )
     add("--source-password-file", metavar="FILE", help="read the password for SOURCE from FILE, mode 0600")
     add("--rejected", metavar="FILE", help="where to save rejected pairs (default: copy.rejected.jsonl)")
     _own_store(parser)

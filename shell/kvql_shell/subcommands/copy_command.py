@@ -36,9 +36,10 @@ from kvql_shell.display.output import Output
 from kvql_shell.exits import Misuse
 from kvql_shell.guesses import is_data_name
 from kvql_shell.render import Format
+from kvql_shell.scripts import undo
 from kvql_shell.session import Access, Session
-from kvql_shell.subcommands import copy_definition, copy_views
-from kvql_shell.subcommands.copy_namespace import NamespaceCopy
+from kvql_shell.subcommands import copy_definition, copy_guard, copy_views
+from kvql_shell.subcommands.copy_namespace import NamespaceCopy, needs_one_commit
 from kvql_shell.subcommands.copy_transactions import NoSingleCommit, in_one_commit
 from kvql_shell.subcommands.copying import Pass, has_pairs
 
@@ -58,6 +59,8 @@ def check_options(options: Arguments) -> None:
         raise Misuse("--exit-code needs --dry-run")
     if options.follow and (options.dry_run or options.strict):
         raise Misuse("--follow makes many commits, so it cannot be combined with --dry-run or --strict")
+    if options.follow and options.if_revision is not None:
+        raise Misuse("--follow makes many commits, so it cannot be combined with --if-revision")
     if options.form in (Format.KVQL, Format.RAW):
         raise Misuse(f"the format {options.form} cannot show differences")
 
@@ -88,6 +91,9 @@ def run(named: config.Target, access: Access, options: Arguments, settings: conf
 
 def _open_target(access: Access, options: Arguments, output: Output, opened: ExitStack) -> Client:
     parsed = access.target.parsed
+    if access.target.is_new and options.if_revision:
+        message = f"there is no store in {parsed.place}, so it has no revision {options.if_revision}"
+        raise errors.error(errors.NOT_READY, message, hint="check the target, and review the copy with --dry-run")
     if access.target.is_new and options.dry_run:
         output.info(f"NOTICE: there is no store in {parsed.place} yet")
         empty = opened.enter_context(connect(config.MEMORY))
@@ -154,13 +160,17 @@ class Command:
             raise Misuse("--all cannot copy into a Redis, whose databases have no names; copy each namespace alone")
         if self._options.strict and target.foreign is not None:
             raise Misuse("--strict cannot copy into a Redis, which cannot roll back")
+        if self._options.if_revision is not None and target.foreign is not None:
+            raise Misuse("--if-revision cannot copy into a Redis, which has no revisions")
+        # read the revision first, so that a change during the dry run counts as a later one
+        revision = undo.revision_now(target) if self._options.dry_run and target.foreign is None else None
         self._add(target)
         if self._left_out:
             names = ", ".join(self._left_out)
             self._output.warning(f"only {self._source.namespace} is copied; left out: {names}; --all copies all")
         if self._options.dry_run:
-            return self._preview(target)
-        if self._options.strict:
+            return self._preview(target, revision)
+        if needs_one_commit(self._options):
             return self._copy_strictly(target)
         if self._is_atomic and target.foreign is not None:
             self._use_pages("the target is a Redis")
@@ -176,7 +186,8 @@ class Command:
         ]
         return exits.FINE if has_views and all(verdicts) else exits.FAILED
 
-    def _preview(self, target: Client) -> int:
+    def _preview(self, target: Client, revision: int | None) -> int:
+        self._check_unchanged(target)
         output = self._output
         copies = [self._copies[name] for name in sorted(self._copies)]
         rows = chain.from_iterable(copy.preview() for copy in copies)
@@ -194,19 +205,26 @@ class Command:
         if self._options.all and self._source.foreign is None and (views := copy_views.different(self._source, target)):
             output.warning(f"these views of the target are missing or different: {listed(views)}")
             is_equal = False
+        if revision is not None:
+            output.info(
+                f"the target is at revision {revision}; to guard against later changes: --if-revision {revision}"
+            )
         if any(copy.previewed.rejected for copy in copies):
             return exits.FAILED
         return exits.DIFFERENT if self._options.exit_code and not is_equal else exits.FINE
 
     def _copy_strictly(self, target: Client) -> int:
+        is_guarded = self._options.if_revision is not None
+        option = "--if-revision" if is_guarded else "--strict"
         try:
-            passes = in_one_commit(self._source, target, partial(self._verified_copy, target), bool)
+            work = partial(self._verified_copy, target)
+            passes = in_one_commit(self._source, target, work, bool, is_guarded=is_guarded)
         except NoSingleCommit as e:
             if e.error.sqlstate not in (errors.OUTCOME_UNKNOWN, errors.CONNECTION_LOST):
-                self._output.warning("nothing was changed, because --strict needs one commit")
+                self._output.warning(f"nothing was changed, because {option} needs one commit")
             raise e.error from None
         if not passes:
-            self._output.warning("nothing was changed, because --strict copies everything or nothing")
+            self._output.warning(f"nothing was changed, because {option} copies everything or nothing")
             return exits.FAILED
         first, last = passes
         for copy, one in self._counted(first).items():
@@ -219,6 +237,7 @@ class Command:
     def _verified_copy(self, target: Client) -> tuple[Passes, Passes] | None:
         """Copy pairs and definitions in the open transaction. Return the two passes if both sides are equal then."""
         warning = self._output.warning
+        self._check_unchanged(target)
         self._create()
         first = self._write()
         for copy, one in first.items():
@@ -232,6 +251,15 @@ class Command:
             return None
         verdicts = [copy.compare_definitions(self._output) for copy in last]
         return (first, last) if has_views and all(verdicts) else None
+
+    def _check_unchanged(self, target: Client) -> None:
+        """With --if-revision, raise an error if anything that the copy would replace has changed since then."""
+        if self._options.if_revision is None:
+            return
+        has_views = self._options.all and self._source.foreign is None
+        views = views_of(self._source) if has_views else []
+        names = [copy.target_name for copy in self._copies.values()]
+        copy_guard.check_unchanged(target, self._options.if_revision, names, views)
 
     def _pass(self, target: Client) -> Passes:
         """Make the pairs of all namespaces equal; with --replace, in one commit if possible."""
@@ -346,6 +374,9 @@ class Command:
     def _report(self, word: str, copy: NamespaceCopy, one: Pass) -> None:
         counts = f"{one.pairs:,} {copy.noun}s compared, {one.written:,} written, {one.deleted:,} deleted"
         self._output.info(f"{word}{copy.label}: {counts}")
+        for action, keys in (("overwritten", one.overwritten_keys), ("deleted", one.deleted_keys)):
+            if keys.total and self._options.replace:
+                self._output.info(f"{action}{copy.label}: {keys.listed()}")
 
 
 def _is_clean(one: Pass) -> bool:

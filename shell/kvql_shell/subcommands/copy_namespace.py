@@ -23,6 +23,11 @@ from kvql_shell.subcommands import copy_definition
 from kvql_shell.subcommands.copying import Copy, Pass, has_pairs
 
 
+def needs_one_commit(options: Arguments) -> bool:
+    """Return whether all pairs and definitions must be committed together, or not at all."""
+    return options.strict or options.if_revision is not None
+
+
 class NamespaceCopy:
     """The copy of one namespace. All of them share two connections."""
 
@@ -32,6 +37,7 @@ class NamespaceCopy:
         """``of_file`` stands for the definition of the source, if that is a file."""
         self._source, self._target, self._names, self._options = source, target, names, options
         self._use()
+        self.target_name = names[1]
         self.label = f" {names[0]}" if options.all else ""
         stem, ending = os.path.splitext(options.rejected)
         self.rejected = f"{stem}.{names[0]}{ending}" if options.all else options.rejected
@@ -75,7 +81,7 @@ class NamespaceCopy:
     def create(self) -> None:
         """Create the namespace in the target. A strict copy does this in each attempt of its transaction."""
         self._use()
-        if self._copy is None or self._options.strict:
+        if self._copy is None or needs_one_commit(self._options):
             widens = self._source.foreign is None
             copy_definition.create(self._target, self._definition, widens=widens, exists=self._had_pairs)
             self._since = undo.revision_now(self._target)

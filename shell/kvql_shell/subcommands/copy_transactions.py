@@ -28,8 +28,14 @@ class NoSingleCommit(Exception):
         self.error = error
 
 
-def in_one_commit(source: Client, target: Client, work: Callable[[], T], may_commit: Callable[[T], bool]) -> T:
-    """Call ``work`` in a transaction of the target, with one snapshot of the source. Repeat it after a conflict."""
+def in_one_commit(
+    source: Client, target: Client, work: Callable[[], T], may_commit: Callable[[T], bool], *, is_guarded: bool = False
+) -> T:
+    """Call ``work`` in a transaction of the target, with one snapshot of the source. Repeat it after a conflict.
+
+    ``is_guarded`` means that ``work`` refuses a target that has changed. It isn't repeated after a commit whose outcome
+    is unknown, because it would mistake that commit for somebody else's change.
+    """
     attempts = 0
     while True:
         attempts += 1
@@ -44,7 +50,8 @@ def in_one_commit(source: Client, target: Client, work: Callable[[], T], may_com
                 target.run(ast.Commit())
             return outcome
         except Error as e:
-            if e.sqlstate in _PASSING and attempts < ATTEMPTS:
+            may_repeat = e.sqlstate in _PASSING and not (is_guarded and e.sqlstate == errors.OUTCOME_UNKNOWN)
+            if may_repeat and attempts < ATTEMPTS:
                 continue
             is_deferred = is_committing and e.sqlstate.startswith("23")
             if is_deferred or e.sqlstate in _PASSING or e.sqlstate.startswith(_LIMITS):

@@ -34,6 +34,7 @@ from kvql.values.differences import ABSENT, Difference, differ, differences, is_
 from kvql_shell.display.progress import Progress
 from kvql_shell.subcommands import copy_collections, copy_definition
 from kvql_shell.subcommands.copy_transactions import atomically, recoverable
+from kvql_shell.subcommands.key_sample import KeySample
 from kvql_shell.subcommands.spool import spooled
 
 if TYPE_CHECKING:
@@ -100,10 +101,17 @@ class Pass(NamedTuple):
     """The first rejected key, with its error."""
     is_unfinished: bool = False
     """Whether deletions must wait for those in other tables."""
+    overwritten_keys: KeySample = KeySample()
+    deleted_keys: KeySample = KeySample()
 
     def after(self, earlier: Pass) -> Pass:
         """Return this pass with the changes of an earlier one."""
-        return self._replace(written=earlier.written + self.written, deleted=earlier.deleted + self.deleted)
+        return self._replace(
+            written=earlier.written + self.written,
+            deleted=earlier.deleted + self.deleted,
+            overwritten_keys=earlier.overwritten_keys.joined(self.overwritten_keys),
+            deleted_keys=earlier.deleted_keys.joined(self.deleted_keys),
+        )
 
 
 class _Side:
@@ -201,6 +209,8 @@ class Copy:
         self._converted = Counter[str]()
         self._pairs = 0
         self._is_kept = False
+        self._overwritten_keys = KeySample()
+        self._deleted_keys = KeySample()
 
     def run(self, *, spares: bool = False, postpones: bool = False) -> Pass:
         """Make one pass. With ``spares``, delete nothing if a pair is rejected. With ``postpones``, a foreign key that
@@ -211,6 +221,7 @@ class Copy:
             try:
                 for keys in () if spares and self._rejected.count else plan.deletions:
                     deleted += self._delete(keys)
+                    self._deleted_keys = self._deleted_keys.joined(self._sample(keys))
             except Error as e:
                 if not postpones or e.sqlstate not in _REFERENCED:
                     raise
@@ -224,6 +235,8 @@ class Copy:
             Path(self._path).unlink(missing_ok=True)
         self._converted = Counter()
         self._pairs = 0
+        self._overwritten_keys = KeySample()
+        self._deleted_keys = KeySample()
         with Rejected(self._path) as self._rejected:
             if self._target.client.transaction_state == "none":
                 yield Plan(self._writes(), self._deletions())
@@ -234,7 +247,11 @@ class Copy:
     def outcome(self, written: int, deleted: int) -> Pass:
         first = self._rejected.first
         reason = "" if first is None else f"{first[0].text}: {first[1].message}"
-        return Pass(self._pairs, written, deleted, self._rejected.count, +self._converted, self._is_kept, reason)
+        counts = Pass(self._pairs, written, deleted, self._rejected.count, +self._converted, self._is_kept, reason)
+        return counts._replace(overwritten_keys=self._overwritten_keys, deleted_keys=self._deleted_keys)
+
+    def _sample(self, keys: Iterable[bytes]) -> KeySample:
+        return KeySample.of(self._target.text(key) or "" for key in keys)
 
     # ── comparing ─────────────────────────────────────────────────────────────────────────────────────────────────
 
@@ -324,7 +341,7 @@ class Copy:
         """Return the number of pairs that the target has accepted."""
         collections = [[one] for one in writes if one.pair.collection]
         plain = _batches([one for one in writes if not one.pair.collection])
-        return sum([self._attempt(self._send, some) for some in chain(collections, plain)])
+        return sum([self._attempt(self._send_and_note, some) for some in chain(collections, plain)])
 
     def _attempt(self, send: Callable[[Sequence[_Write]], None], writes: Sequence[_Write]) -> int:
         """Send writes together, or one by one if that fails. Return how many have succeeded."""
@@ -337,6 +354,11 @@ class Copy:
             self._converted[writes[0].change] -= 1
             return 0
         return len(writes)
+
+    def _send_and_note(self, writes: Sequence[_Write]) -> None:
+        self._send(writes)
+        replaced = self._sample(one.pair.key for one in writes if one.other is not None)
+        self._overwritten_keys = self._overwritten_keys.joined(replaced)
 
     def _send(self, writes: Sequence[_Write]) -> None:
         client = self._target.client

@@ -1,0 +1,72 @@
+"""Check ``kvql copy --if-revision``: the target must still be as it was when the copy was reviewed.
+
+The check runs in the copy's own transaction, and reads each namespace in full. So if somebody writes between the check
+and the commit, the commit conflicts, and the check in the next attempt finds the change.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence
+from itertools import groupby
+from typing import TYPE_CHECKING, Final
+
+from kvql import ast, errors
+from kvql.errors import Error
+from kvql.files.host import namespaces
+from kvql_shell.scripts.undo import revision_now
+from kvql_shell.subcommands.key_sample import KeySample
+
+if TYPE_CHECKING:
+    from kvql.client import Client
+
+_HINT: Final = (
+    "nothing was changed; run the copy with --dry-run to review it again, and use the revision that it prints"
+)
+
+
+def check_unchanged(target: Client, revision: int, names: Sequence[str], views: Iterable[str]) -> None:
+    """Raise an error that lists the changes to these namespaces and views since ``revision``, if there are any.
+
+    Also raise an error if the history no longer reaches back that far, because nothing can be proven then.
+    """
+    newest = revision_now(target)
+    if revision > newest:
+        message = f"the target has no revision {revision}: its newest revision is {newest}"
+        raise errors.error(errors.NOT_READY, message, hint=_HINT)
+    existing = set(namespaces(target))
+    changed = dict(_changed_definitions(target, revision, {*names, *views}, lacks_some=not existing.issuperset(names)))
+    lines = [f"{name} was {change}" for name, change in sorted(changed.items())]
+    for name in names:
+        # a namespace that came or went has no earlier state to compare with
+        if name in existing and changed.get(name, "altered") == "altered":
+            keys = _changed_keys(target, revision, name)
+            if keys.total:
+                lines.append(f"changed keys in {name}: {keys.listed()}")
+    if lines:
+        message = f"the target has changed since revision {revision}: {'; '.join(lines)}"
+        raise errors.error(errors.NOT_READY, message, hint=_HINT)
+
+
+def _changed_definitions(
+    target: Client, revision: int, names: set[str], *, lacks_some: bool
+) -> Iterator[tuple[str, str]]:
+    """Yield each name whose definition has changed, with the kind of change. The newest change comes first."""
+    for _, _, _, changes, *_ in target.run("SHOW HISTORY WHERE revision > ?", (revision,)).rows:
+        for name, counts in changes.to_python().items():
+            change = counts.get("definition")
+            # the history lists a renamed table under its new name, so it may be the one that is missing now
+            if change is not None and (name in names or (lacks_some and change == "renamed")):
+                yield name, change
+
+
+def _changed_keys(target: Client, revision: int, name: str) -> KeySample:
+    then = ast.DiffState(ast.Name(name), ast.AsOf(revision=ast.Literal(revision)))
+    try:
+        rows = target.run(ast.ShowDiff(then, verbose=True)).rows
+        keys = (key for _, _, key, *_ in rows if key is not None)
+        return KeySample.of(key for key, _ in groupby(keys))  # a key has one row for each changed field
+    except Error as e:
+        if e.sqlstate != errors.COMPACTED:
+            raise
+        message = f"cannot tell whether {name} has changed since revision {revision}: {e.message}"
+        raise errors.error(errors.COMPACTED, message, hint=_HINT) from None

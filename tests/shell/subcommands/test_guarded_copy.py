@@ -1,0 +1,131 @@
+"""``kvql copy`` applies the change that was reviewed: it lists the keys that it replaces, and has ``--if-revision``."""
+
+import json
+import os
+import re
+from pathlib import Path
+
+import pytest
+from kvql_shell.main import main
+from kvql_shell.subcommands import copy_command
+from kvql_shell.subcommands.key_sample import KEYS_MAX
+
+from kvql.client import connect
+from tests.servers import PASSWORD
+from tests.shell.subcommands.test_copy_command import ask
+
+RELEASE = ("new.json", "./prod", "--replace")
+
+
+@pytest.fixture
+def copy(tmp_path, monkeypatch, capsys):
+    monkeypatch.chdir(tmp_path)
+    Path("new.json").write_text('{"currency": "CHF", "switch": false, "pool": {"size": 5}}')
+    return lambda *words: (main(["copy", *words]), *capsys.readouterr())
+
+
+@pytest.fixture
+def prod(copy):
+    ask("./prod", """PUT currency 'EUR', switch false, pool {"size": 5}""")
+
+
+def review(copy, *words):
+    code, _, said = copy(*words, "--dry-run")
+    assert code == 0
+    return re.search(r"--if-revision (\d+)", said)[1]
+
+
+def history(store="./prod"):
+    return ask(store, "SHOW HISTORY")
+
+
+@pytest.mark.parametrize("more", [(), ("--strict",)])
+def test_a_copy_lists_the_keys_that_it_overwrites_and_deletes(copy, prod, more):
+    ask("./prod", "ALTER NAMESPACE main SET (keys = 'text')", "PUT 'a, b' 1, blocked 7", "DELETE pool")
+    code, printed, said = copy(*RELEASE, *more)
+    assert (code, printed) == (0, "")
+    assert "\noverwritten: currency\ndeleted: 'a, b', blocked\n" in said
+
+
+def test_the_list_of_keys_has_a_limit(copy, prod):
+    ask("./prod", f"INSERT INTO main (key, value) SELECT 'k' || n, n FROM generate_series(1, {KEYS_MAX + 3}) n")
+    [line] = [line for line in copy(*RELEASE)[2].splitlines() if line.startswith("deleted: ")]
+    assert (line.count(", "), line.endswith(" and 3 more")) == (KEYS_MAX - 1, True)
+
+
+def test_a_reviewed_copy_is_one_commit_and_ignores_other_namespaces(copy, prod):
+    revision = review(copy, *RELEASE)
+    ask("./prod", "CREATE NAMESPACE cache WITH (history = '0s')", "INSERT INTO cache (key, value) VALUES ('a', 1)")
+    before = len(history())
+    assert copy(*RELEASE, "--if-revision", revision)[0] == 0
+    assert (len(history()), ask("./prod", "GET currency")) == (before + 1, [("currency", "CHF")])
+
+
+@pytest.mark.parametrize(
+    ("hotfix", "words"),
+    [
+        (["UPDATE switch true"], "changed keys in main: switch"),
+        (["PUT blocked 7", "DELETE currency"], "changed keys in main: blocked, currency"),
+        (["UPDATE main SET size = 9, more = 1 WHERE key = 'pool'"], "changed keys in main: pool\n"),
+        (["EXPIRE switch 1h"], "changed keys in main: switch"),
+        (["PUSH jobs 1"], "changed keys in main: jobs"),
+        (["TRUNCATE main"], "changed keys in main: currency, pool, switch"),
+        (["ALTER NAMESPACE main SET (max_keys = 9)"], "main was altered"),
+        (["DROP NAMESPACE main"], "main was dropped"),
+        (["DROP NAMESPACE main", "PUT a 1"], "main was "),
+        (["ALTER TABLE main RENAME TO other"], "other was renamed"),
+    ],
+)
+def test_a_change_after_the_review_stops_the_copy(copy, prod, hotfix, words):
+    revision = review(copy, *RELEASE)
+    ask("./prod", *hotfix)
+    before = history()
+    code, _, said = copy(*RELEASE, "--if-revision", revision)
+    assert (code, history()) == (3, before)
+    assert words in said
+    assert copy(*RELEASE, "--if-revision", revision, "--dry-run")[0] == 3
+
+
+def test_a_history_that_is_too_short_stops_the_copy(copy, prod):
+    ask("./prod", "ALTER NAMESPACE main SET (history = '0s')")
+    revision = review(copy, *RELEASE)
+    ask("./prod", "UPDATE switch true", "PUT blocked 7")
+    code, _, said = copy(*RELEASE, "--if-revision", revision)
+    assert (code, ask("./prod", "GET switch")) == (3, [("switch", True)])
+    assert "cannot tell whether main has changed" in said
+
+
+def test_the_first_release_can_be_guarded(copy):
+    assert copy(*RELEASE, "--if-revision", "7")[0] == 3
+    assert os.listdir() == ["new.json"]
+    assert copy(*RELEASE, "--if-revision", review(copy, *RELEASE))[0] == 0
+    assert "has no revision 99" in copy(*RELEASE, "--if-revision", "99")[2]
+
+
+@pytest.mark.parametrize("more", [("--if-revision", "-1"), ("--if-revision", ""), ("--if-revision", "1", "--follow")])
+def test_bad_options_are_refused(copy, prod, more):
+    code, _, said = copy(*RELEASE, *more)
+    assert (code, "--if-revision" in said) == (1, True)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(("hotfix", "key"), [("UPDATE switch true", "switch"), ("PUT zone 1", "zone")])
+def test_a_change_just_before_the_commit_is_not_lost(copy, server, monkeypatch, hotfix, key):
+    monkeypatch.setenv("KVQL_PASSWORD", PASSWORD)
+    monkeypatch.setenv("KVQL_CA", str(server.ca))
+    words = ("new.json", f"{server.url}/guarded_{key}", "--replace")
+    assert copy(*words)[0] == 0
+    Path("new.json").write_text(json.dumps({"currency": "USD", "switch": False, "pool": {"size": 5}}))
+    revision = review(copy, *words)
+    verified_copy = copy_command.Command._verified_copy
+    with connect(words[1], password=PASSWORD, ca=str(server.ca)) as other:
+
+        def copy_and_interfere(self, target):
+            outcome = verified_copy(self, target)
+            other.run(hotfix)
+            return outcome
+
+        monkeypatch.setattr(copy_command.Command, "_verified_copy", copy_and_interfere)
+        code, _, said = copy(*words, "--if-revision", revision)
+        assert (code, list(other.run("GET currency").rows)) == (3, [("currency", "CHF")])
+    assert f"changed keys in guarded_{key}: {key}" in said
