@@ -120,6 +120,8 @@ class Host:
     """Raises 57014 if the user has cancelled the statement."""
     ask: Callable[[str], bool] | None = None
     """Asks the user a question. None if nobody can answer."""
+    saves_rejected: bool = True
+    """Whether IMPORT writes its rejected rows to a file. Otherwise it only counts them."""
     ends_at_closed_pipe: bool = False
     """Whether EXPORT to a closed pipe raises ``BrokenPipeError``, which ends a script. Otherwise it raises 58P01."""
     progress: Callable[[int, float], None] = _nothing

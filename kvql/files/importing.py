@@ -117,7 +117,8 @@ class _Import:
         beside = os.path.join(host.folder.path if host.folder else "", "stdin") if source.is_pipe else source.name
         self._is_strict = chosen.strict and not dry_run
         self._is_dry, self._is_opening = dry_run, is_opening
-        path = None if dry_run or is_opening or chosen.strict else f"{beside}.rejected.jsonl"
+        saves_rejected = host.saves_rejected and not (dry_run or is_opening or chosen.strict)
+        path = f"{beside}.rejected.jsonl" if saves_rejected else None
         self._rejected = Rejected(path, is_strict=self._is_strict)
 
     @property

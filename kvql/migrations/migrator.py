@@ -10,7 +10,7 @@ import random
 import re
 import time
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
 from datetime import datetime
 from typing import TYPE_CHECKING, Final, NamedTuple
 
@@ -37,6 +37,8 @@ _TEMPORARY: Final = {
 """The queries for the temporary objects of the session, in an order in which these can be dropped."""
 _MAY_MAKE_TEMPORARY: Final = re.compile(r"temp|source", re.IGNORECASE)
 """The queries take long in a store with many tables, and no script without these words needs them."""
+Around = Callable[[], AbstractContextManager[None]]
+"""Returns a ``with`` block that surrounds the work inside a transaction, for example to show its changes."""
 
 
 class State(NamedTuple):
@@ -146,11 +148,11 @@ class Migrator:
             if pending[1:]:
                 self._drop_temporary(one)
 
-    def dry_run(self) -> list[Migration]:
+    def dry_run(self, *, around: Around = nullcontext) -> list[Migration]:
         """Run all pending scripts in one transaction, roll it back, and return them."""
         pending = self.pending()
         if pending:
-            with self._transaction():
+            with self._transaction(), around():
                 for one in pending:
                     self._run(one)
                     self._record(one)
@@ -158,7 +160,7 @@ class Migrator:
                 self._client.run("SET CONSTRAINTS ALL IMMEDIATE")
         return pending
 
-    def undo(self, *, is_dry: bool = False) -> Undone:
+    def undo(self, *, is_dry: bool = False, around: Around = nullcontext) -> Undone:
         """Take back the script that was applied last, and make it pending. After an error, nothing has changed."""
         if not self._records:
             raise errors.error(errors.NOT_READY, "there is nothing to undo: no script has been applied")
@@ -166,7 +168,7 @@ class Migrator:
         conflicts = 0
         while True:
             try:
-                with self._transaction():
+                with self._transaction(), around():
                     undone = undoing.undo(self._client, self._table_name, version, self._records[version].name)
                     self._client.run("SET CONSTRAINTS ALL IMMEDIATE" if is_dry else "COMMIT")
                 break

@@ -31,7 +31,7 @@ _DOWN_MARK: Final = re.compile(
 )
 """Matches a comment after which another tool expects the statements that undo the script."""
 _MAY_HAVE_MARK: Final = re.compile(r"down|@undo|drop below", re.IGNORECASE)
-_ABOUT_RIGHTS: Final = (
+ABOUT_RIGHTS: Final = (
     ast.CreateUser, ast.AlterUser, ast.DropUser, ast.CreateRole, ast.DropRole, ast.Grant, ast.GrantRole,
 )  # fmt: skip
 
@@ -59,7 +59,7 @@ class Migration:
     @property
     def changes_rights(self) -> bool:
         """Whether the script has a statement about users or rights, which no undo takes back."""
-        return any(isinstance(item.statement, _ABOUT_RIGHTS) for item in self.text().statements())
+        return any(isinstance(item.statement, ABOUT_RIGHTS) for item in self.text().statements())
 
     def text(self) -> Text:
         return Text(iter((self.content,)), self.path, pipelined=True)

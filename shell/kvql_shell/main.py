@@ -10,10 +10,10 @@ import errno
 import os
 import stat
 import sys
-from collections.abc import Callable, Sequence
-from contextlib import closing
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import closing, contextmanager
 from dataclasses import replace
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from kvql.errors import Error
 from kvql.protocol.origin import first_claims
@@ -28,6 +28,7 @@ from kvql_shell.session import Access, Session
 
 if TYPE_CHECKING:
     from kvql_shell.commands.dispatch import Shell
+    from kvql_shell.scripts.script import Runner
 
 
 def main(argv: Sequence[str] | None = None) -> int:
@@ -94,13 +95,15 @@ def _shell(options: Arguments) -> int:
     from kvql_shell.scripts import script, sources
 
     interactive = not options.texts and sys.stdin.isatty() and sys.stdout.isatty()
+    if options.preview and not options.texts and sys.stdin.isatty():
+        raise Misuse("--preview needs a script, so add -f FILE or -c TEXT; at the prompt, use SHOW DIFF TRANSACTION")
     parameters = script.given_parameters(options)
     texts = [sources.argument(text) if option == "-c" else sources.opener(text) for option, text in options.texts]
     file = _data_file(options, settings)
     if file is not None and not texts and _is_standard_input(file):
         raise Misuse(f'the data comes from standard input, so the statements cannot; add -c: kvql {file} -c "SELECT …"')
     access = _access(options if file is None else replace(options, target=config.MEMORY), settings, output)
-    with closing(Session(_for_person(access, output) if interactive else access)) as session:
+    with _session(_for_person(access, output) if interactive else access, options, output) as session:
         if file is not None:
             from kvql_shell.scripts.data_file import Opened
 
@@ -118,15 +121,12 @@ def _shell(options: Arguments) -> int:
                     folders=options.folders,
                 )
             )
-        runner = script.Runner(
-            session.client, output, parameters, options.carry_on, folders=options.folders, is_strict=options.strict
-        )
-        runner.show_waiting()
+        runner = _runner(session, options, output, parameters)
         for opener in texts or [sources.standard_input()]:
             with opener as text:
                 if runner.run(text).ended:
                     break
-        if session.file is not None:
+        if session.file is not None and not options.preview:
             session.file.report_changes(output)
         return runner.end()
 
@@ -213,6 +213,49 @@ def _access(options: Arguments, settings: Config, output: Output) -> Access:
     )
 
 
+@contextmanager
+def _session(access: Access, options: Arguments, output: Output, *, is_dry: bool = False) -> Iterator[Session]:
+    """Connect to the store. A preview or a dry run doesn't create one, but uses an empty store in memory instead."""
+    parsed = access.target.parsed
+    if options.preview:
+        from kvql_shell.scripts import preview
+
+        preview.check_options(options, output)
+    is_missing = (is_dry or options.preview) and access.target.is_new
+    if is_missing:
+        output.info(f"NOTICE: {parsed.place} has no store yet")
+        access = replace(access, target=config.Target(config.MEMORY))
+    with closing(Session(access)) as session:
+        if is_missing and parsed.namespace:
+            session.client.namespace = parsed.namespace
+        yield session
+
+
+def _runner(
+    session: Session, options: Arguments, output: Output, parameters: dict[str, Any], progress: Progress | None = None
+) -> Runner:
+    """Return a runner for the scripts on the command line. With ``--preview``, begin its transaction."""
+    from kvql_shell.scripts.script import Runner
+
+    kind = Runner
+    if options.preview:
+        from kvql_shell.scripts import preview
+
+        kind = preview.ScriptPreview
+        preview.begin(session.client)
+    runner = kind(
+        session.client,
+        output,
+        parameters,
+        options.carry_on,
+        progress,
+        folders=options.folders,
+        is_strict=options.strict,
+    )
+    runner.show_waiting()
+    return runner
+
+
 def _for_person(access: Access, output: Output) -> Access:
     """Prepare the access of the prompt, the console or migrate: announce a new store, make none among other files."""
     from kvql.transport.target import has_other_files
@@ -253,24 +296,17 @@ def _run(options: Arguments) -> int:
     parameters = script.given_parameters(options)
     start = None if options.start is None else skipping.place(options.start)
     opener = sources.opener(file)
-    with closing(Session(_access(options, settings, output))) as session:
+    with _session(_access(options, settings, output), options, output) as session:
         with opener as text:
             watched = sys.stderr.isatty()
             progress = Progress(sys.stderr, shown=watched, bytes_total=sources.size(file))
             session.client.on_commit(progress.changed if watched else None)
-            runner = script.Runner(
-                session.client,
-                output,
-                parameters,
-                options.carry_on,
-                progress,
-                folders=options.folders,
-                is_strict=options.strict,
-            )
-            runner.show_waiting()
+            runner = _runner(session, options, output, parameters, progress)
             outcome = runner.run(text, start)
             progress.clear()
             code = runner.end()
+            if options.preview:
+                return code
             output.info(script.summary(outcome, progress.elapsed_s if watched else None))
             if outcome.rest is not None:
                 output.info(f"HINT: to go on, run the same command with --from {skipping.shown(outcome.rest)}")
@@ -332,16 +368,10 @@ def _migrate(options: Arguments) -> int:
     if (options.undo or not options.dry_run) and not config.target(options.target, os.environ, settings).named:
         raise Misuse("no target given; write: kvql migrate FOLDER TARGET")
     access = _access(options, settings, output)
-    namespace = access.target.parsed.namespace
     if options.undo or options.baseline is not None or options.accept is not None:
         access.target.check_exists()
-    if access.target.is_new and (options.status or options.dry_run):  # these must not create a store
-        output.info(f"NOTICE: {access.target.parsed.place} has no store yet")
-        access = replace(access, target=config.Target(config.MEMORY))
-    else:
-        access = _for_person(access, output)
-    with closing(Session(access)) as session:
-        session.client.namespace = namespace or session.client.namespace
+    is_dry = options.status or options.dry_run or options.preview
+    with _session(access if is_dry else _for_person(access, output), options, output, is_dry=is_dry) as session:
         return migrate.Command(session.client, migrations, options, output).run()
 
 

@@ -59,6 +59,8 @@ class Runner(runner.Runner):
     client: Client
     outcome: Outcome
     interrupt: Interrupt
+    writes_files = True
+    """False in a preview, which skips EXPORT and doesn't save the rows that IMPORT rejects."""
 
     def __init__(
         self,

@@ -53,6 +53,7 @@ def _host(runner: Runner) -> Iterator[Host]:
     with watched(runner.client, runner.output, interrupt) as host:
         host.folder, host.variables, host.ask = _folder(text.name, runner.folders), runner.parameters, ask
         host.ends_at_closed_pipe = runner.ask is None
+        host.saves_rejected = runner.writes_files
         if not sys.stdin.isatty() and text.name != STANDARD_INPUT_NAME and runner.ask is None:
             host.stdin = getattr(sys.stdin, "buffer", None)
         yield host

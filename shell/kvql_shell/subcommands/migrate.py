@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager, nullcontext
 from typing import TYPE_CHECKING, Any, Final
 
 from kvql import ast, errors
@@ -17,7 +18,7 @@ from kvql_shell import exits
 from kvql_shell.display.output import Output
 from kvql_shell.exits import Misuse
 from kvql_shell.render.screen import safe
-from kvql_shell.scripts import script
+from kvql_shell.scripts import preview, script
 
 if TYPE_CHECKING:
     from kvql.client import Client
@@ -64,6 +65,10 @@ class _Runner(script.Runner):
         return super().transfer(statement, source)
 
 
+class _PreviewRunner(_Runner, preview.PreviewRunner):
+    """Runs a migration in a preview."""
+
+
 class Command:
     """One call of ``kvql migrate``."""
 
@@ -91,6 +96,8 @@ class Command:
                 self._print(f"accepted {self._migrator.accept(options.accept).name}")
             elif code := self._check():
                 return code
+            elif options.preview:
+                self._preview()
             elif options.dry_run:
                 self._dry_run()
             else:
@@ -125,9 +132,10 @@ class Command:
         self._output.info(f"{counted(applied, 'script')} applied" if applied else "nothing to apply")
 
     def _undo(self) -> None:
-        is_dry = self._options.dry_run
+        is_preview = self._options.preview
+        is_dry = self._options.dry_run or is_preview
         try:
-            undone = self._migrator.undo(is_dry=is_dry)
+            undone = self._migrator.undo(is_dry=is_dry, around=self._previewing if is_preview else nullcontext)
         except Error as e:
             self._outcome = (
                 "see --status before you repeat this" if e.sqlstate == errors.OUTCOME_UNKNOWN else _UNCHANGED
@@ -135,7 +143,8 @@ class Command:
             raise
         for notice in undone.notices:
             self._output.notice(notice)
-        self._print(f"{'would undo' if is_dry else 'undone'} {undone.name}")
+        tell = self._output.info if is_preview else self._print  # in a preview, standard output has the diff
+        tell(f"{'would undo' if is_dry else 'undone'} {undone.name}")
         done = f"revision {self._client.last_revision} has undone revision {undone.revision}; the script is pending"
         self._output.info(_UNCHANGED if is_dry else done)
 
@@ -145,6 +154,19 @@ class Command:
             self._print(f"would apply {one.name}")
         self._output.info(_UNCHANGED if pending else "nothing to apply")
 
+    def _preview(self) -> None:
+        pending = self._migrator.dry_run(around=self._previewing)
+        for one in pending:
+            self._output.info(f"would apply {one.name}")
+        self._output.info(_UNCHANGED if pending else "nothing to apply")
+
+    @contextmanager
+    def _previewing(self) -> Iterator[None]:
+        """Make the open transaction a preview, and print its changes, apart from the records of the migrations."""
+        preview.start(self._client)
+        yield
+        preview.print_changes(self._client, self._output, hidden=self._options.table)
+
     def _baseline(self, version: int) -> None:
         recorded = self._migrator.baseline(version)
         for one in recorded:
@@ -153,7 +175,8 @@ class Command:
 
     def _run(self, one: Migration) -> None:
         options = self._options
-        runner = _Runner(
+        kind = _PreviewRunner if options.preview else _Runner
+        runner = kind(
             self._client, self._output, dict(self._parameters), folders=options.folders, is_strict=options.strict
         )
         runner.given_names = self._given_names  # a later script may use a name

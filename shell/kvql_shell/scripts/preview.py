@@ -1,0 +1,158 @@
+"""The option ``--preview``: run scripts in one transaction, print its changes, and roll it back.
+
+The server guarantees that a preview leaves nothing behind: it refuses COMMIT, and any statement that a rollback can't
+take back. This module adapts the statements that couldn't otherwise run inside a transaction, and writes no files.
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from typing import TYPE_CHECKING, Any, Final
+
+from kvql import ast, errors
+from kvql.client.lane import ends_transaction
+from kvql.compiler.statements import Prepared
+from kvql.errors import Error
+from kvql.migrations.scripts import ABOUT_RIGHTS
+from kvql.node import changed
+from kvql.result import Notice, Result
+from kvql.v1 import kvql_pb2 as pb
+from kvql_shell import exits
+from kvql_shell.exits import Misuse
+from kvql_shell.render import Format
+from kvql_shell.scripts import script
+
+if TYPE_CHECKING:
+    from kvql.client import Client
+    from kvql.scripts.reading import Text
+    from kvql_shell.arguments import Arguments
+    from kvql_shell.display.output import Output
+
+_SCRIPT_TRANSACTION: Final = ast.Name("transaction in a preview")
+"""The savepoint that stands in for a script's own BEGIN."""
+_CHECK: Final = ast.Name("constraints in a preview")
+_DIFF: Final = "SHOW DIFF VERBOSE TRANSACTION"
+_ONE_TRANSACTION: Final = "--preview runs everything in one transaction; remove this statement to preview the rest"
+
+
+def check_options(options: Arguments, output: Output) -> None:
+    if options.carry_on:
+        raise Misuse("--preview cannot be combined with --continue, because an error ends its transaction")
+    if output.form in (Format.KVQL, Format.RAW):
+        raise Misuse(f"the format {output.form} cannot show differences")
+
+
+def begin(client: Client) -> None:
+    """Begin a transaction that can only be rolled back."""
+    if client.foreign is not None:
+        raise Misuse("--preview doesn't work on a Redis server, which cannot roll back")
+    client.run(ast.Begin())
+    start(client)
+
+
+def start(client: Client) -> None:
+    """Make the open transaction a preview."""
+    command = pb.TransactionCommand(action=pb.TransactionCommand.PREVIEW)
+    statement: Any = Prepared(lambda: pb.Request(transaction=command))
+    try:
+        client.run(statement)
+    except Error as e:
+        if e.sqlstate != errors.INVALID:
+            raise
+        message = f"this server (version {client.server_version}) doesn't support --preview"
+        raise errors.error(errors.NOT_SUPPORTED, message, hint="upgrade the server") from None
+
+
+def print_changes(client: Client, output: Output, hidden: str | None = None) -> None:
+    """Print the changes of the open transaction, except those in the table ``hidden``."""
+    statement = client.parse_one(_DIFF)
+    result = client.run(statement)
+    result.rows = (row for row in result.rows if hidden is None or row[1] != hidden)
+    output.result(statement, result)
+
+
+class PreviewRunner(script.Runner):
+    """Runs texts inside a preview that has already begun."""
+
+    writes_files = False
+
+    def run_text(self, text: Text) -> None:
+        text.pipelined = False  # a pipeline would send statements without passing them to ``result``
+        super().run_text(text)
+
+    def result(self, statement: ast.Statement, source: str | None) -> Result:
+        if getattr(statement, "batch_size", None) is not None:
+            statement = changed(statement, batch_size=None)
+        if isinstance(statement, ABOUT_RIGHTS):
+            self.notice(Notice("the script changes users or privileges, which the diff doesn't show"))
+        try:
+            return super().result(statement, source)
+        except Error as e:
+            if e.sqlstate == errors.ACTIVE_TRANSACTION:
+                e.hint = _ONE_TRANSACTION
+            raise
+
+    def transfer(self, statement: ast.Statement, source: str) -> Result:
+        if isinstance(statement, ast.Export):
+            self.notice(Notice("a preview skips EXPORT"))
+            return Result()
+        return super().transfer(statement, source)
+
+
+class ScriptPreview(PreviewRunner):
+    """Previews scripts that may have their own transactions. Each of those becomes a savepoint."""
+
+    _is_in_transaction = False
+    """Whether the script has run BEGIN, and no COMMIT or ROLLBACK since."""
+
+    def result(self, statement: ast.Statement, source: str | None) -> Result:
+        if isinstance(statement, ast.Begin):
+            return self._begin()
+        if ends_transaction(statement):
+            return self._finish(commits=isinstance(statement, ast.Commit))
+        return super().result(statement, source)
+
+    def _begin(self) -> Result:
+        if self._is_in_transaction:
+            raise errors.error(errors.ACTIVE_TRANSACTION, "there is already a transaction in progress")
+        self._is_in_transaction = True
+        return self.client.run(ast.Savepoint(_SCRIPT_TRANSACTION))
+
+    def _finish(self, *, commits: bool) -> Result:
+        if not self._is_in_transaction:
+            return Result(notices=[Notice("there is no transaction in progress", sqlstate=errors.NO_TRANSACTION)])
+        self._is_in_transaction = False
+        if commits:
+            self._check_deferred_constraints()
+        else:
+            self.client.run(ast.Rollback(_SCRIPT_TRANSACTION))
+        return self.client.run(ast.Release(_SCRIPT_TRANSACTION))
+
+    def _check_deferred_constraints(self) -> None:
+        """Raise the error that a COMMIT would raise. Later statements can still defer their constraints."""
+        self.client.run(ast.Savepoint(_CHECK))
+        self.client.run("SET CONSTRAINTS ALL IMMEDIATE")
+        self.client.run(ast.Rollback(_CHECK))
+        self.client.run(ast.Release(_CHECK))
+
+    def end(self) -> int:
+        """Print the changes unless the script has failed, roll back, and return the exit code."""
+        try:
+            if not self.outcome.code:
+                self._show_outcome()
+        except Error as e:
+            self.output.error(e)
+            self.outcome.code = exits.code(e)
+        finally:
+            with suppress(Error):  # without a connection, the server rolls back by itself
+                self.client.run(ast.Rollback())
+        code = super().end()
+        self.output.info("this was a preview: nothing was changed")
+        return code
+
+    def _show_outcome(self) -> None:
+        if self._is_in_transaction:
+            message = "the script ended inside a transaction, so a real run would keep nothing since BEGIN"
+            raise errors.error(errors.ACTIVE_TRANSACTION, message, hint="write COMMIT at the end")
+        self._check_deferred_constraints()
+        print_changes(self.client, self.output)
