@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, cast
 from kvql import ast, errors
 from kvql.client.events import AsyncEvents, as_watch
 from kvql.client.lane import Lane, TransactionState, located
-from kvql.client.texts import GET_TEXT, Texts
+from kvql.client.texts import GET_TEXT, Texts, mark_parameters
 from kvql.compiler import Given, compile_statement
 from kvql.compiler.parameters import encodable
 from kvql.compiler.statements import Prepared, uses_file
@@ -281,6 +281,8 @@ class BaseClient:
             lane.prepare(request, timeout)
             if key is not None:
                 request.idempotency_key = _checked(key)
+            else:  # an older server would take the hint for a part of the statement, and compare it in a retry
+                mark_parameters(request, parameters)
         except Error as e:
             raise self.explained(e, source) from None
         return request

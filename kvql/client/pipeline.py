@@ -27,6 +27,7 @@ from kvql import ast, errors
 from kvql.changes import summed
 from kvql.client.lane import CONTROL, Lane, located, transaction_aborted
 from kvql.client.messages import Message, Outcome, Stretch, Tally
+from kvql.client.texts import mark_parameters
 from kvql.compiler import compile_statement
 from kvql.compiler.bulk import RowRuns, Run
 from kvql.errors import Error
@@ -163,6 +164,7 @@ class Pipeline:
             outcome = self._lane.answer_after_loss(statement)
             if not outcome:
                 request = compile_statement(statement, parameters)
+                mark_parameters(request, parameters)
                 self._transport.check_known(request)
         except Error as e:
             request, outcome = None, located(e, source)

@@ -19,8 +19,15 @@ GET: Final = ast.Get((ast.Param(0),))
 of each key that is not found."""
 GET_TEXT: Final = "\0get"
 """Takes the place of its text."""
+_PLANNED: Final = frozenset({"select", "insert", "update_rows", "delete_rows"})
 _TEXTS_MAX: Final = 512
 _LENGTH_MAX: Final = 4096
+
+
+def mark_parameters(request: pb.Request, parameters: Given) -> None:
+    """Tell the server that a SQL statement has parameters, so that it prepares the statement at once."""
+    if parameters and request.WhichOneof("command") in _PLANNED:
+        request.has_parameters = True
 
 
 class Texts:

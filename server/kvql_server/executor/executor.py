@@ -115,8 +115,7 @@ class Executor:
         work.misspelling = None
         work.page_limit_s = work.limit_s if request.export and _only_reads_pairs(request) else 0.0
         call = self.call(request, lane, principal, work)
-        if steps is not None:
-            call.shape = steps.shape
+        work.fingerprint = None if steps is None else steps.fingerprint
         if lane.account is not None and lane.account.pace is not None:
             await self.delay(call, 0 if steps is None else steps.statements)
         command = request.WhichOneof("command")
@@ -135,18 +134,18 @@ class Executor:
         except base.EngineError as e:
             if self.peers is None:  # otherwise the session goes on, and its transaction accepts only ROLLBACK
                 lane.rollback()
-            self.meter.ended(kind, begun_s, call, engine_error(e))
+            self.meter.ended(kind, begun_s, call, engine_error(e), work.fingerprint)
             raise engine_error(e) from e
         except Error as e:
-            self.meter.ended(kind, begun_s, call, e)
+            self.meter.ended(kind, begun_s, call, e, work.fingerprint)
             raise _explained(e, request, call) from None
         except MemoryError as e:
-            self.meter.ended(kind, begun_s, call, errors.out_of_memory(e))
+            self.meter.ended(kind, begun_s, call, errors.out_of_memory(e), work.fingerprint)
             raise memory_error(e) from None
         finally:
             if lane.locker is not None:
                 lane.locker.idle_since_s = time.monotonic()
-        self.meter.succeeded(kind, begun_s, call, result)
+        self.meter.succeeded(kind, begun_s, call, result, work.fingerprint)
         return result
 
     async def dispatch(self, call: Call, command: str | None, steps: Steps | None) -> Result:

@@ -182,8 +182,8 @@ class Steps(NamedTuple):
     writes: bool = True
     kind: str = "redis"
     """Their name in the metrics, if the request has no command."""
-    shape: bytes | None = None
-    """As ``Call.shape``."""
+    fingerprint: bytes | None = None
+    """The fingerprint of their statement in the plan cache, if it is already known."""
     key: str = ""
     """The key that they read and write, if it is known before. Its writers queue up."""
 

@@ -46,10 +46,14 @@ class Meter:
     def log_above(self, slow_s: float) -> None:
         self._slow_s = slow_s or math.inf
 
-    def succeeded(self, kind: str, begun_s: float, call: Call, result: Result) -> None:
-        """Count a request. If its rows are computed while they are read, it is counted after the last one."""
+    def succeeded(
+        self, kind: str, begun_s: float, call: Call, result: Result, fingerprint: bytes | None = None
+    ) -> None:
+        """Count a request. If its rows are computed while they are read, it is counted after the last one.
+
+        The request's ``fingerprint`` from the plan cache, if known, is a quick way to find the total for its shape."""
         if type(result.rows) is Pages:
-            result.rows.on_close = partial(self.ended, kind, begun_s, call)
+            result.rows.on_close = partial(self.ended, kind, begun_s, call, fingerprint=fingerprint)
             return
         # this repeats ``Timer.add``, because a further call would cost a GET in process 0.3 %
         took_s, timer = monotonic() - begun_s, self._timers[kind]
@@ -63,7 +67,7 @@ class Meter:
         else:
             timer.succeeded += result.completed or 1
         if self._figures.totals is not None:
-            self._add_call(kind, call, took_s, result.completed + result.failed or 1)
+            self._add_call(kind, call, took_s, result.completed + result.failed or 1, fingerprint)
         if took_s > self._slow_s:
             _log(kind, took_s, call, "ok")
 
@@ -85,7 +89,7 @@ class Meter:
         timer.sum_s += took_s
         timer.succeeded += 1
 
-    def _add_call(self, kind: str, call: Call, took_s: float, calls: int = 1) -> None:
+    def _add_call(self, kind: str, call: Call, took_s: float, calls: int, fingerprint: bytes | None = None) -> None:
         """Add statements to the total of their shape. Requests with the same ``key`` must have the same one."""
         if (totals := self._figures.totals) is None:
             return
@@ -96,15 +100,17 @@ class Meter:
             key = kind, request.transaction.action
         elif kind in _ON_KEYS:
             key = kind, request.write.mode, request.mode, (request.namespace or namespace)[:NAMESPACE_LENGTH_MAX]
-        elif call.shape is not None:
-            key = hash(call.shape)
+        elif fingerprint is not None:
+            key = hash(fingerprint)
         user = call.principal.name
         total = totals.by_key.get((user, key))
         if total is None:
             total = totals.find(user, on_demand.shapes.of_request(request, kind, namespace), key)
         total.add(took_s, calls)
 
-    def ended(self, kind: str, begun_s: float, call: Call, error: Error | None) -> None:
+    def ended(
+        self, kind: str, begun_s: float, call: Call, error: Error | None, fingerprint: bytes | None = None
+    ) -> None:
         took_s, timer = monotonic() - begun_s, self._timers[kind]
         timer.add(took_s)
         if error is None:
@@ -113,7 +119,7 @@ class Meter:
             self._figures.failures[kind, error.sqlstate] += 1
             self._figures.conflicts += kind == "transaction" and error.sqlstate == errors.CONFLICT
         if self._figures.totals is not None:
-            self._add_call(kind, call, took_s)
+            self._add_call(kind, call, took_s, 1, fingerprint)
         if took_s > self._slow_s:
             _log(kind, took_s, call, "ok" if error is None else f"failed {error.sqlstate}")
 

@@ -67,8 +67,6 @@ class Call(Struct, eq=False):
     statement: pb.Request
     """The whole request, even if ``request`` is only a ``part`` of it, such as the SELECT of an INSERT."""
     state: StatementState
-    shape: bytes | None = None
-    """The request without its values, if the search for a prepared function has found that out."""
 
     @property
     def is_served(self) -> bool:

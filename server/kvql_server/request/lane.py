@@ -7,7 +7,7 @@ have many lanes, which run concurrently. On the other ports, a connection is one
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
-from typing import TYPE_CHECKING, Any, Protocol
+from typing import TYPE_CHECKING, Any
 
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.request.origin import Origin
@@ -20,10 +20,6 @@ if TYPE_CHECKING:
     from kvql_server.request.locks import AskedRows, Locker
     from kvql_server.request.protocols import ExplicitTransaction, SequenceNumbers
     from kvql_server.system.temporary import Quota
-
-
-class _Unprepared(Protocol):
-    def postpone(self) -> None: ...
 
 
 class Lane:
@@ -48,7 +44,6 @@ class Lane:
         "taken",
         "temporary",
         "transaction",
-        "unprepared",
     )
 
     def __init__(
@@ -83,8 +78,6 @@ class Lane:
         """The sequences from which the running statement takes numbers."""
         self.audited = ""
         """The id of the transaction in the audit log, if it has entries there."""
-        self.unprepared: list[_Unprepared] = []
-        """The records of ``statements.prepared`` that have had no function for the running statement."""
 
     @property
     def open_block(self) -> ExplicitTransaction:

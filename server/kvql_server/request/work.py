@@ -63,6 +63,7 @@ class Work:
         "cancelled",
         "computed_s",
         "discarded",
+        "fingerprint",
         "held",
         "is_done",
         "limit_s",
@@ -115,6 +116,8 @@ class Work:
         self.misspelling: Misspelling | None = None
         """A probable typo in that statement. It outlives the attempt that found it, because it is reported whether
         the statement succeeds or fails."""
+        self.fingerprint: bytes | None = None
+        """The fingerprint of ``request`` in the plan cache, once it has been computed."""
         self.waited_ms = 0
         """For a repeated POP … WAIT, the part of its wait that has passed before it arrived."""
         self.page_limit_s = 0.0

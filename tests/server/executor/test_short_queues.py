@@ -73,7 +73,7 @@ async def effects_on_a_server():
 
 async def test_a_server_with_the_road_on_and_off(monkeypatch):
     on, general_on = await effects_on_a_server()
-    monkeypatch.setattr("kvql_server.statements.prepared.plan_cache.AFTER", 10**9)
+    monkeypatch.setattr("kvql_server.statements.prepared.policy.AFTER", 10**9)
     off, general_off = await effects_on_a_server()
     assert on == off
     assert "Delete(" in repr(on)

@@ -8,14 +8,7 @@ from typing import Any
 
 from kvql_server.engines.hashtable.frame_cache import Frames
 from kvql_server.engines.hashtable.layers import bulk_indexes, outlines
-from kvql_server.executor.prepared import (
-    bound_statements,
-    cache_lookup,
-    embedded,
-    fast_path,
-    fast_requests,
-    in_transaction,
-)
+from kvql_server.executor.prepared import bound_statements, cache_lookup, embedded, fast_path, in_transaction
 from kvql_server.executor.transactions import groups
 from kvql_server.frontends.local.session import LocalSession
 from kvql_server.frontends.postgres import copy_formats, repeating
@@ -26,7 +19,7 @@ from kvql_server.sql.operators.columnar import evaluation
 from kvql_server.sql.planning import access, dependent, narrowing, paging
 from kvql_server.sql.reading import index_choice, indexed, members
 from kvql_server.sql.vectors import stored
-from kvql_server.statements.prepared import plan_cache
+from kvql_server.statements.prepared import plan_cache, policy
 from kvql_server.statements.write import copied_rows, run_parts
 from kvql_server.transaction import bulk_writes, write_set
 
@@ -46,9 +39,7 @@ def _nothing(*_: Any, **__: Any) -> None:
 
 
 NO_FAST_PATH: Changes = {
-    plan_cache: {"AFTER": 10**9, "SLOW_S": 60},
-    fast_requests: {"SLOW_S": 60},
-    cache_lookup: {"SLOW_S": 60},
+    policy: {"AFTER": 10**9, "SLOW_S": 60},
     templates: {"template_of": _nothing},
     repeating.Repeated: {"of": _nothing},
     Frames: {"of": _nothing},
@@ -59,16 +50,13 @@ NO_FAST_PATH: Changes = {
 """Every road begins with these changes, and turns on only what it is about."""
 
 _PREPARED: Changes = {
-    plan_cache: {"AFTER": plan_cache.AFTER},
+    policy: {"AFTER": policy.AFTER},
     templates: {"template_of": templates.template_of},
     repeating.Repeated: {"of": vars(repeating.Repeated)["of"]},
 }
 _MANY: Changes = _PREPARED | {inserts: {"ROWS_MIN": 3}}
 _COLUMNS: Changes = columns.SMALL | {Frames: {"of": Frames.of, "pairs_min": 0}}
-_KEPT_PLANS: Changes = _PREPARED | {
-    plan_cache: {"AFTER": plan_cache.AFTER + 1},
-    plan_cache.Statement: {"prepare": _nothing},
-}
+_KEPT_PLANS: Changes = _PREPARED | {policy: {"AFTER": policy.AFTER + 1}, plan_cache.Statement: {"prepare": _nothing}}
 """No function takes the place of a plan, and plans are made at the execution that has the special constants."""
 _COPY: Changes = {
     copied_rows.Speller: {"of": vars(copied_rows.Speller)["of"]},
@@ -90,7 +78,7 @@ _SHORT_COMMIT = (fast_path.FastPath, "commit")
 _RUN = (run_parts, "write_run")
 _IN_TRANSACTION = (cache_lookup, "_call")
 _KEPT_WRITES = (in_transaction.InTransaction, "keep")
-_KEPT_PLAN = (cache_lookup, "_by_kept_plan")
+_KEPT_PLAN = (cache_lookup, "_by_cached_plan")
 _INDEX = (indexed, "read")
 _VECTORS = (evaluation.Terms, "_run")
 

@@ -1,4 +1,8 @@
-"""Run a statement that a client of a server repeats with other values, without a new request (ADR 31)."""
+"""The fast path's entrance for the PostgreSQL port: run a statement with new values, without building a new request.
+
+A client that binds a statement again changes only its parameters. So the fingerprint is computed once, and each later
+execution passes its values straight to the function in the plan cache (ADR 31).
+"""
 
 from __future__ import annotations
 
@@ -17,7 +21,7 @@ from kvql_server.request.context import Call
 from kvql_server.request.lane import Lane
 from kvql_server.request.work import Work
 from kvql_server.sql import resolving
-from kvql_server.statements.prepared.plan_cache import shape_of
+from kvql_server.statements.prepared.plan_cache import fingerprint_of
 from kvql_server.transaction import Transaction
 from kvql_server.transaction.direct import Reader
 
@@ -29,18 +33,18 @@ class Repeated:
         self._executor = executor
         self._template = template
         self._request = request
-        self._shape, self._holes = shape_of(request, lane.namespace)
+        self._fingerprint, self._holes = fingerprint_of(request, lane.namespace)
         self._is_handled = fast_requests.HANDLED.covers(request)
 
     async def run(self, lane: Lane, principal: Principal, values: list[Any]) -> Result | None:
-        """Carry the statement out on the short road. If this returns None, give ``steps`` to the executor."""
+        """Carry the statement out on the fast path. If this returns None, give ``steps`` to the executor."""
         executor = self._executor
         io = executor.fast_path.enter(lane, principal.name, monotonic()) if self._is_handled else None
         if io is None or not self._is_resolved(io):
             return None
         call = executor.call(self._request, lane, principal, Work(math.inf))
-        call.shape = self._shape
-        return await fast_requests.run(executor, call, io, self._template.command, self._filled(values))
+        command = self._template.command
+        return await fast_requests.run(executor, call, io, command, self._fingerprint, self._filled(values))
 
     def _is_resolved(self, io: Reader) -> bool:
         return True
@@ -52,17 +56,19 @@ class Repeated:
 
         async def statement(transaction: Transaction, call: Call) -> Result:
             result = await cache_lookup.repeat(
-                executor.plan_cache, transaction, call, self._shape, self._filled(values)
+                executor.plan_cache, transaction, call, self._fingerprint, self._filled(values)
             )
             if result is not None:
                 return result
             await self._bind(transaction, call, values)
             return await executor.statement(template.command)(transaction, call)
 
-        return Steps(statement, 1, template.writes, shape=self._shape)
+        return Steps(statement, 1, template.writes, fingerprint=self._fingerprint)
 
     async def _bind(self, transaction: Transaction, call: Call, values: list[Any]) -> None:
-        call.request = call.statement = self._template.bind(values)
+        request = self._template.bind(values)
+        request.has_parameters = bool(values)
+        call.request = call.statement = request
 
     def _filled(self, values: list[Any]) -> list[Any]:
         """Return the values of all holes, also of those that never change."""
@@ -89,8 +95,8 @@ class OnPath(Repeated):
         state = None if io is None else self._state(io)
 
         async def statement(transaction: Transaction, call: Call) -> Result:
-            self._shape, _ = shape_of(call.request, call.lane.namespace)
-            call.shape = self._shape
+            self._fingerprint, _ = fingerprint_of(call.request, call.lane.namespace)
+            call.work.fingerprint = self._fingerprint
             self._resolved_for = state
             return await usual.function(transaction, call)
 

@@ -1,11 +1,16 @@
-"""Find the prepared function of a request for ``in_transaction``, or run its kept plan (ADR 31)."""
+"""Look a request up in the plan cache, on its way along the general path (ADR 31).
+
+The request already has a transaction. It runs as a prepared function if it can (``in_transaction``), or else, if it is
+a query, with a cached plan. Failing both, the statement's ordinary handler plans it. This is also where SQL statements
+get their functions and plans, once ``statements.prepared.policy`` says that they are due.
+"""
 
 from __future__ import annotations
 
 from collections.abc import Callable
 from functools import partial
 from time import thread_time
-from typing import Any, Final, TypeVar, cast
+from typing import Any, Final, NamedTuple, TypeVar, cast
 
 from kvql.errors import Error
 from kvql.protocol.commands import COMMANDS
@@ -17,16 +22,16 @@ from kvql_server.executor.prepared.fast_path import NO_SHIELD
 from kvql_server.executor.prepared.in_transaction import InTransaction
 from kvql_server.request import context
 from kvql_server.request.context import Call
+from kvql_server.statements.prepared import policy
 from kvql_server.statements.prepared.plan_cache import (
     BYTES_MAX,
     PLAN_BYTES_MAX,
-    SLOW_S,
     PlanCache,
     Plans,
     Prepared,
     Statement,
     essence,
-    shape_of,
+    fingerprint_of,
 )
 from kvql_server.transaction import Transaction
 from kvql_server.transaction.converted import as_stored
@@ -34,70 +39,91 @@ from kvql_server.transaction.direct import Reader, TransactionReader, reader_of
 from kvql_server.transaction.fetching import Fetched
 
 T = TypeVar("T")
-_FETCHES_MAX: Final = 4
 _MANY_HOLES: Final = 64
 """Above this number, a query takes much memory even before it has a plan."""
 
 
-def before(kept: PlanCache, general: context.Statement) -> context.Statement:
-    """Return a function like ``general`` that uses a prepared function if it can."""
+class _Entry(NamedTuple):
+    """A request's entry in the plan cache, with its values. ``io`` is None if the request can't run as a function."""
+
+    statement: Statement
+    values: list[Any]
+    io: TransactionReader | None
+
+
+def before(cache: PlanCache, general: context.Statement) -> context.Statement:
+    """Wrap the handler ``general``, so that it is called only if the plan cache can't run the request."""
 
     async def statement(transaction: Transaction, call: Call) -> Result:
         transaction.reading.used_columns = False
+        entry = _look_up(cache, transaction, call)
+        if entry is None:
+            return await general(transaction, call)
         try:
-            return await _run(kept, transaction, call) or await general(transaction, call)
+            return await _run(cache, transaction, call, entry) or await general(transaction, call)
         finally:
-            while call.lane.unprepared:
-                missed = call.lane.unprepared.pop()
-                if transaction.reading.used_columns:
-                    missed.postpone()
+            if transaction.reading.used_columns and not entry.statement.variants:
+                entry.statement.postpone()
 
     return statement
 
 
-async def _run(kept: PlanCache, transaction: Transaction, call: Call) -> Result | None:
-    request, command = call.request, call.request.WhichOneof("command") or ""
-    is_shared, given = not call.principal.local, getattr(request, command)
+def _look_up(cache: PlanCache, transaction: Transaction, call: Call) -> _Entry | None:
+    """Return the entry for a request, or None if the request can have neither a function nor a cached plan."""
+    request = call.request
+    command = request.WhichOneof("command") or ""
+    given = getattr(request, command)
     if command in ("write", "insert") and len(given.values.types) > BYTES_MAX // 32:
         return None
     if (command == "write" and not given.values.expressions) or transaction.writes.cleared or request.export:
         return None
     size = request.ByteSize()
+    is_shared = not call.principal.local
     io = None if request.locks_rows or size > BYTES_MAX else _reader(transaction, call, weighs=is_shared)
     if request.inputs or (io is None and (command != "select" or size > PLAN_BYTES_MAX)):
         return None
     try:
-        shape, values = shape_of(request, call.lane.namespace)
+        fingerprint, values = fingerprint_of(request, call.lane.namespace)
     except Error:
         return None
-    call.shape = shape
-    statement = kept.statement(call.principal, shape)
+    if call.work.fingerprint is None:  # a later one belongs to a nested statement
+        call.work.fingerprint = fingerprint
+    return _Entry(cache.statement(call.principal, fingerprint), values, io)
+
+
+async def _run(cache: PlanCache, transaction: Transaction, call: Call, entry: _Entry) -> Result | None:
+    statement, values, io = entry
     result = None
     if io is not None:
-        if not statement.variants:
-            call.lane.unprepared.append(statement)
-        result = await _call(kept, transaction, call, io, statement, values, prepares=True)
-    if result is None and command == "select":
-        result = await _by_kept_plan(transaction, call, statement.plans, values)
-        result = result or await _by_new_plan(kept, transaction, call, statement, values)
+        # on a remote engine, planning takes little time compared with the round trips
+        is_bet = statement.is_new and call.request.has_parameters and not isinstance(io.direct, Fetched)
+        if is_bet:
+            cache.expect_repeats(call.principal, statement, len(values))
+        is_attempt = is_bet and statement.is_nearly_due
+        result = await _call(cache, transaction, call, io, statement, values, prepares=True)
+        if is_bet:
+            cache.charge(call.principal, statement, has_failed=is_attempt and result is None)
+    if result is None and call.request.HasField("select"):
+        result = await _by_cached_plan(transaction, call, statement.plans, values)
+        result = result or await _by_new_plan(cache, transaction, call, statement, values)
     return result
 
 
 async def repeat(
-    kept: PlanCache, transaction: Transaction, call: Call, shape: bytes, values: list[Any]
+    cache: PlanCache, transaction: Transaction, call: Call, fingerprint: bytes, values: list[Any]
 ) -> Result | None:
     """Carry out the request of ``call`` with other values in its holes, if it has a function or a plan already."""
-    statement = kept.statement(call.principal, shape)
+    statement = cache.statement(call.principal, fingerprint)
     if transaction.writes.cleared:
         return None
     if statement.variants and (io := _reader(transaction, call, weighs=True)):
-        result = await _call(kept, transaction, call, io, statement, values, prepares=False)
+        result = await _call(cache, transaction, call, io, statement, values, prepares=False)
         if result is not None:
             return result
     if not statement.plans.idle or statement.is_nearly_due:  # only a whole request can become a function
         return None
     transaction.reading.used_columns = False
-    result = await _by_kept_plan(transaction, call, statement.plans, values)
+    result = await _by_cached_plan(transaction, call, statement.plans, values)
     if result is not None and not statement.variants:
         statement.missed()
         if transaction.reading.used_columns:
@@ -105,7 +131,7 @@ async def repeat(
     return result
 
 
-async def _by_kept_plan(transaction: Transaction, call: Call, plans: Plans, values: list[Any]) -> Result | None:
+async def _by_cached_plan(transaction: Transaction, call: Call, plans: Plans, values: list[Any]) -> Result | None:
     for plan in [one for one in plans.idle if one.takes(values)]:
         if plan not in plans.idle:  # another request has taken it meanwhile
             continue
@@ -119,20 +145,20 @@ async def _by_kept_plan(transaction: Transaction, call: Call, plans: Plans, valu
 
 
 async def _by_new_plan(
-    kept: PlanCache, transaction: Transaction, call: Call, statement: Statement, values: list[Any]
+    cache: PlanCache, transaction: Transaction, call: Call, statement: Statement, values: list[Any]
 ) -> Result | None:
-    """Plan a query so that its plan can be kept, if it has come often enough."""
+    """Plan a query and cache its plan, if that is due."""
     user = call.principal.name
     plans = statement.plans
     is_due = plans.missed(values)
     if len(values) > _MANY_HOLES:
-        kept.trim(user)
+        cache.trim(user)
     if not is_due:
         return None
 
     def add(plan: on_demand.cached_plan.CachedPlan) -> None:
         plans.add(plan)
-        kept.trim(user)
+        cache.trim(user)
 
     plan = await on_demand.cached_plan.CachedPlan.of(
         transaction, call, essence(call.request, call.lane.namespace), values, plans.changing
@@ -145,7 +171,7 @@ async def _by_new_plan(
 
 
 async def _call(
-    kept: PlanCache,
+    cache: PlanCache,
     transaction: Transaction,
     call: Call,
     io: TransactionReader,
@@ -172,13 +198,12 @@ async def _call(
     if result is None and prepares and statement.is_due:
         asked = call.nested(essence(call.request, call.lane.namespace))
         if statement.prepare(asked, range(len(values)), is_shared=is_shared):
-            kept.trim(call.principal.name)
+            cache.trim(call.principal.name)
             result = await _result_of(io, run)
     while result is None and is_shared and await _fetch_wanted(transaction, io):
         result = run()
-    # operators read all that they miss in the files together
-    misses_many = result is None and command == "select" and len(getattr(io.direct, "fetched", ())) >= _FETCHES_MAX
-    if is_shared and (took_s > SLOW_S or misses_many):
+    missed = len(getattr(io.direct, "fetched", ())) if result is None and command == "select" else 0
+    if is_shared and policy.is_wasteful(took_s, missed):
         statement.wasted()
     if result is None or (last := statement.last) is None:
         return None
@@ -208,7 +233,7 @@ async def _fetch_wanted(transaction: Transaction, io: Reader) -> bool:
     """Let a thread read what a function has missed in the files. To run it again is faster than to plan anew."""
     direct = io.direct
     wanted = getattr(direct, "wanted", None)
-    if wanted is None or len(direct.fetched) >= _FETCHES_MAX:
+    if wanted is None or len(direct.fetched) >= policy.FETCHES_MAX:
         return False
     direct.wanted = None
     storage, what = wanted

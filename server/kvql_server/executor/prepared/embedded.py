@@ -1,11 +1,16 @@
-"""Find the prepared function for a program's text, and give it to ``fast_path`` or ``in_transaction`` (ADR 31)."""
+"""The fast path's entrance for embedded mode: run a statement's prepared function without building a request (ADR 31).
+
+The client caches a ``Template`` for each text that it has executed twice, and the template holds the function. A SQL
+statement adopts the function that its first executions have left in the plan cache, so it isn't planned again. The
+function runs on ``fast_path``, or through ``in_transaction`` if a transaction is open.
+"""
 
 from __future__ import annotations
 
 import math
 from collections.abc import Callable
 from functools import partial
-from typing import TYPE_CHECKING, Any, cast
+from typing import TYPE_CHECKING, Any, Final, cast
 
 from kvql.result import Result
 from kvql.support.stepping import step
@@ -26,6 +31,10 @@ if TYPE_CHECKING:
     from kvql_server.statements.prepared.plan_cache import Statement
 
 
+_PLANNED: Final = frozenset({"select", "insert", "update_rows", "delete_rows"})
+"""The commands that the general path plans, and for which it fills the plan cache."""
+
+
 class InProcess:
     """Runs the prepared statements of one lane of a store in this process.
 
@@ -35,7 +44,7 @@ class InProcess:
 
     def __init__(self, executor: Executor, lane: Lane, sharing: Sharing | None, counters: Callable[[], Any]) -> None:
         self._executor = executor
-        self._road = FastPath(executor)
+        self._fast_path = FastPath(executor)
         self._lane = lane
         self._sharing = sharing
         self._counters = counters
@@ -55,7 +64,7 @@ class InProcess:
         if statement is None:
             return None
         if transaction is None:
-            if self._inside is not None or template.writes or (io := self._road.reader(begun_s, None)) is None:
+            if self._inside is not None or template.writes or (io := self._fast_path.reader(begun_s, None)) is None:
                 return None
             result: Result | None = statement.run(io, values)
         elif statement.counts or not statement.variants or not (inside := self._enter(transaction, shield)):
@@ -78,14 +87,14 @@ class InProcess:
         self._has_tried = False
         statement: Statement | None = template.prepared.get(namespace)
         if statement is None:
-            statement = template.prepared[namespace] = on_demand.plan_cache.Statement()
-        if not statement.variants:
-            if not has_tried:
-                statement.missed()
-            self._lane.unprepared = [statement]
+            has_parameters = bool(template.changing) and template.command in _PLANNED
+            statement = on_demand.plan_cache.Statement(has_parameters=has_parameters)
+            template.prepared[namespace] = statement
+        if not (statement.variants or has_tried):
+            statement.missed()
         if not ((statement.variants and not has_tried) or statement.is_due):
             return None
-        return statement if self._road.exists else None
+        return statement if self._fast_path.exists else None
 
     def run(
         self, namespace: str, template: Template, statement: Statement, values: list[Any], shield: Any, work: Work
@@ -93,10 +102,7 @@ class InProcess:
         """Prepare a statement if that is due, run it, and commit its writes unless a transaction is open. The caller
         must do the same around this as around a request."""
         if statement.is_due:
-            request = template.bind(values)
-            request.namespace = namespace
-            call = self._executor.call(request, self._lane, LOCAL, work)
-            statement.prepare(call, template.changing, is_shared=False, is_lenient=template.is_lenient)
+            self._prepare(namespace, template, statement, values, work)
             self._inside = None  # a failed attempt has dropped the guards that this reader would not add again
         transaction = self._lane.transaction
         if transaction is None:
@@ -117,6 +123,18 @@ class InProcess:
             self._count(template.command, work.begun_s)
         return result
 
+    def _prepare(self, namespace: str, template: Template, statement: Statement, values: list[Any], work: Work) -> None:
+        """Take over the function from the plan cache if it has one, or else generate one."""
+        request = template.bind(values)
+        request.namespace = namespace
+        if template.command in _PLANNED:
+            fingerprint, all_values = on_demand.plan_cache.fingerprint_of(request, namespace)
+            cached = self._executor.plan_cache.statement(LOCAL, fingerprint)
+            if statement.adopt(cached, all_values, template.changing):
+                return
+        call = self._executor.call(request, self._lane, LOCAL, work)
+        statement.prepare(call, template.changing, is_shared=False, is_lenient=template.is_lenient)
+
     def _enter(self, transaction: Transaction, shield: Any) -> InTransaction | None:
         """Return the same as for the statement before, unless the transaction is new or has moved."""
         inside = self._inside
@@ -129,7 +147,7 @@ class InProcess:
     def _run_alone(
         self, template: Template, statement: Statement, values: list[Any], shield: Any, work: Work
     ) -> Result | None:
-        io = self._road.reader(work.begun_s, shield or NO_SHIELD)
+        io = self._fast_path.reader(work.begun_s, shield or NO_SHIELD)
         if io is None:
             return None
         io.comment = self._lane.origin.comment
@@ -139,7 +157,7 @@ class InProcess:
         if shield is not None and (shield.cancelled or shield.pending is not None):
             work.cancel()
         call = self._executor.call(template.request, self._lane, LOCAL, work)
-        return result if step(self._road.finish(call, io, statement, result)) else None
+        return result if step(self._fast_path.finish(call, io, statement, result)) else None
 
     def _write_inside(
         self, inside: InTransaction, template: Template, statement: Statement, values: list[Any], shield: Any

@@ -1,4 +1,8 @@
-"""Find the prepared function for the request of a server's client, and run it on the short road."""
+"""The fast path's entrance for gRPC and HTTP: find a request's prepared function, and run it without a transaction.
+
+Commands on keys, such as GET, are also prepared here. An SQL statement that has no function yet takes the general path,
+where ``cache_lookup`` prepares it.
+"""
 
 from __future__ import annotations
 
@@ -22,7 +26,8 @@ from kvql_server.request.idempotency import Key
 from kvql_server.request.lane import Lane
 from kvql_server.request.scheduler import TURN_S
 from kvql_server.request.work import Work
-from kvql_server.statements.prepared.plan_cache import BYTES_MAX, SLOW_S, Statement, essence, shape_of
+from kvql_server.statements.prepared import policy
+from kvql_server.statements.prepared.plan_cache import BYTES_MAX, Statement, essence, fingerprint_of
 from kvql_server.statements.write.runs import is_run
 from kvql_server.transaction.direct import Reader
 
@@ -30,7 +35,7 @@ _AROUND: Final = (
     "id lane deadline_ms on_error application session_comment repeat_key repeat_sequence needs_namespace has_parameters"
 )
 _BY_KEYS: Final = frozenset({"get", "write", "delete", "expire", "push", "pop"})
-"""The road prepares these commands itself. In a transaction, most of them need no function."""
+"""The fast path prepares these commands itself. In a transaction, most of them need no function."""
 _COMMANDS: Final = _BY_KEYS | {"select", "insert", "update_rows", "delete_rows"}
 HANDLED: Final = Handled(Request=f"{_AROUND} {SETTINGS} queries {' '.join(_COMMANDS)}")
 _ONE_PAIR: Final = Handled(
@@ -40,12 +45,10 @@ _ONE_PAIR: Final = Handled(
     PopCommand="key",
     WriteCommand="mode keys values each ttl_ms tell_revisions",
 )
-_PAUSE_MAX: Final = 64
 
 
 class Backoff:
-    """Lets a session leave out the road for some requests. One that fails there computes its shape twice, and one that
-    takes long should have waited for the scheduler."""
+    """Counts the requests of a session that must skip the fast path, after a miss or a long run."""
 
     skips = 0
     next_skips = 0
@@ -77,13 +80,13 @@ async def carry_out(
     except Error:
         return None
     if found is None:
-        return await _by_shape(executor, call, io, command, backoff or Backoff())
-    call.shape, values = found
-    return await run(executor, call, io, command, values)
+        return await _by_fingerprint(executor, call, io, command, backoff or Backoff())
+    fingerprint, values = found
+    return await run(executor, call, io, command, fingerprint, values)
 
 
 def _of_one_pair(call: Call, command: str) -> tuple[bytes, Sequence[Any]] | None:
-    """Do the same as ``shape_of`` for the most usual requests, in a tenth of its time."""
+    """Do the same as ``fingerprint_of`` for the most usual requests, in a tenth of its time."""
     request = call.request
     given = getattr(request, command)
     namespace = request.namespace or call.lane.namespace
@@ -106,7 +109,7 @@ def _of_one_pair(call: Call, command: str) -> tuple[bytes, Sequence[Any]] | None
     return f"write {given.mode} with {len(values)} in {namespace}".encode(), values
 
 
-async def _by_shape(executor: Executor, call: Call, io: Reader, command: str, backoff: Backoff) -> Result | None:
+async def _by_fingerprint(executor: Executor, call: Call, io: Reader, command: str, backoff: Backoff) -> Result | None:
     request = call.request
     if command == "get" or is_run(request.write):
         return None
@@ -117,33 +120,35 @@ async def _by_shape(executor: Executor, call: Call, io: Reader, command: str, ba
         return None
     computed_s = thread_time()
     try:
-        call.shape, values = shape_of(request, call.lane.namespace)
+        fingerprint, values = fingerprint_of(request, call.lane.namespace)
     except Error:
         return None
-    result = await run(executor, call, io, command, values)
+    result = await run(executor, call, io, command, fingerprint, values)
     if result is None:
         backoff.skips = backoff.next_skips
-        backoff.next_skips = min(2 * backoff.next_skips + 1, _PAUSE_MAX)
-    elif _took(TURN_S if command == "select" else SLOW_S, call.work.begun_s, computed_s):
-        backoff.skips = _PAUSE_MAX
+        backoff.next_skips = policy.skips_after_miss(backoff.next_skips)
+    elif policy.needs_scheduler(_cpu_time_s(call.work.begun_s, computed_s), TURN_S, is_query=command == "select"):
+        backoff.skips = policy.SKIPS_MAX
     else:
         backoff.next_skips = 0
     return result
 
 
-def _took(seconds: float, begun_s: float, computed_s: float) -> bool:
-    # on a busy machine, the clock alone would blame good functions
-    return monotonic() - begun_s > seconds and thread_time() - computed_s > seconds
+def _cpu_time_s(begun_s: float, computed_s: float) -> float:
+    """Return the CPU time since ``computed_s``, or 0 if less than a time slice has passed since ``begun_s``."""
+    # The wall clock is cheaper to read, but on a busy machine it would blame good functions.
+    return thread_time() - computed_s if monotonic() - begun_s > TURN_S else 0.0
 
 
-async def run(executor: Executor, call: Call, io: Reader, command: str, values: Sequence[Any]) -> Result | None:
-    """Run the function for ``call.shape`` with these values in its holes, and commit its writes."""
-    assert call.shape is not None
+async def run(
+    executor: Executor, call: Call, io: Reader, command: str, fingerprint: bytes, values: Sequence[Any]
+) -> Result | None:
+    """Run the function for a fingerprint with these values, and commit its writes."""
     begun_s = monotonic()
     writes = COMMANDS[command].writes
     if writes and executor.locks.lockers:
         return None  # it may also have to wait for rows that it only reads, such as parents
-    statement = executor.plan_cache.statement(call.principal, call.shape)
+    statement = executor.plan_cache.statement(call.principal, fingerprint)
     try:
         key = _begin_write(call, io) if writes else None
         if command in _BY_KEYS:
@@ -163,13 +168,13 @@ async def run(executor: Executor, call: Call, io: Reader, command: str, values: 
             if not await executor.fast_path.finish(call, io, statement, result, key):
                 return None
         except Error as e:
-            executor.meter.ended(command, begun_s, call, e)
+            executor.meter.ended(command, begun_s, call, e, fingerprint)
             raise
         call.work.is_done = result.columns is not None
         if call.request.write.tell_revisions:
             result.revisions = (result.revision,)
     call.work.saw(result.revision)
-    executor.meter.succeeded(command, begun_s, call, result)
+    executor.meter.succeeded(command, begun_s, call, result, fingerprint)
     return result
 
 
@@ -190,13 +195,13 @@ def _run_timed(io: Reader, statement: Statement, values: Sequence[Any], begun_s:
         return None  # the general way prepares it, and counts this execution
     computed_s = thread_time()
     result = statement.run(io, values)
-    if _took(SLOW_S, begun_s, computed_s):
+    if (cpu_s := _cpu_time_s(begun_s, computed_s)) and policy.is_wasteful(cpu_s):
         statement.wasted()
     return result
 
 
 def _prepare(executor: Executor, call: Call, io: Reader, statement: Statement, values: Sequence[Any]) -> Result | None:
-    """Make and run a function, if the statement has come often enough."""
+    """Make and run a function, if that is due."""
     if not statement.is_due:
         return None
     request = essence(call.request, call.lane.namespace)

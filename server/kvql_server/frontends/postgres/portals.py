@@ -90,6 +90,7 @@ class Portal:
                 one, steps = repeated.first, repeated.steps(values)
             else:
                 one, steps = await computed(work, length, statement.compiled, session, self.arguments), None
+                one.request.has_parameters = bool(self.arguments)
             command = one.request.WhichOneof("command") or ""
             if statement.is_described_late and command == "select":
                 steps = Steps(partial(self._describing, session.executor.statement(command)), writes=False)

@@ -101,6 +101,7 @@ def requests(request: pb.Request, work: Work | None = None, *, alone: bool = Fal
             single.session_comment = request.session_comment
             single.needs_namespace = request.needs_namespace
             single.tell_expiry = request.tell_expiry
+            single.has_parameters = bool(command.parameters.types)
             if request.HasField("resume"):
                 single.resume = request.resume
             used = used or single.WhichOneof("command") == "use"

@@ -9,7 +9,9 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
+from functools import lru_cache
 from itertools import count
+from types import CodeType
 from typing import TYPE_CHECKING, Any, Final
 
 from kvql.errors import SLIP
@@ -119,6 +121,28 @@ def _member(path: FieldPath, present: Callable[[Any], Any]) -> Callable[[Any], A
         return present(path(value))
 
     return member
+
+
+@lru_cache(maxsize=128)
+def _compiled(source: str) -> CodeType:
+    """Compile the source of a function. Statements of the same form share it, because it has no names or values."""
+    return compile(source, "<prepared>", "exec")
+
+
+def with_defaults(
+    function: Callable[..., Result | None], source: str, values: Sequence[Any], changing: Sequence[int]
+) -> Callable[..., Result | None]:
+    """Return a twin of a generated function that takes only the ``values`` at the positions ``changing``.
+
+    The other parameters move to the end, and get their values as defaults. A wrapper would cost each run a call."""
+    fixed = sorted(set(range(len(values))) - set(changing))
+    parameters = ", ".join([f"p{at}" for at in (*changing, *fixed)])
+    _, _, body = source.partition("\n")
+    variables = function.__globals__
+    exec(_compiled(f"def run(io, {parameters}):\n{body}"), variables)  # noqa: S102 - it comes from fixed templates
+    twin: Callable[..., Result | None] = variables.pop("run")
+    twin.__defaults__ = tuple([values[at] for at in fixed])
+    return twin
 
 
 class Code:
@@ -260,7 +284,7 @@ class Code:
         for name in self._parameters.values():
             variables.pop(name, None)
         try:
-            exec(compile(source, "<prepared>", "exec"), variables)  # noqa: S102 - it comes from fixed templates
+            exec(_compiled(source), variables)  # noqa: S102 - it comes from fixed templates
         except (SyntaxError, RecursionError):  # Python allows only twenty loops inside each other
             raise Unusual from None
         return variables.pop("run"), source

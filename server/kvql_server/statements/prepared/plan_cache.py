@@ -1,9 +1,19 @@
-"""Keep the functions and plans of statements that are repeated, within a limit of memory for each user."""
+"""The plan cache: store the prepared functions and cached plans of statements, within a memory limit for each user.
+
+A statement is found by its *fingerprint*, a digest of its request without the keys, constants and limits. So these
+requests share one entry, and differ only in the values that are passed to its function:
+
+    SELECT name FROM users WHERE id = 7
+    SELECT name FROM users WHERE id = ?
+
+Each entry (``Statement``) also counts its executions, and asks ``policy`` when to prepare or abandon a function.
+"""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import closing
+from copy import copy
 from dataclasses import dataclass
 from hashlib import blake2b
 from struct import Struct
@@ -27,6 +37,7 @@ from kvql_server.request.context import Call
 from kvql_server.request.lane import Lane
 from kvql_server.request.work import Work
 from kvql_server.sql.context import sql_context
+from kvql_server.statements.prepared import policy
 from kvql_server.transaction import Transaction
 from kvql_server.transaction.direct import Opened, Reader, Relied, TooMany, state_of
 from kvql_server.transaction.reading import Reading
@@ -35,21 +46,10 @@ if TYPE_CHECKING:
     from kvql_server.sql.expressions import Builder
     from kvql_server.statements.prepared.cached_plan import CachedPlan
 
-AFTER = 3
-"""The execution at which a statement is prepared. This takes about as long as to plan it three times. A query keeps
-its operators from the execution before, which costs little."""
-_AFTER_MAX: Final = 4_096
 _VARIANTS_MAX: Final = 6
 """The number of functions for one statement. They differ in the types of their parameters."""
 _PLANS_MAX: Final = 4
-_PLAN_PAUSE_MAX: Final = 64
-_CREDIT_MAX, _WASTE = 64, 8
-PAIRS_MAX: Final = 1_024
-"""The number of pairs that a function may read in the user's own process. For more, columns are faster."""
-_WORK_MAX: Final = 30_000
-"""On a server: the product of pairs and operators that a function may handle. This takes one or two milliseconds."""
 _OWN_RECORDS_MAX: Final = 1_024
-SLOW_S: Final = 0.005
 BYTES_MAX: Final = 8_192
 """The size of the largest request that becomes a function."""
 PLAN_BYTES_MAX: Final = 65_536
@@ -99,9 +99,19 @@ class Prepared:
         except (Unusual, base.EngineError):
             return self.table
 
+    def with_literals(self, values: Sequence[Any], changing: Sequence[int]) -> Prepared:
+        """Return a copy that takes only the values at the positions ``changing``, and keeps the other ``values``."""
+        made = copy(self)
+        made.epoch = None
+        if len(changing) < len(values):
+            from kvql_server.statements.prepared.codegen import with_defaults
+
+            made.function = with_defaults(self.function, self.source, values, changing)
+        return made
+
 
 class Plans:
-    """The kept plans of one query, and when to make another. A plan that runs is not in ``idle``."""
+    """The cached plans of one query. A plan is taken out of ``idle`` while it runs."""
 
     __slots__ = ("_digests", "_pause", "_wait", "changing", "idle")
 
@@ -111,12 +121,18 @@ class Plans:
         self.changing: set[int] = set()
         """The holes that have had different values."""
         self._digests = b""
-        self._wait = AFTER - 1
+        self._wait = policy.first_plan_wait(policy.AFTER, 0)
         self._pause = 0
 
     @property
     def size(self) -> int:
         return len(self._digests) + 64 * len(self.changing) + sum([plan.size for plan in self.idle])
+
+    def schedule(self, function_wait: int, values: int) -> None:
+        """Set the time of the first plan, for a new query with this number of values."""
+        self._wait = policy.first_plan_wait(function_wait, values)
+        if self._wait == 1:
+            self.changing = set(range(values))
 
     def missed(self, values: Sequence[Any]) -> bool:
         """Count an execution that no plan has fitted. Return whether to make a plan for it."""
@@ -130,30 +146,56 @@ class Plans:
                 self.idle, self._wait = [], 0
         if self._wait > 0:
             return False
-        self._wait = self._pause = min(2 * self._pause or 1, _PLAN_PAUSE_MAX)
+        self._wait = self._pause = policy.plan_pause_after_miss(self._pause)
         return True
 
     def used(self) -> None:
-        self._wait = self._pause = self._pause // 2
+        self._wait = self._pause = policy.plan_pause_after_hit(self._pause)
 
     def add(self, plan: CachedPlan) -> None:
         self.idle = [plan, *self.idle[: _PLANS_MAX - 1]]
 
 
 class Statement:
-    """The functions of one statement, and when to prepare another."""
+    """An entry of the plan cache: the functions and plans of one statement, and the numbers that ``policy`` needs."""
 
-    __slots__ = ("_credit", "_pause", "_wait", "counts", "last", "line", "may_have_intervals", "plans", "variants")
+    __slots__ = (
+        "_credit",
+        "_is_generic",
+        "_is_hot",
+        "_pause",
+        "_wait",
+        "counts",
+        "has_run_once",
+        "is_new",
+        "last",
+        "line",
+        "may_have_intervals",
+        "plans",
+        "variants",
+        "was_large",
+    )
 
-    def __init__(self) -> None:
+    def __init__(self, *, has_parameters: bool = False) -> None:
         self.variants: list[Prepared] = []
         self.plans = Plans()
         self.last: Prepared | None = None
         """The function that has returned the last result."""
         self.line = ""
         """The ``line`` of that function."""
-        self._wait = self._pause = AFTER
+        self._wait = policy.first_wait(has_parameters=has_parameters)
+        """The number of executions without a function that are left until the next attempt to prepare one."""
+        self._pause = policy.AFTER
         self._credit = 0
+        self._is_generic = False
+        """Whether the functions come from ``adopt``, and treat the statement's literals as parameters."""
+        self._is_hot = False
+        self.is_new = True
+        """Whether no execution has been counted yet."""
+        self.has_run_once = False
+        """Whether the statement has parameters, and has added to its user's debt by running exactly once."""
+        self.was_large = False
+        """Whether the last execution read too many pairs for a function."""
         self.counts = False
         """Whether an execution inside BEGIN … COMMIT has changed a counter."""
         self.may_have_intervals = False
@@ -170,7 +212,8 @@ class Statement:
                 if prepared.epoch is not io.epoch:
                     if not (io.sees(prepared.related, io.look_up) and io.enter(prepared.relied, prepared.opened)):
                         if not io.is_block:  # a transaction may just be too old, or have changed the catalog itself
-                            self.variants, self._wait, self._pause = [], AFTER, AFTER
+                            self.variants = []
+                            self._wait = self._pause = policy.AFTER
                         break
                     prepared.epoch = io.epoch
                 io.left = prepared.pairs_max
@@ -180,8 +223,10 @@ class Statement:
                 if result is not None:
                     self.last = prepared
                     self.line = prepared.line
-                    if self._credit < _CREDIT_MAX:
+                    if self._credit < policy.CREDIT_MAX:  # these lines avoid calls, because every execution gets here
                         self._credit += 1
+                    elif self._is_generic:
+                        self._specialise()
                     return result
         except TooMany:
             self.wasted()
@@ -191,19 +236,35 @@ class Statement:
         self.missed()
         return None
 
+    def schedule(self, wait: int, values: int) -> None:
+        """Let a new statement with this number of values get its function on execution number ``wait``."""
+        self._wait = wait
+        self.plans.schedule(wait, values)
+
     def missed(self) -> None:
         """Count an execution for which there is no function."""
         self._wait -= 1
+        self.is_new = False
+        self.was_large = False
 
     def postpone(self) -> None:
-        """Do not plan in vain, because the last execution has read too many pairs for a function."""
-        self._wait = max(self._wait, AFTER + 1)
+        """Delay the next attempt, because the last execution read too many pairs for a function."""
+        self._wait = policy.wait_after_large_run(self._wait)
+        self.was_large = True
 
     def wasted(self) -> None:
-        """Drop the functions for some time if they often do much work in vain."""
-        self._credit -= _WASTE
-        if self._credit < 0:
-            self.variants, self._credit = [], 0
+        """Count a run that did too much work. Abandon the functions if this happens often."""
+        credit = policy.credit_after_waste(self._credit)
+        self._credit = credit or 0
+        if credit is None:
+            self.variants = []
+
+    def _specialise(self) -> None:
+        """Drop the adopted functions of a hot statement, so that the next execution prepares its own."""
+        self.variants = []
+        self._wait = 0
+        self._is_generic = False
+        self._is_hot = True
 
     @property
     def is_due(self) -> bool:
@@ -217,8 +278,7 @@ class Statement:
     def prepare(self, call: Call, changing: Sequence[int], *, is_shared: bool, is_lenient: bool = False) -> bool:
         """Make a function for ``call.request`` and others that differ in the holes ``changing``. Return whether this is
         possible. ``is_shared`` says that other requests wait while it runs."""
-        growth = 8 if self.plans.idle and not self.variants else 2  # with a plan, there is less to gain
-        self._wait = self._pause = min(growth * self._pause, _AFTER_MAX)
+        self._begin_attempt()
         for ties in (False, True):  # GROUP BY n % 10 is valid only beside the same constant
             try:
                 made = _prepared(call, changing, ties, is_shared, is_lenient)
@@ -226,11 +286,35 @@ class Statement:
                 return False
             except Error:
                 continue
-            self.line = made.line
-            self.may_have_intervals |= made.may_have_intervals
-            self.variants = [made, *self.variants[: _VARIANTS_MAX - 1]]
+            self._add(made)
             return True
         return False
+
+    def adopt(self, cached: Statement, values: Sequence[Any], changing: Sequence[int]) -> bool:
+        """Reuse the work that was done for ``cached``, the plan cache's entry for the same statement. Return False if
+        the caller must ``prepare`` a function after all.
+
+        The functions of ``cached`` take all the ``values`` of a request, while this statement's take only those at the
+        positions ``changing``."""
+        if cached.was_large:
+            self._begin_attempt()
+            return True
+        if self.variants or self._is_hot or not cached.variants:
+            return False
+        self._begin_attempt()
+        for prepared in reversed(cached.variants):
+            self._add(prepared.with_literals(values, changing))
+        self._is_generic = len(changing) < len(values)
+        return True
+
+    def _begin_attempt(self) -> None:
+        has_plan = bool(self.plans.idle) and not self.variants
+        self._wait = self._pause = policy.pause_after_attempt(self._pause, has_plan=has_plan)
+
+    def _add(self, prepared: Prepared) -> None:
+        self.line = prepared.line
+        self.may_have_intervals |= prepared.may_have_intervals
+        self.variants = [prepared, *self.variants[: _VARIANTS_MAX - 1]]
 
 
 class _CatalogReading(Reading):
@@ -249,9 +333,9 @@ class _CatalogReading(Reading):
 
 
 def pairs_max(builders: Iterable[Builder], tables: int, *, is_shared: bool) -> int:
-    """Return the number of pairs that a function may read. Each passes through the expressions of its own table."""
-    cost = 20 + sum([builder.steps + builder.extra for builder in builders]) // max(1, tables)
-    return _WORK_MAX // cost if is_shared else PAIRS_MAX
+    """Return the number of pairs that a function with the expressions of ``builders`` may read."""
+    steps = sum([builder.steps + builder.extra for builder in builders])
+    return policy.pairs_max(steps, tables, is_shared=is_shared)
 
 
 def _prepared(given: Call, changing: Sequence[int], ties: bool, is_shared: bool, is_lenient: bool) -> Prepared:
@@ -289,7 +373,7 @@ def _prepared(given: Call, changing: Sequence[int], ties: bool, is_shared: bool,
 
             kind = Statements
         need(hasattr(kind, command))
-        statements = kind(code, transaction, _WORK_MAX // 20 if is_shared else PAIRS_MAX, is_lenient=is_lenient)
+        statements = kind(code, transaction, policy.pairs_max(is_shared=is_shared), is_lenient=is_lenient)
         rows, number, completed = getattr(statements, command)(getattr(request, command))
         if transaction.names.with_collections and code.columns:
             from kvql_server.statements.summaries import without_heads
@@ -324,32 +408,58 @@ def _prepared(given: Call, changing: Sequence[int], ties: bool, is_shared: bool,
         )
 
 
+class _Share(dict[tuple[bytes, Principal], Statement]):
+    """The statements of one user, from the least to the most recently used."""
+
+    debt = 0
+    """See ``policy.DEBT_MAX``."""
+
+
 class PlanCache:
-    """The prepared statements of all users. Each is found by its request without the values of the holes."""
+    """The statements of all users of a store."""
 
     def __init__(self) -> None:
-        self._shares: dict[str, dict[tuple[bytes, Principal], Statement]] = {}
+        self._shares: dict[str, _Share] = {}
 
     @property
     def size(self) -> int:
         """The estimated memory in bytes."""
         return sum([one.size for share in self._shares.values() for one in share.values()])
 
-    def statement(self, principal: Principal, shape: bytes) -> Statement:
+    def statement(self, principal: Principal, fingerprint: bytes) -> Statement:
+        """Return the entry for a fingerprint, and create it if necessary."""
         share = self._shares.get(principal.name)
         if share is None:
             if len(self._shares) >= _USERS_MAX:
                 del self._shares[next(iter(self._shares))]
-            share = self._shares[principal.name] = {}
-        key = shape, replace(principal, login="") if principal.login else principal
+            share = self._shares[principal.name] = _Share()
+        key = fingerprint, replace(principal, login="") if principal.login else principal
         statement = share[key] = share.pop(key) if key in share else Statement()
         if len(share) > _STATEMENTS_MAX:
             del share[next(iter(share))]
+        if statement.has_run_once:
+            statement.has_run_once = False
+            share.debt = policy.debt_after_second_run(share.debt)
         return statement
+
+    def expect_repeats(self, principal: Principal, statement: Statement, values: int) -> None:
+        """Bring forward the preparation of a new statement that has parameters. Call this right after ``statement``,
+        and call ``charge`` once the statement has had its chance to be prepared."""
+        share = self._shares[principal.name]
+        is_first = principal.local and len(share) == 1
+        wait = policy.first_wait(has_parameters=True, debt=share.debt, is_first_of_program=is_first)
+        statement.schedule(wait, values)
+
+    def charge(self, principal: Principal, statement: Statement, *, has_failed: bool) -> None:
+        """Add the first execution of a statement to its user's debt. The second execution repays it."""
+        share = self._shares.get(principal.name)
+        if share is not None:
+            share.debt = policy.debt_after_first_run(share.debt, has_failed=has_failed)
+            statement.has_run_once = True
 
     def trim(self, user: str) -> None:
         """Forget the statements that were not used for the longest time, if they take too much memory."""
-        share = self._shares.get(user, {})
+        share = self._shares.get(user) or _Share()
         size = sum([one.size for one in share.values()])
         while size > SHARE_BYTES:
             size -= share.pop(next(iter(share))).size
@@ -367,7 +477,7 @@ def essence(request: pb.Request, namespace: str) -> pb.Request:
     return made
 
 
-def shape_of(request: pb.Request, namespace: str) -> tuple[bytes, list[Any]]:
-    """Return the digest by which a request finds its functions, and the values of its holes."""
+def fingerprint_of(request: pb.Request, namespace: str) -> tuple[bytes, list[Any]]:
+    """Return the fingerprint of a request, and the values that it leaves out (``kvql.protocol.holes``)."""
     values = holes.taken(shape := essence(request, namespace))
     return blake2b(shape.SerializeToString(), digest_size=16).digest(), values

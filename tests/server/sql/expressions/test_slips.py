@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 from kvql_server.sql.expressions.decompiler.statements import statement_of
-from kvql_server.statements.prepared import plan_cache
+from kvql_server.statements.prepared import policy
 from kvql_shell.main import main
 
 import kvql
@@ -157,7 +157,7 @@ def test_the_hint_of_a_write(con: kvql.Connection, statement: str, words: str, c
     found = tried(con, statement)
     assert found
     assert words in found[0].message
-    assert [tried(con, statement) for _ in range(plan_cache.AFTER + 2)][-1] == found
+    assert [tried(con, statement) for _ in range(policy.AFTER + 2)][-1] == found
     assert slips(con, f"DRY RUN {statement}") == [one._replace(hint=f"DRY RUN {one.hint}") for one in found]
     assert slips(con, found[0].hint) == []
     assert dict(con.execute("SELECT key, value").fetchall()) == PAIRS | changed
@@ -166,7 +166,7 @@ def test_the_hint_of_a_write(con: kvql.Connection, statement: str, words: str, c
 @pytest.mark.parametrize(("statement", "column"), READS, ids=range(len(READS)))
 def test_the_hint_of_a_query(con: kvql.Connection, statement: str, column: list[Any]) -> None:
     [slip] = slips(con, statement)
-    assert [slips(con, statement) for _ in range(plan_cache.AFTER + 2)][-1] == [slip]
+    assert [slips(con, statement) for _ in range(policy.AFTER + 2)][-1] == [slip]
     assert slips(con, slip.hint) == []
     assert [row[0] for row in con.execute(slip.hint)] == column
 

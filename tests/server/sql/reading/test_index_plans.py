@@ -7,7 +7,7 @@ from decimal import Decimal
 
 import pytest
 from kvql_server.sql.reading import indexed
-from kvql_server.statements.prepared import plan_cache
+from kvql_server.statements.prepared import plan_cache, policy
 
 import kvql
 from kvql.values import Json
@@ -203,7 +203,7 @@ class Stores:
         answers = []
         for at, connection in enumerate(self.connections):
             with self._patch.context() as patch:
-                patch.setattr(plan_cache, "AFTER", 10**9 if at else 2)
+                patch.setattr(policy, "AFTER", 10**9 if at else 2)
                 if at == 2:
                     patch.setattr("kvql_server.sql.planning.narrowing.start_of", lambda *_: None)
                     patch.setattr("kvql_server.sql.planning.access.choose_branches", lambda *_: None)
@@ -217,7 +217,7 @@ class Stores:
 
 @pytest.fixture
 def connections(monkeypatch):
-    monkeypatch.setattr(plan_cache, "SLOW_S", 60)
+    monkeypatch.setattr(policy, "SLOW_S", 60)
     made = [kvql.connect(":memory:", autocommit=True) for _ in range(3)]
     yield made
     for one in made:

@@ -9,7 +9,7 @@ import pytest
 from kvql_server.catalog.auth import LOCAL
 from kvql_server.executor import Lane, step
 from kvql_server.executor.prepared.fast_path import FastPath
-from kvql_server.statements.prepared import plan_cache
+from kvql_server.statements.prepared import plan_cache, policy
 
 import kvql
 from kvql.compiler import compile_statement
@@ -136,11 +136,12 @@ def answer(executor, request):
 @pytest.mark.long
 @pytest.mark.parametrize("dialect", [KVQL, POSTGRES], ids=["kvql", "postgres"])
 def test_each_constant_after_each_other(executor, dialect, monkeypatch):
-    monkeypatch.setattr(plan_cache, "AFTER", NEVER)
+    monkeypatch.setattr(policy, "AFTER", NEVER)
     wrong, answered = [], set()
     for text in STATEMENTS:
         asked = [
-            (*one, plan_cache.shape_of(one[1], "docs")[1], answer(executor, one[1])) for one in requests(text, dialect)
+            (*one, plan_cache.fingerprint_of(one[1], "docs")[1], answer(executor, one[1]))
+            for one in requests(text, dialect)
         ]
         for first, request, holes, _ in asked:
             statement = plan_cache.Statement()

@@ -17,7 +17,7 @@ from kvql_server.request.work import Work
 from kvql_server.sql.operators import stopping, tables
 from kvql_server.sql.operators.batches import Batch
 from kvql_server.sql.planning import implied, queries
-from kvql_server.statements.prepared import plan_cache
+from kvql_server.statements.prepared import plan_cache, policy
 from kvql_server.transaction import Transaction
 from msgspec.structs import replace
 
@@ -209,7 +209,7 @@ def test_other_bounds_give_the_answer_of_a_new_plan(con, plannings, monkeypatch,
 
 def test_a_function_keeps_the_bounds_of_equal_subqueries_apart(con):
     text = "SELECT (SELECT id FROM pets LIMIT 1 OFFSET ?), (SELECT id FROM pets LIMIT 1 OFFSET ?) FROM owners LIMIT 1"
-    for first, second in [*[(1, 1)] * 2 * plan_cache.AFTER, (2, 1), (1, 3)]:
+    for first, second in [*[(1, 1)] * 2 * policy.AFTER, (2, 1), (1, 3)]:
         assert con.execute(text, (first, second)).fetchall() == [(first + 1, second + 1)]
 
 
@@ -326,18 +326,20 @@ def test_each_constant_after_each_other(dialect, plannings, monkeypatch):
     with kvql.connect(":memory:", autocommit=True) as connection:
         connection.executescript(constants.SETUP)
         executor = executor_of(connection)
-        monkeypatch.setattr(plan_cache, "AFTER", NEVER)
+        monkeypatch.setattr(policy, "AFTER", NEVER)
         for text in constants.STATEMENTS:
             asked = [(*one, constants.answer(executor, one[1])) for one in constants.requests(text, dialect)]
             for first, request, _ in asked[dialect.postgres :: 2]:
                 executor.plan_cache._shares.clear()
-                shape, holes = plan_cache.shape_of(request, "docs")
+                shape, holes = plan_cache.fingerprint_of(request, "docs")
                 plans = executor.plan_cache.statement(LOCAL, shape).plans
                 plans.changing, plans._wait = set(range(len(holes))), 0
                 constants.answer(executor, request)
                 made = [*plans.idle]
-                for value, other, expected in [one for one in asked if plan_cache.shape_of(one[1], "docs")[0] == shape]:
-                    if not made or not made[0].takes(plan_cache.shape_of(other, "docs")[1]):
+                for value, other, expected in [
+                    one for one in asked if plan_cache.fingerprint_of(one[1], "docs")[0] == shape
+                ]:
+                    if not made or not made[0].takes(plan_cache.fingerprint_of(other, "docs")[1]):
                         continue
                     plans.idle, plans._wait = [*made], NEVER
                     plannings.clear()

@@ -16,7 +16,7 @@ import pytest
 from kvql_server.catalog.auth import LOCAL, Principal
 from kvql_server.engines.entries import Entry
 from kvql_server.executor import Lane, step
-from kvql_server.statements.prepared import plan_cache
+from kvql_server.statements.prepared import plan_cache, policy
 from kvql_server.system import clock
 from kvql_server.transaction import Transaction
 from msgspec.structs import replace
@@ -55,7 +55,7 @@ def executor_of(connection):
 @pytest.mark.long
 @pytest.mark.parametrize("path", SCRIPTS, ids=lambda path: f"{path.parent.name}/{path.stem}")
 def test_golden_scripts_that_are_prepared_at_once(path, monkeypatch):
-    monkeypatch.setattr(plan_cache, "AFTER", 1)
+    monkeypatch.setattr(policy, "AFTER", 1)
     script = harness.read(path)
     with kvql.connect(":memory:", autocommit=True) as first:
         steps = harness.through_api(script, lambda _: kvql.Connection(first._client.sibling(), autocommit=True))
@@ -124,7 +124,7 @@ class Side:
             shared.lock.release()
 
     def answer(self, door, text, given):
-        self._patch.setattr(plan_cache, "AFTER", self._after)
+        self._patch.setattr(policy, "AFTER", self._after)
         try:
             if door == "ann":
                 return repr(self._as_ann(text, given))
@@ -143,7 +143,7 @@ class Side:
 def test_generated_statements_answer_alike_prepared_and_not(seed, tmp_path, monkeypatch, answered):
     chance, folders = random.Random(seed), [str(tmp_path / "prepared"), str(tmp_path / "general")]
     monkeypatch.setattr(clock.SystemClock, "now", lambda self: NOW)
-    monkeypatch.setattr(plan_cache, "SLOW_S", 60)
+    monkeypatch.setattr(policy, "SLOW_S", 60)
     with ExitStack() as stack:
         sides = [Side(*both, stack, monkeypatch) for both in zip(folders, (2, NEVER), strict=True)]
         command = [sys.executable, "-c", OTHER_PROGRAM, *folders]
@@ -337,7 +337,7 @@ def test_a_constant_that_the_builder_has_dropped_is_still_checked(expression, sp
     constants = ["null" if at == special else str(at) for at in range(6)]
 
     def answers(after):
-        monkeypatch.setattr(plan_cache, "AFTER", after)
+        monkeypatch.setattr(policy, "AFTER", after)
         with kvql.connect(":memory:", autocommit=True) as con:
             con.executescript("CREATE TABLE t (d JSONB); INSERT INTO t VALUES ('{\"a\": 4}')")
             executor = executor_of(con)

@@ -7,7 +7,7 @@ from subprocess import PIPE
 
 import pytest
 from kvql_server.statements.constraints import checking
-from kvql_server.statements.prepared import plan_cache
+from kvql_server.statements.prepared import policy
 from kvql_server.statements.write import sequences
 from kvql_server.system import clock
 
@@ -32,7 +32,7 @@ CHANGES = (
 def test_generated_statements_answer_alike_prepared_and_not(seed, monkeypatch):
     chance = random.Random(seed)
     monkeypatch.setattr(clock.SystemClock, "now", lambda self: NOW)
-    monkeypatch.setattr(plan_cache, "SLOW_S", 60)
+    monkeypatch.setattr(policy, "SLOW_S", 60)
     clauses = {
         "action": ("", "ON DELETE CASCADE ON UPDATE CASCADE", "ON DELETE SET NULL")[seed % 3],
         "when": ("", "DEFERRABLE INITIALLY DEFERRED")[seed // 3 % 2],
