@@ -21,7 +21,8 @@ from tests.twin.roads.cases import PAUSE, Case, Sent
 from tests.twin.spelling import of_bare
 
 TIMES = 6
-"""In process, the second execution of a text makes its template, and the fifth its function."""
+"""A statement gets its function on the first execution if it has parameters, and otherwise on the third. In embedded
+mode, the second execution of a text makes its template, which has a function by the fifth."""
 _ODD_ONES = (0, 1, 2, 2, 2, 4, 4)
 _USUAL = {int: range(7), Decimal: [Decimal(one) for one in ("0.5", "2.0", "7.25")], bool: (True, False)}
 _TEXTS = ("x", "xy", "Wien", "k3", "a", "city", "1", "2024-03-01", "%1%", '["x"]', '{"n": 2}', "{d,city}", "day")

@@ -19,7 +19,7 @@ from kvql_server.sql.operators.columnar import evaluation
 from kvql_server.sql.planning import access, dependent, narrowing, paging
 from kvql_server.sql.reading import index_choice, indexed, members
 from kvql_server.sql.vectors import stored
-from kvql_server.statements.prepared import plan_cache, policy
+from kvql_server.statements.prepared import codegen, plan_cache, policy
 from kvql_server.statements.write import copied_rows, run_parts
 from kvql_server.transaction import bulk_writes, write_set
 
@@ -183,6 +183,23 @@ _IN_LAYERS = Road(
     restarts=True,
 )
 
+_FIRST_AND_HOT = (
+    Road(
+        "kept plans, first execution",
+        (_VECTORS, _KEPT_PLAN, (plan_cache.Plans, "missed")),
+        changes=_PREPARED | _COLUMNS | {plan_cache.Statement: {"prepare": _nothing}},
+    ),
+    Road(
+        "prepared, specialised",
+        ((plan_cache.Statement, "adopt"), (codegen, "with_defaults"), (embedded.InProcess, "run_at_once")),
+        changes=_PREPARED | {policy: _PREPARED[policy] | {"CREDIT_MAX": 1}},
+        adds_indexes=True,
+        reads_others=True,
+    ),
+)
+"""On the first, a plan treats all values as parameters. On the second, a function is hot after two executions, so the
+fifth execution replaces it with one for the statement's literals."""
+
 _OVERFLOWING: Changes = _COLUMNS | {index_choice: {"FOUND_MAX": 0, "expected": lambda *_: 0}}
 _BY_MEMBERS = Road(
     "members",
@@ -260,6 +277,7 @@ ROADS = (
     Road(
         "COPY, port", ((copied_rows.Copied, "__init__"), (copy_formats.Format, "_separated")), doors.Port, changes=_COPY
     ),
+    *_FIRST_AND_HOT,
     *_WITH_INDEXES,
     *_STOPPING_EARLY,
     *[replace(road, name=f"{road.name}, port", door=doors.Port) for road in _STORING],

@@ -15,6 +15,7 @@ from typing import Any, Final, NamedTuple, TypeVar, cast
 from kvql.errors import Error
 from kvql.protocol.commands import COMMANDS
 from kvql.result import Notice, Result
+from kvql_server.catalog.records import formula_in
 from kvql_server.engines.base import SYSTEM_NAMESPACE
 from kvql_server.engines.errors import Unusual
 from kvql_server.executor import on_demand
@@ -99,6 +100,8 @@ async def _run(cache: PlanCache, transaction: Transaction, call: Call, entry: _E
         is_bet = statement.is_new and call.request.has_parameters and not isinstance(io.direct, Fetched)
         if is_bet:
             cache.expect_repeats(call.principal, statement, len(values))
+            if statement.is_nearly_due and await _is_large_scan(transaction, call, io):
+                statement.postpone()  # plan it once, for the vectorised operators
         is_attempt = is_bet and statement.is_nearly_due
         result = await _call(cache, transaction, call, io, statement, values, prepares=True)
         if is_bet:
@@ -107,6 +110,30 @@ async def _run(cache: PlanCache, transaction: Transaction, call: Call, entry: _E
         result = await _by_cached_plan(transaction, call, statement.plans, values)
         result = result or await _by_new_plan(cache, transaction, call, statement, values)
     return result
+
+
+async def _is_large_scan(transaction: Transaction, call: Call, io: Reader) -> bool:
+    """Predict, without planning, whether a query must filter a whole table that is too large for a function.
+
+    This recognises only the common case: one table, and a WHERE that mentions neither its key nor an indexed column. A
+    wrong answer costs one more planning, but never changes a result."""
+    query = call.request.select
+    if not query.HasField("where") or query.HasField("limit") or query.joins or query.sources:
+        return False
+    name = query.namespace or call.request.namespace or call.lane.namespace
+    record = await call.access.catalog.namespace(transaction, name)
+    if record is None:
+        return False
+    paths = [path for index in record.indexes for path in index.paths]
+    if any(not path or formula_in(path) for path in paths):
+        return False
+    if not {"key", *[path[0] for path in paths]}.isdisjoint(query.where.names):
+        return False
+    try:
+        size = io.direct.count(record.storage_of(name))
+    except Unusual:
+        return False
+    return size > policy.pairs_max(is_shared=not call.principal.local)
 
 
 async def repeat(
