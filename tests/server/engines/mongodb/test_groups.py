@@ -147,6 +147,28 @@ async def test_no_write_of_an_unanswered_group_counts_as_skipped(on_fake, monkey
     assert [one.sqlstate for one in await on_fake[1]()] == ["40003"] * 20
 
 
+async def test_a_write_that_would_wait_for_a_lock_ends_its_group(monkeypatch):
+    monkeypatch.setattr(groups, "LONG_S", 1000)
+    engine = await MongoEngine.open(Connection(FakeMongo(), Faults()), SystemClock())
+    await engine.chores.stop()
+    executor = Executor(engine)
+    await executor.start()
+    holder, writer = (Lane("main", account=executor.sessions.account(LOCAL.name)) for _ in range(2))
+
+    def request(text):
+        return compile_statement(parse(text)[0])
+
+    try:
+        for text in ("PUT locked 1", "BEGIN", "SELECT value FROM main WHERE key = 'locked' FOR UPDATE"):
+            await executor.execute(request(text), holder, LOCAL, executor.work())
+        waiting = [(request(f"UPSERT {key} 2"), executor.work()) for key in ("before", "locked", "after")]
+        outcomes = await groups.carry_out(executor, waiting, writer, LOCAL)
+        assert [one.row_count for one in outcomes] == [1]
+    finally:
+        holder.rollback()
+        await engine.close()
+
+
 @pytest.fixture(scope="module")
 def server(mongodb, tmp_path_factory):
     arguments = "--engine", mongodb.url("groups"), "--http", "localhost:0"
