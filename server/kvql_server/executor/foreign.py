@@ -38,6 +38,7 @@ _REQUEST: Final = {
     "exact_values",
     "application",
     "session_comment",
+    "has_parameters",
 }
 _SELECT: Final = {
     "namespace", "from_session", "projections", "where", "distinct", "group_by", "group_all", "having", "order_by",
