@@ -175,7 +175,7 @@ class MemberPairs:
 
 
 class _ShortPairs(MemberPairs):
-    """The same on the short road. The methods that it inherits raise ``Unusual`` if they need a real transaction."""
+    """The same on the fast path. The methods that it inherits raise ``Unusual`` if they need a real transaction."""
 
     __slots__ = ("short",)
     short: ShortTransaction

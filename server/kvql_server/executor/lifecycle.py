@@ -93,7 +93,7 @@ async def finish_write(transaction: Transaction, call: Call, result: Result, *, 
     constraints today:
 
     - Runs decline it in ``statements.write.own_commits``, by raising ``Constrained``.
-    - The short road declines it in ``FastPath.finish``, and for Redis commands in ``ShortCommands._open``.
+    - The fast path declines it in ``FastPath.finish``, and for Redis commands in ``ShortCommands._open``.
     - In a program's transaction, ``InTransaction.keep`` calls this only for writes that may break a constraint.
 
     For collections, they decline only a write that meets a head: see ``collections.agreement``.

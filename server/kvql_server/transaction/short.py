@@ -1,4 +1,4 @@
-"""Stand in for a transaction on the short road (``executor.prepared.fast_path``), for commands on one namespace."""
+"""Stand in for a transaction on the fast path (``executor.prepared.fast_path``), for commands on one namespace."""
 
 from __future__ import annotations
 

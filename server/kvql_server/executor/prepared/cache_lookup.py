@@ -97,7 +97,7 @@ async def _run(cache: PlanCache, transaction: Transaction, call: Call, entry: _E
     result = None
     if io is not None:
         # on a remote engine, planning takes little time compared with the round trips
-        is_bet = statement.is_new and call.request.has_parameters and not isinstance(io.direct, Fetched)
+        is_bet = statement.is_new and call.request.has_parameters and not _is_remote(io)
         if is_bet:
             cache.expect_repeats(call.principal, statement, len(values))
             if statement.is_nearly_due and await _is_large_scan(transaction, call, io):
@@ -249,6 +249,11 @@ def _reader(transaction: Transaction, call: Call, *, weighs: bool) -> Transactio
     if found is None and is_far and call.request.HasField("select") and (abilities.is_near or not transaction.is_block):
         return TransactionReader(transaction, cast("Any", Fetched(transaction.snapshot)), call.clock.now, weighs=weighs)
     return found
+
+
+def _is_remote(io: Reader) -> bool:
+    direct: object = io.direct
+    return isinstance(direct, Fetched)
 
 
 async def _result_of(io: Reader, function: Callable[[], T]) -> T:

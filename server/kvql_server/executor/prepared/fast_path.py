@@ -1,17 +1,17 @@
-"""The short road: carry out a statement or a Redis command that touches few pairs and need not wait (ADR 31).
+"""The fast path: run a statement or a Redis command without a transaction (ADR 31).
 
-Such a statement reads the newest pairs, collects its writes, and commits once. It needs no snapshot and no guards,
-because nothing else runs in between: on a server the event loop ensures this, and in a program the store's lock.
-Rights and rules are kept until the catalog changes. **Anything unusual goes the general way, before it has had any
-effect.** So errors, notices, cascades and waits for locks have one source.
+A statement that touches few pairs and needn't wait can read the newest pairs, collect its writes, and commit once. It
+needs no snapshot and no guards, because nothing else runs in between: the event loop ensures this on a server, and the
+store's lock in embedded mode. Privileges and rules are cached until the catalog changes. **Anything unusual takes the
+general path, before it has had any effect.** So errors, notices, cascades and lock waits have one source.
 
     entrance                   for                                          runs
-    ``fast_requests``         requests on a server                         a prepared function
-    ``repeated``               prepared statements on the PostgreSQL port   a prepared function
-    ``direct``                 a program with its own store                 a prepared function
+    ``fast_requests``          requests over gRPC and HTTP                  a prepared function
+    ``bound_statements``       prepared statements on the PostgreSQL port   a prepared function
+    ``embedded``               a program with its own store                 a prepared function
     ``frontends.redis.short``  Redis commands, alone or in a pipeline       the command, on a ``ShortTransaction``
 
-Before an entrance answers, it must wait until the revision that it has read or made is durable.
+Before an entrance answers, it must wait until the revision that it has read or created is durable.
 """
 
 from __future__ import annotations
@@ -42,7 +42,7 @@ _WRITTEN_BYTES_MAX: Final = 32 << 20
 
 
 class FastPath:
-    """The road to an engine that has its pairs in this process. All sessions of a server share one."""
+    """The fast path to an engine that has its pairs in this process. All sessions of a server share one."""
 
     def __init__(self, executor: Executor, kind: type[Reader] | None = None) -> None:
         self._executor = executor
@@ -102,7 +102,7 @@ class FastPath:
         self, call: Call, io: Reader, statement: Statement, result: Result, key: Key | None = None
     ) -> bool:
         """Commit the writes that a prepared function has just made, and complete its result, which is stored under
-        ``key``. Return False if the statement must go the general way."""
+        ``key``. Return False if the statement must take the general path."""
         prepared = statement.last
         assert prepared is not None
         for _, _, reach, _ in prepared.opened:

@@ -1,8 +1,8 @@
-"""Run prepared functions in a transaction (ADR 31). Without one, they take the short road (``fast_path``).
+"""Run prepared functions inside a transaction (ADR 31). Outside one, they use ``fast_path``.
 
 ``run`` calls a function, which only collects its writes. Then ``keep`` adds them to the transaction, or ``abandon``
-leaves the statement to the general way. Requests get here through ``prepared``, and a program's repeated texts through
-``direct``. These two only find the function, and decide whether their client may use it.
+leaves the statement to the general path. Requests get here through ``cache_lookup``, and a program's repeated texts
+through ``embedded``. Those two modules find the function, and decide whether their client may use it.
 """
 
 from __future__ import annotations

@@ -1,7 +1,8 @@
-"""Keep the operators of a query that has no function, and run them again in other transactions (ADR 31).
+"""Cached plans: keep the operators of a query that has no function, and run them again in other transactions (ADR 31).
 
-A constant becomes a parameter when it has changed once. As for a function, ``Known`` notices what the planning has
-decided by it. Before each run, a plan checks these decisions, and opens its namespaces as the planning would.
+This saves the planning of queries that read many rows, and lets them keep their vectorised operators. The plan treats
+the constants that change between executions as parameters, and ``Known`` records what the planner has decided from
+their values. Before each run, the plan checks these decisions, and opens its namespaces as the planner would.
 """
 
 from __future__ import annotations

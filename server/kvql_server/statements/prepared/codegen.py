@@ -1,7 +1,8 @@
-"""Write the Python function of a prepared statement: ``run(io, *parameters)``, where ``io`` is a ``Reader``.
+"""The code generator: assemble the Python function of a prepared statement, ``run(io, *parameters)``.
 
-The function returns None if it is not right for its parameters. Like all generated code, it contains no text of a
-request. Statements without expressions do not load the code that translates them.
+``io`` is a ``Reader``. The function begins with checks that its parameters are like those for which the statement was
+planned, and returns None if they aren't. Like all generated code, it contains no text from a request. Statements
+without expressions don't load the modules that translate them.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Write the code of statements that name their keys. A write only collects its changes, in ``io.writes``."""
+"""Generate code for statements on keys, such as GET. A write only collects its changes, in ``io.writes``."""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""Turn a tree of operators into nested loops, which take one row at a time. Each slot is a local variable."""
+"""Generate code for a tree of operators, as nested loops that handle one row at a time.
+
+A scan becomes a ``for``, a filter an ``if`` inside it, and each slot a local variable. Only operators that need all
+their input, such as a sort, collect rows in a list.
+"""
 
 from __future__ import annotations
 

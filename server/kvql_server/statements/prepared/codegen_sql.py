@@ -1,4 +1,4 @@
-"""Write the code of statements with expressions: SELECT, INSERT, UPDATE and DELETE."""
+"""Generate code for statements with expressions: SELECT, INSERT, UPDATE and DELETE."""
 
 from __future__ import annotations
 

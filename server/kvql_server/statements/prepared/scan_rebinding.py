@@ -1,4 +1,8 @@
-"""Let the scans of a kept plan read the keys and the parts of indexes that follow from other constants."""
+"""Rebind the scans of a cached plan, so that they read the keys and index ranges for its new parameters.
+
+A plan that was chosen because an index finds few rows is wrong for a value that has many. So rebinding also compares
+the estimates, and rejects the plan if they differ too much.
+"""
 
 from __future__ import annotations
 
