@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable
 from functools import partial
-from typing import Any, Final, Literal
+from typing import TYPE_CHECKING, Any, Final, Literal
 
 from msgspec import Struct
 
@@ -20,6 +20,9 @@ from kvql.v1 import kvql_pb2 as pb
 from kvql_server.executor import on_demand
 from kvql_server.request.context import Call, Statement
 from kvql_server.transaction import Transaction
+
+if TYPE_CHECKING:
+    from kvql_server.request.reports import Report
 
 
 class Handler(Struct, frozen=True):
@@ -247,3 +250,11 @@ def _with_effects(
     if more or not on_demand.contents.may_change_sequences(call.request, command):
         return statement(transaction, call, **more)
     return on_demand.sequences.run(statement, transaction, call)
+
+
+def open_report(transaction: Transaction, call: Call, source: pb.Source) -> Awaitable[Report]:
+    """Open the SHOW DIFF or SHOW HISTORY that a query reads. Their modules have this function beside the handler."""
+    command = "show_diff" if source.HasField("show_diff") else "show_history"
+    module = on_demand.statements(HANDLERS[command].module)
+    opening: Awaitable[Report] = module.open_report(transaction, call, getattr(source, command))
+    return opening

@@ -4,14 +4,19 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import ExitStack
-from typing import Any, Self, TypeAlias
+from typing import TYPE_CHECKING, Any, Self, TypeAlias
 
 from kvql.errors import Error
 from kvql.result import Notice, Result, ResultColumn
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.request.pages import Pages
 
+if TYPE_CHECKING:
+    from kvql_server.request.context import Call
+    from kvql_server.transaction import Transaction
+
 RowPages: TypeAlias = AsyncIterator[list[tuple[Any, ...]]]
+ReportOpener: TypeAlias = "Callable[[Transaction, Call, pb.Source], Awaitable[Report]]"
 
 
 class Report:

@@ -12,6 +12,7 @@ A statement can run others, and what they inherit depends on how their call was 
     written         inherited                           inherited
     records_reads   inherited                           inherited
     sent            the client's request                inherited
+    open_report     inherited                           inherited
 
 In both cases the new call has a context of its own, so assigning to a field doesn't affect the outer statement.
 """
@@ -28,6 +29,7 @@ if TYPE_CHECKING:
     from kvql.v1 import kvql_pb2 as pb
     from kvql_server.catalog.records import Field
     from kvql_server.request.context import Call
+    from kvql_server.request.reports import ReportOpener
     from kvql_server.sql.expressions.constants import Constants
     from kvql_server.transaction.interfaces import Decided
 
@@ -76,6 +78,9 @@ class SqlContext(Struct, eq=False):
     """Whether the statement is a write or part of one, so that its commit records the paths that its plans read."""
     sent: pb.Request | None = None
     """The client's request, if the server has derived this statement from it. Hints may quote only this request."""
+    open_report: ReportOpener | None = None
+    """Opens SHOW DIFF or SHOW HISTORY after FROM. The executor provides it, because those statements are built on top
+    of queries, and a query can't import them."""
 
     @property
     def makes_function(self) -> bool:
@@ -84,7 +89,10 @@ class SqlContext(Struct, eq=False):
 
     def for_nested(self, outer: pb.Request) -> SqlContext:
         """Return the context for a statement that the statement ``outer`` runs."""
-        return SqlContext(written=self.written, records_reads=self.records_reads, sent=self.sent or outer)
+        sent = self.sent or outer
+        return SqlContext(
+            written=self.written, records_reads=self.records_reads, sent=sent, open_report=self.open_report
+        )
 
     def for_part(self) -> SqlContext:
         """Return the context for a clause that is planned separately."""

@@ -140,7 +140,7 @@ class Commits:
                 self._tables.append(table)
                 erased_changes += await self._count_erased(table)
         notices = [erased.skipped(erased_changes)] if erased_changes else []
-        if ended and not self._tables:
+        if ended and not (self._tables or self.redefinitions):
             table, oldest = ended[0]
             raise as_of.compacted(self._call, table.name, table.record, f"revision {self._before}", oldest)
         if self._storages is not None:  # for a user with hidden keys, the notice must not depend on them

@@ -4,13 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from contextlib import ExitStack, suppress
-from typing import Final, NamedTuple
+from typing import NamedTuple
 
 from kvql import errors
 from kvql.errors import Error
-from kvql.result import Notice, Result, ResultColumn
+from kvql.result import Notice, Result
 from kvql.v1 import kvql_pb2 as pb
-from kvql.values import Type, differences
 from kvql_server.catalog.records import NAMESPACE, Namespace, decode_entry
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Compacted
 from kvql_server.request.context import Call
@@ -27,12 +26,9 @@ from kvql_server.statements.comparing.revisions import Commits, has_same_columns
 from kvql_server.statements.comparing.rows import Compared, DiffRows
 from kvql_server.statements.comparing.uncommitted import Uncommitted
 from kvql_server.statements.lists import keys_of
+from kvql_server.statements.read.history_columns import OF_DIFF
 from kvql_server.statements.timeline.sight import Sight
 from kvql_server.transaction import Transaction
-
-COLUMNS: Final = tuple(
-    [ResultColumn(name, None if name.endswith("_value") else Type.TEXT) for name in differences.COLUMNS]
-)
 
 
 class _Found(NamedTuple):
@@ -46,7 +42,7 @@ class _Found(NamedTuple):
 
 
 async def show(transaction: Transaction, call: Call) -> Result:
-    return (await open_report(transaction, call, call.request.show_diff)).result(COLUMNS)
+    return (await open_report(transaction, call, call.request.show_diff)).result(OF_DIFF)
 
 
 async def open_report(transaction: Transaction, call: Call, command: pb.ShowDiffCommand) -> Report:

@@ -1,4 +1,4 @@
-"""The columns of SHOW HISTORY."""
+"""The columns of SHOW HISTORY and SHOW DIFF."""
 
 from __future__ import annotations
 
@@ -7,13 +7,16 @@ from typing import Final
 from kvql import ast
 from kvql.node import found
 from kvql.result import ResultColumn
-from kvql.values import Type
+from kvql.values import Type, differences
 from kvql_server.catalog.records import Field
 
 COLUMNS: Final = (
     ResultColumn("revision", Type.INTEGER), ResultColumn("time", Type.TIMESTAMP), ResultColumn("user", Type.TEXT),
     ResultColumn("changes", Type.JSON), ResultColumn("comment", Type.TEXT), ResultColumn("statements", Type.TEXT),
 )  # fmt: skip
+OF_DIFF: Final = tuple(
+    [ResultColumn(name, None if name.endswith("_value") else Type.TEXT) for name in differences.COLUMNS]
+)
 ORIGIN: Final = ("application", "session", "system_user")
 TOTALS: Final = ("inserted", "updated", "deleted", "expired")
 FIELDS: Final = (

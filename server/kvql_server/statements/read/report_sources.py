@@ -18,9 +18,7 @@ from kvql_server.request.reports import ReportSource
 from kvql_server.sql.context import sql_context
 from kvql_server.sql.costing import steps_of, total_steps
 from kvql_server.sql.planning.opening import Query, queries_of
-from kvql_server.statements.comparing import statement as comparing
 from kvql_server.statements.read import history_columns
-from kvql_server.statements.timeline import statement as timeline
 from kvql_server.transaction import Transaction
 
 
@@ -43,7 +41,7 @@ def _described(source: pb.Source, base: int) -> ReportSource:
     if source.HasField("show_diff") == source.HasField("show_history"):
         raise errors.error(errors.INVALID, "a report must be either SHOW DIFF or SHOW HISTORY")
     if source.HasField("show_diff"):
-        return ReportSource("SHOW DIFF", comparing.COLUMNS, base)
+        return ReportSource("SHOW DIFF", history_columns.OF_DIFF, base)
     return ReportSource("SHOW HISTORY", history_columns.columns(verbose=source.show_history.verbose), base)
 
 
@@ -53,19 +51,28 @@ def _expressions(source: pb.Source) -> Iterator[pb.Expression]:
     yield from (source.show_diff.where, source.show_history.where)
 
 
+def _reads_own_writes(source: pb.Source) -> bool:
+    diff = source.show_diff
+    has_two_moments = diff.old_state.HasField("as_of") and diff.new_state.HasField("as_of")
+    return diff.transaction or (diff.HasField("old_state") and not has_two_moments)
+
+
 async def open_all(transaction: Transaction, call: Call, queries: dict[int, Query], closing: ExitStack) -> None:
     """Open the reports that aren't open yet. ``closing`` releases them."""
+    context = sql_context(call)
+    assert context.open_report is not None
     for query in queries.values():
         for at, unopened in query.reports.items():
             if unopened.report is not None:
                 continue
             await call.work.turn()
             source = query.sources[at]
+            if context.written is not None and _reads_own_writes(source):
+                # the parts of a statement must not see each other's writes
+                message = "SHOW DIFF of the current state cannot be combined with a write in WITH"
+                raise errors.error(errors.NOT_SUPPORTED, message, hint="run the write as a separate statement")
             try:
-                if source.HasField("show_diff"):
-                    unopened.report = await comparing.open_report(transaction, call, source.show_diff)
-                else:
-                    unopened.report = await timeline.open_report(transaction, call, source.show_history)
+                unopened.report = await context.open_report(transaction, call, source)
             except Error as e:
                 raise unopened.placed(e) from None
             closing.callback(unopened.report.release)

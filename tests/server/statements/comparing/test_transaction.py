@@ -19,10 +19,16 @@ SCHEMA = """
     CREATE TABLE note (id int PRIMARY KEY, child int REFERENCES child ON DELETE SET NULL);
     CREATE NAMESPACE pairs; USE pairs
 """
+ROWS = """
+    INSERT INTO parent (id) SELECT n FROM generate_series(0, 9) n ON CONFLICT DO NOTHING;
+    INSERT INTO child SELECT id, id FROM parent ON CONFLICT DO NOTHING;
+    INSERT INTO note SELECT id, id FROM child ON CONFLICT DO NOTHING;
+    UPSERT k1 1, k2 2, k3 3, k4 4, k5 5; PUSH list0 1, 2, 3
+"""
 MEMBERS = "INSERT INTO MEMBERS OF pairs (key, key.type, member, score, value) VALUES"
 STATEMENTS = [
     """INSERT INTO parent (id, doc) VALUES ({a}, {{"tags": [{b}, {a}]}}) ON CONFLICT DO NOTHING""",
-    "INSERT INTO parent (id) SELECT n FROM generate_series(0, 9) n ON CONFLICT DO NOTHING",
+    "DELETE FROM parent WHERE id % 3 = {t}",
     "INSERT INTO child SELECT id + 10 * {a}, id FROM parent ON CONFLICT DO NOTHING",
     "INSERT INTO note SELECT id, id FROM child WHERE id % 3 = {t} ON CONFLICT DO NOTHING",
     """UPDATE parent SET doc = {{"tags": [{a}], "b": {b}}} WHERE id >= {b}""",
@@ -123,6 +129,8 @@ def test_the_diff_before_the_commit_equals_the_diff_after_it(engine, server_of, 
     with opened as con:
         con.executescript(SCHEMA)
         for _ in range(enough(60 if engine == "memory" else 20, soak=600)):
+            if chance.random() < 0.5:  # random statements alone would soon leave the tables empty
+                con.executescript(ROWS)
             con.execute(chance.choice(["BEGIN", "BEGIN ISOLATION LEVEL READ COMMITTED"]))
             for _ in range(chance.randrange(1, 14)):
                 attempt(con, chance, STATEMENTS)

@@ -45,7 +45,7 @@ def test_expiry_times(con):
         ("ALTER TABLE t ALTER n SET NOT NULL", [("ALTER", "t", "column n", "n int", "n int NOT NULL")]),
         ("ALTER TABLE t RENAME n TO m", [("ALTER", "t", "column m", "n int", "m int")]),
         ("ALTER TABLE t RENAME TO u", [("ALTER", "u", "table", "t", "u")]),
-        ("ALTER TABLE t DROP n", [("DROP", "t", "column n", "n int", None)]),
+        ("ALTER TABLE t ADD m text DEFAULT 'x'", [("CREATE", "t", "column m", None, "m text DEFAULT ('x')")]),
         ("ALTER TABLE t ADD CONSTRAINT c CHECK (n > 0)", [("CREATE", "t", "constraint c", None, "CHECK (n > 0)")]),
         ("CREATE UNIQUE INDEX i ON t (n)", [("CREATE", "t", "index i", None, "UNIQUE (n)")]),
         ("ALTER NAMESPACE t SET (max_keys = 5)", [("CREATE", "t", "option max_keys", None, "5")]),
@@ -61,6 +61,15 @@ def test_definitions(con, statement, rows):
     con.execute("CREATE TABLE t (n int)")
     assert of_commit(con, statement) == ([(*row[:2], None, *row[2:]) for row in rows], [])
     assert shown(con, f"SHOW DIFF REVISION {con.last_revision}") == ([], ["changes to definitions are not shown"])
+
+
+def test_a_table_without_history_does_not_hide_a_new_view(con):
+    con.execute("CREATE NAMESPACE brief WITH (history = '0s')")
+    con.execute("INSERT INTO brief VALUES ('a', 1)")
+    con.execute("CREATE VIEW v AS SELECT 1 AS a")
+    con.execute("INSERT INTO brief VALUES ('b', 1)")
+    with pytest.warns(kvql.ResultWarning, match="not compared"):
+        assert shown(con, "SHOW DIFF VERBOSE REVISION 3")[0][0] == ("CREATE", "v", None, "view", None, "v")
 
 
 def test_the_definitions_of_two_states(con):

@@ -29,7 +29,7 @@ def con(monkeypatch):
         ("SELECT path, count(*) FROM (SHOW DIFF REVISION 3) AS d GROUP BY path ORDER BY 1", [("n", 2), ("name", 2)]),
         (f"SELECT id, old_value FROM p JOIN {MISTAKE} d ON d.key = p.key AND path = 'n'", [(1, 1), (2, 2)]),
         (f"SELECT (SELECT count(*) FROM {MISTAKE} d WHERE d.key >= p.key) FROM p", [(4,), (2,)]),
-        (f"SELECT n FROM p, LATERAL (SELECT 1 FROM {MISTAKE} d WHERE d.old_value = p.id::text LIMIT 1) l", []),
+        (f"SELECT l.* FROM p, LATERAL (SELECT new_value FROM {MISTAKE} WHERE key = p.key LIMIT 1) l", [(11,), (12,)]),
         ("SELECT new_value.name FROM (SHOW DIFF REVISION 2)", [("a",), ("b",)]),
         ("SELECT a FROM (SHOW DIFF FROM p AS OF REVISION 2 LIKE '%1' LIMIT 1) AS d (a)", [("UPDATE",)]),
         ("WITH h AS (SHOW HISTORY) SELECT count(*) FROM h, h AS other", [(9,)]),
@@ -59,6 +59,10 @@ def test_writes_read_a_report_as_it_was_before_them(con):
     own = "SELECT change, path FROM (SHOW DIFF TRANSACTION)"
     assert con.execute(f"INSERT INTO log {own} UNION ALL {own}").rowcount == 8
     assert con.execute(f"DELETE FROM p USING {MISTAKE} AS d WHERE d.key = p.key").rowcount == 2
+    deleting = "WITH gone AS (DELETE FROM log) SELECT count(*) FROM"
+    assert con.execute(f"{deleting} {MISTAKE}").fetchall() == [(4,)]
+    with pytest.raises(kvql.NotSupportedError, match="a write in WITH"):
+        con.execute(f"{deleting} (SHOW DIFF TRANSACTION)")
 
 
 def test_notices_of_a_report_reach_the_client(con):
@@ -99,8 +103,8 @@ def test_a_view_cannot_read_a_report(con, kind):
 
 
 @pytest.mark.long
-def test_ports_privileges_and_memory():
-    with started("--query-bytes-max", "1048576") as server, server.connect("main") as admin:
+def test_ports_and_privileges():
+    with started() as server, server.connect("main") as admin:
         admin.executescript(f"{SETUP}; PUT a 1; GRANT READ ON NAMESPACE main TO user")
         with server.connect("main", user="user") as user:
             query = "SELECT DISTINCT namespace FROM (SHOW DIFF VERBOSE REVISION WHERE TRUE)"
@@ -111,7 +115,8 @@ def test_ports_privileges_and_memory():
         assert not admin.execute("CHECK ACCESS AS user SELECT * FROM (SHOW HISTORY OF p)").fetchone()[0]
         with connect(server) as port:
             cursor = port.execute(
-                """SELECT revision, time, changes, d.path, d.old_value FROM (SHOW HISTORY OF p WHERE id = %s LIMIT %s) h,
+                """SELECT revision, time, changes, d.path, d.old_value
+                FROM (SHOW HISTORY OF p WHERE id = %s LIMIT %s) h,
                 (SHOW DIFF REVISION %s TO %s WHERE comment = %s AND time < now() + %s) d WHERE d.path = %s""",
                 ["1", "1", "1", str(admin.last_revision), "mistake", "1 hour", "name"],
             )
@@ -121,7 +126,12 @@ def test_ports_privileges_and_memory():
             assert len(port.execute(query, ["mistake", "2"]).fetchall()) == 4
             query = "SELECT count(*) FROM (SHOW DIFF FROM p AS OF REVISION %s LIKE %s)"
             assert port.execute(query, [admin.last_revision, "%"]).fetchall() == [(0,)]
-        # the rows stream through a query, but the changes of interleaved commits are collected first
+
+
+@pytest.mark.long
+def test_rows_stream_but_interleaved_changes_are_collected_first():
+    with kvql.connect(":memory:", autocommit=True, limits={"query_bytes_max": "1MB"}) as admin:
+        admin.executescript(SETUP)
         admin.execute("INSERT INTO p SELECT n, n, repeat('x', 200) FROM generate_series(3, 8000) n COMMENT 'load'")
         loaded = "SELECT count(*) FROM (SHOW DIFF REVISION WHERE comment = 'load')"
         assert admin.execute(loaded).fetchall() == [(7998,)]
