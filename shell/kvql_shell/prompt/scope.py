@@ -14,6 +14,7 @@ from typing import Final, NamedTuple
 
 from kvql.language.full_names import full_name
 from kvql.language.names import MEMBER, SCORE, VALUE, exact
+from kvql.values import differences
 
 _TOKEN: Final = re.compile(r"""--[^\n]*|/\*.*?(?:\*/|\Z)|(?P<word>'(?:[^']|'')*'?|"(?:[^"]|"")+"|\w+|\S)""", re.DOTALL)
 _BEFORE_SOURCE: Final = frozenset({"FROM", "JOIN", "USING", "UPDATE", "INTO", "WATCH", "EXPORT", "SUMMARIZE"})
@@ -25,6 +26,7 @@ _AFTER_SOURCES: Final = _SETS | {
 _NOT_NAMES: Final = _BEFORE_SOURCE | _AFTER_SOURCES | {
     "AS", "CROSS", "FULL", "INNER", "LEFT", "NATURAL", "OF", "ON", "RIGHT", "TABLESAMPLE", "WITH",
 }  # fmt: skip
+_OF_HISTORY: Final = ("revision", "time", "user", "changes", "comment", "statements")
 _DEPTH_MAX: Final = 100
 
 
@@ -174,7 +176,14 @@ def _columns(words: list[_Word]) -> tuple[str, ...]:
 
 
 def _selected(query: list[_Word]) -> tuple[str, ...]:
-    """Return the names of the columns of a query."""
+    """Return the names of the columns of a query, or of SHOW DIFF or SHOW HISTORY in its place."""
+    match [word.upper for word in query[:3]]:
+        case ["SHOW", "DIFF", *_]:
+            return differences.COLUMNS
+        case ["SHOW", "HISTORY", "VERBOSE"]:
+            return (*_OF_HISTORY, "application", "session", "system_user")
+        case ["SHOW", "HISTORY", *_]:
+            return _OF_HISTORY
     start = next((index + 1 for index, word in enumerate(query) if word.upper == "SELECT"), len(query))
     ends = (index for index in range(start, len(query)) if query[index].upper in {"FROM", *_AFTER_SOURCES})
     return _columns(query[start : next(ends, len(query))])

@@ -185,7 +185,7 @@ def _compiled(
     if isinstance(plain, ast.Watch | ast.Restore | ast.PurgeRows) and plain.namespace is not None and count:
         inner, plain = None, ast.Delete(plain.namespace, plain.where, members=getattr(plain, "members", False))
     if found(plain, ast.Report):
-        plain = replaced(plain, ast.Select, _with_bare_report)
+        plain = replaced(plain, ast.Select, _with_bare_reports)
     if isinstance(plain, ast.RestoreRevision | ast.ShowDiff) and plain.where is not None and count:
         plain = ast.ShowHistory(where=plain.where)
     if isinstance(plain, ast.ShowHistory) and count:
@@ -199,16 +199,19 @@ def _compiled(
     return inner, pb.Request() if plain is None else compiler.compile_statement(plain, marks)
 
 
-def _with_bare_report(query: ast.Select) -> ast.Select:
-    """Reduce a report after FROM to its columns, and move its condition to where the planning types the parameters."""
+def _with_bare_reports(query: ast.Select) -> ast.Select:
+    """Reduce each report in a query to its columns, and move its condition to where planning types the parameters."""
+    made: ast.Select
     if not isinstance(query.source, ast.Report):
-        return query
+        fields = {name: replaced(getattr(query, name), ast.Select, _with_bare_reports) for name in query._fields}
+        made = changed(query, **fields)
+        return made
     report = query.source.statement
     where = None
     if found(report.where, ast.Param):
         listing = report if isinstance(report, ast.ShowHistory) else ast.ShowHistory(where=report.where)
         where = ast.Exists(history_columns.as_select(listing, ()))
-    made: ast.Select = changed(query, source=ast.Report(type(report)(verbose=report.verbose)), where=where)
+    made = changed(query, source=ast.Report(type(report)(verbose=report.verbose)), where=where)
     return made
 
 

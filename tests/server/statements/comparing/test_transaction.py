@@ -98,7 +98,7 @@ def attempt(con, chance, statements):
     numbers = {"a": chance.randrange(10), "b": chance.randrange(10), "t": chance.randrange(3), "u": chance.randrange(3)}
     con.execute("SAVEPOINT attempt")
     try:
-        con.execute(chance.choice(statements).format(**numbers)).fetchall()
+        con.execute(chance.choice(statements).format(**numbers))
     except kvql.Error:
         con.execute("ROLLBACK TO attempt")
 

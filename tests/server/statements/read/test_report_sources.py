@@ -63,6 +63,7 @@ def test_writes_read_a_report_as_it_was_before_them(con):
     assert con.execute(f"{deleting} {MISTAKE}").fetchall() == [(4,)]
     with pytest.raises(kvql.NotSupportedError, match="a write in WITH"):
         con.execute(f"{deleting} (SHOW DIFF TRANSACTION)")
+    con.execute("ROLLBACK")
 
 
 def test_notices_of_a_report_reach_the_client(con):
