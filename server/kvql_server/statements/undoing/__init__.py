@@ -3,21 +3,26 @@
 An undo is a three-way merge of the store *before* the first commit, *after* the last one, and *now*. A value that the
 commits changed goes back if it is still as they left it. The result of the merge is the *target*.
 
-With a WHERE, ``selection`` chooses the commits and divides them into parts. ``statement`` undoes the parts from the
-newest one on, in one transaction. ``part`` runs these phases for each:
+The code has four subpackages, and one module that they share:
 
-1. ``commits``, ``lost`` and ``catalogs`` find what the commits changed, and ``rights`` checks the user's rights.
-2. ``definitions`` merges the catalog, with ``tables`` and ``sequences``. ``installing`` writes the result.
-3. ``rows`` reads and writes the pairs. ``pairs`` merges each, with ``values``; ``paths`` has the rules for a part.
-   ``trails``, ``later``, ``effects`` and ``epochs`` supply what other commits have done to it, and ``verdicts``
-   judges the result by that. ``members`` sends the members of collections the same way.
-4. ``dependencies`` checks the restored rows against other rows, with ``identities``. ``validating`` checks the restored
-   definitions.
-5. ``leftovers`` counts the rows that stay wrong without a conflict.
+    driver        chooses the commits, checks privileges, runs the phases below, and writes the report
+    catalog       merges the definitions of tables, views, sequences, schemas and enums
+    values        merges pairs and the members of collections, field by field
+    side_effects  looks at the rows that the commits did not write: foreign keys, copies, and later readers
+    findings      defines everything that the report can say about a field, and ranks it
 
-``schemas`` surrounds the last three, for schemas and enums.
+Start reading at ``driver.statement``. With a WHERE, ``driver.selection`` chooses the commits and divides them into
+parts, which are undone newest first in one transaction. ``driver.part`` runs these phases for each part:
 
-Each phase adds its conflicts to the ``report``, from which ``advice`` writes the error. If something must be skipped
-that was merged already, it is *withdrawn*: the writes are taken back, and the phases begin again without it.
-``together`` and ``moves`` withdraw what is safe only together with it.
+1. ``driver.commits`` finds what the commits changed, and ``driver.rights`` checks the user's privileges.
+2. ``catalog.definitions`` merges the catalog, and ``catalog.installing`` writes the result.
+3. ``values.rows`` reads and writes the pairs. ``values.pairs`` decides about each pair, and ``values.paths`` about each
+   field. They ask ``values.later`` what other commits have done since, and ``values.review`` judges their result.
+4. ``side_effects.dependencies`` checks the restored rows against other rows, and ``catalog.validating`` checks the
+   restored definitions.
+5. ``side_effects.leftovers`` counts the rows that stay wrong without a conflict.
+
+Each phase adds its conflicts and findings to ``driver.report``, from which ``driver.advice`` writes the error. If
+something must be skipped that was merged already, it is *withdrawn*: the writes are rolled back, and the phases start
+again without it. ``side_effects.together`` and ``side_effects.moves`` withdraw whatever is safe only together with it.
 """

@@ -111,7 +111,7 @@ def test_a_skipped_row_takes_its_children_with_it(store: Store) -> None:
     undo = store.happen(TRUNCATE)
     store(STRANGER)
     result = store.first.result(undo + SKIP)
-    assert result.notices[-1].message.startswith("7 conflicts skipped")
+    assert result.notices[0].message.startswith("not undone: 7 conflicts skipped")
     assert store("SELECT id, email FROM customers") == [(1, "stranger@x"), (2, "b@x"), (3, "c@x")]
     assert store("SELECT customer FROM orders UNION SELECT customer FROM tickets") == [(2,)]
     assert store("SELECT item FROM lines") == [("urn",)]

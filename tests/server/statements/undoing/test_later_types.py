@@ -49,5 +49,5 @@ def test_an_untouched_row_is_not_called_changed(store: Store, accident: str, cla
     undo = store.happen(accident)
     store("UPDATE orders SET total = 400 WHERE id = 1")
     reasons = {int(row[1]): row[-1] for row in store(f"DRY RUN {undo} ON CONFLICT {clause}") if row[2]}
-    assert reasons[1] == "column total was changed later"
-    assert reasons[2] == reasons[3] == "its column stays converted by USING"
+    assert "total was changed later" in reasons[1]
+    assert reasons[2] == reasons[3] and reasons[2].endswith("stays converted by USING")

@@ -30,7 +30,7 @@ def test_an_error_counts_by_column_and_its_hint_runs(store: Store) -> None:
     later = f"revisions {store.revision - 1}, {store.revision}"
     assert f"3 conflicts with {later} (3 in orders.note, 1 in orders.state): orders (id)=(1): " in error.message
     assert [row[0] for row in store(f"DRY RUN {error.hint}") if row[5]] == ["UPDATE", "UPDATE", "SKIP"]
-    assert store.first.result(error.hint).notices[0].message.startswith("later changes kept in 3 rows")
+    assert store.first.result(error.hint).notices[0].message.startswith("not undone: later changes kept in 3 rows")
     assert store("SELECT state, note FROM orders") == [("new", "2"), ("paid", "2"), ("sent", "3")]
 
 
@@ -97,7 +97,9 @@ def test_a_row_of_old_and_later_cells_must_satisfy_the_constraints(rule: str, ac
     with closing(Store(script=script)) as store:
         undo = store.happen(f"UPDATE t SET {accident} WHERE id = 1")
         rows = store(f"UPDATE t SET {later} WHERE id = 1; SELECT * FROM t")
-        assert [one.message[:18] for one in store.first.result(undo + KEEP).notices] == ["1 conflict skipped"]
+        assert [one.message[:30] for one in store.first.result(undo + KEEP).notices] == [
+            "not undone: 1 conflict skipped"
+        ]
         assert store("SELECT * FROM t") == rows
 
 

@@ -88,7 +88,7 @@ def test_a_notice_counts_what_stays_wrong(store: Store, commits: list[str], noti
 
 def test_a_notice_names_the_table_that_keeps_its_definition(store: Store) -> None:
     undo = store.release(["!" + IN_CENTS, "INSERT INTO t VALUES (4, 'jar', 4000)"])
-    assert "the definition of table t is not undone" in said(store, undo + " ON CONFLICT KEEP LATER")
+    assert "not undone: the definition of table t" in said(store, undo + " ON CONFLICT KEEP LATER")
 
 
 def test_both_keys_of_a_moved_row_are_named_by_their_primary_key(store: Store) -> None:

@@ -42,7 +42,7 @@ def test_do_nothing_undoes_the_other_tables(store, loss):
     store(loss)
     assert blocked(store, f"RESTORE REVISION {commit}")
     store(f"RESTORE REVISION {commit} ON CONFLICT DO NOTHING")
-    assert len(store.notices) == 1 and store.notices[0].startswith("skipped the changes of one table")
+    assert len(store.notices) == 1 and store.notices[0].startswith("not undone: skipped the changes of one table")
     assert store("SELECT id FROM kept") == [(10,)]
 
 
@@ -61,7 +61,7 @@ def test_rows_that_may_have_been_moved_out_stay(store, move, loss):
     store(loss)
     assert blocked(store, undo)
     store(f"{undo} ON CONFLICT DO NOTHING")
-    assert "kept 2 inserted rows, which may have been moved out of a skipped table" in store.notices
+    assert "not undone: kept 2 inserted rows, which may have been moved out of a skipped table" in store.notices
     assert store("SELECT * FROM kept") == [(1, 0), (2, 0), (10, 1)]
 
 

@@ -24,6 +24,8 @@ PAGE = (Path(__file__).parents[4] / "docs/reference/undo.md").read_text(encoding
 TABLE = re.findall(r"^\|.*", PAGE[PAGE.index("| The value was later") :], re.M)
 HEAD, _, *ROWS = [[cell.strip(" `") for cell in line.split("|")[1:-1]] for line in TABLE]
 
+MARKS = {"may still be wrong": " !", "in the meantime: 1 pair": " ?"}
+
 
 @pytest.fixture
 def bank() -> Iterator[Store]:
@@ -34,7 +36,7 @@ def bank() -> Iterator[Store]:
 def said(store: Store, undo: str) -> list[str]:
     """Return the notices about pairs."""
     messages = [one.message for one in store.first.result(undo).notices]
-    return [one for one in messages if not re.match(r"this undoes|\d+ later commit", one)]
+    return [one for one in messages if not re.match(r"this undoes|computed from the mistake: \d+ later commit", one)]
 
 
 @pytest.mark.parametrize("row", ROWS, ids=lambda row: row[0])
@@ -50,7 +52,7 @@ def test_the_table_of_the_reference(row: list[str]) -> None:
                 continue
             notices = said(store, f"BEGIN; {undo} {clause}")
             found = store(f"SELECT concat_ws(', ', {shown}) FROM main") or [("gone",)]
-            mark = " !" if any("may still be wrong" in one for one in notices) else ""
+            mark = "".join([sign for words, sign in MARKS.items() if any(words in one for one in notices)])
             assert found[0][0] + mark == result, title
             store("ROLLBACK")
 
@@ -73,11 +75,12 @@ def test_each_row_is_decided_and_only_the_doubtful_ones_are_named(bank: Store) -
         one for one in bank.first.result(f"DRY RUN {undo} COUNTERS (a.bal)").notices if isinstance(one, WarningNotice)
     ]
     assert warning.message.endswith("in 1 row: a (id)=(2)")
-    exact, doubtful, kept = said(bank, bank.first.refusal(undo).hint)
+    left, kept, refunded, exact = said(bank, bank.first.refusal(undo).hint)
     assert bank("SELECT bal FROM a") == [(105,), (100,), (140,), (130,), (100,)]
     assert exact == "merged exactly with later writes: 1 row"
-    assert kept == "later changes kept in 1 row (1 in a.bal): a (id)=(2): column bal was changed later"
-    assert re.findall(r"\d", doubtful) == ["2", "3", "4"]
+    assert kept == "not undone: later changes kept in 1 row (1 in a.bal): a (id)=(2): bal was changed later"
+    assert left.startswith("not undone: 1 row may still be wrong: a (id)=(3): bal")
+    assert refunded.startswith("computed from the mistake: 1 row may still be wrong: a (id)=(4): bal")
 
 
 @pytest.mark.long
@@ -120,23 +123,28 @@ def test_merge_gives_the_result_of_the_twin(commits: list[str], tmp_path: Path) 
         with closing(Store(folder, BANK)) as store:
             notices = said(store, store.release(commits) + MERGE)
             assert store.state() == right, notices
-            assert not any("may still be wrong" in one for one in notices), notices
+            assert not any(re.search("may still be wrong|saved again", one) for one in notices), notices
 
 
 @pytest.mark.parametrize(
     ("accident", "later", "bal", "notice"),
     [
-        ("bal = 0", "bal = bal * 2", 100, "bal is undone, although written later"),
-        ("bal = NULL", "bal = bal + 5", 100, "bal is undone, although written later"),
+        ("bal = 0", "bal = bal * 2", 100, "bal was recomputed later from the wrong value"),
+        ("bal = NULL", "bal = bal + 5", 100, "bal was recomputed later from the wrong value"),
         ("bal = 3", "bal = greatest(bal - 5, 0)", 0, "bal has a later change that may depend"),
-        ("bal = 0", "name = bal::text", 100, "bal was read by a later write"),
-        ("bal = 0", "bal = 0, name = 'saved', prefs = NULL, tags = NULL", 100, "although written later"),
+        ("bal = 0", "name = bal::text", 100, "bal was read by a later write to name"),
+        ("bal = 0", "bal = 0, name = 'saved', prefs = NULL, tags = NULL", 100, "bal was saved again"),
         ("prefs.q = 0", "name = prefs ->> 'q'", 100, "prefs.q was read by a later write"),
         ("bal = 70", "bal = 75", 75, "later changes kept in 1 row"),
         ("tags = '{1,2}'", "tags = '{1,2,3}'", 100, "later changes kept in 1 row"),
-        ("prefs = NULL", "prefs = jsonb_set(prefs, '{z}', '1')", 100, "prefs is undone, although"),
-        ("prefs = '{}'", "prefs = jsonb_set(prefs, '{p,x}', '7')", 100, "prefs.p is undone, although"),
-        ("prefs = '{}'", "prefs = prefs - 'p'", 100, "prefs.p is undone, although"),
+        (
+            "prefs = NULL",
+            "prefs = jsonb_set(prefs, '{z}', '1')",
+            100,
+            "prefs has lost a later write to one of its parts",
+        ),
+        ("prefs = '{}'", "prefs = jsonb_set(prefs, '{p,x}', '7')", 100, "prefs.p has lost a later write"),
+        ("prefs = '{}'", "prefs = prefs - 'p'", 100, "prefs.p was saved again"),
         ("prefs.p = {}", "prefs.p.x = prefs.p.x + 1", 100, "prefs.p.x has lost a later addition"),
         ("bal = 70", "id = 9", 100, "it has moved to a (id)=(9)"),
         ("bal = 900", "bal = bal - 500", 400, "violates check constraint"),
@@ -162,14 +170,15 @@ def test_a_row_that_cannot_be_merged_is_named(bank: Store, accident: str, later:
 def test_a_write_that_queries_its_own_table_is_doubted(bank: Store, later: str) -> None:
     undo = bank.happen("UPDATE a SET bal = 70")
     bank(later)
-    assert said(bank, undo + MERGE) == ["1 row may still be wrong: a (id)=(1): bal was read by a later write"]
+    [message] = said(bank, undo + MERGE)
+    assert re.search(r"1 row may still be wrong: a \(id\)=\(1\): bal .*was read by a later write", message)
 
 
 def test_a_conflict_names_its_path(bank: Store) -> None:
     undo = bank.happen("UPDATE a SET prefs.p.x = 2, prefs.p.y = 2 WHERE id = 1")
     bank("UPDATE a SET prefs.p.x = 9; UPDATE a SET name = 'new'")
     assert f"revision {bank.revision - 1} (1 in a.prefs.p.x)" in bank.first.refusal(undo).message
-    assert bank(f"DRY RUN {undo}{MERGE}")[0][5] == "column prefs.p.x was changed later"
+    assert bank(f"DRY RUN {undo}{MERGE}")[0][5] == "not undone: prefs.p.x was changed later"
     assert bank(f"{undo}{MERGE}; SELECT prefs::text FROM a LIMIT 1") == [('{"p": {"x": 9, "y": 1.50}}',)]
 
 

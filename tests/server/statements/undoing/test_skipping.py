@@ -202,4 +202,4 @@ def test_old_values_stay_out_of_a_type_that_cannot_go_back(store: Store) -> None
 def test_rows_that_were_written_later_are_counted(store: Store) -> None:
     undo = store.happen("UPDATE orders SET state = 'cancelled'")
     store("UPDATE orders SET state = 'cancelled' WHERE id = 2; ALTER TABLE orders ADD vat int DEFAULT 7")
-    assert said(store, undo).startswith("1 row may still be wrong: orders (id)=(2): state is undone")
+    assert said(store, undo).startswith("undone, but saved again in the meantime: 1 row: orders (id)=(2): state")

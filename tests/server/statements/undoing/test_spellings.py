@@ -54,7 +54,7 @@ def merge(clients: Clients, bad: list[int]) -> tuple[dict[str, Any], set[str]]:
     """Return the pairs after the undo, and the keys that may still be wrong by its notice."""
     where = f"WHERE revision IN ({', '.join(map(str, bad))})" if bad[-1] - bad[0] >= len(bad) else ""
     cursor = clients.connection.execute(f"RESTORE REVISION {bad[0]} TO {bad[-1]} {where} ON CONFLICT MERGE")
-    doubts = " ".join([one.message for one in cursor.notices if "may still be wrong" in one.message])
+    doubts = " ".join([one.message for one in cursor.notices if one.sqlstate in ("01K03", "01K04")])
     return dict(clients.store.items()), set(re.findall(r"main key (\w+)", doubts))
 
 

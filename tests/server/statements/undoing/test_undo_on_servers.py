@@ -59,7 +59,7 @@ def test_accidents_and_conflicts(server_of: Callable[[str], Server], engine: str
                 with pytest.raises(kvql.Error) as raised:
                     other.execute(undo)
                 assert named in raised.value.message
-                assert named in other.execute(f"{undo} ON CONFLICT DO NOTHING").notices[-1].message
+                assert named in other.execute(f"{undo} ON CONFLICT DO NOTHING").notices[0].message
         for accident, later in ACCIDENTS[part::PARTS]:
             with closing(kvql.connect(":memory:", autocommit=True)) as twin, damaged(con, accident, later) as undo:
                 twin.executescript(f"{SHOP}; {later}")

@@ -63,13 +63,19 @@ def test_items_are_matched_by_a_field(states, merged, warning):
 @pytest.mark.parametrize(
     ("setup", "mistake", "later", "members", "code"),
     [
-        (ADMINS, "DELETE k", f"{ADMINS}; DELETE FROM MEMBERS OF main WHERE member = 'eve'", ["ann"], DOUBT),
+        (
+            ADMINS,
+            "DELETE k",
+            f"{ADMINS}; DELETE FROM MEMBERS OF main WHERE member = 'eve'",
+            ["ann"],
+            f"{LATER_KEPT} {DOUBT}",
+        ),
         ("PUSH k a, b", "DELETE k", "PUSH k c; POP k", ["a", "b"], DOUBT),
         ("PUSH k a, b", "DELETE k", "PUSH k c; DELETE k", [], LATER_KEPT),
-        ("PUSH k a, b", "DELETE k", "RESTORE REVISION 2; POP k", ["b"], DOUBT),
-        ("PUSH k a, b", "POP k", "DELETE k; RESTORE REVISION 3", ["a", "b"], None),
+        ("PUSH k a, b", "DELETE k", "RESTORE REVISION 2; POP k", ["b"], f"{LATER_KEPT} {DOUBT}"),
+        ("PUSH k a, b", "POP k", "DELETE k; RESTORE REVISION 3", ["a", "b"], ""),
         (FIELD, "EXPIRE k 1ms", 'PUT k {"b": 2}', ["1", "2"], DOUBT),
-        (SCORE, ADD.format(-30), ADD.format(5), ["105"], None),
+        (SCORE, ADD.format(-30), ADD.format(5), ["105"], ""),
         (SCORE, ADD.format(-30), ADD.format(30), ["130"], DOUBT),
         ('PUSH k {"a": 1, "b": 1}', f"{SET} a = 0", f"{SET} b = 2", ['{"a": 1, "b": 2}'], DOUBT),
         ("""PUSH k '{"a":1,"b":1}'""", f"{SET} a = 0", f"{SET} b = 2", ['{"a": 1, "b": 2}'], DOUBT),
@@ -78,7 +84,7 @@ def test_items_are_matched_by_a_field(states, merged, warning):
 def test_members_are_merged_like_pairs(empty, setup, mistake, later, members, code):
     empty(setup)
     undo = empty.happen(mistake)
-    assert codes(empty.first.result(f"{later}; {undo}{MERGE}")) == ([code] if code else [])
+    assert set(codes(empty.first.result(f"{later}; {undo}{MERGE}"))) == set(code.split())
     assert [text for (text,) in empty(MEMBERS)] == members
 
 
@@ -116,8 +122,9 @@ def test_a_notice_names_a_hundred_pairs_and_a_dry_run_all(empty):
     undo = empty.happen("UPDATE main SET value = 0")
     result = empty.first.result(f"UPDATE main SET value = value * 2; DRY RUN {undo}")
     assert codes(result) == [STILL_WRONG]
+    reason = "computed from the mistake: value was recomputed later from the wrong value"
     assert result.notices[0].message.count("main key") == 100
-    assert [row[5] for row in result.rows] == ["value is undone, although written later"] * 103
+    assert [row[5] for row in result.rows] == [reason] * 103
 
 
 def test_a_saved_document_does_not_stop_a_strict_program():

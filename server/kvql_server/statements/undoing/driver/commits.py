@@ -68,7 +68,9 @@ class Commits:
         self.began_at = transaction.time
         """The time of the first commit."""
         self.notices: list[Notice] = []
-        """They describe the changes that cannot be undone, because the history lacks them."""
+        """They describe changes that the history may lack, or that were purged."""
+        self.lost_changes: list[Notice] = []
+        """They describe the changes that stay, because a table's history no longer has them."""
         self.staying: dict[str, set[str]] = {}
         """For some storages, the keys of inserted rows that may have come out of a table without history. They may be
         the last copies, so they stay."""
@@ -149,7 +151,7 @@ class Commits:
         has_rest = defines or bool(self.written)
         if reasons and not (self._skips and has_rest):
             raise self.missing(reasons[0], _SKIP if has_rest else _LIST)
-        self.notices += [Notice(f"skipped the changes of one table: {reason}") for reason in reasons]
+        self.lost_changes += [Notice(f"skipped the changes of one table: {reason}") for reason in reasons]
         if doubtful:
             message = f"no history has {counted(len(gaps), 'revision')} of this range, as for a login"
             self.notices.append(Notice(message, f"changes of {listed(sorted({*doubtful}))} among them are not undone"))
@@ -195,7 +197,7 @@ class Commits:
                 self.staying[storage] = keys
         if count := sum(map(len, self.staying.values())):
             message = f"kept {counted(count, 'inserted row')}, which may have been moved out of a skipped table"
-            self.notices.append(Notice(message, "if the rows are no last copies, remove them with DELETE"))
+            self.lost_changes.append(Notice(message, "if the rows are no last copies, remove them with DELETE"))
 
     def check_numbers(self) -> None:
         newest = self.transaction.revision

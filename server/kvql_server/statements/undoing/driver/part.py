@@ -14,6 +14,7 @@ from kvql_server.statements.undoing.catalog.validating import Validation
 from kvql_server.statements.undoing.driver import advice, rights
 from kvql_server.statements.undoing.driver.commits import Commits
 from kvql_server.statements.undoing.driver.report import Again, Conflict, Refused, Report, Withdrawn
+from kvql_server.statements.undoing.findings import Group
 from kvql_server.statements.undoing.side_effects import leftovers, moves, together
 from kvql_server.statements.undoing.side_effects.dependencies import Dependencies
 from kvql_server.statements.undoing.values.counters import Counters
@@ -103,8 +104,9 @@ class PartUndo:
                 report.left[f"the dropped {table.title}"] += count
                 report.has_documents |= not table.record.fields
             if id in report.withdrawn and id in self._changed and id in after.live and id in now.live:
-                report.notices.append(Notice(f"the definition of {now.live[id].title} is not undone"))
+                report.add(Group.NOT_UNDONE, Notice(f"the definition of {now.live[id].title}"))
         report.hint = advice.beside(commits, report)
+        report.add(Group.NOT_UNDONE, *commits.lost_changes)
         report.notices += commits.notices
         if commits.lacks_definitions:
             message = "an earlier release kept no history of definitions: only its changes of rows are undone"
@@ -144,7 +146,7 @@ class PartUndo:
             skipped = [*lost, *await self._copies.lost()] if report.skips else []
             await self._copies.keep([*skipped, *await self._copies.removed_by_others()])
             report.settle()
-        report.notices += await leftovers.notices(commits, {undo.id: undo for undo in tables}, target.relations)
+        await leftovers.report_all(commits, report, {undo.id: undo for undo in tables}, target.relations)
         report.outdated = leftovers.outdated_views(commits, target.relations)
         await self._schemas.finish(report, names.values())
         live = commits.catalogs.now.live

@@ -1,4 +1,8 @@
-"""Collect the conflicts and the difference of an undo, and decide by ON CONFLICT what becomes of each conflict."""
+"""Collect the conflicts, findings and changes of an undo, and turn them into its notices and the rows of DRY RUN.
+
+ON CONFLICT decides here what becomes of each conflict. The result lists the worst news first, in the three groups of
+``findings.Group``. Notices that only describe what the undo did come last.
+"""
 
 from __future__ import annotations
 
@@ -7,14 +11,14 @@ from collections.abc import Hashable, Sequence
 from typing import Any, Final, NamedTuple, TypeVar
 
 from kvql.errors import DOUBT, LATER_KEPT, STILL_WRONG
-from kvql.language.names import counted, listed, short
+from kvql.language.names import counted, listed, short, sql_name, sql_table
 from kvql.result import Notice, ResultColumn, WarningNotice
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
 from kvql_server.engines.sizes import pair_bytes
 from kvql_server.request.context import Call
 from kvql_server.statements.jobs import may_run_again
-from kvql_server.statements.undoing.values.verdicts import Finding, Verdict
+from kvql_server.statements.undoing.findings import Certainty, Findings, Group, Remark, Section
 
 COLUMNS: Final = (
     ResultColumn("change", Type.TEXT), ResultColumn("key", Type.TEXT), ResultColumn("old_value"),
@@ -123,6 +127,45 @@ class Tally:
         return "; ".join(named) + (f"; and {rest:,} more" if rest else "")
 
 
+class _FlaggedPairs:
+    """The pairs that have findings in one section of the report."""
+
+    def __init__(self) -> None:
+        # evident cases are counted separately, so that a hundred mere doubts can't push them out of the notice
+        self.evident = Tally()
+        self.others = Tally()
+        self.numbers: dict[tuple[str, str], None] = {}
+        """The tables and fields that COUNTERS could repair, in the order in which they were found."""
+
+    def absorb(self, other: _FlaggedPairs) -> None:
+        self.evident.absorb(other.evident)
+        self.others.absorb(other.others)
+        self.numbers |= other.numbers
+
+    def notice(self, section: Section, noun: str) -> Notice:
+        """Return the section's notice, without the heading of its group."""
+        tally = Tally()
+        tally.absorb(self.evident)
+        tally.absorb(self.others)
+        pairs = counted(tally.count, noun)
+        if section.is_kept:
+            hint = "an application may have computed the later values from the wrong ones"
+            return Notice(
+                f"later changes kept in {pairs}{tally.by_column}: {tally}", hint + self._counters(), LATER_KEPT
+            )
+        code = STILL_WRONG if self.evident.count else DOUBT
+        columns = tally.by_column if tally.count > NAMED_MAX else ""  # otherwise the list itself names every field
+        if section.group is Group.SAVED_AGAIN:
+            hint = "these values are restored; check them only if a later write was meant to set them"
+            return Notice(f"{pairs}{columns}: {tally}", hint, code)
+        hint = "check them; HISTORY OF shows their earlier values"
+        return Notice(f"{pairs} may still be wrong{columns}: {tally}", hint + self._counters(), code)
+
+    def _counters(self) -> str:
+        names = [f"{sql_table(table)}.{sql_name(field)}" for table, field in self.numbers][:NAMED_MAX]
+        return f"; for running totals, add COUNTERS ({', '.join(names)})" if names else ""
+
+
 class Withdrawn(dict[Hashable, Conflict]):
     """The parts that earlier attempts could not undo, each with its first conflict."""
 
@@ -151,9 +194,10 @@ class Report:
         """For each table, the number of pairs that are not undone for this reason, or because it stays dropped."""
         self.skipped = Tally(_LISTED_MAX if self.skips else NAMED_MAX)
         self.overwritten = Tally()
-        self.verdicts = {Verdict.EXACT: Tally(0), Verdict.KEPT: Tally(), Verdict.DOUBTFUL: Tally()}
-        """The pairs that were written later, and were neither skipped nor overwritten."""
-        self._has_evident_doubt = False
+        self.exact = 0
+        """The number of pairs that were written later, and that are proven to be right."""
+        self._flagged = defaultdict[Section, _FlaggedPairs](_FlaggedPairs)
+        self._grouped: dict[Group, list[Notice]] = {group: [] for group in Group}
         self.added_counters: set[tuple[str, str]] = set()
         self.assigned_counters = defaultdict[tuple[str, str], Tally](Tally)
         """For each of the COUNTERS, the pairs in which a later write has set it."""
@@ -166,9 +210,10 @@ class Report:
         self.has_documents = False
         """Whether a namespace without columns takes part. Otherwise the pairs are called rows."""
         self.lists = call.request.mode == pb.MODE_DRY_RUN
-        self.rows: list[tuple[Any, ...]] = []
-        """The result of DRY RUN."""
+        self._rows: dict[Group | None, list[tuple[Any, ...]]] = {group: [] for group in (*Group, None)}
+        """The result of DRY RUN, by the worst group that each row belongs to."""
         self.notices: list[Notice] = []
+        """The notices that belong to no group, such as those that describe restored definitions."""
         self.hint = ""
         """The hint of the notice about skipped conflicts."""
         self.pairs = 0
@@ -179,7 +224,7 @@ class Report:
             self.skip(conflict)
         self.skipped.absorb(withdrawn.further)
         for conflict in withdrawn.further.first:
-            self.show("SKIP", conflict.namespace, conflict.key, None, None, conflict.reason)
+            self.show("SKIP", conflict.namespace, conflict.key, None, None, Remark.skipped(conflict.reason))
 
     # ── conflicts ─────────────────────────────────────────────────────────────────────────────────────────────
 
@@ -202,7 +247,7 @@ class Report:
     def skip(self, conflict: Conflict, now: Any = None) -> None:
         """Record a conflict. The caller must leave the part as it is."""
         self.skipped.add(conflict)
-        self.show("SKIP", conflict.namespace, conflict.key, now, now, conflict.reason)
+        self.show("SKIP", conflict.namespace, conflict.key, now, now, Remark.skipped(conflict.reason))
 
     def withdraw(self, part: Hashable, conflict: Conflict) -> None:
         """Do the same as ``skip`` for a part that this attempt has merged already."""
@@ -237,14 +282,34 @@ class Report:
 
     # ── the result ────────────────────────────────────────────────────────────────────────────────────────────
 
-    def judge(self, finding: Finding, pair: Conflict) -> None:
-        self.verdicts[finding.verdict].add(pair)
-        self._has_evident_doubt |= finding.is_evident
+    def add(self, group: Group, *notices: Notice) -> None:
+        """Add notices about whole tables or commits to a group. ``finish`` gives them the group's heading."""
+        self._grouped[group] += notices
 
-    def show(self, change: str, namespace: str, key: str | None, old: Any, new: Any, conflict: str = "") -> None:
+    def add_pair(self, pair: Conflict, found: Findings) -> None:
+        """Report a pair that was written later, once in each section for which it has findings."""
+        self.exact += not found
+        for section, own in found.sections().items():
+            flagged = self._flagged[section]
+            tally = flagged.evident if own[0].certainty is Certainty.EVIDENT else flagged.others
+            reason = "" if tally.is_full else found.reasons(section)
+            tally.add(pair._replace(reason=reason, columns=[one.column for one in own if one.column]))
+            for finding in own:
+                if finding.is_number and len(flagged.numbers) < NAMED_MAX:
+                    flagged.numbers[pair.namespace, finding.column] = None
+
+    def show(
+        self, change: str, namespace: str, key: str | None, old: Any, new: Any, remark: Remark | None = None
+    ) -> None:
+        """Add a row to the result of DRY RUN."""
         if self.lists:
-            self._work.take(pair_bytes(key or "", old) + pair_bytes("", new))
-            self.rows.append((change, key, old, new, namespace, conflict or None))
+            group, text = remark or (None, None)
+            self._work.take(pair_bytes(key or "", old) + pair_bytes("", new) + len(text or ""))
+            self._rows[group].append((change, key, old, new, namespace, text))
+
+    def rows(self) -> list[tuple[Any, ...]]:
+        """Return the result of DRY RUN: the rows of each group, and then those that need no attention."""
+        return [row for rows in self._rows.values() for row in rows]
 
     def defined(self, change: str, namespace: str, description: str) -> None:
         """Record that a definition changes. ``change`` is CREATE, ALTER or DROP."""
@@ -256,16 +321,19 @@ class Report:
         """Add the findings for an older part of the statement."""
         self.skipped.absorb(older.skipped)
         self.overwritten.absorb(older.overwritten)
-        for verdict, tally in older.verdicts.items():
-            self.verdicts[verdict].absorb(tally)
-        self._has_evident_doubt |= older._has_evident_doubt
+        self.exact += older.exact
+        for section, pairs in older._flagged.items():
+            self._flagged[section].absorb(pairs)
+        for group, notices in older._grouped.items():
+            self.add(group, *notices)
         self.added_counters |= older.added_counters
         for column, tally in older.assigned_counters.items():
             self.assigned_counters[column].absorb(tally)
         self.outdated |= older.outdated
         self.last_copies.absorb(older.last_copies)
         self.left.update(older.left)
-        self.rows += older.rows
+        for worst, rows in older._rows.items():
+            self._rows[worst] += rows
         self.notices += older.notices
         self.hint = "; ".join(filter(None, [self.hint, older.hint]))
         self.has_documents |= older.has_documents
@@ -273,42 +341,40 @@ class Report:
         self.expired += older.expired
         self.jobs.update(older.jobs)
 
-    def finish(self, of_commits: Sequence[Notice]) -> None:
-        """Add the notices about all that was not simply undone, after some about the commits."""
-        notices = self.notices
+    def finish(self, of_commits: Sequence[Notice]) -> list[Notice]:
+        """Return all notices, the worst first. ``of_commits`` describe which commits were chosen."""
         noun = "pair" if self.has_documents else "row"
-        if self.expired:
-            message = f"not restored, because the time to live has passed: {counted(self.expired, noun)}"
-            notices.append(Notice(message, "RESTORE FROM … AS OF starts the time to live again"))
-        notices += of_commits
-        notices += [may_run_again(queue, count) for queue, count in self.jobs.items() if count]
-        notices += self._of_later_writes(noun)
-        notices += self.outdated.values()
-        if (tally := self.last_copies).count:
-            message = f"removed the copies of data that later commits have deleted: {counted(tally.count, 'row')}"
-            hint = "they may be the last ones; to keep them, undo with ON CONFLICT DO NOTHING instead"
-            notices.append(Notice(f"{message}: {tally.places}", hint, DOUBT))
-        if self.left:
-            tables = listed([f"{counted(count, noun)} of {name}" for name, count in self.left.items()])
-            notices.append(Notice(f"not undone, because they belong to a skipped definition: {tables}", None, DOUBT))
+        by_group = {
+            Group.NOT_UNDONE: self._not_undone(noun),
+            Group.COMPUTED: self._computed(noun),
+            Group.SAVED_AGAIN: self._saved_again(noun),
+        }
+        grouped = [one._replace(message=group.label(one.message)) for group in Group for one in by_group[group]]
+        return [*grouped, *self._ungrouped(noun), *of_commits]
+
+    def _of_section(self, section: Section, noun: str) -> list[Notice]:
+        return [self._flagged[section].notice(section, noun)] if section in self._flagged else []
+
+    def _not_undone(self, noun: str) -> list[Notice]:
+        notices = []
         if self.skipped.count:
             message = f"{counted(self.skipped.count, 'conflict')} skipped{self.skipped.by_kind}: {self.skipped}"
             notices.append(Notice(message, self.hint or None, DOUBT))
+        if self.left:
+            tables = listed([f"{counted(count, noun)} of {name}" for name, count in self.left.items()])
+            notices.append(Notice(f"{tables}, because of a skipped definition", None, DOUBT))
+        notices += self._of_section(Section(Group.NOT_UNDONE), noun)
+        notices += self._grouped[Group.NOT_UNDONE]
+        return notices + self._of_section(Section(Group.NOT_UNDONE, is_kept=True), noun)
+
+    def _computed(self, noun: str) -> list[Notice]:
+        pairs = self._of_section(Section(Group.COMPUTED), noun)
+        return [*pairs, *self._grouped[Group.COMPUTED], *self.outdated.values()]
+
+    def _saved_again(self, noun: str) -> list[Notice]:
+        notices: list[Notice] = []
         if self.overwritten.count:
             notices.append(Notice(f"{counted(self.overwritten.count, 'conflict')} overwritten: {self.overwritten}"))
-
-    def _of_later_writes(self, noun: str) -> list[Notice]:
-        notices = []
-        if (tally := self.verdicts[Verdict.EXACT]).count:
-            notices.append(Notice(f"merged exactly with later writes: {counted(tally.count, noun)}"))
-        if (tally := self.verdicts[Verdict.DOUBTFUL]).count:
-            hint = "check them; HISTORY OF shows their earlier values"
-            code = STILL_WRONG if self._has_evident_doubt else DOUBT
-            notices.append(Notice(f"{counted(tally.count, noun)} may still be wrong: {tally}", hint, code))
-        if (tally := self.verdicts[Verdict.KEPT]).count:
-            hint = "a program may have computed them from the undone values; for such numbers, add COUNTERS"
-            message = f"later changes kept in {counted(tally.count, noun)}{tally.by_column}: {tally}"
-            notices.append(Notice(message, hint if self.merges else None, LATER_KEPT))
         for (table, name), tally in self.assigned_counters.items():
             message = f"subtracted from values of {table}.{short(name)} that were set later"
             message += f", in {counted(tally.count, noun)}: {tally.places}"
@@ -319,4 +385,19 @@ class Report:
                 notices.append(WarningNotice(message, hint))
             else:
                 notices.append(Notice(message))
+        return notices + self._of_section(Section(Group.SAVED_AGAIN), noun) + self._grouped[Group.SAVED_AGAIN]
+
+    def _ungrouped(self, noun: str) -> list[Notice]:
+        notices = []
+        if (tally := self.last_copies).count:
+            message = f"removed the copies of data that later commits have deleted: {counted(tally.count, 'row')}"
+            hint = "they may be the last ones; to keep them, undo with ON CONFLICT DO NOTHING instead"
+            notices.append(Notice(f"{message}: {tally.places}", hint, DOUBT))
+        notices += self.notices
+        if self.expired:
+            message = f"not restored, because the time to live has passed: {counted(self.expired, noun)}"
+            notices.append(Notice(message, "RESTORE FROM … AS OF starts the time to live again"))
+        notices += [may_run_again(queue, count) for queue, count in self.jobs.items() if count]
+        if self.exact:
+            notices.append(Notice(f"merged exactly with later writes: {counted(self.exact, noun)}"))
         return notices

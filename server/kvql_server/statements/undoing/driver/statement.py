@@ -19,6 +19,7 @@ from kvql_server.statements.undoing.driver.commits import Commits
 from kvql_server.statements.undoing.driver.part import PartUndo
 from kvql_server.statements.undoing.driver.report import COLUMNS, Report, Withdrawn
 from kvql_server.statements.undoing.driver.selection import Part, Selection
+from kvql_server.statements.undoing.findings import Group
 from kvql_server.statements.undoing.side_effects import readers
 from kvql_server.statements.undoing.side_effects.moves import Item
 from kvql_server.statements.undoing.values import counters
@@ -99,17 +100,18 @@ class Undo:
                 report = await self._run_parts()
                 if not self._command.HasField("where") and self.commits.last > self.commits.before + 1:
                     await self._selection.read(transaction, None)
-                report.finish(self._selection.notices())
                 if self._newest is not None:
-                    report.notices += await readers.notices(self._newest.commits)
+                    report.add(Group.COMPUTED, *await readers.notices(self._newest.commits))
+                notices = report.finish(self._selection.notices())
                 if not is_dry:
-                    return Result(row_count=report.pairs, notices=report.notices, of_tables=not report.has_documents)
+                    return Result(row_count=report.pairs, notices=notices, of_tables=not report.has_documents)
                 await self._call.check_quotas(transaction)
                 assert transaction.statement_writes is not None
                 changes = await transaction.statement_writes.count({}, self._call.work.turn)
                 if self._newest is not None:
                     await self._newest.take_back(mark, has_older=len(self._selection.parts) > 1)
-                return Result(COLUMNS, report.rows, len(report.rows), notices=report.notices, changes=changes)
+                rows = report.rows()
+                return Result(COLUMNS, rows, len(rows), notices=notices, changes=changes)
         finally:
             transaction.read_only = read_only
             transaction.statement_writes = counted

@@ -17,30 +17,37 @@ from kvql_server.engines.base import Summary
 from kvql_server.sql.history.recorded import statements_of
 from kvql_server.statements.undoing.catalog.catalogs import Id, Relation
 from kvql_server.statements.undoing.driver.commits import Commits
+from kvql_server.statements.undoing.driver.report import Report
+from kvql_server.statements.undoing.findings import Group
 from kvql_server.statements.undoing.side_effects import readers
 from kvql_server.statements.undoing.values import cells
 from kvql_server.statements.undoing.values.rows import PairUndo
 from kvql_server.statements.undoing.values.trails import Trails
 
 
-async def notices(commits: Commits, undos: Mapping[Id, PairUndo], target: Mapping[Id, Relation]) -> list[Notice]:
-    """Return the notices for one part, after its last attempt."""
-    found = []
+async def report_all(
+    commits: Commits, report: Report, undos: Mapping[Id, PairUndo], target: Mapping[Id, Relation]
+) -> None:
+    """Add the notices for one part to the report, after its last attempt."""
+
+    def add(group: Group, notice: Notice | None) -> None:
+        if notice is not None:
+            report.add(group, notice._replace(sqlstate=DOUBT))
+
     for id, table in commits.catalogs.now.live.items():
         undo = undos.get(id)
         if commits.may_read(table):
-            found.append(await _under_wrong_definition(commits, table))
+            add(Group.COMPUTED, await _under_wrong_definition(commits, table))
         is_written = undo is not None and id in commits.written and not undo.is_held
         if not (is_written or id not in target) or table.record.query or not commits.may_read(table):
             continue
         if undo is None:
-            found.append(await _deleted_from_successor(commits, table, target))
+            add(Group.NOT_UNDONE, await _deleted_from_successor(commits, table, target))
             continue
-        found.append(_replaced(commits, table, target))
-        found.append(await _missed_updates(commits, table, undo.returned))
-        found.append(await _newer_than_scaling(commits, table))
-        found.append(await _dropped_columns(commits, table))
-    return [notice._replace(sqlstate=DOUBT) for notice in found if notice is not None]
+        add(Group.COMPUTED, _replaced(commits, table, target))
+        add(Group.NOT_UNDONE, await _missed_updates(commits, table, undo.returned))
+        add(Group.COMPUTED, await _newer_than_scaling(commits, table))
+        add(Group.NOT_UNDONE, await _dropped_columns(commits, table))
 
 
 async def _staying(commits: Commits, table: Relation, after: int) -> AsyncIterator[Summary]:

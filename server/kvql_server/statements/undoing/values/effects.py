@@ -81,9 +81,13 @@ class Coverage:
             for length in range(len(path)):
                 self._inside[path[:length]].append(revision)
 
+    def inside(self, path: Path) -> Sequence[int]:
+        """Return the revisions of the writes that have named something inside a part."""
+        return self._inside.get(path, ())
+
     def of(self, path: Path, *, is_absent: bool) -> set[int]:
         """Return their revisions."""
-        found = set(self._inside.get(path, ()))
+        found = set(self.inside(path))
         for length in range(len(path) + 1):
             for revision, kind in self._at.get(path[:length], ()):
                 # ``object - name`` is recorded as a subtraction. It cannot have meant a member that is still there

@@ -14,14 +14,17 @@ from kvql_server.engines.base import Entry
 from kvql_server.model.redis_texts import bytes_of, value_of
 from kvql_server.model.sameness import is_same_value
 from kvql_server.sql.expressions.fields import json_in
+from kvql_server.statements.undoing import findings
 from kvql_server.statements.undoing.catalog.catalogs import Sides
 from kvql_server.statements.undoing.driver.commits import Commits
-from kvql_server.statements.undoing.driver.report import NAMED_MAX, Conflict, Report
-from kvql_server.statements.undoing.values import cells, paths, verdicts
-from kvql_server.statements.undoing.values.later import Later, Rules
+from kvql_server.statements.undoing.driver.report import Conflict, Report
+from kvql_server.statements.undoing.findings import Certainty, Findings
+from kvql_server.statements.undoing.values import cells, paths
+from kvql_server.statements.undoing.values.later import Later
+from kvql_server.statements.undoing.values.merge_rules import Rules
+from kvql_server.statements.undoing.values.pair_history import PairHistory
 from kvql_server.statements.undoing.values.trails import Episode, Step, Trails
 from kvql_server.statements.undoing.values.value_merge import Documents
-from kvql_server.statements.undoing.values.verdicts import Finding, Verdict
 
 
 class _Values(Documents):
@@ -70,24 +73,10 @@ class MemberMerge:
             is_deep=report.merges,
             follows_writes=commits.follows_writes,
         )
-        self._findings: list[Finding] = []
-        self._worst = verdicts.EXACT
+        self.findings = Findings()
         self.is_changed = False
         self.removes = False
         self.has_later_writes = False
-
-    def note(self, finding: Finding) -> None:
-        self._worst = self._worst.or_worse(finding)
-        if finding is not verdicts.EXACT and len(self._findings) <= NAMED_MAX and finding not in self._findings:
-            self._findings.append(finding)
-
-    @property
-    def finding(self) -> Finding:
-        """The worst verdict, with the first reasons."""
-        reasons = [one.reason for one in self._findings]
-        if len(reasons) > NAMED_MAX:
-            reasons[-1] = "…"
-        return Finding(self._worst.verdict, ", ".join(reasons))
 
     async def undo(self, place: str, changes: Sequence[Episode], now: Entry | None, steps: list[Step]) -> bool:
         """Undo the changes of one member, whose later ``steps`` stay. Return whether it has come back."""
@@ -116,7 +105,9 @@ class MemberMerge:
         key = self.collection.key
         merges = self._report.merges
         whole = values.whole
-        later = Later(self._rules._replace(values=values), key + layout.SEPARATOR + place, changes, now, steps)
+        later = Later(
+            PairHistory(self._rules._replace(values=values), key + layout.SEPARATOR + place, changes, now, steps)
+        )
         title = self.title(place, now or changes[0].before or changes[0].after)
         self.has_later_writes |= bool(steps)
         part = whole(now)
@@ -127,18 +118,19 @@ class MemberMerge:
             merge = paths.merged if merges and None not in sides else paths.as_one
             value, clashes = await merge((), sides, later)
             if clashes and is_same_value(sides.before, part):
-                later.note(verdicts.kept("") if steps else verdicts.EXACT)
+                later.findings.add(findings.changed_later(cells.VALUE) if steps else None)
             elif clashes and not merges and not self._overwrites(title, now):
                 return part
             part = value
-        finding = later.finding
-        if finding.verdict is Verdict.KEPT:
-            finding = verdicts.kept("was removed later" if part is None else "was changed later").about(title)
-        elif finding.verdict is Verdict.DOUBTFUL:
-            finding = finding.about(f"{title}:")
-        self.note(finding)
-        if finding.reason and is_same_value(part, whole(now)):
-            self._report.show("SKIP", self.collection.namespace, key, None, None, finding.reason)
+        own = Findings()
+        for finding in later.findings:
+            if finding.certainty is Certainty.KEPT and finding.column == cells.VALUE:
+                own.add(findings.member_kept(title, is_removed=part is None))
+            else:
+                own.add(findings.in_member(title, finding))
+        self.findings.add_all(own)
+        if own and is_same_value(part, whole(now)):
+            self._report.show("SKIP", self.collection.namespace, key, None, None, own.remark())
         return part
 
     def title(self, place: str, entry: Entry | None) -> str:

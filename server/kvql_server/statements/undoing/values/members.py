@@ -24,15 +24,15 @@ from kvql_server.engines.base import Entry, members_storage
 from kvql_server.model.redis_texts import bytes_of_field, field_of
 from kvql_server.model.rules import is_head
 from kvql_server.sql.history.recorded import statements_of
+from kvql_server.statements.undoing import findings
 from kvql_server.statements.undoing.catalog.catalogs import Relation
 from kvql_server.statements.undoing.driver.commits import Commits
 from kvql_server.statements.undoing.driver.report import Conflict, Report
-from kvql_server.statements.undoing.values import removals, verdicts
+from kvql_server.statements.undoing.findings import Finding, Findings
+from kvql_server.statements.undoing.values import removals
 from kvql_server.statements.undoing.values.member_merge import MemberMerge, is_same
-from kvql_server.statements.undoing.values.pairs import NEW_EXPIRY, OUTLIVED
 from kvql_server.statements.undoing.values.removals import Loss
 from kvql_server.statements.undoing.values.trails import Episode, Step, Trails
-from kvql_server.statements.undoing.values.verdicts import Finding
 from kvql_server.transaction.statement_writes import DELETED, INSERTED, UPDATED
 
 _Changed = tuple[str, list[Episode]]
@@ -93,7 +93,7 @@ class CollectionUndo:
         kinds = [_kind_of(side) for one in episodes for side in (one.before, one.after)]
         kind = _kind_of(before) if before is not None else next(filter(None, kinds), "")
         life = await self._life(key, episodes, now)
-        finding = verdicts.EXACT
+        found = Findings()
         is_merged = False
         present = now
         has_ended = episodes[-1].after is None or (life.loss is not None and not life.removed_at)
@@ -106,7 +106,7 @@ class CollectionUndo:
             self.removes = True
             present = None
             if is_same(episodes[-1].after, now) and any(not step.is_expiry for step in life.changes):
-                finding = verdicts.doubt(f"it {verdicts.OVERWRITTEN}")
+                found.add(findings.written_later())
             life = life._replace(changes=(), removed_at=0)
         is_changed = present is not now
         if kind:
@@ -114,7 +114,8 @@ class CollectionUndo:
             members = MemberMerge(self._commits, self._report, self._storage, self._later, collection)
             is_changed |= await self._merge(members, episodes, life)
             self.removes |= members.removes
-            finding = finding.or_worse(members.finding)
+            members.findings.add_all(found)
+            found = members.findings
             is_merged = members.has_later_writes
         elif before is not None and self._has_passed(before.expires_at):
             self._report.expired += 1
@@ -122,12 +123,12 @@ class CollectionUndo:
             self._transaction.put(self._name, key, before.value, before.expires_at, effect=None)
             is_changed = True
         if is_changed:
-            await self._count(key, now, finding.reason)
-        elif finding.reason and not is_merged:
+            await self._count(key, now, found)
+        elif found and not is_merged:
             summary = now and heads.summary(now.value)
-            self._report.show("SKIP", self._name, key, summary, summary, finding.reason)
-        if finding.reason or (is_merged and self._report.merges):
-            self._report.judge(finding, Conflict(self._name, finding.reason, key))
+            self._report.show("SKIP", self._name, key, summary, summary, found.remark())
+        if found or (is_merged and self._report.merges):
+            self._report.add_pair(Conflict(self._name, "", key), found)
         return not (self._report.merges and life.removed_at and before is not None)
 
     async def _life(self, key: str, episodes: Sequence[Episode], now: Entry | None) -> _Life:
@@ -164,7 +165,7 @@ class CollectionUndo:
     def _has_passed(self, time: int | None) -> bool:
         return time is not None and time <= self._transaction.time
 
-    async def _count(self, key: str, old: Entry | None, reason: str) -> None:
+    async def _count(self, key: str, old: Entry | None, found: Findings) -> None:
         new = await self._transaction.get(self._name, key)
         if old is None:
             change, effect = "INSERT", INSERTED
@@ -176,7 +177,7 @@ class CollectionUndo:
             self._transaction.statement_writes.add(self._name, key, effect)
         self._report.pairs += 1
         self._report.show(
-            change, self._name, key, old and heads.summary(old.value), new and heads.summary(new.value), reason
+            change, self._name, key, old and heads.summary(old.value), new and heads.summary(new.value), found.remark()
         )
 
     # ── one collection ────────────────────────────────────────────────────────────────────────────────────────
@@ -189,13 +190,13 @@ class CollectionUndo:
         if self._has_passed(expires_at):
             self._report.expired += 1
             if any(not step.is_expiry for step in life.changes):
-                members.note(verdicts.doubt(OUTLIVED))
+                members.findings.add(findings.OUTLIVED)
             if existed:
                 self._transaction.delete(self._name, collection.key, effect=None)
             return existed
         self._report.expired += any(map(self._has_expired, episodes))
         if self._report.merges and life.removed_at > episodes[-1].until:
-            members.note(verdicts.kept("it was removed later"))
+            members.findings.add(findings.REMOVED_LATER)
             return False
         is_changed = existed and expires_at != collection.expires_at
         loss = life.loss
@@ -203,7 +204,7 @@ class CollectionUndo:
             await self._revive(members, loss, life)
         shifts = await self._merge_members(members, episodes, life)
         await self._judge_head(members, life, shifts=shifts or loss is not None)
-        members.note(_of_expiry(episodes, life, expires_at))
+        members.findings.add(_of_expiry(episodes, life, expires_at))
         is_changed |= members.is_changed
         if collection.kind == heads.STREAM:
             is_changed |= await _merge_ids(collection, episodes)
@@ -266,7 +267,7 @@ class CollectionUndo:
                 if (merges and steps) or (now is None and not steps):
                     await members.undo(place, [Episode(old, None, loss.revision, until, 0)], now, steps)
                 elif steps or not is_same(old, now):
-                    members.note(verdicts.doubt(f"{members.title(place, old)} has expired, and was written later"))
+                    members.findings.add(findings.member_expired(members.title(place, old)))
         if collection.kind == heads.STREAM:
             members.is_changed |= not collection.exists
             await collection.begin()
@@ -294,10 +295,10 @@ class CollectionUndo:
                 if step.after is None:
                     continue
             if _kind_of(step.after) != kind or (before and (step.creates or _kind_of(before) != kind)):
-                members.note(verdicts.doubt("it was emptied, removed or replaced later"))
+                members.findings.add(findings.COLLECTION_REPLACED)
                 return
             if shifts and before and await self._may_count_members(kind, step):
-                members.note(verdicts.doubt("a later write may have met other members"))
+                members.findings.add(findings.OTHER_MEMBERS)
                 return
 
     async def _may_count_members(self, kind: str, step: Step) -> bool:
@@ -368,17 +369,17 @@ def _tag_of(collection: Collection) -> str:
     return layout.SCORE if collection.kind == heads.ZSET else layout.TAGS[collection.kind]
 
 
-def _of_expiry(episodes: Sequence[Episode], life: _Life, expires_at: int | None) -> Finding:
+def _of_expiry(episodes: Sequence[Episode], life: _Life, expires_at: int | None) -> Finding | None:
     """Judge the time at which a collection expires after the undo."""
     before = episodes[0].before
     old = None if before is None else before.expires_at
     if before is not None and all((one.after and one.after.expires_at) == old for one in episodes):
-        return verdicts.EXACT
+        return None
     if life.changes and expires_at != old:
-        return verdicts.kept(NEW_EXPIRY)
+        return findings.EXPIRY_CHANGED
     if any(is_same(step.before, step.after) for step in life.changes):  # it may have set the same time again
-        return verdicts.doubt(f"its time to live {verdicts.OVERWRITTEN}")
-    return verdicts.EXACT
+        return findings.EXPIRY_SAVED
+    return None
 
 
 def _expiry(collection: Collection, episodes: Sequence[Episode]) -> int | None:

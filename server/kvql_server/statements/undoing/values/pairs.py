@@ -7,17 +7,18 @@ from typing import Any, Final, NamedTuple
 
 from kvql_server.engines.base import Entry, WholeEntry
 from kvql_server.model.sameness import is_same_value
-from kvql_server.statements.undoing.values import verdicts
-from kvql_server.statements.undoing.values.later import Later, Rules
+from kvql_server.statements.undoing import findings
+from kvql_server.statements.undoing.values import review
+from kvql_server.statements.undoing.values.later import Later
+from kvql_server.statements.undoing.values.merge_rules import Rules
 from kvql_server.statements.undoing.values.trails import Episode, is_successor
 from kvql_server.statements.undoing.values.value_merge import Documents, Merged
 
 GONE: Final = object()
 """The value of a pair that is deleted."""
-_REUSED: Final = "its key is in use again"
-NEW_EXPIRY: Final = "its time to live was changed later"
+_REUSED: Final = findings.KEY_REUSED.reason
+_NEW_EXPIRY: Final = findings.EXPIRY_CHANGED.reason
 REMOVED: Final = "it was created again and removed later"
-OUTLIVED: Final = "it was written later, but would have expired without the undone commits"
 
 
 class Outcome(NamedTuple):
@@ -78,24 +79,24 @@ class PairMerge:
                 if now is None or not is_same:
                     return None
                 if before.expires_at != after.expires_at == now.expires_at:
-                    await later.judge_expiry(now)
-                return self._with_expiry(await values.merged(before, after, now, later), before, after, now)
+                    await review.check_expiry(later, now)
+                return self._with_expiry(await values.merged(before, after, now, later), before, after, now, later)
         clash = await self._later_change(key, episode, values, now, is_same=is_same)
         if clash.conflict and await self._trails.is_transient(key, episode):
             return None
-        if self._rules.merges and now is not None and not later.is_empty:
+        if self._rules.merges and now is not None and not later.history.is_empty:
             if before is not None and not is_same and (outcome := await self._revived(before, values, now, later)):
                 return outcome
             if before is None and after and is_same and (made := await values.as_created_later(after, now, later)):
                 value = GONE if made.value is None else made.value
                 if now.expires_at is not None:
-                    later.note(verdicts.kept("it keeps its time to live"))
+                    later.findings.add(findings.EXPIRY_KEPT)
                 return Outcome(value, now.expires_at, made.conflict, columns=made.columns)
         if clash.columns and after is not None and now is not None:
             # the row that the commits have put in the place of another is merged like an updated one
             if before is not None and (keeps or all(name in self._rules.counters for name in clash.columns)):
                 merged = await values.merged(before, after, now, later)
-                return self._with_expiry(merged, before, after, now)._replace(replaces=True, is_earlier=True)
+                return self._with_expiry(merged, before, after, now, later)._replace(replaces=True, is_earlier=True)
             if before is None and keeps:
                 value = await values.without_counted(after, now, later)
                 return Outcome(value, now.expires_at, clash.conflict, columns=clash.columns, stays=True)
@@ -103,10 +104,10 @@ class PairMerge:
             return Outcome(GONE, conflict=REMOVED, stays=True)
         if before is not None and after is None and now is not None and self.has_passed(before.expires_at):
             if now.created_at < (before.expires_at or 0):
-                later.note(verdicts.kept(_REUSED))
+                later.findings.add(findings.KEY_REUSED)
             return None  # the key would be free by now anyway
         if not clash.conflict:
-            await later.judge_whole()
+            await review.check_whole_pair(later)
         if before is None:
             return self._whole(Outcome(GONE, conflict=clash.conflict, columns=clash.columns), now)
         restored = await values.restored(before)
@@ -127,7 +128,7 @@ class PairMerge:
         merged = await values.merged(before, blank, now, later)
         expires_at = now.expires_at or before.expires_at
         if expires_at != now.expires_at:
-            await later.judge_expiry(now)
+            await review.check_expiry(later, now)
         return Outcome(merged.value, expires_at, merged.conflict, columns=merged.columns, is_earlier=True)
 
     def _whole(self, outcome: Outcome, now: Entry | None) -> Outcome:
@@ -137,14 +138,16 @@ class PairMerge:
         value, expires_at = (GONE, None) if now is None else (now.value, now.expires_at)
         return Outcome(value, expires_at, outcome.conflict, columns=outcome.columns, stays=True)
 
-    def _with_expiry(self, merged: Merged, before: Entry, after: Entry, now: Entry) -> Outcome:
+    def _with_expiry(self, merged: Merged, before: Entry, after: Entry, now: Entry, later: Later) -> Outcome:
         """The time of expiry is merged like a cell."""
         conflict = merged.conflict
         expires_at = now.expires_at
         if before.expires_at != after.expires_at:
             is_changed_later = now.expires_at != after.expires_at
-            conflict = conflict or (NEW_EXPIRY if is_changed_later else "")
-            if not (is_changed_later and self._rules.keeps):
+            conflict = conflict or (_NEW_EXPIRY if is_changed_later else "")
+            if is_changed_later and self._rules.keeps:
+                later.findings.add(findings.EXPIRY_CHANGED)
+            else:
                 expires_at = before.expires_at
         return Outcome(merged.value, expires_at, conflict, columns=merged.columns, other_unit=merged.other_unit)
 
@@ -160,7 +163,7 @@ class PairMerge:
         if not is_same:
             return Merged(None, _REUSED)
         clash = values.later_change(after, now)
-        return clash if clash.conflict or after.expires_at == now.expires_at else Merged(None, NEW_EXPIRY)
+        return clash if clash.conflict or after.expires_at == now.expires_at else Merged(None, _NEW_EXPIRY)
 
     async def _has_expired(self, key: str, after: Entry, revision: int) -> bool:
         """Return whether a pair has expired as it was at a revision."""

@@ -7,16 +7,20 @@ digit changes. A result that goes back or stays is the very object that was pass
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Sequence
-from typing import Any, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from kvql_server.engines.base import Pause
 from kvql_server.model.facts import Kind, Path
 from kvql_server.model.sameness import is_same_value
+from kvql_server.statements.undoing import findings
 from kvql_server.statements.undoing.catalog import tables
 from kvql_server.statements.undoing.catalog.catalogs import Sides
-from kvql_server.statements.undoing.values import cells, counters, items
+from kvql_server.statements.undoing.findings import Action, Findings
+from kvql_server.statements.undoing.values import cells, counters, items, review
 from kvql_server.statements.undoing.values.later import Later
-from kvql_server.statements.undoing.values.verdicts import Action
+
+_IN_ITEM: Final[Sequence[Path]] = ((),)
+"""Stands for the clashes inside an array, whose items have no paths."""
 
 
 class Part(NamedTuple):
@@ -27,8 +31,8 @@ class Part(NamedTuple):
 
 
 async def merged(path: Path, sides: Sides[Any], later: Later) -> Part:
-    """Merge a part that the commits have changed, and let ``later`` judge the result."""
-    if later.is_empty:
+    """Merge a part that the commits have changed, and add any finding about the result to ``later``."""
+    if later.history.is_empty:
         return Part(sides.before)
     if cells.is_object(sides.now) and (part := await _by_members(path, sides, later)):
         return part
@@ -44,13 +48,19 @@ async def _by_members(path: Path, sides: Sides[Any], later: Later) -> Part | Non
         return None
     if cells.is_null(sides.after) and not (later.rules.merges and await later.kind_at(path) is not Kind.SET):
         return None
-    finding = later.finding
+    outer = later.findings
+    if is_created:  # the findings about its members count only if this attempt succeeds
+        later.findings = Findings()
     part = await _of_objects(sides, lambda name, own: merged((*path, name), own, later), later.rules.turn)
-    if is_created and part.clashes and not await later.would_create(path):
-        later.finding = finding
+    if not is_created:
+        return part
+    inner = later.findings
+    later.findings = outer
+    if part.clashes and not await later.would_create(path):
         return None  # the later changes alone would be a fragment of the object
-    if is_created and part.value is not sides.before:
-        await later.judge_new_object(path)
+    outer.add_all(inner)
+    if part.value is not sides.before:
+        await review.check_new_object(later, path)
     return part
 
 
@@ -81,11 +91,13 @@ async def as_one(path: Path, sides: Sides[Any], later: Later) -> Part:
         action, value = Action.SUBTRACTED, counters.part_of(number, like=current)
     elif later.rules.merges:
         action, value = await _with_later_work(path, sides, later)
+        if action is Action.LEFT and (array := await _by_items(path, sides, later)) is not None:
+            return Part(array)
     elif later.rules.keeps:
         action, value = Action.LEFT, current
     else:
-        return Part(old, [path])  # each conflict is named, so it needs no verdict
-    await later.judge(path, action, sides)
+        return Part(old, [path])  # each conflict is named, so it needs no finding
+    await review.check_field(later, path, action, sides)
     return Part(value, [path] if action is Action.LEFT else ())
 
 
@@ -95,8 +107,6 @@ async def _with_later_work(path: Path, sides: Sides[Any], later: Later) -> tuple
         return Action.REPEATED, total
     if kind is Kind.APPENDED and (array := _with_appended(sides)) is not None:
         return Action.REPEATED, array
-    if (array := await _by_items(path, sides, later)) is not None:
-        return Action.MATCHED, array
     return Action.LEFT, sides.now
 
 
@@ -112,31 +122,37 @@ def _with_appended(sides: Sides[Any]) -> cells.Cell:
 
 
 async def _by_items(path: Path, sides: Sides[Any], later: Later) -> cells.Cell:
-    """Return None if a part stays as it is."""
+    """Merge an array by its items, and record the finding for it. Return None if it stays as it is."""
     if sides.after == sides.now or not cells.items(sides.now):
         return None
     turn = later.rules.turn
     # the single writes tell a removal and an insertion from the edit of a field, which the end states do not
     states = [sides.before, sides.after, *await later.values_at(path), sides.now]
     fields = await items.identifying(states, turn) or await items.identifying(sides, turn)
-    return await _of_arrays(sides, fields, turn)
+    array, clashes = await _of_arrays(sides, fields, turn)
+    if array is not None:
+        later.findings.add(findings.matched_items(cells.name_of(path), keeps_changes=bool(clashes)))
+    return array
 
 
-async def _of_arrays(sides: Sides[Any], fields: dict[str, set[bytes]], turn: Pause) -> cells.Cell:
-    """Return the changed array on which all identifying fields agree, or None."""
+async def _of_arrays(sides: Sides[Any], fields: dict[str, set[bytes]], turn: Pause) -> Part:
+    """Return the changed array on which all identifying fields agree. If there is none, the value is None."""
     agreed: list[Any] | None = None
     last: list[Sides[cells.Cell]] | None = None
+    has_clash = False
     for name, seen in fields.items():
         await turn()
         matches = items.matched(sides, name, seen)
         if matches == last:
             continue
         last = matches
-        array = [item for match in matches if (item := (await _in_item(match, turn)).value) is not None]
+        parts = [await _in_item(match, turn) for match in matches]
+        array = [part.value for part in parts if part.value is not None]
         if array == cells.items(sides.now) or agreed not in (None, array):
-            return None
+            return Part(None)
         agreed = array
-    return None if agreed is None else cells.of_json(agreed)
+        has_clash |= any(part.clashes for part in parts)
+    return Part(None if agreed is None else cells.of_json(agreed), _IN_ITEM if has_clash else ())
 
 
 async def _in_item(sides: Sides[Any], turn: Pause) -> Part:
@@ -149,4 +165,7 @@ async def _in_item(sides: Sides[Any], turn: Pause) -> Part:
     if all(map(cells.is_object, sides)):
         return await _of_objects(sides, lambda _, own: _in_item(own, turn), turn)
     fields = await items.identifying(sides, turn) if cells.items(sides.now) else {}
-    return Part(await _of_arrays(sides, fields, turn) or sides.now)
+    if (part := await _of_arrays(sides, fields, turn)).value:
+        return part
+    # a later write that has brought back the earlier value is no clash
+    return Part(sides.now, () if sides.now == sides.before else _IN_ITEM)

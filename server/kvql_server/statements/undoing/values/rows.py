@@ -22,20 +22,23 @@ from kvql_server.request.context import value_limit
 from kvql_server.request.key_rule import rule_of, words_only
 from kvql_server.statements.admin.tables.schema import Schema
 from kvql_server.statements.jobs import RevivedJobs
+from kvql_server.statements.undoing import findings
 from kvql_server.statements.undoing.catalog.catalogs import Relation, Sides, open_table
 from kvql_server.statements.undoing.driver.commits import Commits
 from kvql_server.statements.undoing.driver.report import Conflict, Report
+from kvql_server.statements.undoing.findings import Findings, Remark
 from kvql_server.statements.undoing.side_effects.identities import Identities, unguarded
 from kvql_server.statements.undoing.side_effects.links import Links, Written
-from kvql_server.statements.undoing.values import cells, removals, verdicts
+from kvql_server.statements.undoing.values import cells, removals
 from kvql_server.statements.undoing.values.counters import Counters
 from kvql_server.statements.undoing.values.epochs import Epochs
-from kvql_server.statements.undoing.values.later import Later, Rules
+from kvql_server.statements.undoing.values.later import Later
 from kvql_server.statements.undoing.values.members import CollectionUndo, meets_head
-from kvql_server.statements.undoing.values.pairs import GONE, OUTLIVED, REMOVED, Outcome, PairMerge
+from kvql_server.statements.undoing.values.merge_rules import Rules
+from kvql_server.statements.undoing.values.pair_history import PairHistory
+from kvql_server.statements.undoing.values.pairs import GONE, REMOVED, Outcome, PairMerge
 from kvql_server.statements.undoing.values.trails import Episode, Trails, is_successor
 from kvql_server.statements.undoing.values.value_merge import STAYS_CONVERTED, Documents, Rows, Span
-from kvql_server.statements.undoing.values.verdicts import Verdict
 from kvql_server.transaction import scratch
 from kvql_server.transaction.spilled_reading import stored_entries
 from kvql_server.transaction.statement_writes import INSERTED, UPDATED
@@ -45,7 +48,6 @@ States: TypeAlias = tuple[str, Entry | None, Entry | None, Entry | None]
 _KEY_BYTES: Final = 100
 _GUARDED_KEYS: Final = 2_000
 """A larger undo reads its pairs by ranges. Unless it runs at READ COMMITTED, it guards the whole namespace."""
-_EVICTED: Final = verdicts.doubt("it was evicted, perhaps because of the undone commits")
 _key: Final = attrgetter("key")
 
 
@@ -97,7 +99,7 @@ class PairUndo:
         self._absent: set[str] = set()
         """The keys of the current page that the commits have deleted, and that have not existed since."""
         self._evicted: set[str] = set()
-        """The evicted keys that have no verdict yet."""
+        """The evicted keys that have not been reported yet."""
         self._links = Links(name, target)
         self._jobs = RevivedJobs(schema.transaction, schema.call, name, target)
         self._collections = CollectionUndo(commits, report, relation) if target.has_collections else None
@@ -146,10 +148,12 @@ class PairUndo:
                 self._schema.call.work.take(_KEY_BYTES + len(key))
                 self._evicted.add(key)
         await self._undo_changes(epochs)
+        evicted = Findings()
+        evicted.add(findings.EVICTED)
         for key in sorted(self._evicted):
             await self._schema.call.work.turn()
-            self._report.judge(_EVICTED, Conflict(self.name, _EVICTED.reason, key))
-            self._report.show("SKIP", self.name, key, None, None, _EVICTED.reason)
+            self._report.add_pair(Conflict(self.name, "", key), evicted)
+            self._report.show("SKIP", self.name, key, None, None, evicted.remark())
 
     async def _undo_changes(self, epochs: Epochs) -> None:
         if self.id not in self._commits.written and not self.values.changes_all:
@@ -298,13 +302,13 @@ class PairUndo:
             if not await self._collections.undo(key, episodes, now):
                 self._note_skip(key, episodes)
             return True
-        later = Later(self._rules, key, episodes, now, [] if key in self._absent else None)
+        later = Later(PairHistory(self._rules, key, episodes, now, [] if key in self._absent else None))
         current = None if now is None else now.value
         try:
             if (outcome := await self._merge.outcome(key, merges, now, later)) is None:
-                if later.finding is not verdicts.EXACT:
-                    self._judge(key, Outcome(current), episodes, now, later)
-                    report.show("SKIP", self.name, key, current, current, later.finding.reason)
+                if later.findings:
+                    self._report_findings(key, Outcome(current), episodes, now, later)
+                    report.show("SKIP", self.name, key, current, current, later.findings.remark())
                 return False
             if outcome.value is not GONE and outcome.value is not current:
                 outcome = self._admitted(key, outcome, now)
@@ -313,7 +317,7 @@ class PairUndo:
         except Error as e:
             if not is_of_data(e):
                 raise
-            revisions = await later.revisions(()) if report.fails else ()
+            revisions = await later.history.revisions(()) if report.fails else ()
             report.skip(self._conflict(key, e.message, now, episodes)._replace(revisions=revisions), current)
             self._note_skip(key, episodes)
             return False
@@ -321,34 +325,36 @@ class PairUndo:
             return await self._resolve(key, outcome, episodes, now, later)
         if outcome.other_unit and now is not None:
             self._report_unit(key, outcome.other_unit, now)
-        is_merged = await later.is_written()
+        is_merged = await later.history.is_written()
         if is_merged and self._merge.has_passed(outcome.expires_at):
-            later.note(verdicts.doubt(OUTLIVED))
-        reason = later.finding.reason
-        is_written = self._write(key, now, outcome._replace(conflict=reason) if reason else outcome)
-        if reason or (is_written and is_merged):
-            self._judge(key, outcome, episodes, now, later)
-        if reason and not is_written:
-            report.show("SKIP", self.name, key, current, current, reason)
+            later.findings.add(findings.OUTLIVED)
+        remark = self._remark(later.findings)
+        is_written = self._write(key, now, outcome, remark)
+        if later.findings or (is_written and is_merged):
+            self._report_findings(key, outcome, episodes, now, later)
+        if later.findings and not is_written:
+            report.show("SKIP", self.name, key, current, current, remark)
         return True
 
-    def _judge(self, key: str, outcome: Outcome, episodes: Sequence[Episode], now: Entry | None, later: Later) -> None:
-        """Report the verdict of a pair that was written later."""
+    def _remark(self, found: Findings) -> Remark | None:
+        return found.remark() if found and self._report.lists else None
+
+    def _report_findings(
+        self, key: str, outcome: Outcome, episodes: Sequence[Episode], now: Entry | None, later: Later
+    ) -> None:
+        """Report a pair that was written later, and that was neither skipped nor overwritten."""
         report = self._report
-        finding = later.finding
-        if outcome.conflict not in ("", STAYS_CONVERTED):
-            finding = verdicts.kept(outcome.conflict).or_worse(finding)
         is_assigned = False
-        for name, kinds in later.counted.items():
+        for name, kinds in later.counters.later_kinds.items():
             if Kind.ADDED in kinds:
                 report.added_counters.add((self.name, name))
             if Kind.SET in kinds and name not in outcome.columns:
                 is_assigned = True
                 report.assigned_counters[self.name, name].add(self._conflict(key, "", now, episodes))
-        if finding.verdict is Verdict.EXACT and is_assigned:
-            return
-        title = "" if report.verdicts[finding.verdict].is_full else self._conflict(key, "", now, episodes).row
-        report.judge(finding, Conflict(self.name, finding.reason, key, title, outcome.columns))
+        if later.findings:
+            report.add_pair(self._conflict(key, "", now, episodes), later.findings)
+        elif not is_assigned:
+            report.exact += 1
 
     async def _resolve(
         self, key: str, outcome: Outcome, episodes: Sequence[Episode], now: Entry | None, later: Later
@@ -358,7 +364,7 @@ class PairUndo:
         current = None if now is None else now.value
         conflict = self._conflict(key, outcome.conflict, now, episodes)._replace(
             columns=outcome.columns,
-            revisions=await later.revisions(outcome.columns) if report.fails else (),
+            revisions=await later.history.revisions(outcome.columns) if report.fails else (),
             span=(episodes[-1].since, episodes[-1].until),
         )
         if not report.keeps and not report.overwrites(conflict, current):
@@ -366,19 +372,34 @@ class PairUndo:
             return report.fails  # then the row needs no further look
         if outcome.other_unit and now is not None:
             self._report_unit(key, outcome.other_unit, now)
-        if report.merges and not outcome.stays and later.finding.verdict is Verdict.DOUBTFUL:
-            conflict = conflict._replace(reason=later.finding.reason)
-        shown = outcome._replace(conflict=conflict.reason)
-        is_written = not (outcome.stays and self.values.changes_all) and self._write(key, now, shown)
+        is_skipped = outcome.stays and outcome.conflict != REMOVED
+        remark: Remark | None
+        if is_skipped:
+            conflict = await self._with_new_key(conflict, key, episodes[-1])
+            report.skipped.add(conflict)
+            remark = Remark.skipped(conflict.reason)
+        elif report.keeps:
+            _add_conflict(later.findings, outcome)
+            self._report_findings(key, outcome, episodes, now, later)
+            remark = self._remark(later.findings)
+        else:
+            remark = self._report_overwritten(conflict, later.findings)
+        is_left = outcome.stays and self.values.changes_all
+        is_written = not is_left and self._write(key, now, outcome, remark)
         if outcome.stays:
             self._note_skip(key, episodes)
-        if outcome.stays and outcome.conflict != REMOVED:
-            report.skipped.add(await self._with_new_key(conflict, key, episodes[-1]))
-        elif report.keeps:
-            self._judge(key, outcome, episodes, now, later)
         if report.keeps and not is_written:
-            report.show("SKIP", self.name, key, current, current, conflict.reason)
-        return not (outcome.stays and self.values.changes_all)
+            report.show("SKIP", self.name, key, current, current, remark)
+        return not is_left
+
+    def _report_overwritten(self, conflict: Conflict, found: Findings) -> Remark:
+        """Report the findings about the fields of an overwritten pair that have no conflict themselves."""
+        others = Findings()
+        # the user has asked to overwrite this pair, so its findings must not stop a strict program
+        others.add_all(findings.as_advice(one) for one in found if one.column not in conflict.columns)
+        if others:
+            self._report.add_pair(conflict, others)
+        return Remark.overwritten(conflict.reason, others)
 
     async def _with_new_key(self, conflict: Conflict, key: str, episode: Episode) -> Conflict:
         """Name the key that a skipped row got later, because the wrong value is there now."""
@@ -487,10 +508,10 @@ class PairUndo:
         self._recent = inserts | updates | deletes
         return others
 
-    def _write(self, key: str, now: Entry | None, outcome: Outcome) -> bool:
-        """Return whether the pair has changed."""
+    def _write(self, key: str, now: Entry | None, outcome: Outcome, remark: Remark | None = None) -> bool:
+        """Write the outcome, and return whether the pair has changed."""
         transaction, report = self._transaction, self._report
-        value, expires_at, conflict, replaces, *_ = outcome
+        value, expires_at, _, replaces, *_ = outcome
         old = None if now is None else now.value
         if value is not GONE and self._merge.has_passed(expires_at):
             report.expired += 1
@@ -509,9 +530,19 @@ class PairUndo:
             change = "INSERT" if now is None else "UPDATE"
         self.removes |= value is None or replaces
         report.pairs += 1
-        report.show(change, self.name, key, old, value, conflict)
+        report.show(change, self.name, key, old, value, remark)
         self._recent[key] = old, value, replaces
         return True
+
+
+def _add_conflict(found: Findings, outcome: Outcome) -> None:
+    """Make sure that each conflict that KEEP LATER or MERGE has resolved has a finding."""
+    if outcome.conflict == STAYS_CONVERTED and found:
+        return
+    if not outcome.columns or outcome.conflict == REMOVED:
+        found.add(findings.kept_conflict(outcome.conflict))
+    for name in outcome.columns:
+        found.add(findings.changed_later(name))
 
 
 class Undos:

@@ -26,9 +26,10 @@ from kvql_server.sql.history.likeness import Likeness
 from kvql_server.statements.admin.tables.schema import Schema
 from kvql_server.statements.constraints import declared
 from kvql_server.statements.constraints.rules import completer
+from kvql_server.statements.undoing import findings
 from kvql_server.statements.undoing.catalog import labels
 from kvql_server.statements.undoing.catalog.catalogs import Relation, Sides
-from kvql_server.statements.undoing.values import cells, counters, paths, verdicts
+from kvql_server.statements.undoing.values import cells, counters, paths
 from kvql_server.statements.undoing.values.cells import VALUE, Cast, Cell, Cells, Shape
 from kvql_server.statements.undoing.values.later import Later
 from kvql_server.statements.write import sequences
@@ -105,6 +106,10 @@ class Documents:
         """Return whether a write names all columns, as an ORM does. It then sets only those that differ."""
         return False
 
+    def may_count(self, name: str) -> bool:
+        """Return whether COUNTERS accepts a field."""
+        return True
+
     def fingerprint(self, entry: Entry, *, is_before: bool) -> int:
         """Return a hash of a pair before or after the commits, without its keys."""
         return hash(repr(entry.value))
@@ -162,8 +167,7 @@ class Documents:
         else:
             is_known = await later.kind_at(()) in (Kind.SET, Kind.ADDED, Kind.APPENDED)
             if await later.needs_pair():
-                reason = "value was updated later, but would not exist without the undone commits"
-                later.note(verdicts.doubt(reason, is_evident=True))
+                later.findings.add(findings.updated_after_creation(VALUE))
         return await self._merged_values(Sides(None, after.value, now.value), later) if is_known else None
 
     async def without_counted(self, after: Entry, now: Entry, later: Later) -> Any:
@@ -326,6 +330,9 @@ class Rows(Documents):
         key = self._target.primary_key.columns if self._target.primary_key else ()
         return all(name in key or facts.assigns((name,)) for name in self._compared)
 
+    def may_count(self, name: str) -> bool:
+        return any(one.name == name and counters.is_number(one) for one in self._target.fields)
+
     def differ(self, before: Entry, after: Entry) -> bool:
         """A change of a column's type does not count."""
         old, written = self._before.cells(before), self._after.cells(after)
@@ -395,7 +402,8 @@ class Rows(Documents):
             if is_as_written or self._is_comparable(name):
                 cell, found = await paths.merged((name,), sides, later)
             else:
-                later.note(verdicts.doubt(f"{short(name)} has got another type or unit", is_evident=True))
+                is_changed = not self._is_as_written(name, written, current)
+                later.findings.add(findings.converted(name, is_kept=later.rules.keeps, is_changed=is_changed))
                 cell = sides.now if later.rules.keeps else sides.before
                 found = [(name,)]
             if not is_cast:
@@ -514,4 +522,6 @@ def is_assigned(schema: Schema, past: Layouts, field: Field, cell: Cell) -> bool
 
 
 def _changed_later(kind: str, names: list[str]) -> str:
-    return f"{kind} {short(names[0])} was changed later" if names else ""
+    """Describe the conflict of some fields, naming each of them. Return an empty string if there are none."""
+    reasons = [f"{kind} {short(name)} was changed later" for name in names[: findings.FIELDS_MAX]]
+    return ", ".join(reasons)

@@ -1,0 +1,60 @@
+"""Track the fields of one pair that COUNTERS names, so that no amount is subtracted twice.
+
+Subtraction is not idempotent. If a mistake added 30 and an earlier undo has subtracted it, running the same undo again
+must leave the number alone.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+
+from kvql_server.model.facts import Kind, Path
+from kvql_server.statements.undoing.values import cells, counters
+from kvql_server.statements.undoing.values.pair_history import PairHistory
+from kvql_server.statements.undoing.values.trails import Episode
+
+
+class CounterHistory:
+    def __init__(self, history: PairHistory) -> None:
+        self._history = history
+        self._subtracted: dict[Path, list[range]] = {}
+        self.later_kinds: dict[str, Collection[Kind]] = {}
+        """The kinds of the later writes to each counter that ``is_due`` was asked about."""
+
+    def names(self, path: Path) -> bool:
+        """Return whether COUNTERS names a field."""
+        return len(path) < 2 and cells.name_of(path) in self._history.rules.counters
+
+    async def is_due(self, path: Path, episode: Episode) -> bool:
+        """Return whether COUNTERS names a field, and no earlier undo has subtracted the episode's difference."""
+        if not self.names(path):
+            return False
+        if path not in self._subtracted:
+            self._subtracted[path] = await self._undone_ranges(path)
+            self.later_kinds[cells.name_of(path)] = (await self._history.effect(path)).kinds
+        return not any(episode.until in one for one in self._subtracted[path])
+
+    def was_subtracted(self, path: Path) -> bool:
+        """Return whether an earlier undo has subtracted anything from a counter. Call ``is_due`` first."""
+        return bool(self._subtracted[path])
+
+    async def _undone_ranges(self, path: Path) -> list[range]:
+        """Return the ranges of the earlier undos that have subtracted exactly what this one would."""
+        history = self._history
+        whole = history.rules.values.whole
+        standing: list[range] = []
+        found = []
+        for touch in reversed((await history.touches()).get(path, ())):
+            if touch.undone is None or any(touch.revision in one for one in standing):
+                continue
+            undone = touch.undone.revisions
+            standing.append(undone)
+            rest = counters.added(touch.before, touch.after)
+            covered = [one for one in history.episodes if one.until in undone]
+            for episode in covered:
+                await history.rules.turn()
+                taken = counters.added(cells.at(whole(episode.after), path), cells.at(whole(episode.before), path))
+                rest = counters.difference(rest, taken)
+            if covered and rest == 0:  # otherwise its WHERE has chosen other commits
+                found.append(undone)
+        return found
