@@ -558,24 +558,47 @@ class AsyncPairs(ABC, OfTypes[V, K]):
             advise(errors.DoubtWarning(f"{e.message}; history() returns it as it is stored"))
             return to_python(stored)
 
-    async def undo(self, revision: int, *, on_conflict: str | None = None) -> int:
+    async def undo(
+        self,
+        revision: int | None = None,
+        *,
+        where: str | None = None,
+        parameters: Given = None,
+        on_conflict: str | None = None,
+    ) -> int:
         """Undo a whole commit, including its changes to other namespaces. Return the number of pairs restored.
+
+        To undo every commit that matches a condition, pass ``where`` instead of a revision, as in
+        ``undo(where="session = ?", parameters=[session])``. The condition uses the columns of SHOW HISTORY. It is SQL,
+        so pass untrusted input in ``parameters``.
 
         The undo is itself a new commit. If a value has changed again since then, an error is raised (55000) unless you
         pass ``on_conflict``. This accepts the same rules as RESTORE REVISION: ``"keep later"``, ``"merge"``,
-        ``"do nothing"`` or ``"do update"``.
+        ``"do nothing"`` or ``"do update"``. You get warnings about the values that you should check, the worst first.
         """
-        if not isinstance(revision, int) or isinstance(revision, bool):
-            raise TypeError(f"a revision must be int, not {type(revision).__name__}")
-        statement = "RESTORE REVISION ?"
+        if where is None:
+            if not isinstance(revision, int) or isinstance(revision, bool):
+                raise TypeError(f"a revision must be int, not {type(revision).__name__}")
+            if parameters is not None:
+                raise TypeError("parameters need a condition in where")
+            statement = "RESTORE REVISION ?"
+            parameters = [revision]
+        elif revision is not None:
+            raise TypeError("pass either a revision or where, but not both")
+        elif not isinstance(where, str):
+            raise TypeError(f"a condition must be str, not {type(where).__name__}")
+        else:
+            check_condition(where)
+            statement = f"RESTORE REVISION WHERE ({where}\n)"  # the condition may end with a comment
         if on_conflict is not None:
             if str(on_conflict).lower() not in _ON_CONFLICT:
                 raise ValueError(f"on_conflict must be one of {_ON_CONFLICT}, not {on_conflict!r}")
             statement += f" ON CONFLICT {on_conflict}"
-        result = await self._call(AsyncConnection._run, statement, [revision], None)
-        # the caller has no cursor to read the notices, so an evident doubt is a ResultWarning
-        notices = [WarningNotice(one.message) if one.sqlstate == errors.STILL_WRONG else one for one in result.notices]
-        warn(notices, None)
+        result = await self._call(AsyncConnection._run, statement, parameters, None)
+        for notice in result.notices:  # one at a time, so that the worst stays first
+            # the caller has no cursor to read the notices, so an evident doubt is a ResultWarning
+            is_evident = notice.sqlstate == errors.STILL_WRONG
+            warn([WarningNotice(notice.message, notice.hint) if is_evident else notice], None)
         return result.row_count
 
     async def _newest_revision(self) -> int:

@@ -58,7 +58,7 @@ def test_an_item_goes_back_beside_a_later_change_of_its_array(orders):
         orders.execute(f"UPDATE orders SET items[{item}].qty = 7 WHERE key = 'o1'")
         orders.commit()
     [notice] = orders.execute(f"RESTORE REVISION {before + 1} ON CONFLICT MERGE").notices
-    assert "may still be wrong: orders key o1" in notice.message
+    assert notice.message.startswith("undone, but saved again in the meantime: 1 pair: orders key o1: items")
     orders.execute(
         re.search(r"```kvql parse\n(.*?)```", PAGE, re.DOTALL)[1].replace("REVISION 2", f"REVISION {before}")
     )

@@ -16,22 +16,23 @@ from kvql_shell.display.output import Output
 from kvql_shell.render import Format, Style
 from kvql_shell.session import Access, Session
 
+import kvql
 from tests.docs.test_tutorial import ROOT, compare, steps
 from tests.golden.harness import KVQL
 
 PAGE = (ROOT / "docs" / "guides" / "undo.md").read_text(encoding="utf-8")
-FIRST, SECOND = [
+FIRST, SCRIPT, RELEASE = [
     re.findall(r"^```\w.*?\n(.*?)^```", story, re.MULTILINE | re.DOTALL)
-    for story in PAGE.split("## Other situations")[0].split("## Undo a bad release")
+    for story in re.split(r"## Undo a (?:script|bad release)\n", PAGE.split("## Read the report")[0])
 ]
 
 
-def type_in(target: str, setup: str, blocks: list[str]) -> None:
+def type_in(target: str, setup: str, blocks: list[str], *, shows_questions: bool = False) -> None:
     assert blocks
     out = io.StringIO()
     with closing(Session(Access(Target(target)))) as session:
         shell = Shell(session, Output(out, out, Format.TABLE, Style()))
-        shell.ask = lambda question: True
+        shell.ask = lambda question: not shows_questions or bool(out.write(f"{question}y\n"))
         shell.run(setup)
         for statement, shown in steps("".join(blocks), "> "):
             start = out.tell()
@@ -45,9 +46,20 @@ def test_the_guide_works_as_printed() -> None:
 
 @pytest.mark.long
 def test_the_story_of_a_release_works_as_printed(tmp_path: Path) -> None:
-    for command in SECOND[0].splitlines():
+    for command in RELEASE[0].splitlines():
         subprocess.run([KVQL, *shlex.split(command)[1:]], cwd=tmp_path, check=True, capture_output=True)
-    type_in(str(tmp_path / "shop"), "", SECOND[1:])
+    type_in(str(tmp_path / "shop"), "", RELEASE[1:])
+
+
+@pytest.mark.long
+def test_the_story_of_a_script_works_as_printed(tmp_path: Path) -> None:
+    for command in SCRIPT[0].splitlines():
+        subprocess.run([KVQL, *shlex.split(command)[1:]], cwd=tmp_path, check=True, capture_output=True)
+    with kvql.connect(tmp_path / "crm") as con:
+        cursor = con.execute("SHOW HISTORY OF customers VERBOSE WHERE id = 2 LIMIT 1")
+        session = cursor.fetchone()[[column[0] for column in cursor.description].index("session")]
+    blocks = [block.replace("SESSION", session) for block in SCRIPT[1:]]
+    type_in(str(tmp_path / "crm"), "", blocks, shows_questions=True)
 
 
 def test_the_guide_to_the_shell_works_as_printed() -> None:

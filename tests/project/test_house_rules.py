@@ -322,3 +322,12 @@ def test_a_use_of_the_flat_steps_is_found(tmp_path: Path) -> None:
     right = ["d = self._builder.steps", "e = path.steps[0]", "f = rewrite(steps=3)", "g = repeated.steps(values)"]
     path.write_text("\n".join([*wrong, *right]) + "\n")
     assert len(uses_of_flat_steps(path)) == len(wrong)
+
+
+_CREATES_FINDING = re.compile(r"\bFinding(?:\(|\._make\b)|\bfindings\._|\._replace\((?:group|certainty)=")
+
+
+def test_only_one_module_creates_the_findings_of_an_undo() -> None:
+    package = _SERVER / "statements" / "undoing"
+    creating = [path for path in package.rglob("*.py") if _CREATES_FINDING.search(path.read_text("utf-8"))]
+    assert creating == [package / "findings.py"]

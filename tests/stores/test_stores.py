@@ -37,8 +37,8 @@ def test_constraints_sequences_and_views_still_work(tmp_path: Path) -> None:
 def test_a_commit_from_before_the_history_of_definitions_is_undone(tmp_path: Path) -> None:
     with kvql.connect(shutil.copytree(HERE / "format-10" / "store", tmp_path / "store"), autocommit=True) as connection:
         for revision, value in ((9, 6), (8, -5)):
-            notice = connection.execute(f"RESTORE REVISION {revision}").notices[0]
-            assert "kept no history of definitions" in notice.message
+            notices = connection.execute(f"RESTORE REVISION {revision}").notices
+            assert any("kept no history of definitions" in one.message for one in notices)
             assert connection.execute("SELECT value FROM values1 WHERE key = 'int'").fetchall() == [(value,)]
             connection.execute("VACUUM")
         with pytest.raises(kvql.Error, match="an earlier release has changed definitions") as refused:
@@ -102,8 +102,10 @@ def test_commits_without_reads_have_read_everything(tmp_path: Path) -> None:
     with kvql.connect(folder, autocommit=True) as connection:
         [(update, *_)] = connection.execute("SHOW HISTORY OF guests WHERE updated > 0")
         [(earlier, *_)] = connection.execute("SHOW HISTORY OF values1 WHERE comment = 'why'")
-        doubt = connection.execute(f"RESTORE REVISION {earlier}").notices[-1]
-        assert str(earlier + 1) in doubt.message and "have read" in doubt.message
+        [doubt] = [
+            one for one in connection.execute(f"RESTORE REVISION {earlier}").notices if "have read" in one.message
+        ]
+        assert str(earlier + 1) in doubt.message
         connection.execute(f"RESTORE REVISION {update}")
         assert connection.execute("SELECT name, plan FROM guests").fetchall() == [("Bob", "paid")]
         connection.execute("PURGE FROM guests WHERE id = 2")

@@ -208,28 +208,63 @@ def _of_purge(client: Client, purge: ast.PurgeRows, source: str, parameters: dic
 
 
 def _of_undo(client: Client, undo: ast.RestoreRevision, parameters: dict[str, Any]) -> str | None:
-    """Return the question before a plain range undoes the commits of several users or applications."""
-    if undo.last is None or undo.where is not None or client.transaction_state == "failed":
+    """Return the question before an undo that may revert more commits than the user has in mind.
+
+    That is any undo without a range, and a range without WHERE that has commits of several users or applications.
+    """
+    if client.transaction_state == "failed":
+        return None
+    ending = " (ROLLBACK undoes it)" if client.transaction_state == "open" else ""
+    is_write = ast.Compare("=", ast.Column(("expired",)), ast.Literal(0))
+    if undo.first is None and undo.where is not None:
+        commits = _commits_where(client, ast.And((undo.where, is_write)), parameters)
+        if commits is None:
+            return f"this undoes every commit that matches, and they could not be counted{ending}{_GO_ON}"
+        if not commits.origins:
+            return None
+        span = f"revision {commits.last}"
+        if commits.first < commits.last:
+            span = f"revisions {commits.first} to {commits.last}"
+        return f"this undoes {counted(commits.origins.total(), 'commit')} in {span}: {commits.authors}{ending}{_GO_ON}"
+    if undo.first is None or undo.last is None or undo.where is not None:
         return None
     in_range = ast.Between(ast.Column(("revision",)), undo.first, undo.last)
-    is_write = ast.Compare("=", ast.Column(("expired",)), ast.Literal(0))
-    listing = ast.ShowHistory(where=ast.And((in_range, is_write)), verbose=True)
-    origins = Counter[tuple[str | None, str | None]]()
-    # the statement reports its own errors, and an older server has no origins
-    with suppress(Error), outside(client) as other:
-        for _, _, user, _, _, _, application, *_ in other.run(listing, parameters or None).rows:
-            origins[user, application] += 1
-    if len(origins) < 2:
+    commits = _commits_where(client, ast.And((in_range, is_write)), parameters)
+    if commits is None or len(commits.origins) < 2:
         return None
-    named = [
-        f"{count:,} by {safe(user or 'the store')}" + (f" with application {safe(quote(name))}" if name else "")
-        for (user, name), count in origins.most_common(_SEVERAL)
-    ]
-    more = ", and others" if len(origins) > _SEVERAL else ""
-    ending = " (ROLLBACK undoes it)" if client.transaction_state == "open" else ""
-    return (
-        f"this undoes {origins.total():,} commits: {', '.join(named)}{more}; WHERE chooses among them{ending}{_GO_ON}"
-    )
+    count = commits.origins.total()
+    return f"this undoes {count:,} commits: {commits.authors}; WHERE chooses among them{ending}{_GO_ON}"
+
+
+class _Commits(NamedTuple):
+    """The oldest and newest revision of some commits, and their number for each user and application."""
+
+    first: int
+    last: int
+    origins: Counter[tuple[str | None, str | None]]
+
+    @property
+    def authors(self) -> str:
+        named = [
+            f"{count:,} by {safe(user or 'the store')}" + (f" with application {safe(quote(name))}" if name else "")
+            for (user, name), count in self.origins.most_common(_SEVERAL)
+        ]
+        return ", ".join(named) + (", and others" if len(self.origins) > _SEVERAL else "")
+
+
+def _commits_where(client: Client, condition: ast.Expression, parameters: dict[str, Any]) -> _Commits | None:
+    """Summarize the commits that satisfy a condition. Return None if they can't be listed."""
+    origins = Counter[tuple[str | None, str | None]]()
+    first = last = 0
+    listing = ast.ShowHistory(where=condition, verbose=True)
+    # the undo reports its own errors, and an older server has no origins
+    with suppress(Error), outside(client) as other:
+        for revision, _, user, _, _, _, application, *_ in other.run(listing, parameters or None).rows:
+            origins[user, application] += 1
+            first = revision  # the newest commit comes first
+            last = last or revision
+        return _Commits(first, last, origins)
+    return None
 
 
 def _may_hide_changes(client: Client, write: ast.Statement, change: Change | None) -> bool:

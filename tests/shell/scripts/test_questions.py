@@ -231,6 +231,21 @@ def test_an_undo_of_several_applications_asks(undo: str, asks: bool) -> None:
     assert [question.startswith(start) for question in asked] == [True] * asks
 
 
+@pytest.mark.parametrize(
+    ("undo", "start"),
+    [
+        ("RESTORE REVISION WHERE application = 'v2'", "this undoes 2 commits in revisions 2 to 3: 2 by admin with"),
+        ("LET n = 3; BEGIN; RESTORE REVISION WHERE revision = :n", "this undoes 1 commit in revision 3: 1 by admin"),
+        ("RESTORE REVISION WHERE application = 'v3'", None),
+        ("DRY RUN RESTORE REVISION WHERE application = 'v2'", None),
+    ],
+)
+def test_an_undo_without_a_range_asks(undo: str, start: str | None) -> None:
+    asked, printed = typed("UPDATE a 5", "UPDATE b 5", f"{undo};", application="v2")
+    assert "ERROR" not in printed
+    assert [question[: len(start)] for question in asked] == ([start] if start else [])
+
+
 def test_no_undo_without_a_commit_in_the_history() -> None:
     _, shown = typed(
         "BEGIN; DELETE FROM main WHERE value > 1; ROLLBACK",

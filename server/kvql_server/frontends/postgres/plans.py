@@ -72,13 +72,13 @@ def _name_of(index: Index, table: Table) -> str:
 
 def _by_key(table: Table) -> _Fields:
     key = table.record.primary_key
-    index = key.index_name if key else f"{own_name(table.namespace)}_pkey"
-    return {"Node Type": "Index Scan", "Index Name": index, **_relation(table.namespace, table.alias)}
+    index = key.index_name if key else f"{own_name(table.name)}_pkey"
+    return {"Node Type": "Index Scan", "Index Name": index, **_relation(table.name, table.alias)}
 
 
 def _of_scan(scan: Scan) -> _Fields:
     if scan.is_whole:
-        return {"Node Type": "Seq Scan", **_relation(scan.table.namespace, scan.table.alias)}
+        return {"Node Type": "Seq Scan", **_relation(scan.table.name, scan.table.alias)}
     indexes = [one.lookup.declared if one.lookup else one.chosen_by for one in (scan, *scan.branches)]
     names = dict.fromkeys([_name_of(index, scan.table) for index in indexes if index is not None])
     return _by_key(scan.table) | ({"Index Name": ", ".join(names)} if names else {})
@@ -92,7 +92,7 @@ def _kind_of(stage: Stage) -> _Fields:
     if isinstance(operator, Listed):
         return {"Node Type": "Seq Scan", "Relation Name": operator.source, "Alias": operator.source}
     if isinstance(operator, Count):
-        return {"Node Type": "Aggregate", "Strategy": "Plain", **_relation(operator.table.namespace)}
+        return {"Node Type": "Aggregate", "Strategy": "Plain", **_relation(operator.table.name)}
     if isinstance(operator, Join) and name.endswith("join"):
         side = name.split()[0].title()
         kind = "Hash Join" if isinstance(operator, HashJoin) and operator.on else "Nested Loop"

@@ -113,6 +113,8 @@ def _detail(name: str, command: Any, *, is_done: bool) -> str:
             parts = [" ".join(filter(None, some)) for some in words]
         case "restore_namespace" if command.name:
             parts = [f"as {command.name}"]
+        case "restore_revision" if command.whole_history:
+            parts = ["the commits that match a condition"]
         case "restore_revision":
             parts = [f"revision {command.first}" + (f" to {command.last}" if command.HasField("last") else "")]
             if command.HasField("where"):

@@ -78,20 +78,27 @@ def _sources(write: pb.Request, whole: pb.Request, in_use: str) -> set[str]:
 def _of_other(request: pb.Request) -> str:
     kind = request.WhichOneof("command")
     if kind == "restore_revision":
-        return _of_undo(request.restore_revision)
+        undo = request.restore_revision
+        if undo.whole_history:  # it adds an ``undo_line`` when it has found its commits
+            return lines.NOTHING
+        return _of_undo(undo, undo.first, undo.last if undo.HasField("last") else undo.first)
     if kind == "alter":
         return f"{lines.MOVES} {lines.READS_OWN}" if any(map(_mixes_columns, request.alter.actions)) else lines.MOVES
     return _BY_COMMAND.get(kind, lines.ANY_WRITE)
 
 
-def _of_undo(undo: pb.RestoreRevisionCommand) -> str:
+def undo_line(undo: pb.RestoreRevisionCommand, first: int, last: int) -> str:
+    """Return the line with the facts of an undo that names no range, and whose oldest and newest commits are given."""
+    return lines.line_of((), "", _of_undo(undo, first, last))
+
+
+def _of_undo(undo: pb.RestoreRevisionCommand, first: int, last: int) -> str:
     facts = lines.ANY_WRITE + lines.RESTORES
     if not undo.HasField("where"):
         facts += lines.WHOLE
     if undo.on_conflict == undo.DO_UPDATE:
         facts += lines.FORCES
-    last = undo.last if undo.HasField("last") else undo.first
-    return f"{facts} {lines.UNDOES}{undo.first}.{last}"
+    return f"{facts} {lines.UNDOES}{first}.{last}"
 
 
 def _mixes_columns(action: pb.Alteration) -> bool:

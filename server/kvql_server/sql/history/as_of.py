@@ -6,11 +6,13 @@ transaction), the pairs at an earlier revision, and the whole history of the pai
 A transaction that reads the history may fail at COMMIT if another session has changed a pair meanwhile. This cannot
 happen for an earlier revision, because it never changes. An earlier revision and the history contain neither the
 uncommitted writes of the transaction nor the pairs of a dropped namespace that had the same name.
+``former_tables`` finds such a namespace if AS OF names a time at which it existed.
 """
 
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Sequence
+from contextlib import suppress
 from copy import copy
 from datetime import datetime, timedelta
 from typing import TYPE_CHECKING, Any, Final, Protocol
@@ -317,6 +319,25 @@ async def as_of(
     else:
         snapshot = converted(snapshot, storage, conversion)
     return AsOf(call, snapshot, storage, since, record, transaction.reach(namespace))
+
+
+async def catalog_revision(transaction: Transaction, call: Call, clause: pb.AsOf, base: int) -> int | None:
+    """Return a revision with the definitions of the time that a clause names, or None if there is no such revision.
+
+    This raises no error for an invalid clause, because an error about the table's name comes first."""
+    kind = clause.WhichOneof("point")
+    if kind is None:
+        return None
+    program = getattr(clause, kind)
+    with suppress(Error, Compacted):
+        value = await time_slices.aside(call.work, costs([program]), lambda: _value(transaction, call, program, base))
+        if kind == "revision":
+            return value if type(value) is int and 0 <= value <= transaction.revision else None
+        if type(value) is str:
+            value = parse_past(value, from_micros(transaction.time))
+        if type(value) is datetime and to_micros(value) <= transaction.time:
+            return min(await call.engine.find_revision(SYSTEM_NAMESPACE, to_micros(value)), transaction.revision)
+    return None
 
 
 def _value(transaction: Transaction, call: Call, program: pb.Expression, base: int) -> Any:

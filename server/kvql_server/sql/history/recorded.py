@@ -252,7 +252,7 @@ def _of_node(node: SyntaxNode) -> Iterator[Recorded]:
     match node:
         case ast.RestoreRevision():
             ends = [int(str(end.value)) for end in (node.first, node.last) if isinstance(end, ast.Literal)]
-            undone = range(ends[0], ends[-1] + 1)
+            undone = range(ends[0], ends[-1] + 1) if ends else None
             overwrites = node.on_conflict == "UPDATE"
             yield Recorded(restores=True, undone=undone, is_whole=node.where is None, overwrites=overwrites)
         case ast.Update():

@@ -51,6 +51,7 @@ class MemberTable(Table):
         # the columns and indexes of the namespace are not those of its members
         plain = Namespace(record.owner, record.options, storage=record.storage, since=record.since)
         super().__init__(transaction, heads.namespace, plain, heads.reader, size)
+        self.name = heads.name
         self.is_current = False
         self.repeats_keys = True
         self.shown = f"{heads.shown}, the members"

@@ -43,6 +43,8 @@ class Table:
         self, transaction: Transaction, namespace: str, record: Namespace, reader: as_of.Reader, size: int
     ) -> None:
         self.namespace, self.record, self.reader, self.size = namespace, record, reader, size
+        self.name = namespace
+        """The name in the query. It differs from ``namespace`` only for the tables of ``history.former_tables``."""
         self.is_current = reader is transaction
         self.is_history = isinstance(reader, as_of.History)
         self.repeats_keys = self.is_history

@@ -150,7 +150,7 @@ class Member(ABC):
 
 def _is_other_table(member: Member) -> bool:
     """Return whether a source is a table under the alias of another name."""
-    return isinstance(member, Pairs) and bool(member.table.alias) and member.table.namespace != member.name
+    return isinstance(member, Pairs) and bool(member.table.alias) and member.table.name != member.name
 
 
 def _numbered(columns: Sequence[Named]) -> list[Named]:
@@ -764,7 +764,7 @@ class Names:
             if level.is_conflict and any(one.has_documents for one in self.members):
                 continue  # there, an alias frees the name of the namespace for a field
             for member in level.members:
-                if isinstance(member, Pairs) and member.table.namespace == first:
+                if isinstance(member, Pairs) and member.table.name == first:
                     raise Scope(renamed={first: member.name}).hidden([first, *parts[1:]])
 
     def star(self, qualifier: str) -> Sequence[Named]:
@@ -776,7 +776,7 @@ class Names:
         for level in self._levels():
             if (member := level.member(qualifier)) is not None:
                 return [(name, self.nest.imported(level.nest, node)) for name, node in member.star()]
-        renamed = {one.table.namespace: one.name for one in self.members if isinstance(one, Pairs)}
+        renamed = {one.table.name: one.name for one in self.members if isinstance(one, Pairs)}
         raise Scope(renamed=renamed).unread(qualifier, [member.name for member in self.members])
 
 

@@ -176,6 +176,11 @@ async def opened(
                 found = computed.get(name) or await find(transaction, call, name)
                 if isinstance(found, Computed):
                     computed[name] = found
+                if one.HasField("as_of") and source.kind != pb.Source.HISTORY and _may_be_former(call, query):
+                    earlier = await _earlier_table(transaction, call, query, source, found, closing)
+                    if earlier is not None:
+                        query.tables[at] = earlier
+                        continue
                 found = found or await _sequence(transaction, call, name)
                 if not isinstance(found, Computed) and not found.view and name != call.principal.expands:
                     query.tables[at] = await _table(transaction, call, query, source, found, closing)
@@ -312,14 +317,73 @@ def _is_named(name: str, queries: Sequence[pb.SelectCommand]) -> bool:
     return any(one.kind == one.NAMED and one.name.lower() == name.lower() for query in queries for one in query.sources)
 
 
+def _may_be_former(call: Call, query: Query) -> bool:
+    """Return whether AS OF may read a dropped table. A view is bound to its tables, and other users may run it."""
+    return not query.sights and not call.principal.expands
+
+
+async def _earlier_table(
+    transaction: Transaction,
+    call: Call,
+    query: Query,
+    source: pb.Source,
+    found: Computed | Namespace | None,
+    closing: ExitStack,
+) -> Table | None:
+    """Open a source of a query with AS OF: the table that has the name now, or else the one that had it then.
+
+    Return None if the name stands for neither, so that the caller reports what it is instead."""
+    if isinstance(found, Computed):
+        return None
+    if found is None or found.view:
+        return await _former_table(transaction, call, query, source, found, closing)
+    try:
+        return await _table(transaction, call, query, source, found, closing)
+    except Error as e:
+        if e.sqlstate != errors.COMPACTED:
+            raise
+        if (former := await _former_table(transaction, call, query, source, found, closing)) is None:
+            raise
+        return former
+
+
+async def _former_table(
+    transaction: Transaction, call: Call, query: Query, source: pb.Source, present: Namespace | None, closing: ExitStack
+) -> Table | None:
+    from kvql_server.sql.history import former_tables
+
+    name = call.namespace(source.name)
+    clause = query.command.as_of
+    before = _steps_before_as_of(query)
+    former = await former_tables.find(transaction, call, name, present, clause, before)
+    if former is None:
+        return None
+    if sql_context(call).makes_function:
+        raise Unusual
+    reader = await former_tables.read(transaction, call, name, former, clause, before)
+    closing.callback(reader.close)
+    record = former.record
+    if record.fields:
+        record = (await layouts.of(transaction, record)).record_at(reader.revision)
+    size, is_known = size_of(transaction, call, former.private_name)
+    table = Table(transaction, former.private_name, record, reader, size)
+    table.name = name
+    table.shown = name + as_of.suffix(reader)
+    return _members(transaction, call, table, is_known=is_known) if source.kind == pb.Source.MEMBERS else table
+
+
+def _steps_before_as_of(query: Query) -> int:
+    clause = query.command.as_of
+    return query.base + steps_of(query.command) - (count_steps(clause.revision) or count_steps(clause.timestamp))
+
+
 async def _table(
     transaction: Transaction, call: Call, query: Query, source: pb.Source, record: Namespace, closing: ExitStack
 ) -> Table:
     command, namespace = query.command, call.namespace(source.name)
     reader: as_of.Reader = transaction
     if source.kind == pb.Source.HISTORY or command.HasField("as_of"):
-        moment = count_steps(command.as_of.revision) or count_steps(command.as_of.timestamp)
-        before = query.base + steps_of(command) - moment
+        before = _steps_before_as_of(query)
         is_history = source.kind == pb.Source.HISTORY
         reader = await as_of.of_select(transaction, call, namespace, record, command, before, history=is_history)
         closing.callback(reader.close)

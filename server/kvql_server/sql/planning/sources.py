@@ -127,7 +127,7 @@ class From:
     def _check_name(self, member: Member, at: int) -> None:
         if member.name and any(one.name == member.name for side in self._stack[:-1] for one in side.members):
             item = len([source for source in self._query.sources[: at + 1] if source.name or source.kind in READ])
-            own = sql_table(member.table.namespace) if isinstance(member, Pairs) else "…"
+            own = sql_table(member.table.name) if isinstance(member, Pairs) else "…"
             raise errors.error(
                 errors.DUPLICATE_ALIAS,
                 f'table name "{member.name}" specified more than once',
@@ -153,9 +153,9 @@ class From:
             table.alias = source.alias
             member = Pairs(
                 self._context,
-                source.alias or table.namespace,
+                source.alias or table.name,
                 table,
-                self._query.sights.get(table.namespace),
+                self._query.sights.get(table.name),
                 nullable=self._is_nullable,
             )
             if member.is_typed and (self._context.describes or self._query.has_others):

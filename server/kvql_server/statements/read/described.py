@@ -73,7 +73,7 @@ async def columns_of(transaction: Transaction, call: Call) -> tuple[Column, ...]
 async def meanings_of(transaction: Transaction, call: Call) -> list[Meaning]:
     """Return the meaning of each name in a query and its views, and of each column that they compare."""
     planner = await planner_of(transaction, call)
-    tables = {one.entries: one.table.namespace for one in planner.pairs}
+    tables = {one.entries: one.table.name for one in planner.pairs}
 
     def meaning(root: Node) -> Meaning:
         found = set()

@@ -19,7 +19,7 @@ from typing import Any, Final, NamedTuple
 
 from kvql import errors
 from kvql.errors import Error
-from kvql.language.names import counted
+from kvql.language.names import counted, sql_table
 from kvql.result import Notice, Result
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog import layouts
@@ -41,7 +41,7 @@ from kvql_server.sql.expressions.access_path import FULL, Path, point
 from kvql_server.sql.expressions.decoding import nodes_with
 from kvql_server.sql.expressions.generated import PageFunction
 from kvql_server.sql.expressions.misspelt_names import TRUE, Program
-from kvql_server.sql.history import as_of, erased, reads
+from kvql_server.sql.history import as_of, erased, former_tables, reads
 from kvql_server.sql.history.deletions import Deletions, names_deletions
 from kvql_server.sql.reading import pairs
 from kvql_server.sql.reading.explain import Stage, described, explained, with_totals
@@ -195,13 +195,31 @@ class _Restoring:
         if some is not None and some.earlier is not None:
             return some.earlier.reader
         steps, moment = count_steps(command.where), () if some is None else some.fixed[:2]
-        before = await as_of.as_of(
-            transaction, call, self.namespace, self.record, command.as_of, steps, moment, conversion
-        )
+        try:
+            before = await as_of.as_of(
+                transaction, call, self.namespace, self.record, command.as_of, steps, moment, conversion
+            )
+        except Error as e:
+            if e.sqlstate == errors.COMPACTED:
+                await self._explain_former_table(e, steps)
+            raise
         if some is not None:
             some.earlier = batches.Earlier(call, self.namespace, self.record, before, some.rest(self.path))
             some.fixed = some.fixed or (before.revision, before.time, transaction.revision)
         return before
+
+    async def _explain_former_table(self, error: Error, steps: int) -> None:
+        """Correct the error for a time at which another table had the name. Its rows may not fit the present table."""
+        name = self.namespace
+        clause = self.call.request.restore.as_of
+        former = await former_tables.find(self.transaction, self.call, name, self.record, clause, steps)
+        if former is not None:
+            message = f"cannot restore {self.record.noun} {name} to a time at which another one had its name"
+            if clause.HasField("revision"):
+                hint = f"SELECT * FROM {sql_table(name)} AS OF REVISION {former.revision}"
+            else:
+                hint = "a SELECT with the same AS OF reads the earlier one"
+            raise errors.error(errors.COMPACTED, message, hint=hint) from error
 
     async def count_jobs(self) -> None:
         if count := await self._jobs.count():

@@ -91,7 +91,7 @@ def test_a_later_change_conflicts_unless_it_is_overwritten(store: Store, acciden
     store(later)
     assert named in refused(store, undo)
     assert any(row[0] == "SKIP" and row[5] for row in store(f"DRY RUN {undo}{SKIP}"))
-    assert "1 conflict overwritten" in store.first.result(undo + OVERWRITE).notices[-1].message
+    assert any("1 conflict overwritten" in one.message for one in store.first.result(undo + OVERWRITE).notices)
     assert store.state() == right
 
 
@@ -102,7 +102,7 @@ def test_an_undo_never_cascades(store: Store, accident: str, later: str, named: 
     undo_later = store.happen(later)
     assert named in refused(store, undo)
     assert named in refused(store, undo + OVERWRITE)
-    assert named in store.first.result(f"BEGIN; {undo}{SKIP}").notices[-1].message
+    assert named in store.first.result(f"BEGIN; {undo}{SKIP}").notices[0].message
     store(f"ROLLBACK; {undo_later}; {undo}")
     assert store.state() == right
 

@@ -142,7 +142,7 @@ def test_a_counter_without_a_valid_result_conflicts(shelf: Store, accident: str,
     undo = shelf.happen(f"UPDATE shelf SET {accident}") + " COUNTERS (shelf.pots, shelf.weight)"
     rows = shelf(f"{later}; SELECT * FROM shelf")
     assert reason in shelf.first.refusal(undo).message
-    assert "shelf (id)=(1)" in shelf.first.result(undo + KEEP).notices[-1].message
+    assert "shelf (id)=(1)" in shelf.first.result(undo + KEEP).notices[0].message
     assert shelf("SELECT * FROM shelf") == rows
 
 

@@ -57,13 +57,15 @@ async def _later_definitions(commits: Commits, conflicts: Iterable[Conflict]) ->
 
 
 def beside(commits: Commits, report: Report) -> str:
-    """Return the statements that restore displaced tables under other names, or an empty text."""
+    """Return the statements that restore displaced tables under other names or read them, or an empty text."""
     now = commits.catalogs.now
     statements = []
     for table in together.displaced(commits.catalogs, report):
         namesakes = [one for one in now.dropped.values() if one.name == table.name]
         if max(namesakes, key=lambda one: one.key).id != table.id:
-            continue  # RESTORE NAMESPACE would take a later one
+            # RESTORE NAMESPACE would take a later table of this name
+            statements.append(f"SELECT * FROM {sql_table(table.name)} AS OF REVISION {commits.before}")
+            continue
         stem = table.name[: len(table.name) - len(own_name(table.name)) + NAMESPACE_LENGTH_MAX - 10]
         names = (f"{stem}_old{number if number > 1 else ''}" for number in count(1))
         free = next(name for name in names if name not in now.named and name not in now.sequences)
@@ -74,7 +76,11 @@ def beside(commits: Commits, report: Report) -> str:
 async def _fitting(commits: Commits, report: Report) -> str:
     """Return the statement again, with the clauses that lose no later change."""
     command = commits.call.request.restore_revision
-    statement = f"RESTORE REVISION {command.first}" + (f" TO {command.last}" if command.HasField("last") else "")
+    statement = "RESTORE REVISION"
+    if not command.whole_history:
+        statement += f" {command.first}"
+    if command.HasField("last"):
+        statement += f" TO {command.last}"
     if command.HasField("where"):
         statement += f" WHERE {text(command.where, most=sys.maxsize)}"
     columns = [(one.namespace, one.column) for one in command.counters]

@@ -50,15 +50,17 @@ class Commits:
         self.transaction = transaction
         self.call = call
         self.user = user
-        whole = Part(command.first, command.last if command.HasField("last") else command.first)
+        if command.whole_history:
+            whole = Part(1, transaction.revision)
+        else:
+            whole = Part(command.first, command.last if command.HasField("last") else command.first)
         first, self.last, self.is_mixed = part or whole
         self.before = first - 1
         self.chosen = chosen
         self.has_other_parts = False
         self.follows_writes = bool(transaction.writes)
         """Whether the transaction has written before the statement."""
-        is_one = whole.first == whole.last
-        self.title = f"revision {whole.last}" if is_one else f"revisions {whole.first} to {whole.last}"
+        self.title = "the matching commits" if command.whole_history else whole.title
         self.written: list[Id] = []
         """The namespaces whose pairs the commits changed."""
         self.renamed_before: Renamings = {}

@@ -19,12 +19,14 @@ from kvql.v1 import kvql_pb2 as pb
 from kvql.values import quote
 from kvql_server.catalog.auth import Subject
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Compacted, Summary
+from kvql_server.model import statement_lines
 from kvql_server.request import time_slices
 from kvql_server.request.context import Call
 from kvql_server.request.origin import parts_of
 from kvql_server.sql.context import sql_context
 from kvql_server.sql.costing import count_steps
 from kvql_server.sql.expressions.execution import placed
+from kvql_server.sql.history.recorded import statements_of
 from kvql_server.statements.read.history_columns import ERASED, ORIGIN, TOTALS
 from kvql_server.statements.timeline.commits import Commit, described, fullest
 from kvql_server.statements.timeline.condition import Condition, inputs_of
@@ -35,6 +37,7 @@ _WINDOW: Final = 16_384
 """The number of revisions whose summaries are in memory at a time."""
 _REVISION_BYTES: Final = 80
 _ORIGINS_NAMED: Final = 10
+_UNDOS_NAMED: Final = 100
 _OF_META: Final = frozenset({"user", "comment", *ORIGIN})
 _OF_CONTENT: Final = frozenset({"changes", "statements", *TOTALS, ERASED.name})
 """Commits that agree in these columns and in those above give the same result, unless a condition has other inputs."""
@@ -48,13 +51,19 @@ class Part(NamedTuple):
     last: int
     is_mixed: bool = False
 
+    @property
+    def title(self) -> str:
+        return f"revision {self.last}" if self.first == self.last else f"revisions {self.first} to {self.last}"
+
 
 class Selection:
     """The commits of a range that the user sees, and that satisfy the condition."""
 
     _sight: Sight
 
-    def __init__(self, call: Call, first: int, last: int, user: Subject) -> None:
+    def __init__(self, call: Call, first: int, last: int, user: Subject, *, has_range: bool = True) -> None:
+        """Without ``has_range``, the user has not named the revisions, so the notices don't mention them."""
+        self._has_range = has_range
         self._call = call
         self._user = user
         self._first = first
@@ -71,6 +80,9 @@ class Selection:
         """Whether the last of the ``parts`` changes only rows."""
         self._origins = Counter[tuple[str, str]]()
         self._shortened: list[str] = []
+        """The tables that have changes in the range which are no longer in their history."""
+        self._undos: list[int] = []
+        """The chosen commits that are undos themselves."""
 
     async def read(self, transaction: Transaction, where: pb.Expression | None) -> None:
         call = self._call
@@ -92,6 +104,9 @@ class Selection:
         if self._condition is not None:
             after = max(after, self._condition.revisions.start - 1)
             until = min(until, self._condition.revisions.stop - 1)
+        wanted = after
+        if not self._has_range:  # a store may have billions of revisions that have left the history
+            after = max(after, await self._before_history())
         for end in range(until, after, -_WINDOW):
             commits = await self._listed(max(after, end - _WINDOW), end)
             await self._add(commits, await self._matching(commits))
@@ -99,8 +114,19 @@ class Selection:
         for storage, table in self._sight.tables.items() if self._condition is not None else ():
             oldest, _ = await self._call.engine.find_oldest(storage)
             changed = self._sight.snapshot.changed(storage)
-            if oldest > max(after, table.since) and (changed is None or changed > after):
+            if oldest > max(wanted, table.since) and (changed is None or changed > wanted):
                 self._shortened.append(table.name)
+
+    async def _before_history(self) -> int:
+        """Return a revision that is older than every commit which is still in the history."""
+        starts = [self._last]
+        for storage in (SYSTEM_NAMESPACE, *self._sight.tables):
+            await self._call.work.turn()
+            oldest, _ = await self._call.engine.find_oldest(storage)
+            changed = self._sight.snapshot.changed(storage)
+            if changed is None or changed >= oldest:
+                starts.append(oldest - 1)
+        return min(starts)
 
     async def _listed(self, after: int, until: int) -> dict[int, _Parts]:
         """Return the commits between two revisions with their parts in each storage, the newest one first."""
@@ -169,6 +195,8 @@ class Selection:
                     self._series_defines |= any("definition" in one for one in commit.changes.values())
                     # a REFRESH goes back as a whole, together with the record that identifies it
                     self._series_defines |= any(table.record.materialized for table in commit.tables)
+                if self._condition is not None and _is_undo(fullest(commits[revision]).meta.statements):
+                    self._undos.append(revision)
                 self._origins[commit.meta.user, parts_of(commit.meta.origin).application or ""] += 1
 
     def _end_series(self) -> None:
@@ -189,13 +217,26 @@ class Selection:
         if self._shortened:
             names = listed(sorted(self._shortened))
             message = f"the history of {names} does not reach back to revision {self._first}: its older changes stay"
+            if not self._has_range:
+                message = f"the history of {names} has partly expired, so any older commits that match stay as they are"
             found.append(Notice(message))
         if self._condition is not None and not self.chosen:
-            hint = f"SHOW HISTORY VERBOSE WHERE revision BETWEEN {self._first} AND {self._last}"
+            hint = "SHOW HISTORY VERBOSE"
+            if self._has_range:
+                hint += f" WHERE revision BETWEEN {self._first} AND {self._last}"
             found.append(Notice("no commit matches the condition, so nothing is undone", hint))
         elif self._condition is not None or len(self.chosen) > 1:
             found.append(self._of_origins())
+        if self._undos:
+            found.append(self._of_undos())
         return found
+
+    def _of_undos(self) -> Notice:
+        """Point out earlier undos, because a condition such as ``user = 'admin'`` easily matches them by accident."""
+        numbers = ", ".join(map(str, sorted(self._undos)[-_UNDOS_NAMED:]))
+        message = f"the condition matches {counted(len(self._undos), 'earlier undo')}"
+        effect = "the commits that an undo reverted take effect again, unless they match too"
+        return Notice(f"{message}; {effect}", f"to leave an undo in place, exclude it: revision NOT IN ({numbers})")
 
     def _of_origins(self) -> Notice:
         named = self._origins.most_common(_ORIGINS_NAMED)
@@ -206,6 +247,11 @@ class Selection:
         if self._condition is None and len(self._origins) > 1:
             hint = "to undo only some of them, add WHERE user = '…' or WHERE application = '…'"
         return Notice(f"this undoes {counted(len(self.chosen), 'commit')}: {', '.join(parts)}", hint)
+
+
+def _is_undo(lines: str) -> bool:
+    # most commits lack the sign, and need not be parsed
+    return statement_lines.UNDOES in lines and any(write.undone for write in statements_of(lines))
 
 
 def _by(user: str, application: str) -> str:

@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import time
 
+from kvql import errors
 from kvql.changes import Changes, summed
 from kvql.result import Result
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog.auth import Subject
 from kvql_server.engines.base import Compacted
 from kvql_server.request.context import Call
+from kvql_server.sql.history import actions
 from kvql_server.sql.reading.explain import Stage, explained, with_totals
 from kvql_server.statements.admin.tables.schema import Schema
 from kvql_server.statements.undoing.catalog import catalogs
@@ -51,7 +53,9 @@ class Undo:
         self._schema = Schema(transaction, call)
         self.commits = Commits(transaction, call, command, user)
         """The whole range. With a WHERE, it is never read."""
-        self._selection = Selection(call, self.commits.before + 1, self.commits.last, user)
+        self._selection = Selection(
+            call, self.commits.before + 1, self.commits.last, user, has_range=not command.whole_history
+        )
         self._newest: PartUndo | None = None
         """The part that runs first. The others are prepared again in their turn, because definitions may change."""
         self._counters: counters.Counters = {}
@@ -59,13 +63,16 @@ class Undo:
     async def prepare(self) -> list[rights.Need]:
         """Find the commits and what they changed, and check the history and the user's rights."""
         command, transaction = self._command, self._transaction
+        if command.whole_history and not command.HasField("where"):  # the parser can't produce such a request
+            raise errors.error(errors.INVALID, "RESTORE REVISION needs a revision or a WHERE clause")
         if not command.HasField("where"):
             self._newest = PartUndo(self._schema, self.commits)
             found = await self._newest.prepare()
             before, after, now = self.commits.catalogs
             self._counters = await counters.resolve(self.commits, command.counters, now, [before, after])
             return found
-        self.commits.check_numbers()
+        if not command.whole_history:
+            self.commits.check_numbers()
         await self._selection.read(transaction, command.where)
         needs: dict[Id, rights.Need] = {}
         earlier: list[Definitions] = []
@@ -104,6 +111,7 @@ class Undo:
                     report.add(Group.COMPUTED, *await readers.notices(self._newest.commits))
                 notices = report.finish(self._selection.notices())
                 if not is_dry:
+                    self._record_range()
                     return Result(row_count=report.pairs, notices=notices, of_tables=not report.has_documents)
                 await self._call.check_quotas(transaction)
                 assert transaction.statement_writes is not None
@@ -116,6 +124,12 @@ class Undo:
             transaction.read_only = read_only
             transaction.statement_writes = counted
             transaction.writes.forget()
+
+    def _record_range(self) -> None:
+        """Record which revisions an undo without a range has reverted. A later undo must not revert them twice."""
+        chosen = self._selection.chosen
+        if self._command.whole_history and chosen:
+            self._transaction.writes.record(actions.undo_line(self._command, min(chosen), max(chosen)))
 
     async def _run_parts(self) -> Report:
         """Undo the parts from the newest one on, each on top of the writes of those before."""

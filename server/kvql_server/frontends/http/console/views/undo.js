@@ -98,10 +98,13 @@ function shownConflicts(conflicts) {
 
 function shownChanges(changes, result) {
   const count = changes.length + result.row_count - result.rows.length;
-  const show = ([event, key, before, after, namespace]) =>
-    key === null
-      ? inWords(el("span.badge", event), key, namespace, after)
-      : change(event, key, before, after, el("span.muted", namespace));
+  // the server lists the rows that need attention first, and `finding` says what to check in them
+  const show = ([event, key, before, after, namespace, finding]) => {
+    if (key === null) return inWords(el("span.badge", event), key, namespace, after);
+    const item = change(event, key, before, after, el("span.muted", namespace));
+    if (finding) item.append(el("div.difference.finding", finding));
+    return item;
+  };
   if (!count) return el("p.muted", "There is nothing to change.");
   return [el("h3", counted(count, "change")), limited(changes, show, count)];
 }
