@@ -56,9 +56,9 @@ def test_the_story_of_a_script_works_as_printed(tmp_path: Path) -> None:
     for command in SCRIPT[0].splitlines():
         subprocess.run([KVQL, *shlex.split(command)[1:]], cwd=tmp_path, check=True, capture_output=True)
     with kvql.connect(tmp_path / "crm") as con:
-        cursor = con.execute("SHOW HISTORY OF customers VERBOSE WHERE id = 2 LIMIT 1")
+        cursor = con.execute("SHOW HISTORY VERBOSE OF customers WHERE id = 2 LIMIT 1")
         session = cursor.fetchone()[[column[0] for column in cursor.description].index("session")]
-    blocks = [block.replace("SESSION", session) for block in SCRIPT[1:]]
+    blocks = [block.replace("f1892eb03189", session) for block in SCRIPT[1:]]
     type_in(str(tmp_path / "crm"), "", blocks, shows_questions=True)
 
 

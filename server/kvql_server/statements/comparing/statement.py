@@ -16,7 +16,7 @@ from kvql_server.request.context import Call
 from kvql_server.request.reports import Report
 from kvql_server.sql.costing import count_steps
 from kvql_server.sql.expressions.traps import resembles_glob
-from kvql_server.sql.history import as_of
+from kvql_server.sql.history import as_of, former_tables
 from kvql_server.sql.operators.tables import Table
 from kvql_server.statements.comparing import definitions
 from kvql_server.statements.comparing.chosen import ChosenCommits
@@ -104,21 +104,21 @@ async def _of_states(transaction: Transaction, call: Call, command: pb.ShowDiffC
     closing.callback(newest.close)
     closing.callback(transaction.share().release)
     old, new = await _open(transaction, call, command, closing)
-    states = States(transaction, old.namespace, old, new, _span(transaction, newest, old, new))
-    is_one_table = old.namespace == new.namespace
+    states = States(transaction, old.name, old, new, _span(transaction, newest, old, new))
+    is_one_table = old.name == new.name
     before, after = [
         definitions.of_table(*await _definition(transaction, call, table), call.dialect, has_own_names=is_one_table)
         for table in (old, new)
     ]
     # LIKE asks about certain keys, and a definition has none
-    redefinitions = [] if command.HasField("pattern") else [Redefinition(old.namespace, None, before, after)]
+    redefinitions = [] if command.HasField("pattern") else [Redefinition(old.name, None, before, after)]
     used = [(table.namespace, table.record) for table in (old, new)]
     return _Found(redefinitions, lambda _: [states], _slips(command, old, new), transaction, used)
 
 
 async def _definition(transaction: Transaction, call: Call, table: Table) -> Named:
     """Return the name and the record that a table had in one of the compared states."""
-    present = Named(table.namespace, table.record)
+    present = Named(table.name, table.record)
     if not isinstance(table.reader, as_of.AsOf):
         return present
     revision = table.reader.revision
@@ -143,17 +143,18 @@ async def _open(transaction: Transaction, call: Call, command: pb.ShowDiffComman
     steps = 0
     for item, state in enumerate((command.old_state, command.new_state), 1):
         namespace = call.namespace(state.namespace or command.old_state.namespace)
+        clause = state.as_of if state.HasField("as_of") else None
         try:
-            record = await call.access.with_pairs(transaction, call.principal, namespace)
+            table = await _open_present(transaction, call, namespace, clause, steps, item)
         except Error as e:
-            e.item = item
-            raise
-        reader: as_of.Reader = transaction
-        if state.HasField("as_of"):
-            reader = await as_of.as_of(transaction, call, namespace, record, state.as_of, steps)
-            closing.callback(reader.close)
+            if clause is None or e.sqlstate not in (errors.COMPACTED, errors.NO_SUCH_NAMESPACE):
+                raise
+            if (former := await _open_former(transaction, call, namespace, clause, steps)) is None:
+                raise
+            table = former
+        if isinstance(table.reader, as_of.AsOf):
+            closing.callback(table.reader.close)
             steps += count_steps(state.as_of.revision) + count_steps(state.as_of.timestamp)
-        table = Table(transaction, namespace, record, reader, 0)
         if table.is_current:
             table.freeze()
             path, _ = keys_of(command)
@@ -161,6 +162,33 @@ async def _open(transaction: Transaction, call: Call, command: pb.ShowDiffComman
                 transaction.guard(namespace, path.start, path.end)
         tables.append(table)
     return tables
+
+
+async def _open_present(
+    transaction: Transaction, call: Call, namespace: str, clause: pb.AsOf | None, steps: int, item: int
+) -> Table:
+    """Open the table that has a name now, in its present state or in the earlier one that ``clause`` names."""
+    try:
+        record = await call.access.with_pairs(transaction, call.principal, namespace)
+    except Error as e:
+        e.item = item
+        raise
+    reader: as_of.Reader = transaction
+    if clause is not None:
+        reader = await as_of.as_of(transaction, call, namespace, record, clause, steps)
+    return Table(transaction, namespace, record, reader, 0)
+
+
+async def _open_former(transaction: Transaction, call: Call, name: str, clause: pb.AsOf, steps: int) -> Table | None:
+    """Open the dropped or renamed table that had a name at the time of ``clause``, if the user may restore it."""
+    present = await call.access.find(transaction, call.principal, name)
+    former = await former_tables.find(transaction, call, name, present, clause, steps)
+    if former is None:
+        return None
+    reader = await former_tables.read(transaction, call, name, former, clause, steps)
+    table = Table(transaction, former.private_name, former.record, reader, 0)
+    table.name = name
+    return table
 
 
 def _span(transaction: Transaction, newest: Transaction, old: Table, new: Table) -> Span | None:

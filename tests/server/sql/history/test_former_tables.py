@@ -101,3 +101,11 @@ def test_restore_and_undo_point_to_the_earlier_rows(store):
     store(f"CREATE TABLE t (x int); {RECREATE}")
     assert store(store.first.refusal(f"RESTORE FROM {source}").hint) == ROWS
     assert store(store.first.refusal(undo).hint) == ROWS
+
+
+def test_show_diff_compares_the_earlier_table_with_the_present_one(store):
+    source = created(store)
+    store(f"DROP TABLE t; {CREATE}; UPDATE t SET v = 11 WHERE id = 1")
+    [(change, name, _, *difference)] = store(f"SHOW DIFF FROM {source}")
+    assert (change, name, difference) == ("UPDATE", "t", ["v", 10, 11])
+    assert [row[:2] for row in store(f"DELETE FROM t; SHOW DIFF FROM {source}")] == [("DELETE", "t")] * 2
