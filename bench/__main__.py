@@ -81,6 +81,7 @@ ROWS: dict[str, tuple[Callable[[], list[Figure]], str]] = {
         "durable over TLS, with redis AOF everysec and plain TCP.",
     ),
     "gets": (network.gets, "over TLS with authorisation; etcd over TLS by a bare gRPC stub, without; redis plain TCP."),
+    "lookups": (network.lookups, "CPU time of the client and the server, one query at a time over TLS."),
     "put64": (network.put64, "durable over TLS; redis AOF everysec, plain TCP; both on uvloop."),
     "get64": (network.get64, "over TLS; redis plain TCP; both on uvloop."),
     "executemany": (network.executemany, "durable over TLS; redis-py pipeline of 1,000, AOF everysec."),

@@ -1,4 +1,4 @@
-"""ROW=gets, put64, get64, executemany: measure the Python clients over the network."""
+"""ROW=gets, lookups, put64, get64, executemany: measure the Python clients over the network."""
 
 from __future__ import annotations
 
@@ -66,6 +66,48 @@ def gets() -> list[Figure]:
             p50_us(work, 300)
         rounds = [{name: p50_us(work) for name, work in works.items()} for _ in range(ROUNDS)]
     return [compare("one GET at a time, p50", "µs", rounds, more_is_better=False)]
+
+
+LOOKUPS = {
+    "a row by its primary key": "SELECT * FROM users WHERE id = ?",
+    "ten rows by an index": "SELECT * FROM sales WHERE buyer = ?",
+    "a join by primary keys": "SELECT u.email, s.total FROM sales s JOIN users u ON u.id = s.buyer WHERE s.id = ?",
+}
+LOOKUP_TABLES = f"""
+CREATE TABLE users (id integer PRIMARY KEY, email text);
+CREATE TABLE sales (id integer PRIMARY KEY, buyer integer, total integer);
+CREATE INDEX ON sales (buyer);
+INSERT INTO users SELECT n, 'u' || n FROM generate_series(0, {KEYS - 1}) AS n;
+INSERT INTO sales SELECT n, n % {KEYS}, n FROM generate_series(0, {10 * KEYS - 1}) AS n
+"""
+
+
+def lookups() -> list[Figure]:
+    """Compare small queries with the same queries with a LIMIT, which tells the client that the result is small."""
+    with tempfile.TemporaryDirectory() as name:
+        server = Server(Path(name)).start()
+        try:
+            with server.connect("bench") as connection:
+                connection.executescript(LOOKUP_TABLES)
+                return [_lookup(server, connection, title, text) for title, text in LOOKUPS.items()]
+        finally:
+            server.stop()
+
+
+def _lookup(server: Server, connection: Any, title: str, text: str) -> Figure:
+    def cpu_s() -> float:
+        assert server.process is not None
+        server_clock = ~server.process.pid << 3 | 2  # Linux's CPU clock of another process
+        return time.process_time() + time.clock_gettime(server_clock)
+
+    def cost_us(query: str) -> float:
+        before = cpu_s()
+        for i in range(KEYS):
+            connection.execute(query, [i]).fetchall()
+        return (cpu_s() - before) * 1e6 / KEYS
+
+    rounds = [{"kvql": cost_us(text), "with a LIMIT": cost_us(f"{text} LIMIT 50")} for _ in range(ROUNDS + 1)]
+    return compare(title, "µs", rounds[1:], more_is_better=False)
 
 
 async def rate(work: Callable[[int], Awaitable[object]]) -> float:

@@ -14,6 +14,7 @@ from kvql.errors import Error
 from kvql.protocol.codec import decode_changes, decode_error, decode_header, decode_notices, decode_rows
 from kvql.protocol.commands import COMMANDS, wait_ms_of
 from kvql.result import Result, ResultColumn
+from kvql.transport import cancelled
 from kvql.transport.failures import GRACE_S, transaction_lost
 from kvql.v1 import kvql_pb2 as pb
 
@@ -71,7 +72,7 @@ class Outgoing(ABC):
 class SessionExchange(Outgoing):
     """A request on the stream that most requests of a connection share. It implements ``Exchange``."""
 
-    __slots__ = ("_added_s", "_chunks", "_conversation", "_due_s", "_failure", "_result", "_waiter")
+    __slots__ = ("_added_s", "_chunks", "_conversation", "_due_s", "_failure", "_result", "_waiter", "ticket")
 
     def __init__(self, conversation: Conversation, request: pb.Request) -> None:
         super().__init__(request)
@@ -84,6 +85,8 @@ class SessionExchange(Outgoing):
         self._added_s = time.monotonic() if request.deadline_ms else 0.0
         self._due_s = 0.0
         """The time at which the request's timeout ends, in seconds. It is 0 until the caller waits for the answer."""
+        self.ticket = b""
+        """Set instead of the result if the server has handed the query over (``pb.Response.ticket``)."""
 
     endless: Final = False
 
@@ -142,6 +145,13 @@ class SessionExchange(Outgoing):
         else:
             self.abandon()
 
+    def give_up(self) -> None:
+        """End a query with 57014 at once, without waiting for the server, which may already have handed it over."""
+        self.abandon()
+        if self.ticket:
+            self._conversation.return_ticket(self)
+        self.fail(cancelled())
+
     def _drop_rows(self) -> None:
         self.abandoned = True
         while self._chunks:
@@ -193,6 +203,8 @@ class SessionExchange(Outgoing):
                 self._failure = transaction_lost()
         elif outcome == "done":
             finish(self._result, response.done)
+        else:
+            self.ticket = response.ticket
         self.ended = response.last
         self._wake()
 

@@ -115,6 +115,11 @@ class Login:
         return self._tokens is not None and "repeat_runs" in self._tokens.features
 
     @property
+    def hands_over(self) -> bool:
+        """Whether the server can move a large result from the session to a stream of its own."""
+        return self._tokens is not None and "hand_over" in self._tokens.features
+
+    @property
     def all_active(self) -> bool:
         """Whether all servers of the store work, so that clients should spread over them."""
         return self._tokens is not None and "all_active" in self._tokens.features

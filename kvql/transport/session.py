@@ -159,6 +159,12 @@ class Conversation:
             self._discards.append(exchange.request.id)
             self.wake_writer()
 
+    def return_ticket(self, exchange: SessionExchange) -> None:
+        """Tell the server that nobody will read the result that it has handed over."""
+        exchange.ticket = b""
+        self._cancels.append(exchange.request.id)
+        self.wake_writer()
+
     def cancel(self, exchange: Outgoing) -> None:
         """Cancel one request. If it was not sent yet, remove it from the queue."""
         if exchange.ended:

@@ -1,4 +1,9 @@
-"""Read a large result on a stream of its own, so that a slow reader does not delay other statements."""
+"""Read a large result on a stream of its own, so that a slow reader does not delay other statements.
+
+A new gRPC call costs as much as a small query. So a query starts on the session's stream, and the server hands it over
+to a stream of its own only if the result turns out to be large (``HandOverExchange``). Servers before 0.8.0 can't do
+that, so there every query that may be large gets its own stream from the start (``StreamExchange``).
+"""
 
 from __future__ import annotations
 
@@ -13,7 +18,7 @@ from kvql.language import functions
 from kvql.protocol.codec import decode_error, decode_rows
 from kvql.result import Result
 from kvql.transport import cancelled, core, repeats
-from kvql.transport.exchange import columns_of, finish, is_one_key
+from kvql.transport.exchange import SessionExchange, columns_of, finish, is_one_key
 from kvql.transport.failures import GRACE_S, no_answer
 from kvql.transport.reconnecting import Reconnector, Wait
 from kvql.transport.status import connection_lost, error_of
@@ -24,6 +29,8 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 LIMIT_SMALL: Final = 200
+_DETACHED_LANE: Final = 2**31 - 2
+"""The lane of queries that may be handed over. No caller uses it, so it never has a transaction or a stopping error."""
 
 
 def may_be_large(request: pb.Request) -> bool:
@@ -220,3 +227,44 @@ class StreamExchange(OwnStream):
         self._ahead = []
 
     discard = abandon
+
+
+class HandOverExchange(StreamExchange):
+    """A query that starts in the session, and continues on its own stream if its result is large."""
+
+    _in_session: SessionExchange | None = None
+
+    async def result(self) -> Result:
+        try:
+            in_session = self._in_session = await self._send()
+            result = await in_session.result()
+        except Error:
+            self._finish()
+            if self._stopped:
+                raise cancelled() from None
+            raise
+        if not in_session.complete:
+            in_session.abandon()  # after a reconnect, an older server is sending a large result in the session
+        elif not in_session.ticket:
+            self._finish()
+            return result
+        # After a lost connection, the same request is sent again. The ticket is unknown then, so the query starts anew.
+        self._request.may_hand_over = False
+        self._request.ticket = in_session.ticket
+        result = await super().result()
+        self._in_session = None
+        return result
+
+    async def _send(self) -> SessionExchange:
+        if self._stopped or not self._transport.is_connected:
+            await self._connect()  # so that a failure has the same code as with a stream of its own
+        request = self._request
+        request.lane = _DETACHED_LANE
+        request.on_error = pb.ON_ERROR_CONTINUE
+        request.may_hand_over = True
+        return self._transport.enqueue(request)
+
+    def stop(self) -> None:
+        if self._in_session is not None and not (self._stopped or self.complete):
+            self._in_session.give_up()
+        super().stop()

@@ -32,7 +32,7 @@ from kvql.transport.reconnecting import Decision, Reconnector, Wait, pause_s
 from kvql.transport.session import Conversation
 from kvql.transport.single_keys import Waiting
 from kvql.transport.status import connection_lost, error_of
-from kvql.transport.stream import OwnStream, StreamExchange, may_be_large
+from kvql.transport.stream import HandOverExchange, OwnStream, StreamExchange, may_be_large
 from kvql.transport.watch import WatchExchange
 from kvql.v1 import kvql_pb2 as pb
 
@@ -117,6 +117,11 @@ class WireTransport:
         return self.closed or (self._supervisor is not None and self._supervisor.cancelling() > 0)
 
     @property
+    def is_connected(self) -> bool:
+        """Whether a request can be sent without connecting or logging in first."""
+        return not self.closed and not self._login.due and self._channel.is_ready
+
+    @property
     def batches(self) -> int:
         """Number of batches (messages with requests) sent so far."""
         return self._conversation.batches
@@ -146,11 +151,20 @@ class WireTransport:
         if request.resolves:
             new = request.create_namespace.namespace or request.create_view.name or request.create_sequence.name
             self._has_temporary |= schema_of(new) == TEMPORARY
-        is_watch = own_stream and request.HasField("watch")
-        if is_watch or (own_stream and not self._has_temporary and may_be_large(request)):
-            kind = WatchExchange if is_watch else StreamExchange
-            self.keep(stream := kind(self, request))
-            return stream
+        stream: StreamExchange | WatchExchange
+        if own_stream and request.HasField("watch"):
+            stream = WatchExchange(self, request)
+        elif not own_stream or self._has_temporary or not may_be_large(request):
+            return self.enqueue(request)
+        elif self._login.hands_over:
+            stream = HandOverExchange(self, request)
+        else:
+            stream = StreamExchange(self, request)
+        self.keep(stream)
+        return stream
+
+    def enqueue(self, request: pb.Request) -> SessionExchange:
+        """Send a request in the session."""
         queued = self._conversation.add(request, self._login.message_bytes_max)
         self._wanted.set()
         return queued
@@ -488,10 +502,13 @@ class WireTransport:
         # if the call ends before gRPC has sent its metadata, ``write`` would otherwise wait for that forever
         call.add_done_callback(lambda _: call._metadata_sent_observer())
         reader = start_task(self._read(call))
+        token = self._login.token
         try:
             while not reader.done() and not self.closed:
                 if self._login.due and (self._conversation.has_work or self._token_wanted):
                     await self._renew_in_place()
+                if self._login.token != token:  # a query or a watch may also have renewed it
+                    token = self._conversation.token = self._login.token
                 if (batch := self._conversation.batch()) is None:
                     await self._wanted.wait()
                     self._wanted.clear()
@@ -524,16 +541,13 @@ class WireTransport:
         return await reader
 
     async def _renew_in_place(self) -> None:
-        try:
+        # Ignore the error if the token cannot be renewed. The gRPC stream ends when the token expires, and the next
+        # login reports the error.
+        with contextlib.suppress(Error):
             async with self._lock:
-                if self._channel.stub is None:
-                    return  # the connection has broken meanwhile; the next one begins with a new token
-                await self._login.renew(self._channel.stub)
-        except Error:
-            # Ignore the error if the token cannot be renewed. The gRPC stream ends when the token expires, and the next
-            # login reports the error.
-            return
-        self._conversation.token = self._login.token
+                # if the connection has broken meanwhile, the next one begins with a new token
+                if self._channel.stub is not None:
+                    await self._login.renew(self._channel.stub)
 
     async def _read(self, call: Any) -> tuple[Error, bool]:
         conversation = self._conversation

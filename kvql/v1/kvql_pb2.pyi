@@ -580,6 +580,7 @@ class Tokens(_message.Message):
           language_5   understand requests with Request.language = 5
           language_6   understand requests with Request.language = 6
           language_7   understand requests with Request.language = 7
+          hand_over    honour Request.may_hand_over and Request.ticket
           all_active   all servers of the store work; a client with several addresses should choose one at random
         """
 
@@ -750,6 +751,8 @@ class Request(_message.Message):
     SESSION_COMMENT_FIELD_NUMBER: _builtins.int
     NEEDS_NAMESPACE_FIELD_NUMBER: _builtins.int
     HAS_PARAMETERS_FIELD_NUMBER: _builtins.int
+    MAY_HAND_OVER_FIELD_NUMBER: _builtins.int
+    TICKET_FIELD_NUMBER: _builtins.int
     WRITE_FIELD_NUMBER: _builtins.int
     GET_FIELD_NUMBER: _builtins.int
     HAS_FIELD_NUMBER: _builtins.int
@@ -897,6 +900,15 @@ class Request(_message.Message):
     """A hint that some of the statement's values came from parameters, so the client will probably run it again. The
     server then prepares it on its first execution. The hint never changes a result, and older servers ignore it. Don't
     combine it with idempotency_key: older servers would compare it when the request is repeated.
+    """
+    may_hand_over: _builtins.bool
+    """In a Session, for the commands `select` and `list`, if Tokens.features has hand_over. The query runs beside the lanes,
+    outside any transaction, so `lane` and `on_error` are ignored. A small result arrives in one Response. For a large
+    one, the only Response has a `ticket`: send the request again with Select and this ticket to read the rows.
+    """
+    ticket: _builtins.bytes
+    """In Select: the Response.ticket of this request. The server continues the query that it has begun in the session. If
+    it doesn't know the ticket, for example because ten seconds have passed, it executes the request from the start.
     """
     @_builtins.property
     def queries(self) -> _containers.RepeatedCompositeFieldContainer[Global___SelectCommand]:
@@ -1071,6 +1083,8 @@ class Request(_message.Message):
         session_comment: _builtins.str = ...,
         needs_namespace: _builtins.bool = ...,
         has_parameters: _builtins.bool = ...,
+        may_hand_over: _builtins.bool = ...,
+        ticket: _builtins.bytes = ...,
         write: Global___WriteCommand | None = ...,
         get: Global___GetCommand | None = ...,
         has: Global___HasCommand | None = ...,
@@ -1131,7 +1145,7 @@ class Request(_message.Message):
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_resume", b"_resume", "access_list", b"access_list", "alter", b"alter", "alter_namespace", b"alter_namespace", "alter_user", b"alter_user", "assertion", b"assertion", "cancel", b"cancel", "check_access", b"check_access", "command", b"command", "comment_on", b"comment_on", "create_index", b"create_index", "create_namespace", b"create_namespace", "create_role", b"create_role", "create_schema", b"create_schema", "create_sequence", b"create_sequence", "create_type", b"create_type", "create_user", b"create_user", "create_view", b"create_view", "delete", b"delete", "delete_rows", b"delete_rows", "describe", b"describe", "drop", b"drop", "drop_index", b"drop_index", "drop_namespace", b"drop_namespace", "drop_role", b"drop_role", "drop_user", b"drop_user", "expire", b"expire", "get", b"get", "grant", b"grant", "grant_schema", b"grant_schema", "has", b"has", "insert", b"insert", "list", b"list", "lock", b"lock", "merge", b"merge", "namespaces", b"namespaces", "pop", b"pop", "purge_rows", b"purge_rows", "push", b"push", "refresh_view", b"refresh_view", "rename", b"rename", "restore", b"restore", "restore_namespace", b"restore_namespace", "restore_revision", b"restore_revision", "resume", b"resume", "rotate_key", b"rotate_key", "select", b"select", "set_constraints", b"set_constraints", "show_create", b"show_create", "show_diff", b"show_diff", "show_history", b"show_history", "text", b"text", "transaction", b"transaction", "truncate", b"truncate", "update_rows", b"update_rows", "use", b"use", "vacuum", b"vacuum", "watch", b"watch", "write", b"write", "writing_select", b"writing_select"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_resume", b"_resume", "access_list", b"access_list", "alter", b"alter", "alter_namespace", b"alter_namespace", "alter_user", b"alter_user", "application", b"application", "assertion", b"assertion", "cancel", b"cancel", "check_access", b"check_access", "command", b"command", "comment", b"comment", "comment_on", b"comment_on", "create_index", b"create_index", "create_namespace", b"create_namespace", "create_role", b"create_role", "create_schema", b"create_schema", "create_sequence", b"create_sequence", "create_type", b"create_type", "create_user", b"create_user", "create_view", b"create_view", "day_first", b"day_first", "deadline_ms", b"deadline_ms", "delete", b"delete", "delete_rows", b"delete_rows", "describe", b"describe", "drop", b"drop", "drop_index", b"drop_index", "drop_namespace", b"drop_namespace", "drop_role", b"drop_role", "drop_user", b"drop_user", "escapes_bytes", b"escapes_bytes", "exact_values", b"exact_values", "expire", b"expire", "export", b"export", "get", b"get", "grant", b"grant", "grant_schema", b"grant_schema", "has", b"has", "has_parameters", b"has_parameters", "id", b"id", "idempotency_key", b"idempotency_key", "in_public", b"in_public", "inputs", b"inputs", "insert", b"insert", "iso_intervals", b"iso_intervals", "lane", b"lane", "language", b"language", "list", b"list", "lock", b"lock", "locks_rows", b"locks_rows", "merge", b"merge", "mode", b"mode", "namespace", b"namespace", "namespaces", b"namespaces", "needs_namespace", b"needs_namespace", "on_error", b"on_error", "pop", b"pop", "postgres", b"postgres", "purge_rows", b"purge_rows", "push", b"push", "queries", b"queries", "refresh_view", b"refresh_view", "rename", b"rename", "repeat_key", b"repeat_key", "repeat_sequence", b"repeat_sequence", "resolves", b"resolves", "restore", b"restore", "restore_namespace", b"restore_namespace", "restore_revision", b"restore_revision", "resume", b"resume", "rotate_key", b"rotate_key", "select", b"select", "session_comment", b"session_comment", "set_constraints", b"set_constraints", "show_create", b"show_create", "show_diff", b"show_diff", "show_history", b"show_history", "standalone", b"standalone", "tell_changed", b"tell_changed", "tell_expiry", b"tell_expiry", "text", b"text", "time_zone", b"time_zone", "transaction", b"transaction", "truncate", b"truncate", "update_rows", b"update_rows", "use", b"use", "vacuum", b"vacuum", "watch", b"watch", "write", b"write", "writing_select", b"writing_select"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_resume", b"_resume", "access_list", b"access_list", "alter", b"alter", "alter_namespace", b"alter_namespace", "alter_user", b"alter_user", "application", b"application", "assertion", b"assertion", "cancel", b"cancel", "check_access", b"check_access", "command", b"command", "comment", b"comment", "comment_on", b"comment_on", "create_index", b"create_index", "create_namespace", b"create_namespace", "create_role", b"create_role", "create_schema", b"create_schema", "create_sequence", b"create_sequence", "create_type", b"create_type", "create_user", b"create_user", "create_view", b"create_view", "day_first", b"day_first", "deadline_ms", b"deadline_ms", "delete", b"delete", "delete_rows", b"delete_rows", "describe", b"describe", "drop", b"drop", "drop_index", b"drop_index", "drop_namespace", b"drop_namespace", "drop_role", b"drop_role", "drop_user", b"drop_user", "escapes_bytes", b"escapes_bytes", "exact_values", b"exact_values", "expire", b"expire", "export", b"export", "get", b"get", "grant", b"grant", "grant_schema", b"grant_schema", "has", b"has", "has_parameters", b"has_parameters", "id", b"id", "idempotency_key", b"idempotency_key", "in_public", b"in_public", "inputs", b"inputs", "insert", b"insert", "iso_intervals", b"iso_intervals", "lane", b"lane", "language", b"language", "list", b"list", "lock", b"lock", "locks_rows", b"locks_rows", "may_hand_over", b"may_hand_over", "merge", b"merge", "mode", b"mode", "namespace", b"namespace", "namespaces", b"namespaces", "needs_namespace", b"needs_namespace", "on_error", b"on_error", "pop", b"pop", "postgres", b"postgres", "purge_rows", b"purge_rows", "push", b"push", "queries", b"queries", "refresh_view", b"refresh_view", "rename", b"rename", "repeat_key", b"repeat_key", "repeat_sequence", b"repeat_sequence", "resolves", b"resolves", "restore", b"restore", "restore_namespace", b"restore_namespace", "restore_revision", b"restore_revision", "resume", b"resume", "rotate_key", b"rotate_key", "select", b"select", "session_comment", b"session_comment", "set_constraints", b"set_constraints", "show_create", b"show_create", "show_diff", b"show_diff", "show_history", b"show_history", "standalone", b"standalone", "tell_changed", b"tell_changed", "tell_expiry", b"tell_expiry", "text", b"text", "ticket", b"ticket", "time_zone", b"time_zone", "transaction", b"transaction", "truncate", b"truncate", "update_rows", b"update_rows", "use", b"use", "vacuum", b"vacuum", "watch", b"watch", "write", b"write", "writing_select", b"writing_select"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__resume: _TypeAlias = _typing.Literal["resume"]  # noqa: Y015
     _WhichOneofArgType__resume: _TypeAlias = _typing.Literal["_resume", b"_resume"]  # noqa: Y015
@@ -4705,9 +4719,14 @@ class Response(_message.Message):
     ERROR_FIELD_NUMBER: _builtins.int
     PROGRESS_FIELD_NUMBER: _builtins.int
     CHANGED_FIELD_NUMBER: _builtins.int
+    TICKET_FIELD_NUMBER: _builtins.int
     id: _builtins.int
     last: _builtins.bool
     statement: _builtins.int
+    ticket: _builtins.bytes
+    """For Request.may_hand_over: the result is too large for the session. This Response is the last, and has no outcome.
+    If you don't want the rows, put the id of the request into ClientBatch.cancel.
+    """
     @_builtins.property
     def rows_header(self) -> Global___RowsHeader: ...
     @_builtins.property
@@ -4736,10 +4755,11 @@ class Response(_message.Message):
         error: Global___Error | None = ...,
         progress: Global___Progress | None = ...,
         changed: Global___Changed | None = ...,
+        ticket: _builtins.bytes = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["changed", b"changed", "done", b"done", "error", b"error", "outcome", b"outcome", "progress", b"progress", "rows", b"rows", "rows_header", b"rows_header"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["changed", b"changed", "done", b"done", "error", b"error", "id", b"id", "last", b"last", "outcome", b"outcome", "progress", b"progress", "rows", b"rows", "rows_header", b"rows_header", "statement", b"statement"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["changed", b"changed", "done", b"done", "error", b"error", "id", b"id", "last", b"last", "outcome", b"outcome", "progress", b"progress", "rows", b"rows", "rows_header", b"rows_header", "statement", b"statement", "ticket", b"ticket"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType_outcome: _TypeAlias = _typing.Literal["done", "error"]  # noqa: Y015
     _WhichOneofArgType_outcome: _TypeAlias = _typing.Literal["outcome", b"outcome"]  # noqa: Y015

@@ -115,7 +115,9 @@ def test_rights_and_rules_are_checked_for_each(server: Server) -> None:
     asyncio.run(main())
 
 
-def test_a_cancelled_task_takes_its_statement_back(server: Server) -> None:
+def test_a_cancelled_task_takes_its_statement_back(server: Server, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("kvql.transport.wire.FRESH_S", -1)  # or the last PUT may be sent before it is cancelled
+
     async def main() -> None:
         async with connect(server, "shop") as con:
             await con.execute("PUT a 1")

@@ -25,6 +25,7 @@ from kvql_server.engines import base, garbage
 from kvql_server.engines.management import ManagedEngine
 from kvql_server.engines.store_lock import Lock
 from kvql_server.executor import Executor
+from kvql_server.frontends.grpc.hand_over import Tickets
 from kvql_server.frontends.grpc.messages import Budget
 from kvql_server.frontends.grpc.session import Session
 from kvql_server.frontends.grpc.single import OwnCall, SingleCall
@@ -57,6 +58,7 @@ class Service(Backend, kvql_pb2_grpc.KvqlServicer):
     ) -> None:
         super().__init__(engine, executor, settings, lock or Lock())
         self.tokens = tokens
+        self.tickets: Tickets = {}
         self._budgets: WeakValueDictionary[str, Budget] = WeakValueDictionary()
 
     # ── logins ────────────────────────────────────────────────────────────────────────────────────────────────

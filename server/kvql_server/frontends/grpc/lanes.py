@@ -18,6 +18,7 @@ from kvql_server.request.origin import Origin
 from kvql_server.request.sessions import OpenSession
 from kvql_server.statements.keys import AT_ONCE_MAX, PUTS_AT_ONCE_MAX
 from kvql_server.statements.write.runs import PUT
+from kvql_server.system.settings import Settings
 
 _AT_ONCE_BYTES_MAX: Final = 16 * 1024
 """The size of a request, in bytes, above which some writes must let other requests run in between. These are INSERT,
@@ -71,6 +72,16 @@ def not_in_flight(request: pb.Request, works: Collection[int], most: int) -> Err
     return None
 
 
+def not_detachable(request: pb.Request, parked: int, settings: Settings) -> Error | None:
+    """Return an error if a request with ``may_hand_over`` can't run in a session that has ``parked`` parked queries."""
+    if request.WhichOneof("command") not in ("select", "list") or request.standalone:
+        message = "may_hand_over is only for the commands select and list, without standalone"
+        return errors.error(errors.NOT_SUPPORTED, message)
+    if parked >= settings.requests_in_flight_max:
+        return errors.error(errors.LIMIT, f"a session has at most {settings.requests_in_flight_max:,} unused tickets")
+    return None
+
+
 def stop(works: Mapping[int, Work], batch: pb.ClientBatch) -> None:
     """Stop the requests that the client has cancelled, and those whose remaining rows it does not need."""
     for identifier in batch.cancel:
@@ -84,10 +95,12 @@ def stop(works: Mapping[int, Work], batch: pb.ClientBatch) -> None:
 class LaneState:
     """The state of one lane (a sequence of requests that run in order) of a session."""
 
-    __slots__ = ("_alone", "_session", "lane", "stopped", "task", "waiting")
+    __slots__ = ("_alone", "_session", "is_detached", "lane", "stopped", "task", "waiting")
 
-    def __init__(self, session: OpenSession, origin: Origin) -> None:
+    def __init__(self, session: OpenSession, origin: Origin, *, is_detached: bool = False) -> None:
         self._session = session
+        self.is_detached = is_detached
+        """Whether the lane exists only for one query, whose result may be handed over to a call of its own."""
         self.lane = Lane(group=session, account=session.account, origin=origin)
         self.waiting: deque[tuple[pb.Request, Work] | None] = deque()
         """The requests that wait, in order. None stands for a request that was refused; an open transaction then counts

@@ -6,7 +6,8 @@ the same lane, run in a task of their own. All responses are collected in one ou
 writer, waits until all commits that the message shows are durable, and sends it. Meanwhile, the next message is filled.
 So one write to the disk serves many requests.
 
-If the client does not read the responses, its queries wait, and the session stops reading requests.
+If the client does not read the responses, its queries wait, and the session stops reading requests. A query with
+``may_hand_over`` avoids this: it runs in a lane of its own, and a large result leaves the session (see ``hand_over``).
 """
 
 from __future__ import annotations
@@ -33,12 +34,14 @@ from kvql_server.engines import base
 from kvql_server.executor import Lane, Pages, Work, engine_error
 from kvql_server.executor.prepared import fast_requests
 from kvql_server.executor.transactions import groups
+from kvql_server.frontends.grpc.hand_over import ParkedQueries, StartedQuery
 from kvql_server.frontends.grpc.lanes import (
     LaneState,
     forget_many,
     forget_one,
     is_long,
     needs_turns,
+    not_detachable,
     not_in_flight,
     stop,
 )
@@ -47,6 +50,7 @@ from kvql_server.frontends.grpc.messages import Unfinished
 from kvql_server.frontends.shared import text
 from kvql_server.frontends.shared.answers import (
     ANSWER_BYTES,
+    COPIES,
     SPARE_BYTES,
     chunks,
     fill_done,
@@ -95,6 +99,9 @@ class Session(OpenSession):
         self._id = new_session()
         self.principal = claims.principal
         self._lanes: dict[int, LaneState] = {}
+        self._detached: set[LaneState] = set()
+        """The lanes of the running queries that have ``may_hand_over``. Each ends with its query."""
+        self._parked = ParkedQueries(service.tickets)
         self._works: dict[int, Work] = {}
         self._unsent = Held(self.account)  # counts the memory of responses that the client has not read yet
         self._unfinished = Unfinished(service.budget(claims.user))
@@ -152,18 +159,22 @@ class Session(OpenSession):
 
     @property
     def lanes(self) -> list[Lane]:
-        return [lane for state in self._lanes.values() for lane in state.lanes]
+        return [lane for state in self._states for lane in state.lanes]
+
+    @property
+    def _states(self) -> list[LaneState]:
+        return [*self._lanes.values(), *self._detached]
 
     @property
     def works(self) -> Iterable[Work]:
-        return self._works.values()
+        return [*self._works.values(), *self._parked.works]
 
     @property
     def memory(self) -> int:
         return super().memory + self._unsent.bytes
 
     def stop(self, asking: Work) -> None:
-        for work in self._works.values():
+        for work in self.works:
             if work is not asking:
                 work.cancel()
         for state in self._lanes.values():
@@ -182,7 +193,7 @@ class Session(OpenSession):
 
     async def _finish(self, writer: asyncio.Task[None]) -> None:
         """Wait until all requests are carried out and all responses are sent."""
-        tasks = [state.task for state in self._lanes.values() if state.task is not None]
+        tasks = [state.task for state in self._states if state.task is not None]
         if tasks:
             await asyncio.wait(tasks)
         self._closing = True
@@ -209,7 +220,8 @@ class Session(OpenSession):
     def _stop_lanes(self) -> None:
         for work in self._works.values():
             work.cancel()
-        for state in self._lanes.values():
+        self._parked.drop(self._parked.by_request)
+        for state in self._states:
             if state.task is not None:
                 state.task.cancel()
 
@@ -229,6 +241,8 @@ class Session(OpenSession):
         self._sends_during_waits = self._sends_during_waits or batch.sends_during_waits
         if self._works:
             stop(self._works, batch)
+        if self._parked.by_request:
+            self._parked.drop([*batch.cancel, *batch.discard])
         for number in batch.error_seen:
             if (state := self._lanes.get(number)) is not None:
                 state.stopped = False
@@ -260,7 +274,14 @@ class Session(OpenSession):
         self.claims, self.principal = claims, claims.principal
 
     async def _accept(self, request: pb.Request, waited_ms: int, *, is_large: bool) -> None:
-        state = self._lanes.get(request.lane)
+        if request.may_hand_over:
+            if (refusal := not_detachable(request, len(self._parked.by_request), self._settings)) is not None:
+                self._refuse(request, refusal)
+                return
+            request.may_hand_over = False  # so that the executor and its plan cache see an ordinary query
+            state: LaneState | None = LaneState(self, Origin(session=self._id), is_detached=True)
+        else:
+            state = self._lanes.get(request.lane)
         if state is None:
             most = self._settings.lanes_max
             if len(self._lanes) >= most and not forget_one(self._lanes):
@@ -299,6 +320,8 @@ class Session(OpenSession):
         self._works[request.id] = work
         self._unfinished.queue(request.id)
         state.waiting.append((request, work))
+        if state.is_detached:
+            self._detached.add(state)
         if state.task is None:
             state.task = asyncio.create_task(self._run_lane(state))
 
@@ -348,6 +371,8 @@ class Session(OpenSession):
                 self._wake_writer.set()
         finally:
             state.task = None
+            if state.is_detached:
+                self._detached.remove(state)
 
     async def _run_group(self, state: LaneState) -> bool:
         """Carry out the first waiting requests together. Return False if the first must run alone."""
@@ -430,7 +455,20 @@ class Session(OpenSession):
         self, state: LaneState, request: pb.Request, work: Work, result: Result, number: int, last: bool
     ) -> None:
         columns, rows = result.columns, result.rows
-        if columns is None or (type(rows) is list and len(rows) <= 1):
+        is_whole = columns is None or (type(rows) is list and len(rows) <= 1)
+        if state.is_detached and not is_whole:
+            query = StartedQuery(result, state.lane, work)
+            if not await query.read_if_small(self._settings.rows_chunk_bytes):
+                self._hand_over(request, query)
+                return
+            if not self._room.is_set():
+                work.take(self._settings.rows_chunk_bytes)  # the rows stay in memory until the client reads again
+                self._wake_writer.set()
+                await self._wait_for_room(work)
+            rows = query.first_rows
+            result.row_count = len(rows)
+            is_whole = True
+        if is_whole:
             if columns is not None and not self._room.is_set():
                 await self._rest(work)
             self._saw(work)
@@ -455,6 +493,24 @@ class Session(OpenSession):
         response = self._filling.responses.add(id=request.id, last=last, statement=number)
         fill_done(response, result, count, state.lane.transaction_state)
         self._filled(ANSWER_BYTES)
+
+    def _hand_over(self, request: pb.Request, query: StartedQuery) -> None:
+        """Park a query whose result is large, and send the ticket with which the client can read it."""
+        work = query.work
+        if work.held is None:  # the fast path has answered the query
+            work.share(self._scheduler, self.account)
+        try:
+            work.check()
+            work.take(COPIES * self._settings.rows_chunk_bytes)
+        except Error:
+            query.close()
+            raise
+        work.on_wait = None
+        self._works.pop(request.id, None)  # from now on, the work ends with the parked query
+        self._saw(work)
+        ticket = self._parked.park(request.id, query)
+        self._filling.responses.add(id=request.id, last=True, ticket=ticket)
+        self._filled(ANSWER_BYTES + len(ticket))
 
     async def _stream(self, request: pb.Request, work: Work, result: Result, number: int) -> int:
         """Send the names of the columns, and the rows as fast as the client reads them. Return the number of rows."""

@@ -17,7 +17,8 @@ from kvql.result import Result, ResultColumn
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog.throttle import host_of
 from kvql_server.catalog.tokens import Claims
-from kvql_server.executor import Lane, Pages, Work
+from kvql_server.executor import Lane, Work
+from kvql_server.frontends.grpc.hand_over import StartedQuery, claim
 from kvql_server.frontends.shared import text
 from kvql_server.frontends.shared.answers import (
     ANSWER_BYTES,
@@ -163,29 +164,20 @@ class SingleCall(OwnCall):
     async def select(self) -> None:
         """Carry out one query and send its rows as a stream. While the client does not read, no further rows are
         computed."""
-        self._admit()
-        asked, work = self._request, self._work
-        try:
-            one = await text.only(self._request, work, _QUERIES)
-            if one is None:
-                hint = "use Session or Execute"
-                raise errors.error(errors.NOT_SUPPORTED, "Select carries out one statement that reads", hint=hint)
-            asked = one.request
-            await work.turn()
-            result = await self._carry_out(one)
-        except Error as e:
-            self._note(asked, e)
-            await self._service.durable(work.revision)
-            raise
+        query = self._adopt()
+        is_adopted = query is not None
+        query = query or await self._start()
+        result, work = query.result, self._work
         assert result.columns is not None
         settings, context, identifier = self._service.settings, self._context, self._request.id
         # the first rows are computed while the disk syncs what they show
         begun = asyncio.create_task(self._begin(result.columns))
         try:
             held = COPIES * settings.rows_chunk_bytes
-            work.take(held)  # count the memory of the rows that wait until the client reads them
+            if not is_adopted:  # otherwise the session has done this
+                work.take(held)  # count the memory of the rows that wait until the client reads them
             count = 0
-            async for page in pages_of(result):
+            async for page in query.pages():
                 for chunk in chunks(page, settings.rows_chunk_bytes):
                     await work.turn()
                     response = pb.Response(id=identifier)
@@ -206,8 +198,33 @@ class SingleCall(OwnCall):
         finally:
             if not (begun.cancel() or begun.cancelled()):
                 begun.exception()  # otherwise asyncio would log that nobody has seen it
-            if isinstance(result.rows, Pages):
-                result.rows.close()
+            query.close()
+
+    def _adopt(self) -> StartedQuery | None:
+        """Take over the query that a session has parked under the request's ticket, if it is still there."""
+        query = claim(self._service.tickets, self._request.ticket, self.user)
+        self._request.ticket = b""
+        if query is not None:
+            self._lane = query.lane
+            self._work = query.work
+            self.complete = 0
+        return query
+
+    async def _start(self) -> StartedQuery:
+        self._admit()
+        asked, work = self._request, self._work
+        try:
+            one = await text.only(self._request, work, _QUERIES)
+            if one is None:
+                hint = "use Session or Execute"
+                raise errors.error(errors.NOT_SUPPORTED, "Select carries out one statement that reads", hint=hint)
+            asked = one.request
+            await work.turn()
+            return StartedQuery(await self._carry_out(one), self._lane, work)
+        except Error as e:
+            self._note(asked, e)
+            await self._service.durable(work.revision)
+            raise
 
     async def _begin(self, columns: tuple[ResultColumn, ...]) -> None:
         """Wait until the commits that the query reads are on the disk, and then send the names of its columns."""
