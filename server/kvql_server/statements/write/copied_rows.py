@@ -96,9 +96,11 @@ class Speller:
     def _column(self, at: int, cells: Sequence[Any]) -> Sequence[bytes]:
         field = self._fields[at]
         present = [cell for cell in cells if cell is not None] if None in cells else cells
-        if self._is_binary or not present or (field.not_null and present is not cells):
+        if not present or (field.not_null and present is not cells):
             return self._one_by_one(at, cells)
-        texts = types.of(named(field.type, field.arguments), self._rules).member_texts(present)
+        record = types.of(named(field.type, field.arguments), self._rules)
+        forms = record.text_forms(present) if self._is_binary else present
+        texts = None if forms is None else record.member_texts(forms)
         if texts is None:
             return self._one_by_one(at, cells)
         if present is cells:

@@ -5,7 +5,9 @@ from __future__ import annotations
 import math
 import re
 import struct
+from collections.abc import Sequence
 from functools import partial
+from itertools import islice
 from typing import Any, Final
 
 from kvql import errors
@@ -23,6 +25,7 @@ from kvql_server.sql.expressions.library.types.base import (
     NULL,
     Conversion,
     DataType,
+    all_match,
     invalid,
     of,
     plain_text,
@@ -35,6 +38,8 @@ _QUOTED: Final = lazy_pattern(r'[{},"\\\s]|^(?:null)?$', re.IGNORECASE | re.ASCI
 _HEAD: Final = struct.Struct("!iiI")
 """The number of dimensions, whether there is a NULL, and the OID of the element."""
 _DIMENSIONS_MAX: Final = 6
+_ITEMS_AS_MEMBERS: Final = frozenset({"int2", "int4", "int8", "numeric", "text", "varchar", "uuid"})
+"""The types whose values are spelt in an array as they are in a row."""
 
 
 class Array(DataType):
@@ -98,6 +103,20 @@ class Array(DataType):
     def _stored(self, cast: Conversion, item: Any) -> Any:
         value = cast(item)
         return None if value is None else self.element.to_item(value)
+
+    def member_texts(self, cells: Sequence[bytes]) -> Sequence[bytes] | None:
+        item = rb"(?!(?i:null)[,}])[\w.+@:/-]++"  # one that needs no quotes
+        if self.element.sql.name not in _ITEMS_AS_MEMBERS or self.sql.arguments:
+            return None
+        if not all_match(rb"\{(?:%b(?:,%b)*+)?+\}" % (item, item), cells):
+            return None
+        rows = [cell[1:-1].split(b",") if cell != b"{}" else [] for cell in cells]
+        items = [one for row in rows for one in row]
+        members = self.element.member_texts(items) if items else ()
+        if members is None:
+            return None
+        rest = iter(members)
+        return [b"[%b]" % b", ".join(islice(rest, len(row))) for row in rows]
 
     # ── casts ─────────────────────────────────────────────────────────────────────────────────────────────────────
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import re
 import struct
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from functools import cached_property, lru_cache
 from typing import Any, ClassVar, Final, TypeAlias, TypeVar
 
@@ -235,6 +235,11 @@ class DataType:
         rules. Return None if there is no faster way for these, or if one is wrong."""
         return None
 
+    def text_forms(self, cells: Sequence[bytes]) -> Sequence[bytes] | None:
+        """Convert the binary forms of COPY to text forms for ``member_texts``. Return None if there is no fast way
+        for these, or if one is wrong."""
+        return None
+
     # ── the catalog ───────────────────────────────────────────────────────────────────────────────────────────────
 
     def described(self) -> dict[str, int | None]:
@@ -361,6 +366,18 @@ def all_match(pattern: bytes, cells: Sequence[bytes]) -> bool:
     """Return whether each cell matches a regular expression as a whole. This must not match a line break."""
     lines = b"\n".join(cells) + b"\n"
     return lines.count(b"\n") == len(cells) and re.fullmatch(b"(?:%b\n|(?!))*+" % pattern, lines) is not None
+
+
+def encoded_lines(texts: Iterable[str]) -> list[bytes]:
+    """Encode one or more texts that contain no line break."""
+    return "\n".join(texts).encode().split(b"\n")
+
+
+def unpacked_all(form: struct.Struct, cells: Sequence[bytes]) -> tuple[Any, ...] | None:
+    """Read one number in this form from each cell. Return None if a cell has the wrong size."""
+    if set(map(len, cells)) != {form.size}:
+        return None
+    return struct.unpack(f"!{len(cells)}{form.format[1:]}", b"".join(cells))
 
 
 def in_quotes(cells: Sequence[bytes], ending: bytes = b"") -> list[bytes]:

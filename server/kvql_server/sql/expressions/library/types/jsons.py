@@ -6,13 +6,26 @@ truth value, and JSON's null if the dialect tells it from NULL (``json_scalars``
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from decimal import Decimal
-from typing import Any
+from typing import Any, Final
 
-from kvql.values import Json, Type
+from kvql.values import Json, Type, json_normal
 from kvql.values.json_text import JSON_NULL, STORED_NULL
+from kvql.values.limits import NESTING_MAX
 from kvql_server.sql.expressions.library import arrays, json_scalars
-from kvql_server.sql.expressions.library.types.base import Conversion, DataType, decoded, define, invalid, refused
+from kvql_server.sql.expressions.library.types.base import (
+    Conversion,
+    DataType,
+    decoded,
+    define,
+    encoded_lines,
+    invalid,
+    refused,
+)
+
+_PART: Final = 500
+"""The number of documents of a COPY that are checked together."""
 
 
 def json_value(value: Any) -> Any:
@@ -85,6 +98,24 @@ class PlainJson(Nested):
     def unpack(self, data: bytes) -> Any:
         return json_or_null(decoded(data))
 
+    def member_texts(self, cells: Sequence[bytes]) -> Sequence[bytes] | None:
+        try:
+            texts = list(map(bytes.decode, cells))
+        except UnicodeDecodeError:
+            return None
+        normal: list[Any] = []
+        for start in range(0, len(texts), _PART):
+            normal += json_normal.of_texts(texts[start : start + _PART])
+        if not all(normal):
+            return None
+        # inside a row, a document is nested one level deeper
+        if not all(json_normal.of_text(f"[{text}]") for text in normal if len(text) >= 2 * NESTING_MAX):
+            return None
+        return encoded_lines(normal)
+
+    def text_forms(self, cells: Sequence[bytes]) -> Sequence[bytes] | None:
+        return cells
+
     def as_parameter(self, value: Any) -> Any:
         """Leave JSON that is not an array or object as a text, for a cast to read."""
         return value if json_scalars.is_nested(value) else arrays.piece_of(value)
@@ -111,6 +142,9 @@ class Jsonb(PlainJson):
         if data[:1] != b"\1":
             raise ValueError
         return super().unpack(data[1:])
+
+    def text_forms(self, cells: Sequence[bytes]) -> Sequence[bytes] | None:
+        return [cell[1:] for cell in cells] if {cell[:1] for cell in cells} == {b"\1"} else None
 
 
 @define("jsonpath", oid=4072, array_oid=4073)

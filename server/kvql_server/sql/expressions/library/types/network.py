@@ -7,7 +7,15 @@ from collections.abc import Sequence
 from typing import Any, Final
 
 from kvql.support.patterns import lazy_pattern
-from kvql_server.sql.expressions.library.types.base import Conversion, DataType, Ordered, Spelt, define
+from kvql_server.sql.expressions.library.types.base import (
+    Conversion,
+    DataType,
+    Ordered,
+    Spelt,
+    all_match,
+    define,
+    in_quotes,
+)
 
 _MAC: Final = lazy_pattern(r"HH([:-])HH(?:\1HH){4}|H{6}[:-]?H{6}|H{4}([.-])H{4}\2H{4}".replace("H", "[0-9a-f]"))
 _MAPPED: Final = r"::ffff:([0-9a-f]{1,4}):([0-9a-f]{1,4})([/%].*)?"
@@ -48,6 +56,10 @@ class Inet(Ordered):
         from ipaddress import ip_address
 
         return self.spell(f"{ip_address(data[4:])}/{data[1]}")
+
+    def member_texts(self, cells: Sequence[bytes]) -> Sequence[bytes] | None:
+        byte = rb"(?:25[0-5]|2[0-4]\d|1\d\d|[1-9]?\d)"
+        return in_quotes(cells) if all_match(rb"(?:%b\.){3}%b" % (byte, byte), cells) else None
 
 
 @define("cidr", oid=650, array_oid=651)

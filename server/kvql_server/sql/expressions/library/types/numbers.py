@@ -6,14 +6,24 @@ import math
 import struct
 from array import array
 from collections.abc import Sequence
-from decimal import ROUND_HALF_EVEN, ROUND_HALF_UP, Decimal, InvalidOperation
+from decimal import ROUND_HALF_EVEN, ROUND_HALF_UP, Context, Decimal, InvalidOperation
+from itertools import repeat
 from typing import Any, ClassVar, Final
 
 from kvql import errors
 from kvql.support.patterns import lazy_pattern
 from kvql.values import DECIMAL_DIGITS_MAX, EXACT, INTEGER_MAX, INTEGER_MIN, Type, check_decimal
 from kvql.values.limits import decimal_of
-from kvql_server.sql.expressions.library.types.base import Conversion, DataType, all_match, define, invalid, refused
+from kvql_server.sql.expressions.library.types.base import (
+    Conversion,
+    DataType,
+    all_match,
+    define,
+    encoded_lines,
+    invalid,
+    refused,
+    unpacked_all,
+)
 
 _LONG: Final = 1_100
 """The maximum length, in characters, of a text that can be cast to DECIMAL: 1,000 digits, a sign, a point and an
@@ -21,6 +31,9 @@ exponent."""
 _LONG_NUMBER: Final = lazy_pattern(rf"(?=.{{{_LONG + 1}}})[+-]?(?:[0-9]+\.?[0-9]*|\.[0-9]+)(?:[eE][+-]?[0-9]+)?")
 _PLAIN_SCALE_MAX: Final = 6
 """With more digits after the point, a row stores a small number with an exponent."""
+_USUAL_NUMBER: Final = rb" *+[+-]?+(?:[0-9]{1,40}+(?:\.[0-9]{0,40}+)?+|\.[0-9]{1,40}+)(?:[eE][+-]?+[0-9]{1,2}+)?+ *+"
+"""A spelling of a finite number that is too short to reach any limit of a decimal or of a 64-bit float."""
+_ROUNDING: Final = Context(prec=2 * DECIMAL_DIGITS_MAX, rounding=ROUND_HALF_UP)
 _NUMERIC_HEAD: Final = struct.Struct("!HhHH")
 _INFINITE_SIGNS: Final[dict[Any, int]] = {math.inf: 0xD000, -math.inf: 0xF000}
 """No DECIMAL is infinite. Where ``extract`` must give such a ``numeric``, it gives the FLOAT."""
@@ -46,6 +59,10 @@ class Packed(Number):
 
     def unpack(self, data: bytes) -> Any:
         return self.form.unpack(data)[0]
+
+    def text_forms(self, cells: Sequence[bytes]) -> Sequence[bytes] | None:
+        numbers = unpacked_all(self.form, cells)
+        return None if numbers is None else encoded_lines(map(repr, numbers))
 
 
 # ── integers ──────────────────────────────────────────────────────────────────────────────────────────────────────
@@ -133,7 +150,13 @@ class Signed(Integer):
         return super().parse_parameters(cells)
 
     def member_texts(self, cells: Sequence[bytes]) -> Sequence[bytes] | None:
-        return cells if all_match(b"(?:-?[1-9][0-9]{0,%d}+|0)" % (self.safe_digits - 1), cells) else None
+        if all_match(b"(?:-?[1-9][0-9]{0,%d}+|0)" % (self.safe_digits - 1), cells):
+            return cells
+        if not all_match(b" *+[+-]?+[0-9]{1,40}+ *+", cells):
+            return None
+        numbers = list(map(int, cells))
+        limits = self.limits or range(INTEGER_MIN, INTEGER_MAX + 1)
+        return encoded_lines(map(str, numbers)) if min(numbers) in limits and max(numbers) in limits else None
 
     def described(self) -> dict[str, int | None]:
         return {"numeric_precision": 8 * self.sql.size, "numeric_precision_radix": 2, "numeric_scale": 0}
@@ -216,6 +239,30 @@ class Numeric(Number):
         return f"{{:.{source.digits}g}}".format if isinstance(source, Float) else None
 
     def member_texts(self, cells: Sequence[bytes]) -> Sequence[bytes] | None:
+        if self._are_stored_as_spelt(cells):
+            return cells
+        if not all_match(_USUAL_NUMBER, cells):
+            return None
+        numbers = list(map(Decimal, map(bytes.decode, cells)))
+        if self.sql.arguments:
+            precision, scale = (*self.sql.arguments, 0)[:2]
+            if not 0 <= scale <= precision <= DECIMAL_DIGITS_MAX or not precision:
+                return None
+            numbers = list(map(_ROUNDING.quantize, numbers, repeat(Decimal(1).scaleb(-scale))))
+            if max(map(Decimal.copy_abs, numbers)) >= 10 ** (precision - scale):
+                return None
+        elif b"e" in b"".join(cells).lower():
+            numbers = list(map(Decimal, map(format, numbers, repeat("f"))))
+        return encoded_lines(map(str, map(_ROUNDING.plus, numbers)))  # ``plus`` removes the minus of a zero
+
+    def text_forms(self, cells: Sequence[bytes]) -> Sequence[bytes] | None:
+        try:
+            texts = {cell: f"{self.unpack(cell):f}".encode() for cell in set(cells)}
+        except (ValueError, OverflowError, struct.error, errors.Error):
+            return None
+        return list(map(texts.__getitem__, cells))
+
+    def _are_stored_as_spelt(self, cells: Sequence[bytes]) -> bool:
         if self.sql.arguments:
             precision, scale = (*self.sql.arguments, 0)[:2]
             fraction = rb"\.[0-9]{%d}" % scale if scale else b""
@@ -223,9 +270,9 @@ class Numeric(Number):
             precision, scale = 100, _PLAIN_SCALE_MAX
             fraction = rb"(?:\.[0-9]{1,%d})?" % scale
         if not 0 <= scale <= _PLAIN_SCALE_MAX or precision <= scale:
-            return None
+            return False
         whole = b"(?:-?[1-9][0-9]{0,%d}+|0|-0(?=\\.0*[1-9]))" % (precision - scale - 1)  # a zero loses its minus
-        return cells if all_match(whole + fraction, cells) else None
+        return all_match(whole + fraction, cells)
 
     def format_all(self, values: Sequence[Decimal]) -> str:
         text = "\0".join(map(str, values))
@@ -375,6 +422,15 @@ class Float4(Float):
     def unpack(self, data: bytes) -> float:
         return float(self.format(super().unpack(data)))
 
+    def member_texts(self, cells: Sequence[bytes]) -> Sequence[bytes] | None:
+        if not all_match(_USUAL_NUMBER, cells):
+            return None
+        numbers = list(map(float, cells))
+        sizes = list(filter(None, map(abs, numbers)))
+        if sizes and not 1e-36 < min(sizes) <= max(sizes) < 1e38:
+            return None
+        return encoded_lines(map(repr, _shortest_singles(numbers)))
+
 
 @define("float8", oid=701, array_oid=1022, size=8, spellings="double precision,float,double")
 class Float8(Float):
@@ -387,9 +443,7 @@ class Float8(Float):
         return _single if isinstance(source, Float4) else None
 
     def member_texts(self, cells: Sequence[bytes]) -> Sequence[bytes] | None:
-        if not all_match(rb"-?[0-9]{1,40}+(?:\.[0-9]{1,40}+)?(?:[eE][+-]?[0-9]{1,2})?", cells):
-            return None
-        return "\n".join(map(repr, map(float, cells))).encode().split(b"\n")
+        return encoded_lines(map(repr, map(float, cells))) if all_match(_USUAL_NUMBER, cells) else None
 
     def format_all(self, values: Sequence[float]) -> str:
         return "\0".join([repr(one).removesuffix(".0") if -1e15 < one < 1e15 else self.format(one) for one in values])
@@ -407,3 +461,20 @@ def _shortest_single(value: float) -> float:
         raise errors.error(errors.OVERFLOW, "value out of range for type real")
     fewest = 5 if abs(exact) > 1e-37 else 0  # the smallest numbers have fewer bits
     return next((near for digits in range(fewest, 9) if _single(near := float(f"{exact:.{digits}e}")) == exact), exact)
+
+
+def _shortest_singles(values: Sequence[float]) -> list[float]:
+    """Do the same as ``_shortest_single`` for many numbers that are far from the limits of the type."""
+    exact = array("f", values)
+    shortest = exact.tolist()
+    left = list(range(len(values)))
+    for digits in range(5, 9):
+        near = list(map(float, map(f"%.{digits}e".__mod__, map(exact.__getitem__, left))))
+        missed = []
+        for at, number, single in zip(left, near, array("f", near), strict=True):
+            if single == exact[at]:
+                shortest[at] = number
+            else:
+                missed.append(at)
+        left = missed
+    return shortest

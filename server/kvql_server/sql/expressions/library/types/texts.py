@@ -12,8 +12,10 @@ from kvql.values import Type, display
 from kvql_server.sql.expressions.library.types.base import (
     Conversion,
     DataType,
+    all_match,
     decoded,
     define,
+    encoded_lines,
     in_quotes,
     invalid,
     refused,
@@ -56,16 +58,19 @@ class Text(DataType):
         return decoded(data)
 
     def member_texts(self, cells: Sequence[bytes]) -> Sequence[bytes] | None:
-        if self.sql.arguments and max(map(len, cells)) > self.sql.arguments[0]:
-            return None
         joined = b" ".join(cells)
         try:
             decoded(joined)
         except Error:
             return None
+        if self.sql.arguments and max(map(len, map(bytes.decode, cells))) > self.sql.arguments[0]:
+            return None
         if len(joined.translate(None, _ESCAPED)) == len(joined):
             return in_quotes(cells)
-        return [encode_basestring(cell.decode()).encode() for cell in cells]
+        return encoded_lines(map(encode_basestring, map(bytes.decode, cells)))
+
+    def text_forms(self, cells: Sequence[bytes]) -> Sequence[bytes] | None:
+        return cells
 
     def described(self) -> dict[str, int | None]:
         length = self.sql.arguments[0] if self.sql.modifier >= 0 else None
@@ -237,3 +242,11 @@ class Bytea(DataType):
 
     def unpack(self, data: bytes) -> bytes:
         return bytes(data)
+
+    def member_texts(self, cells: Sequence[bytes]) -> Sequence[bytes] | None:
+        if not all_match(rb"\\x(?:[0-9a-fA-F]{2})*+", cells):
+            return None
+        return in_quotes(b"\n".join(cells).lower().replace(b"\\", b"\\\\").split(b"\n"))
+
+    def text_forms(self, cells: Sequence[bytes]) -> Sequence[bytes] | None:
+        return encoded_lines(map("\\x".__add__, map(bytes.hex, cells)))

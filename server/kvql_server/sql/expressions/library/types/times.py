@@ -31,6 +31,7 @@ from kvql_server.sql.expressions.library.types.base import (
     in_quotes,
     invalid,
     refused,
+    unpacked_all,
 )
 
 _EPOCH: Final = datetime(2000, 1, 1, tzinfo=UTC)
@@ -42,6 +43,10 @@ _SOME_DAY: Final = datetime(9000, 1, 1, tzinfo=UTC)
 """Stands in for the date of a time of day. No real text has the day after it."""
 _INT64: Final = struct.Struct("!q")
 _ISO: Final = lazy_pattern(r"\d{4}-\d\d-\d\d(?:[T ](?!24)\d\d:\d\d:[0-5]\d(?:\.\d{1,6})?(?:Z|[+-]\d\d(?::\d\d)?)?)?")
+_COPIED: Final = (
+    rb"\d{4}-\d\d-\d\d(?:[T ](?!24)\d\d:\d\d(?::[0-5]\d(?:\.\d{1,6})?)?(?:Z|[+-](?:0\d|1[0-5])(?::?[0-5]\d)?)?)?"
+)
+"""The spellings of a time that COPY reads a column at a time."""
 
 
 class Temporal(DataType):
@@ -133,19 +138,48 @@ class Dated(Temporal):
         return self.format(value) if self.rules.zone and not self.is_moment else value
 
     def member_texts(self, cells: Sequence[bytes]) -> Sequence[bytes] | None:
-        if self.sql.arguments not in ((), (6,)) or not all_match(_ISO.pattern.encode(), cells):
+        is_plain = all_match(self._plain_spelling, cells)
+        if not is_plain and not all_match(_COPIED, cells):
             return None
         try:
             times = list(map(datetime.fromisoformat, map(bytes.decode, cells)))
-            zones = set(map(attrgetter("tzinfo"), times))
-            if self.is_moment and None in zones and self.rules.zone:
-                return None
-            if not zones <= {None, UTC}:
-                times = [utc(time if self.is_moment else time.replace(tzinfo=None)) for time in times]
-        except (ValueError, Error):
+            if is_plain:  # the cells are valid, and editing them is much faster than formatting the times
+                return in_quotes(_as_stored(cells), b"Z")
+            times = self._in_utc(times)
+            if self.sql.arguments:
+                times = list(map(self.fit, times))
+        except (ValueError, OverflowError, Error):
             return None
         texts = "\n".join(map(datetime.isoformat, times)).replace("+00:00", "")
         return in_quotes(texts.encode().split(b"\n"), b"Z")
+
+    @property
+    def _plain_spelling(self) -> bytes:
+        """A pattern for the usual spellings of times that need no rounding and no change of zone."""
+        digits = min((*self.sql.arguments, 6)[0], 6)
+        fraction = rb"(?:\.\d{1,%d}+)?+" % digits if digits > 0 else b""
+        zone = rb"(?:Z|\+00(?::00)?+)" + (b"" if self.is_moment and self.rules.zone else b"?+")
+        return rb"\d{4}-\d\d-\d\d[T ](?!24)\d\d:\d\d:\d\d" + fraction + zone
+
+    def _in_utc(self, times: list[datetime]) -> list[datetime]:
+        """Do to many times what ``parse`` does after it has read one."""
+        if not self.is_moment:
+            return [time.replace(tzinfo=UTC) for time in times]
+        if zone := self.rules.zone:
+            from kvql.values import zones
+
+            return [utc(time) if time.tzinfo else zones.moment_of(zone, time) for time in times]
+        return times if set(map(attrgetter("tzinfo"), times)) == {UTC} else list(map(utc, times))
+
+    def text_forms(self, cells: Sequence[bytes]) -> Sequence[bytes] | None:
+        counts = unpacked_all(self.form, cells)
+        if counts is None:
+            return None
+        try:
+            # an infinity is too far away to be a datetime
+            return self.send_texts(list(map(_EPOCH.__add__, map(self.unit.__mul__, counts))))
+        except OverflowError:
+            return None
 
 
 @define("date", oid=1082, array_oid=1182, size=4)
@@ -215,6 +249,11 @@ class Moment(Dated):
     def format_all(self, values: Sequence[datetime]) -> str | None:
         return None if self.rules.zone else _joined(values, "+00")
 
+    def text_forms(self, cells: Sequence[bytes]) -> Sequence[bytes] | None:
+        if self.rules.zone:  # texts in UTC mean the same, and are faster to write and to read
+            return Moment(self.sql, self.rules._replace(zone="")).text_forms(cells)
+        return super().text_forms(cells)
+
 
 @define("time", oid=1083, array_oid=1183, size=8, spellings="time without time zone")
 class Time(Temporal, Spelt):
@@ -252,6 +291,22 @@ class Time(Temporal, Spelt):
         if not timedelta() <= since <= _DAY:
             raise OverflowError
         return _clock_of(_EPOCH + since)
+
+    def member_texts(self, cells: Sequence[bytes]) -> Sequence[bytes] | None:
+        digits = min((*self.sql.arguments, 6)[0], 6)
+        fraction = rb"(?:\.\d{1,%d}+0{0,%d}+)?+" % (digits, 6 - digits) if digits > 0 else b""
+        if not all_match(rb"(?:[01]\d|2[0-3]):[0-5]\d:[0-5]\d" + fraction, cells):
+            return None
+        return in_quotes([cell.rstrip(b"0").rstrip(b".") if len(cell) > len("00:00:00") else cell for cell in cells])
+
+
+def _as_stored(cells: Sequence[bytes]) -> list[bytes]:
+    """Respell timestamps in UTC as ``datetime.isoformat`` does without a zone: with a T, and six digits or none."""
+    lines = b"\n".join(cells).replace(b"+00:00", b"").replace(b"+00", b"").replace(b"Z", b"").replace(b" ", b"T")
+    if b"." not in lines:
+        return lines.split(b"\n")
+    width = len("2000-01-01T00:00:00.000000")
+    return [cell.ljust(width, b"0").removesuffix(b".000000") if b"." in cell else cell for cell in lines.split(b"\n")]
 
 
 def _with_colons(digits: re.Match[str]) -> str:
