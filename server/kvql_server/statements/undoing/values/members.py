@@ -1,7 +1,7 @@
 """Undo the changes of collections. ``member_merge`` merges each member, and the head follows from the members.
 
 So after ``RPUSH q a b; DEL q; RPUSH q c``, the undo of the DEL gives ``a b c``. There are two kinds of conflict: a
-member has got another value or score later, or the key has got another type. A collection gets one verdict.
+member has got another value or score later, or the key has got another type. Each member gets its own finding.
 """
 
 from __future__ import annotations

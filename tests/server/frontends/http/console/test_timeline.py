@@ -61,6 +61,7 @@ def test_a_filter_leads_to_one_undo(console, admin):
     expect(console["dialog"]).to_contain_text("60 by admin with application")
     console.click("Merge by cell")
     expect(console["dialog .statement"]).to_contain_text("ON CONFLICT MERGE")
+    expect(console["dialog .finding"]).to_have_text(["not undone: seen was changed later"])
     console["dialog .primary"].click()
     expect(console["#toast"]).to_contain_text("60 commits undone")
     assert admin.query("SELECT * FROM stock").rows == [[1, 5, 2], [2, 5, 0]]

@@ -117,7 +117,7 @@ def test_an_undo_names_the_view_that_it_leaves_outdated(store: Store, refresh: s
     ann = user(store, "ann")
     store("GRANT WRITE ON NAMESPACE sale TO ann")
     [notice] = ann.result(f"DRY RUN {undo}").notices
-    assert notice.message == "a materialized view of another user may be outdated"
+    assert notice.message == "computed from the mistake: a materialized view of another user may be outdated"
     store("; ".join([one.hint for one in store.first.result(undo).notices]))
     assert (store(TOTALS), store("SELECT * FROM top")) == (NEW, [(25,)])
 
