@@ -20,7 +20,7 @@ from kvql_server.engines import base
 from kvql_server.engines.base import Clear, Duplicate, IndexUnchanged, NoDuplicates, Write
 from kvql_server.engines.index_entries import AFTER, Definition, Found, Index, Search, entries_of_pair, is_null
 from kvql_server.engines.sorted_texts import SortedTexts
-from kvql_server.engines.unique import Check
+from kvql_server.engines.unique import Check, keeps_unique_values
 
 BUILD_PAIRS: Final = 128
 """The number of pairs that are added to a new index at once, in about half a millisecond."""
@@ -321,7 +321,7 @@ class Indexes:
 
     def duplicate(self, writes: Sequence[Write], now: int) -> Duplicate | None:
         """Return the first write of a commit that a unique index forbids, or None."""
-        if len(writes) >= _MANY and self._are_new(writes):
+        if keeps_unique_values(self, writes) or (len(writes) >= _MANY and self._are_new(writes)):
             return None
         last: dict[tuple[str, str], Write] = {}
         cleared: set[str] = set()

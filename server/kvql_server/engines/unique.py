@@ -6,10 +6,14 @@ keep it, but no further pair may get it. Only RESTORE can give it back to one of
 
 from __future__ import annotations
 
-from collections.abc import Callable, Container
+from collections.abc import Callable, Container, Sequence
+from functools import lru_cache
 from typing import TYPE_CHECKING
 
-from kvql_server.engines.base import SYSTEM_NAMESPACE, Duplicate, Put, Write
+import msgspec
+
+from kvql.values import Json
+from kvql_server.engines.base import SYSTEM_NAMESPACE, Delete, Duplicate, Put, Write
 from kvql_server.engines.index_entries import Index, is_null, term_of
 from kvql_server.engines.index_guards import dropping, sharing
 
@@ -110,3 +114,46 @@ class Check:
                 if other is not None and isinstance(write, Put) and not self._share_already(index, term, key, other):
                     return Duplicate(index.namespace, index.definition, key, write.value, other)
         return None
+
+
+def keeps_unique_values(indexes: Indexes, writes: Sequence[Write]) -> bool:
+    """Return whether a commit only updates rows, and leaves all their unique columns as they are.
+
+    Such a commit can't create a duplicate, and comparing these columns is much cheaper than a ``Check``.
+    """
+    decoders: dict[str, Callable[[str], object] | None] = {}
+    for write in writes:
+        if type(write) is not Put:
+            if type(write) is Delete:
+                continue
+            return False
+        namespace = write.namespace
+        if namespace not in decoders:
+            members: tuple[str, ...] = ()
+            for index in indexes.of(namespace).values():
+                if index.enforced:
+                    if not index.is_kept or index.conversion is not None or not index.definition.members:
+                        return False
+                    members += index.definition.members
+            decoders[namespace] = _spellings_of(members) if members else None
+        if (decode := decoders[namespace]) is None:
+            continue
+        old = indexes.pairs.live(namespace, write.key)
+        if old is None or old.expires_at is not None or type(old.value) is not Json or type(write.value) is not Json:
+            return False
+        try:
+            if decode(old.value.text) != decode(write.value.text):
+                return False
+        except (ValueError, RecursionError):  # the value is an array, or is nested very deeply
+            return False
+    return True
+
+
+@lru_cache(maxsize=256)
+def _spellings_of(members: tuple[str, ...]) -> Callable[[str], object]:
+    """Return a function that reads only the texts of these members from a JSON object."""
+    names = {f"m{at}": member for at, member in enumerate(set(members))}
+    if not all(name.isprintable() and '"' not in name and "\\" not in name for name in members):
+        return str  # msgspec refuses such names, so compare the whole objects
+    fields = [(name, msgspec.Raw, msgspec.Raw()) for name in names]
+    return msgspec.json.Decoder(msgspec.defstruct("Members", fields, rename=names)).decode

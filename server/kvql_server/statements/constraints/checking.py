@@ -156,6 +156,10 @@ class _Checker:
         checks = self._checks
         for table, written in self._written.items():
             for index in table.uniques if written else ():
+                # most statements write one row, and for these it is much cheaper to look first
+                is_one = len(written) == 1 and _is_plain(index)
+                if is_one and not _changed(written.items(), [path[0] for path in index.paths]):
+                    continue
                 await self._unique(table, index, self._new_values(table, index, written))
         for child, key, vanished in self._vanished:
             for values, is_shown, action in vanished.values():
