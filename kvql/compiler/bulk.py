@@ -163,17 +163,21 @@ def _is_exact(number: object) -> bool:
         return False
 
 
-def compiled_pairs(model: ast.Put | ast.Upsert | ast.Insert, keys: list[str], values: list[Any]) -> ast.Statement:
+def compiled_pairs(
+    model: ast.Put | ast.Upsert | ast.Insert, keys: list[str], values: list[Any], *, has_built_json: bool = False
+) -> ast.Statement:
     """Return one statement that writes many pairs, without a node of the syntax tree for each. ``model`` has its other
-    clauses; an INSERT must have the columns key and value."""
+    clauses; an INSERT must have the columns key and value. ``kvql.proto`` explains ``has_built_json``."""
 
     def request() -> pb.Request:
         if not isinstance(model, ast.Insert):
             encodable("".join(keys), None)
-            return write_request(model, keys, values, Parameters())
-        made = compile_statement(model)
-        made.insert.values.Clear()
-        encode_constants([one for pair in zip(keys, values, strict=True) for one in pair], made.insert.values)
+            made = write_request(model, keys, values, Parameters())
+        else:
+            made = compile_statement(model)
+            made.insert.values.Clear()
+            encode_constants([one for pair in zip(keys, values, strict=True) for one in pair], made.insert.values)
+        made.has_built_json = has_built_json
         return made
 
     return cast(ast.Statement, Prepared(request))

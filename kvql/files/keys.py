@@ -8,7 +8,7 @@ from typing import Any, Final, NamedTuple
 from kvql import ast, errors
 from kvql.errors import Error
 from kvql.files.options import Options
-from kvql.files.pages import NAME, Findings, Origin, Page
+from kvql.files.pages import NAME, BuiltObjects, Findings, Origin, Page
 from kvql.language.names import KEY, RESERVED, VALUE, exact, listed, nearest, quoted, short, sql_name
 from kvql.node import found, replaced
 from kvql.values import Json, display
@@ -29,7 +29,10 @@ class Pairs(NamedTuple):
     """The indexes that the rows have in the page."""
 
     def part(self, start: int, end: int) -> Pairs:
-        return Pairs(self.keys and self.keys[start:end], self.values[start:end], self.page, self.rows[start:end])
+        values = self.values[start:end]
+        if type(self.values) is BuiltObjects:
+            values = BuiltObjects(values)
+        return Pairs(self.keys and self.keys[start:end], values, self.page, self.rows[start:end])
 
     def origin(self, at: int) -> Origin:
         return self.page.origin(self.rows[at])

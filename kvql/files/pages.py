@@ -57,6 +57,13 @@ Column: TypeAlias = Numbers | Texts | Fragments
 Reject: TypeAlias = Callable[[Origin, Error], None]
 
 
+class BuiltObjects(list[Any]):
+    """Values that are all JSON objects in the stored form, so that a store in this process needn't check them again.
+
+    Anything that is computed from them is a plain list, and is checked as usual.
+    """
+
+
 class Page(Protocol):
     """Some rows of a file. In the lists that its methods return, an ``Error`` stands for a row that is wrong."""
 

@@ -18,7 +18,7 @@ from kvql.compiler.bulk import compiled_pairs
 from kvql.errors import Error
 from kvql.files.host import Host
 from kvql.files.keys import Pairs
-from kvql.files.pages import ROWS_MAX, Origin, Reject
+from kvql.files.pages import ROWS_MAX, BuiltObjects, Origin, Reject
 from kvql.files.splitting import write_in_parts
 from kvql.files.target import GENERATED_DIGITS, Target
 from kvql.node import changed
@@ -185,7 +185,7 @@ class Writer:
             if not is_put:
                 row = (ast.Literal(""), ast.Literal(None))
                 empty = cast(Any, ast.Insert(None, columns, (row,), ttl, conflict, comment=comment))
-            return compiled_pairs(empty, batch.keys, batch.values)
+            return compiled_pairs(empty, batch.keys, batch.values, has_built_json=type(batch.values) is BuiltObjects)
         keys = [ast.Literal(key) if type(key) is str else key for key in batch.keys]
         rows = tuple(zip(keys, map(ast.Literal, batch.values), strict=True))
         if are_texts and is_put:

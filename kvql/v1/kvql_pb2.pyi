@@ -624,6 +624,7 @@ class ClientBatch(_message.Message):
     REQUESTS_FIELD_NUMBER: _builtins.int
     SENDS_DURING_WAITS_FIELD_NUMBER: _builtins.int
     WAITED_MS_FIELD_NUMBER: _builtins.int
+    WANTS_TO_MOVE_FIELD_NUMBER: _builtins.int
     MIN_REVISION_FIELD_NUMBER: _builtins.int
     access_token: _builtins.str
     """A new access token of the same user. Without one, the session ends when its token expires."""
@@ -634,6 +635,10 @@ class ClientBatch(_message.Message):
     waited_ms: _builtins.int
     """For a message with one request, a POP with WAIT that is sent again: the milliseconds since it was first sent. The server
     shortens the wait by them. The request itself must not change, or its stored outcome would not match.
+    """
+    wants_to_move: _builtins.bool
+    """The client would like to continue on another server of the store. Until the next ClientBatch without this flag, the
+    server sets ServerBatch.is_movable whenever that is true.
     """
     min_revision: _builtins.int
     """The highest ServerBatch.write_revision that the client has received, on any of its connections. From now on, reads in
@@ -666,11 +671,12 @@ class ClientBatch(_message.Message):
         requests: _abc.Iterable[Global___Request] | None = ...,
         sends_during_waits: _builtins.bool = ...,
         waited_ms: _builtins.int = ...,
+        wants_to_move: _builtins.bool = ...,
         min_revision: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["access_token", b"access_token", "cancel", b"cancel", "discard", b"discard", "error_seen", b"error_seen", "min_revision", b"min_revision", "requests", b"requests", "sends_during_waits", b"sends_during_waits", "waited_ms", b"waited_ms"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["access_token", b"access_token", "cancel", b"cancel", "discard", b"discard", "error_seen", b"error_seen", "min_revision", b"min_revision", "requests", b"requests", "sends_during_waits", b"sends_during_waits", "waited_ms", b"waited_ms", "wants_to_move", b"wants_to_move"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -685,9 +691,14 @@ class ServerBatch(_message.Message):
     RESPONSES_FIELD_NUMBER: _builtins.int
     RENEW_TOKEN_FIELD_NUMBER: _builtins.int
     WAITING_LANES_FIELD_NUMBER: _builtins.int
+    IS_MOVABLE_FIELD_NUMBER: _builtins.int
     WRITE_REVISION_FIELD_NUMBER: _builtins.int
     renew_token: _builtins.bool
     """The key that signed the access token was replaced. Send a new token within a second, or the session ends."""
+    is_movable: _builtins.bool
+    """Only after ClientBatch.wants_to_move: nothing would be lost if the session ended after these responses. It has no
+    running request, transaction, lock, temporary table, current value of a sequence, or setting.
+    """
     write_revision: _builtins.int
     """Set only if several servers share the store: a revision that includes all the writes of this session so far, even those
     of a request that then failed. See ClientBatch.min_revision.
@@ -706,11 +717,12 @@ class ServerBatch(_message.Message):
         responses: _abc.Iterable[Global___Response] | None = ...,
         renew_token: _builtins.bool = ...,
         waiting_lanes: _abc.Iterable[_builtins.int] | None = ...,
+        is_movable: _builtins.bool = ...,
         write_revision: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["renew_token", b"renew_token", "responses", b"responses", "waiting_lanes", b"waiting_lanes", "write_revision", b"write_revision"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["is_movable", b"is_movable", "renew_token", b"renew_token", "responses", b"responses", "waiting_lanes", b"waiting_lanes", "write_revision", b"write_revision"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -753,6 +765,7 @@ class Request(_message.Message):
     HAS_PARAMETERS_FIELD_NUMBER: _builtins.int
     MAY_HAND_OVER_FIELD_NUMBER: _builtins.int
     TICKET_FIELD_NUMBER: _builtins.int
+    HAS_BUILT_JSON_FIELD_NUMBER: _builtins.int
     WRITE_FIELD_NUMBER: _builtins.int
     GET_FIELD_NUMBER: _builtins.int
     HAS_FIELD_NUMBER: _builtins.int
@@ -909,6 +922,10 @@ class Request(_message.Message):
     ticket: _builtins.bytes
     """In Select: the Response.ticket of this request. The server continues the query that it has begun in the session. If
     it doesn't know the ticket, for example because ten seconds have passed, it executes the request from the start.
+    """
+    has_built_json: _builtins.bool
+    """Set by IMPORT if it has built the JSON texts of a write itself. A store in the same process then doesn't check them
+    again. Servers ignore this field.
     """
     @_builtins.property
     def queries(self) -> _containers.RepeatedCompositeFieldContainer[Global___SelectCommand]:
@@ -1085,6 +1102,7 @@ class Request(_message.Message):
         has_parameters: _builtins.bool = ...,
         may_hand_over: _builtins.bool = ...,
         ticket: _builtins.bytes = ...,
+        has_built_json: _builtins.bool = ...,
         write: Global___WriteCommand | None = ...,
         get: Global___GetCommand | None = ...,
         has: Global___HasCommand | None = ...,
@@ -1145,7 +1163,7 @@ class Request(_message.Message):
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_resume", b"_resume", "access_list", b"access_list", "alter", b"alter", "alter_namespace", b"alter_namespace", "alter_user", b"alter_user", "assertion", b"assertion", "cancel", b"cancel", "check_access", b"check_access", "command", b"command", "comment_on", b"comment_on", "create_index", b"create_index", "create_namespace", b"create_namespace", "create_role", b"create_role", "create_schema", b"create_schema", "create_sequence", b"create_sequence", "create_type", b"create_type", "create_user", b"create_user", "create_view", b"create_view", "delete", b"delete", "delete_rows", b"delete_rows", "describe", b"describe", "drop", b"drop", "drop_index", b"drop_index", "drop_namespace", b"drop_namespace", "drop_role", b"drop_role", "drop_user", b"drop_user", "expire", b"expire", "get", b"get", "grant", b"grant", "grant_schema", b"grant_schema", "has", b"has", "insert", b"insert", "list", b"list", "lock", b"lock", "merge", b"merge", "namespaces", b"namespaces", "pop", b"pop", "purge_rows", b"purge_rows", "push", b"push", "refresh_view", b"refresh_view", "rename", b"rename", "restore", b"restore", "restore_namespace", b"restore_namespace", "restore_revision", b"restore_revision", "resume", b"resume", "rotate_key", b"rotate_key", "select", b"select", "set_constraints", b"set_constraints", "show_create", b"show_create", "show_diff", b"show_diff", "show_history", b"show_history", "text", b"text", "transaction", b"transaction", "truncate", b"truncate", "update_rows", b"update_rows", "use", b"use", "vacuum", b"vacuum", "watch", b"watch", "write", b"write", "writing_select", b"writing_select"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_resume", b"_resume", "access_list", b"access_list", "alter", b"alter", "alter_namespace", b"alter_namespace", "alter_user", b"alter_user", "application", b"application", "assertion", b"assertion", "cancel", b"cancel", "check_access", b"check_access", "command", b"command", "comment", b"comment", "comment_on", b"comment_on", "create_index", b"create_index", "create_namespace", b"create_namespace", "create_role", b"create_role", "create_schema", b"create_schema", "create_sequence", b"create_sequence", "create_type", b"create_type", "create_user", b"create_user", "create_view", b"create_view", "day_first", b"day_first", "deadline_ms", b"deadline_ms", "delete", b"delete", "delete_rows", b"delete_rows", "describe", b"describe", "drop", b"drop", "drop_index", b"drop_index", "drop_namespace", b"drop_namespace", "drop_role", b"drop_role", "drop_user", b"drop_user", "escapes_bytes", b"escapes_bytes", "exact_values", b"exact_values", "expire", b"expire", "export", b"export", "get", b"get", "grant", b"grant", "grant_schema", b"grant_schema", "has", b"has", "has_parameters", b"has_parameters", "id", b"id", "idempotency_key", b"idempotency_key", "in_public", b"in_public", "inputs", b"inputs", "insert", b"insert", "iso_intervals", b"iso_intervals", "lane", b"lane", "language", b"language", "list", b"list", "lock", b"lock", "locks_rows", b"locks_rows", "may_hand_over", b"may_hand_over", "merge", b"merge", "mode", b"mode", "namespace", b"namespace", "namespaces", b"namespaces", "needs_namespace", b"needs_namespace", "on_error", b"on_error", "pop", b"pop", "postgres", b"postgres", "purge_rows", b"purge_rows", "push", b"push", "queries", b"queries", "refresh_view", b"refresh_view", "rename", b"rename", "repeat_key", b"repeat_key", "repeat_sequence", b"repeat_sequence", "resolves", b"resolves", "restore", b"restore", "restore_namespace", b"restore_namespace", "restore_revision", b"restore_revision", "resume", b"resume", "rotate_key", b"rotate_key", "select", b"select", "session_comment", b"session_comment", "set_constraints", b"set_constraints", "show_create", b"show_create", "show_diff", b"show_diff", "show_history", b"show_history", "standalone", b"standalone", "tell_changed", b"tell_changed", "tell_expiry", b"tell_expiry", "text", b"text", "ticket", b"ticket", "time_zone", b"time_zone", "transaction", b"transaction", "truncate", b"truncate", "update_rows", b"update_rows", "use", b"use", "vacuum", b"vacuum", "watch", b"watch", "write", b"write", "writing_select", b"writing_select"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_resume", b"_resume", "access_list", b"access_list", "alter", b"alter", "alter_namespace", b"alter_namespace", "alter_user", b"alter_user", "application", b"application", "assertion", b"assertion", "cancel", b"cancel", "check_access", b"check_access", "command", b"command", "comment", b"comment", "comment_on", b"comment_on", "create_index", b"create_index", "create_namespace", b"create_namespace", "create_role", b"create_role", "create_schema", b"create_schema", "create_sequence", b"create_sequence", "create_type", b"create_type", "create_user", b"create_user", "create_view", b"create_view", "day_first", b"day_first", "deadline_ms", b"deadline_ms", "delete", b"delete", "delete_rows", b"delete_rows", "describe", b"describe", "drop", b"drop", "drop_index", b"drop_index", "drop_namespace", b"drop_namespace", "drop_role", b"drop_role", "drop_user", b"drop_user", "escapes_bytes", b"escapes_bytes", "exact_values", b"exact_values", "expire", b"expire", "export", b"export", "get", b"get", "grant", b"grant", "grant_schema", b"grant_schema", "has", b"has", "has_built_json", b"has_built_json", "has_parameters", b"has_parameters", "id", b"id", "idempotency_key", b"idempotency_key", "in_public", b"in_public", "inputs", b"inputs", "insert", b"insert", "iso_intervals", b"iso_intervals", "lane", b"lane", "language", b"language", "list", b"list", "lock", b"lock", "locks_rows", b"locks_rows", "may_hand_over", b"may_hand_over", "merge", b"merge", "mode", b"mode", "namespace", b"namespace", "namespaces", b"namespaces", "needs_namespace", b"needs_namespace", "on_error", b"on_error", "pop", b"pop", "postgres", b"postgres", "purge_rows", b"purge_rows", "push", b"push", "queries", b"queries", "refresh_view", b"refresh_view", "rename", b"rename", "repeat_key", b"repeat_key", "repeat_sequence", b"repeat_sequence", "resolves", b"resolves", "restore", b"restore", "restore_namespace", b"restore_namespace", "restore_revision", b"restore_revision", "resume", b"resume", "rotate_key", b"rotate_key", "select", b"select", "session_comment", b"session_comment", "set_constraints", b"set_constraints", "show_create", b"show_create", "show_diff", b"show_diff", "show_history", b"show_history", "standalone", b"standalone", "tell_changed", b"tell_changed", "tell_expiry", b"tell_expiry", "text", b"text", "ticket", b"ticket", "time_zone", b"time_zone", "transaction", b"transaction", "truncate", b"truncate", "update_rows", b"update_rows", "use", b"use", "vacuum", b"vacuum", "watch", b"watch", "write", b"write", "writing_select", b"writing_select"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__resume: _TypeAlias = _typing.Literal["resume"]  # noqa: Y015
     _WhichOneofArgType__resume: _TypeAlias = _typing.Literal["_resume", b"_resume"]  # noqa: Y015
@@ -2218,7 +2236,7 @@ class Source(_message.Message):
 
     @_builtins.property
     def show_diff(self) -> Global___ShowDiffCommand:
-        """Language 7. A REPORT has one of these two. For PART_STEP, their expressions take the place of `expressions`."""
+        """Language 7. A REPORT has one of these two. For PART_STEP, their expressions follow those of all queries."""
 
     @_builtins.property
     def show_history(self) -> Global___ShowHistoryCommand: ...

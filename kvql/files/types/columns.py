@@ -17,6 +17,7 @@ from kvql.files.readers.blocks import EMPTY_TEXT, Block
 from kvql.files.readers.table import Table
 from kvql.files.types import numbers
 from kvql.language.names import VALUE, short
+from kvql.support.patterns import lazy_pattern
 from kvql.values import Json, Type, quote, timestamp_text
 from kvql.values.date_texts import Converter
 from kvql.values.texts import NULL_MARKERS, shorten
@@ -37,6 +38,11 @@ _NUMBER: Final = re.compile(r"[-+]?(?:[0-9]+\.?[0-9]*|\.[0-9]+)(?:[eE][-+]?[0-9]
 _DATE_HINT: Final = (
     "name the format of its dates: WITH (date_format = 'DD/MM/YYYY') or WITH (date_format = 'MM/DD/YYYY')"
 )
+_STORED_SCALARS: Final = lazy_pattern(
+    r"(?:(?:-?[1-9][0-9]{0,40}+(?:\.[0-9]{1,40}+)?+|0(?:\.0{1,6}+)?+|-?0\.0{0,5}+[1-9][0-9]{0,40}+"
+    r'|"[ !#-\[\]-~]*+"|true|false|null)\n|(?!))*+'
+)
+"""Lines of simple JSON values. A store respells or refuses other numbers, such as 1e5, -0 and 0.0000001."""
 
 
 class Reading(NamedTuple):
@@ -246,7 +252,8 @@ class TablePage:
         values: list[Any] = objects(names, written, len(self))
         for at, error in wrong.items():
             values[at] = error
-        return values
+        is_stored_form = not wrong and all(map(_is_stored_form, map(self._columns.__getitem__, names), written))
+        return pages.BuiltObjects(values) if is_stored_form else values
 
     def wrong(self) -> dict[int, Error]:
         """Return the rows with a cell that does not have the type that the user has given."""
@@ -271,6 +278,14 @@ def _exact_number(text: str, kind: Type) -> str | None:
     """Return the JSON text of a number that PostgreSQL takes for a type, or None for any other text."""
     is_valid = _WHOLE(text) if kind is Type.INTEGER else _NUMBER(text)
     return str(Decimal(text)) if is_valid else None
+
+
+def _is_stored_form(column: Column, written: Written) -> bool:
+    """Return whether a store would certainly keep the JSON texts of these cells as they are."""
+    if column.reading.kind is Type.TEXT:
+        return True
+    lines = "\n".join(written.texts) + "\n"
+    return not written.quote and lines.count("\n") == len(written.texts) and bool(_STORED_SCALARS.fullmatch(lines))
 
 
 def _errors(written: Written) -> dict[int, Any]:

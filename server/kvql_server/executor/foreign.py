@@ -39,6 +39,7 @@ _REQUEST: Final = {
     "application",
     "session_comment",
     "has_parameters",
+    "has_built_json",
 }
 _SELECT: Final = {
     "namespace", "from_session", "projections", "where", "distinct", "group_by", "group_all", "having", "order_by",

@@ -69,6 +69,11 @@ class Call(Struct, eq=False):
     state: StatementState
 
     @property
+    def trusts_json(self) -> bool:
+        """Whether IMPORT has built the request's JSON values in this process. What a client sends is never trusted."""
+        return self.request.has_built_json and self.principal.local
+
+    @property
     def is_served(self) -> bool:
         """Whether the request comes from a client of a server. Only such a request takes locks."""
         return self.lane.account is not None

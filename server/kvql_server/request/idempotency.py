@@ -71,6 +71,7 @@ _UNSENT: Final[tuple[Any, ...]] = (
     "lane",
     "deadline_ms",
     "has_parameters",
+    "has_built_json",
     "idempotency_key",
     "on_error",
     "repeat_key",

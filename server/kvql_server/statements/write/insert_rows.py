@@ -100,7 +100,8 @@ async def source_of(transaction: Transaction, call: Call, namespace: str, record
     if call.request.insert.HasField("select"):
         return await Selected.of(transaction, call, namespace, record)
     given = call.request.insert.values
-    values = await many(call, len(given.types), partial(decode_values, given, expressions=True, intervals=True))
+    decode = partial(decode_values, given, expressions=True, intervals=True, trusted=call.trusts_json)
+    values = await many(call, len(given.types), decode)
     return Values(transaction, call, namespace, record, values)
 
 

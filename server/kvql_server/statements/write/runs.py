@@ -117,7 +117,7 @@ def _read(call: Call) -> Run:
     command = call.request.write
     mode = command.mode
     keys = in_parts(command.keys)
-    values = decode_values(command.values, expressions=True, intervals=False)
+    values = decode_values(command.values, expressions=True, intervals=False, trusted=call.trusts_json)
     if mode not in (PUT, UPDATE, UPSERT):
         raise errors.error(errors.INVALID, f"unknown write mode {mode}")
     if len(keys) != len(values):

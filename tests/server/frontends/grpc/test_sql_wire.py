@@ -232,3 +232,9 @@ def test_values_of_every_type_come_back_through_every_form(admin: Wire) -> None:
     wire = [encode_values([value for (value,) in rows]).SerializeToString() for rows in (returned, again, deleted)]
     assert wire[0] == wire[1] == wire[2]
     assert decode_rows(pb.Rows(columns=[encode_values([value for (value,) in again])]))[3][0].as_tuple().exponent == -2
+
+
+def test_a_server_checks_json_that_a_client_calls_built(admin: Wire) -> None:
+    sent = command('UPSERT a {"b": 1}', has_built_json=True)
+    sent.write.values.texts[0] = "{not json"
+    assert admin.refusal(sent).sqlstate == "22P02"
