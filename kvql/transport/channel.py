@@ -56,6 +56,8 @@ class Channel:
         self._roots = check_ca(access.ca) if access.ca and not self._plain else None
         self._channel: Any = None
         self.stub: Any = None
+        self.place = access.target
+        """The server of ``stub``. Other connections may have changed ``Access.target`` since."""
         self._connecting: asyncio.Task[Error | None] | None = None
 
     @property
@@ -163,7 +165,7 @@ class Channel:
         self._channel = channel
         self.stub = KvqlStub(channel)
         self._roots = roots
-        self._access.target = place
+        self._access.target = self.place = place
 
     def _new_channel(self, place: Target, roots: bytes | None) -> Any:
         address = f"unix:{place.place}" if place.kind == "unix" else f"dns:///{place.address}"
@@ -183,13 +185,14 @@ class Channel:
         channel = self._channel
         if not self.is_ready or not await health.is_cut_off(channel):
             return None
-        others = [place for place in self._access.places if place != self._access.target]
-        answers = await asyncio.gather(*map(self._is_serving, others))
+        others = [place for place in self._access.places if place != self.place]
+        answers = await asyncio.gather(*map(self.is_serving, others))
         serving = list(compress(others, answers))
         # ask again, because the store may just have returned to all servers
         return secrets.choice(serving) if serving and await health.is_cut_off(channel) else None
 
-    async def _is_serving(self, place: Target) -> bool:
+    async def is_serving(self, place: Target) -> bool:
+        """Ask any of the servers, on a temporary channel, whether it carries out statements."""
         channel = self._new_channel(place, self._roots)
         try:
             return await health.is_serving(channel)
@@ -204,6 +207,7 @@ class Channel:
     async def abandon(self) -> None:
         """Close the channel, if there is one, because its server is gone. Try the next server first."""
         if self._channel is not None:
+            self._access.target = self.place
             self._access.try_next()
             await self.drop()
 

@@ -36,7 +36,8 @@ class Access:
     timeout_s: float = 10.0
     places: tuple[Target, ...] = ()
     """The servers with the same data. ``target`` is the one that is used now."""
-    _has_chosen: bool = field(default=False, init=False, repr=False)
+    home: Target | None = field(default=None, init=False, repr=False)
+    """If all servers are active: the one that these connections use whenever they can."""
 
     def __post_init__(self) -> None:
         self.places = self.target.places
@@ -48,8 +49,12 @@ class Access:
         return len(self.places) > 1
 
     def try_next(self) -> None:
-        """Use the next server from now on."""
-        self.target = self.places[(self.places.index(self.target) + 1) % len(self.places)]
+        """Use another server from now on. If all are active, pick at random, so that no neighbour gets all clients."""
+        others = [place for place in self.places if place != self.target]
+        if self.home is not None and others:
+            self.target = secrets.choice(others)
+        else:
+            self.target = self.places[(self.places.index(self.target) + 1) % len(self.places)]
 
     def in_order(self) -> list[Target]:
         """Return the servers in the order in which to try them: from the present one on, and silent ones last."""
@@ -57,12 +62,13 @@ class Access:
         return sorted(self.places[at:] + self.places[:at], key=silence.is_silent)
 
     def spread(self) -> bool:
-        """Choose one of the servers at random, but only once. Return whether it is another one than before."""
+        """Choose the home server at random, but only once. Return whether it is another one than before."""
         before = self.target
-        if not self._has_chosen:
-            answering = [place for place in self.places if not silence.is_silent(place)]
-            self.target = secrets.choice(answering or [before])
-            self._has_chosen = True
+        if self.home is None:
+            self.target = self.home = secrets.choice(self.places)
+            if silence.is_silent(self.home):  # it gets its share of the connections when it is back
+                answering = [place for place in self.places if not silence.is_silent(place)]
+                self.target = secrets.choice(answering or [before])
         return self.target != before
 
     @property

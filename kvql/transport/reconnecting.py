@@ -2,6 +2,10 @@
 
 Each wait has a ``Reconnector``: a connection, a request whose answer was lost, a watch, a replica. This module does no
 I/O and reads no clock. ``channel`` chooses the next address, and ``repeats`` decides which requests are safe to repeat.
+
+If all servers of a store are active, each connection picks one at random as its *home*. While the home is down, the
+connection uses another server, and ``next_move`` decides when it returns. So a rolling restart leaves the clients
+spread as they were before.
 """
 
 from __future__ import annotations
@@ -17,6 +21,9 @@ RENEWALS_MAX: Final = 5
 """How often a new connection renews the patience of one request. The request itself may be what ends the server."""
 _CALM_S: Final = 1.0
 """A failure that follows so long after the last one needs no pause."""
+PROBE_MIN_S: Final = 1.0
+PROBE_MAX_S: Final = 30.0
+"""The shortest and the longest interval at which a connection probes its home server."""
 
 
 class Wait(Enum):
@@ -66,6 +73,25 @@ def pause_s(absent_s: float = 0.0) -> float:
     machine would slow down its start.
     """
     return random.uniform(0.05, 0.1) + min(absent_s / 10, 0.4)
+
+
+class Move(Enum):
+    STAY = auto()
+    PROBE = auto()
+    """Find out in the background whether the home server is serving again."""
+    RETURN = auto()
+
+
+def next_move(*, away_s: float, since_probe_s: float, is_home_serving: bool, is_movable: bool) -> Move:
+    """Return what a connection that has not been on its home server for ``away_s`` seconds does between requests.
+
+    ``is_home_serving`` is the result of the last probe. Probes become rarer, because the server may be gone for good.
+    """
+    if is_home_serving and is_movable:
+        return Move.RETURN
+    if since_probe_s >= min(max(away_s / 10, PROBE_MIN_S), PROBE_MAX_S):
+        return Move.PROBE
+    return Move.STAY
 
 
 class Decision(NamedTuple):

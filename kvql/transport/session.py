@@ -65,6 +65,9 @@ class Conversation:
         self.repeats = Repeats()
         self.batches = 0
         """Number of batches (messages with requests) that were sent. Tests use it to count round trips."""
+        self.wants_to_move = False
+        """Whether to ask the server if the session could continue on another one."""
+        self._is_movable = False
         self.wake_reader: Callable[[], None] = _ignore
         self.wake_writer: Callable[[], None] = _ignore
         self.user_altered: Callable[[pb.AlterUserCommand], None] = _ignore
@@ -244,6 +247,11 @@ class Conversation:
         return not (self._outbox or self._single_keys.waiting or self._flight)
 
     @property
+    def is_movable(self) -> bool:
+        """Whether the server has answered all requests, and has said that the session has no state."""
+        return self._is_movable and not self._flight
+
+    @property
     def has_work(self) -> bool:
         """Whether there is something to send now. Then the method ``batch`` returns a message."""
         return bool(
@@ -271,6 +279,9 @@ class Conversation:
             self.token, self._cancels, self._discards, self._seen = "", [], [], []
         if not self._awaited:
             self._load(batch)
+        if self.wants_to_move:
+            batch.wants_to_move = True
+        self._is_movable = False
         self.batches += 1
         return batch
 
@@ -312,6 +323,7 @@ class Conversation:
 
     def receive(self, batch: pb.ServerBatch) -> None:
         self.silent_s = 0.0
+        self._is_movable = batch.is_movable
         if batch.waiting_lanes:
             self._stop_awaiting(set(batch.waiting_lanes))
         for response in batch.responses:
@@ -383,6 +395,7 @@ class Conversation:
 
         ``untouched`` means that the server refused the gRPC stream, so it has executed none of the requests.
         """
+        self._is_movable = False
         self._lose_ending(cause)
         flight = list(self._flight.values())
         changing = {e.request.lane for e in flight if not (e.key or changes_nothing(e.request))}

@@ -87,6 +87,11 @@ class OwnStream:
         self._stopped = False
         self.complete = False
 
+    @property
+    def has_call(self) -> bool:
+        """Whether the request has started a call of its own."""
+        return self._call is not None
+
     async def _connect(self) -> Any:
         """Wait for a connection, as long as its patience lasts. Return the metadata for a call of ``_stub``."""
         self._stub, metadata = await self._transport.ready(lambda: self._stopped)

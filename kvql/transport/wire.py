@@ -28,6 +28,7 @@ from kvql.transport.channel import Channel, start_task
 from kvql.transport.exchange import SessionExchange
 from kvql.transport.failures import GRACE_S, no_answer
 from kvql.transport.login import Access, Login
+from kvql.transport.rebalancing import Homecoming
 from kvql.transport.reconnecting import Decision, Reconnector, Wait, pause_s
 from kvql.transport.session import Conversation
 from kvql.transport.single_keys import Waiting
@@ -468,7 +469,14 @@ class WireTransport:
                 continue
             self._conversation.token = ""
             self._logged_in()
-            cause, untouched = await self._session(stub, metadata)
+            home = self._access.home
+            homecoming = None if home is None or home == self._channel.place else Homecoming(self._channel, home)
+            self._conversation.wants_to_move = False
+            try:
+                cause, untouched = await self._session(stub, metadata, homecoming)
+            finally:
+                if homecoming is not None and not self._loop.is_closed():
+                    homecoming.stop()
             if not self._answered or cause.sqlstate == errors.TOKEN_INVALID:
                 # if a call fails before its first message, gRPC may hide that the server refused the token: get a new
                 # one
@@ -492,7 +500,7 @@ class WireTransport:
             await asyncio.sleep(pause_s())
             self._wanted.set()
 
-    async def _session(self, stub: Any, metadata: Any) -> tuple[Error, bool]:
+    async def _session(self, stub: Any, metadata: Any, homecoming: Homecoming | None) -> tuple[Error, bool]:
         """Send requests on one gRPC stream until it ends.
 
         Return the error that ended it, and whether the server executed none of the requests.
@@ -509,6 +517,8 @@ class WireTransport:
                     await self._renew_in_place()
                 if self._login.token != token:  # a query or a watch may also have renewed it
                     token = self._conversation.token = self._login.token
+                if homecoming is not None and await self._return_home(homecoming, stub):
+                    break
                 if (batch := self._conversation.batch()) is None:
                     await self._wanted.wait()
                     self._wanted.clear()
@@ -539,6 +549,22 @@ class WireTransport:
             if not reader.done() and self.closed:
                 call.cancel()
         return await reader
+
+    async def _return_home(self, homecoming: Homecoming, stub: Any) -> bool:
+        """Close the channel if the home server is back and the session can move. Return whether it was closed.
+
+        This happens only just before a request, which then waits for the new connection.
+        """
+        conversation = self._conversation
+        if not conversation.has_work:
+            return False
+        conversation.wants_to_move = homecoming.is_home_serving
+        is_movable = conversation.is_movable and not any(stream.has_call for stream in self._streams)
+        if not homecoming.is_due(is_movable=is_movable) or self._lock.locked() or stub is not self._channel.stub:
+            return False
+        async with self._lock:
+            await self._channel.move_to(homecoming.home)
+        return True
 
     async def _renew_in_place(self) -> None:
         # Ignore the error if the token cannot be renewed. The gRPC stream ends when the token expires, and the next

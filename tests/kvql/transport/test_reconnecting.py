@@ -7,7 +7,7 @@ from kvql_server.frontends.grpc.status import status_of
 
 from kvql import errors
 from kvql.transport import core, repeats
-from kvql.transport.reconnecting import RENEWALS_MAX, Reconnector, Wait, remedy_for
+from kvql.transport.reconnecting import RENEWALS_MAX, Reconnector, Wait, next_move, remedy_for
 from kvql.transport.session import Conversation
 from kvql.transport.status import connection_lost, error_of
 from kvql.v1 import kvql_pb2 as pb
@@ -87,3 +87,22 @@ def test_a_reset_is_not_a_fault_of_the_server(code, details, metadata, sqlstate)
     aio = core.grpc.aio
     status = aio.AioRpcError(core.grpc.StatusCode[code], aio.Metadata(), aio.Metadata(*metadata), details)
     assert error_of(status, "db1").sqlstate == sqlstate
+
+
+@pytest.mark.parametrize(
+    ("away_s", "since_probe_s", "is_home_serving", "is_movable", "move"),
+    [
+        (0.5, 0.5, False, False, "STAY"),
+        (1, 1, False, True, "PROBE"),
+        (100, 5, False, True, "STAY"),
+        (86_400, 30, False, False, "PROBE"),
+        (2, 0.1, True, False, "STAY"),
+        (2, 1, True, False, "PROBE"),
+        (2, 1, True, True, "RETURN"),
+    ],
+)
+def test_returning_to_the_home_server(away_s, since_probe_s, is_home_serving, is_movable, move):
+    found = next_move(
+        away_s=away_s, since_probe_s=since_probe_s, is_home_serving=is_home_serving, is_movable=is_movable
+    )
+    assert found.name == move

@@ -124,6 +124,13 @@ class LaneState:
         lane = self.lane
         return not (self.task or self.stopped or lane.transaction or lane.namespace)
 
+    @property
+    def has_state(self) -> bool:
+        """Whether a later request could tell this lane from a new one."""
+        lane = self.lane
+        has_locks = lane.locker is not None and lane.locker.bytes > 0
+        return not self.forgettable or has_locks or lane.keys_off or bool(lane.taken)
+
     @contextmanager
     def used_by(self, request: pb.Request) -> Iterator[LaneState]:
         """Return the state to use for a request. A standalone request gets a new transaction and namespace, because it

@@ -115,6 +115,7 @@ class Session(OpenSession):
         self._room.set()
         self._closing = False
         self._sends_during_waits = False
+        self._wants_to_move = False
         self._sending = False
         self._task: asyncio.Task[Any] | None = None
         self._end_error: Error | None = None
@@ -185,6 +186,13 @@ class Session(OpenSession):
         """Whether the session has running requests, or responses that were not sent yet."""
         return bool(self._works or self._out or self._filling_bytes or self._sending)
 
+    @property
+    def _is_movable(self) -> bool:
+        """Whether the client would lose nothing if it continued with a new session on another server."""
+        if self._works or self._parked.by_request or self.path.is_active:
+            return False
+        return not any(state.has_state for state in self._lanes.values())
+
     def _writer_ended(self, writer: asyncio.Task[None]) -> None:
         failure = None if writer.cancelled() else writer.exception()
         if failure is not None and not self._closing:
@@ -239,6 +247,7 @@ class Session(OpenSession):
         else:
             self._service.tokens.check(self.claims)
         self._sends_during_waits = self._sends_during_waits or batch.sends_during_waits
+        self._wants_to_move = batch.wants_to_move
         if self._works:
             stop(self._works, batch)
         if self._parked.by_request:
@@ -624,6 +633,8 @@ class Session(OpenSession):
                 message = self._out.popleft()
             else:
                 message, self._filling, self._filling_bytes = self._filling, pb.ServerBatch(), 0
+            if self._wants_to_move:
+                message.is_movable = self._is_movable
             revision = self._revision
             self._sending = True
             if revision:
