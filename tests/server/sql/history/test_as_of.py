@@ -156,7 +156,7 @@ def test_a_new_namespace_does_not_inherit_history(store: TimedStore, created: st
     then = store.revision
     store.clock.advance(10)
     ann("DROP NAMESPACE s")
-    assert store.first.refusal("SELECT * FROM s AS OF REVISION ?", [then]).sqlstate == "3F000"
+    assert bob.refusal("SELECT * FROM s AS OF REVISION ?", [then]).sqlstate == "3F000"
     store.clock.advance(10)
     bob(created)
     since = store.revision - 1
@@ -211,8 +211,9 @@ def test_the_start_namespace_has_no_history_before_its_first_write(store: TimedS
     assert store("SELECT value FROM main AS OF REVISION ?", [store.revision - 1]) == [(1,)]
     store("DROP NAMESPACE main")
     assert store("SELECT * FROM HISTORY OF main") == []
-    for point in (f"REVISION {store.revision}", f"REVISION {store.revision - 2}", "TIMESTAMP now()"):
+    for point in (f"REVISION {store.revision}", "TIMESTAMP now()"):
         assert "did not exist" in store.first.refusal(f"SELECT * FROM main AS OF {point}").message
+    assert store("SELECT value FROM main AS OF REVISION ?", [store.revision - 2]) == [(1,)]  # the dropped one
 
 
 def test_rights(store: TimedStore) -> None:

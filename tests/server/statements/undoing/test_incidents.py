@@ -17,7 +17,10 @@ from tests.server.statements.undoing.incidents import SETUP, Incident
 from tests.server.statements.undoing.twins import Store
 
 KEEP = "ON CONFLICT KEEP LATER"
-COUNTS = re.compile(r"(\d+) conflicts? (?:skipped|overwritten)|(?:kept in |set later, in |^)(\d+) (?:pair|row)")
+COUNTS = re.compile(
+    r"(\d+) conflicts? (?:skipped|overwritten)"
+    r"|(?:kept in |set later, in |not undone: |the mistake: |the meantime: )(\d+) (?:pair|row)"
+)
 
 
 def twin_of(incident: Incident) -> Store:
