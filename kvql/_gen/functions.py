@@ -7,6 +7,7 @@ FUNCTIONS: tuple[tuple[str, str, int, int | None, bool], ...] = (
     ('aclexplode', 'rows', 1, 1, False),
     ('acos', 'scalar', 1, 1, False),
     ('acosh', 'scalar', 1, 1, False),
+    ('affected_by', 'scalar', 1, 2, False),
     ('age', 'scalar', 1, 2, False),
     ('any_value', 'aggregate', 1, 1, False),
     ('array_agg', 'aggregate', 1, 1, False),

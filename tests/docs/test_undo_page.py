@@ -62,6 +62,12 @@ def test_the_story_of_a_script_works_as_printed(tmp_path: Path) -> None:
     type_in(str(tmp_path / "crm"), "", blocks, shows_questions=True)
 
 
+def test_the_story_of_a_wrong_price_works_as_printed() -> None:
+    story = PAGE.split("## Find what the mistake affected")[1].split("\n## ")[0]
+    setup, *blocks = re.findall(r"^```\w.*?\n(.*?)^```", story, re.MULTILINE | re.DOTALL)
+    type_in(":memory:", setup, blocks)
+
+
 def test_the_guide_to_the_shell_works_as_printed() -> None:
     page = (ROOT / "docs" / "guides" / "shell.md").read_text(encoding="utf-8")
     type_in(":memory:", "", re.findall(r"^```kvql-prompt\n(.*?)^```", page, re.MULTILINE | re.DOTALL))

@@ -81,6 +81,15 @@ ERASURE_MARK = "erase/"
 """The deletion of a system key with this prefix erases states of a pair: see ``erasures``."""
 MEMBERS: Final = "/members"
 """The end of the name of a storage with the members of collections. For an engine, it is a namespace like any other."""
+READS: Final = "/reads"
+"""The end of the name of a storage with read digests (``model.digests``). Its history ends no later than that of the
+storage that was read. That may be long after the history of the written tables, so it keeps only the time of each
+commit, without its user, comment and statements."""
+
+
+def reads_storage(storage: str) -> str:
+    """Return the storage with the digests of what transactions have read in ``storage``."""
+    return storage + READS
 
 
 def members_storage(storage: str) -> str:

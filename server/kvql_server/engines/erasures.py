@@ -16,6 +16,7 @@ from msgspec.structs import replace
 from kvql.values import Json
 from kvql_server.engines.base import ERASURE_MARK, Change
 from kvql_server.engines.journal_records import LATER, Erased, Step
+from kvql_server.model import digests
 from kvql_server.model.facts import with_earlier_key
 
 OWN_COMMIT: Final = 0
@@ -37,6 +38,10 @@ class Erasure(msgspec.Struct, array_like=True):
     """For the revision of a state that stays, the members that become null."""
     unlinked: list[int] = []
     """The revisions of steps that stay, but lose the earlier key in their facts."""
+    tokens: frozenset[str] = frozenset()
+    """For a storage with read digests: the tokens whose parts are replaced (``digests.erased``)."""
+    until: int = 0
+    """The last revision to which ``tokens`` apply. The mark has 0, because it doesn't know its own commit."""
 
     @property
     def mark(self) -> str:
@@ -52,6 +57,8 @@ class Erasure(msgspec.Struct, array_like=True):
         return loses_old, loses_new
 
     def facts_of(self, step: Step) -> str:
+        if self.tokens and step.revision <= self.until:
+            return digests.erased(step.facts, self.tokens)
         return with_earlier_key(step.facts, "") if step.revision in self.unlinked else step.facts
 
     def blanked(self, entry: Any) -> Any:
@@ -109,6 +116,7 @@ def of_commit(marks: Iterable[str], revision: int) -> list[Erasures]:
         by_key = found.setdefault(erasure.storage, Erasures(revision, erasure.storage, {})).by_key
         if erasure.key:
             erasure.transitions = [revision if step == OWN_COMMIT else step for step in erasure.transitions]
+            erasure.until = revision
             by_key[erasure.key] = erasure
     return list(found.values())
 

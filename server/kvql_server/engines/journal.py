@@ -58,8 +58,8 @@ class Journal:
     """The recent changes of one namespace. Call all methods from the engine's thread."""
 
     __slots__ = (
-        "_records", "_start", "archived", "bytes", "floor", "floor_time", "implied", "implied_runs", "implied_until",
-        "keep_us", "limit", "namespace", "newest", "on_change", "pending", "sweeps", "trimmed",
+        "_records", "_start", "archived", "bytes", "digests", "floor", "floor_time", "implied", "implied_runs",
+        "implied_until", "keep_us", "limit", "namespace", "newest", "on_change", "pending", "sweeps", "trimmed",
     )  # fmt: skip
 
     def __init__(self, namespace: str, floor: int = 0, floor_time: int | None = None) -> None:
@@ -85,6 +85,8 @@ class Journal:
         """The record of the large commit that is still being applied, if there is one."""
         self.sweeps: list[Sweep] = []
         """Those of the records that remove all pairs."""
+        self.digests: Journal | None = None
+        """The journal with the read digests of this namespace. It must not reach further back than this one."""
         self.trimmed = 0
         """The number of times that old changes were removed from the journal."""
         self._records: list[Record] = []
@@ -210,6 +212,11 @@ class Journal:
         """Let the history begin after a revision, unless it begins later. ``trim`` frees the memory."""
         if floor > self.floor and (self.pending is None or floor < self.pending.revision):
             self.floor, self.floor_time, self.newest = floor, time, max(self.newest, floor)
+            self._end_digests()
+
+    def _end_digests(self) -> None:
+        if self.digests is not None and self.digests.has_records:
+            self.digests.raise_floor(self.floor, self.floor_time)
 
     def trim(self, now: int, limit: int = FREE_CHANGES) -> bool:
         """Remove the changes that are too old, or that need too much memory. One call frees the memory of at most about
@@ -263,6 +270,7 @@ class Journal:
         last = self._records[end - 1]
         self.floor, self.floor_time = last.revision, last.meta.time
         self.trimmed += 1
+        self._end_digests()
         if self.floor >= self.implied_until:
             self.implied = None
             self.implied_runs = ()

@@ -252,7 +252,8 @@ class Executor:
     def call(self, request: pb.Request, lane: Lane, principal: Principal, work: Work) -> Call:
         """Return a request together with all that a statement needs to carry it out."""
         store = self.engine, self.clock, self.access, self.settings, self.watches, self.sessions, self.admission
-        return Call(request, lane, principal, work, *store, request, SqlContext(open_report=handlers.open_report))
+        context = SqlContext(open_report=handlers.open_report, find_affected=handlers.find_affected)
+        return Call(request, lane, principal, work, *store, request, context)
 
     async def delay(self, call: Call, count: int = 0) -> None:
         """Wait until the user may run another statement, or ``count`` of them."""

@@ -22,7 +22,9 @@ from kvql_server.request.context import Call, Statement
 from kvql_server.transaction import Transaction
 
 if TYPE_CHECKING:
-    from kvql_server.request.reports import Report
+    from kvql.result import Notice
+    from kvql_server.catalog.auth import Subject
+    from kvql_server.request.reports import AffectedFinder, Report
 
 
 class Handler(Struct, frozen=True):
@@ -258,3 +260,11 @@ def open_report(transaction: Transaction, call: Call, source: pb.Source) -> Awai
     module = on_demand.statements(HANDLERS[command].module)
     opening: Awaitable[Report] = module.open_report(transaction, call, getattr(source, command))
     return opening
+
+
+def find_affected(
+    transaction: Transaction, call: Call, user: Subject, first: int, last: int
+) -> Awaitable[tuple[list[int], list[Notice]]]:
+    """Compute ``affected_by(first, last)`` for the WHERE that selects commits."""
+    finder: AffectedFinder = on_demand.statements("undoing.side_effects.readers").affected_by
+    return finder(transaction, call, user, first, last)

@@ -52,6 +52,10 @@ SCALES: Final = "*"
 UNDOES: Final = "#"
 READS_OWN: Final = "<"
 SEARCHES: Final = "@"
+RETURNS_OWN: Final = "^"
+"""The client has got this path of the pairs that its transaction then wrote."""
+HAS_DIGEST: Final = "&"
+"""A whole word: the client has read other pairs of the table, which a digest describes (``model.digests``)."""
 # whole words, with paths of ``sql.history.reads``, for writes that have no plan
 OWN_KEYS: Final = READS_OWN + "x"
 """The write depends on whether the keys existed that its commit has written."""
@@ -60,6 +64,7 @@ OWN_MEMBERS: Final = READS_OWN + "m"
 ANY_MEMBERS: Final = SEARCHES + "m"
 
 _CUT_LINE: Final = f"\n{CUT}\t{NOTHING}"
+_DIGEST_FACTS: Final = f"\t{NOTHING} {HAS_DIGEST}"
 
 
 class Line(NamedTuple):
@@ -107,6 +112,10 @@ def added(lines: str, more: str) -> str:
 
 def _has(lines: str, line: str) -> bool:
     return lines.endswith(line) or line + "\n" in lines
+
+
+def has_digest(lines: str) -> bool:
+    return _has(lines, _DIGEST_FACTS)
 
 
 def without_facts(lines: str) -> str:

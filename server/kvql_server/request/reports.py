@@ -12,11 +12,16 @@ from kvql.v1 import kvql_pb2 as pb
 from kvql_server.request.pages import Pages
 
 if TYPE_CHECKING:
+    from kvql_server.catalog.auth import Subject
     from kvql_server.request.context import Call
     from kvql_server.transaction import Transaction
 
 RowPages: TypeAlias = AsyncIterator[list[tuple[Any, ...]]]
 ReportOpener: TypeAlias = "Callable[[Transaction, Call, pb.Source], Awaitable[Report]]"
+AffectedFinder: TypeAlias = (
+    "Callable[[Transaction, Call, Subject, int, int], Awaitable[tuple[list[int], list[Notice]]]]"
+)
+"""Takes a user and a range of revisions. Returns the commits that have read their changes, and notices about them."""
 
 
 class Report:

@@ -13,6 +13,7 @@ A statement can run others, and what they inherit depends on how their call was 
     records_reads   inherited                           inherited
     sent            the client's request                inherited
     open_report     inherited                           inherited
+    find_affected   inherited                           inherited
 
 In both cases the new call has a context of its own, so assigning to a field doesn't affect the outer statement.
 """
@@ -29,7 +30,7 @@ if TYPE_CHECKING:
     from kvql.v1 import kvql_pb2 as pb
     from kvql_server.catalog.records import Field
     from kvql_server.request.context import Call
-    from kvql_server.request.reports import ReportOpener
+    from kvql_server.request.reports import AffectedFinder, ReportOpener
     from kvql_server.sql.expressions.constants import Constants
     from kvql_server.transaction.interfaces import Decided
 
@@ -81,6 +82,8 @@ class SqlContext(Struct, eq=False):
     open_report: ReportOpener | None = None
     """Opens SHOW DIFF or SHOW HISTORY after FROM. The executor provides it, because those statements are built on top
     of queries, and a query can't import them."""
+    find_affected: AffectedFinder | None = None
+    """Computes ``affected_by()``. The executor provides it too, because undo is built on top of SHOW HISTORY."""
 
     @property
     def makes_function(self) -> bool:
@@ -91,7 +94,11 @@ class SqlContext(Struct, eq=False):
         """Return the context for a statement that the statement ``outer`` runs."""
         sent = self.sent or outer
         return SqlContext(
-            written=self.written, records_reads=self.records_reads, sent=sent, open_report=self.open_report
+            written=self.written,
+            records_reads=self.records_reads,
+            sent=sent,
+            open_report=self.open_report,
+            find_affected=self.find_affected,
         )
 
     def for_part(self) -> SqlContext:

@@ -23,6 +23,7 @@ from kvql_server.request.key_rule import check_keys, padded, rule_of
 from kvql_server.statements.returned_pairs import ReturnedPairs
 from kvql_server.transaction import Transaction
 from kvql_server.transaction.key_pages import FEW_KEYS
+from kvql_server.transaction.read_digest import EXISTENCE, VALUE, VALUE_AND_EXPIRY
 
 T = TypeVar("T")
 
@@ -53,6 +54,8 @@ async def get(transaction: Transaction, call: Call) -> Result:
     if call.request.get.each:
         return await _get_each(transaction, call, call.request.get.keys)
     namespace, _, keys = await _opened(transaction, call, call.request.get.keys)
+    if transaction.digest is not None:
+        transaction.digest.add_keys(transaction.storage(namespace), returned_fields(call), keys)
     marks = call.marks(transaction, namespace)
     if len(keys) == 1 and not call.request.tell_expiry:
         entry = await transaction.get(namespace, keys[0])
@@ -104,6 +107,11 @@ def columns_of(call: Call) -> tuple[ResultColumn, ...]:
     return (*KEY_VALUE, expiry.COLUMN) if call.request.tell_expiry else KEY_VALUE
 
 
+def returned_fields(call: Call) -> str:
+    """Return the fields that ``rows_of`` shows, for the read digest."""
+    return VALUE_AND_EXPIRY if call.request.tell_expiry else VALUE
+
+
 def rows_of(call: Call, pairs: Iterable[tuple[str, Any]]) -> list[tuple[Any, ...]]:
     """Return keys and their entries as rows, with the times of expiry if the client has asked for them."""
     if call.request.tell_expiry:
@@ -119,6 +127,8 @@ async def _get_each(transaction: Transaction, call: Call, keys: Sequence[str]) -
     keys = padded(record, keys)
     if not keys:
         check_keys(transaction, namespace, record, keys)
+    if transaction.digest is not None:
+        transaction.digest.add_keys(transaction.storage(namespace), VALUE, keys)
     rule: KeyRule | None = None
     returned = ReturnedPairs(transaction, call, namespace)
     failures: list[Error] = []
@@ -159,6 +169,8 @@ def _shown(transaction: Transaction, call: Call, newest: int) -> int:
 async def has(transaction: Transaction, call: Call) -> Result:
     """Carry out ``HAS k, …``: return for each key whether it exists."""
     namespace, _, keys = await _opened(transaction, call, call.request.has.keys)
+    if transaction.digest is not None:
+        transaction.digest.add_keys(transaction.storage(namespace), EXISTENCE, keys)
     transaction.will_read(())
     rows: list[tuple[str, bool]] = []
     async for _, some, entries in _read(transaction, call, namespace, keys):
@@ -170,6 +182,8 @@ async def delete(transaction: Transaction, call: Call) -> Result:
     """Carry out ``DELETE k, …``: delete the pairs and return them. Every key must exist when it is deleted, so it is an
     error to name a key twice."""
     namespace, _, keys = await _opened(transaction, call, call.request.delete.keys, writes=True)
+    if transaction.digest is not None:
+        transaction.digest.add_keys(transaction.storage(namespace), returned_fields(call), keys)
     # an ordinary commit holds the old values anyway, and a block cannot renew a snapshot that a result reads
     may_drop = transaction.abilities.commits_bulk and not transaction.is_block
     returned = ReturnedPairs(transaction, call, namespace, may_drop=may_drop)

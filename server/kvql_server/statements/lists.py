@@ -21,6 +21,7 @@ from kvql_server.sql.reading.pairs import read
 from kvql_server.statements import keys
 from kvql_server.statements.admin import dropped
 from kvql_server.transaction import Transaction
+from kvql_server.transaction.read_digest import EXISTENCE
 
 COUNT: Final = (ResultColumn("count", Type.INTEGER),)
 KEY: Final = (ResultColumn("key", Type.TEXT),)
@@ -59,6 +60,14 @@ async def show(transaction: Transaction, call: Call) -> Result:
         missed = await literal.of_pattern(command.pattern, ("key",), partial(transaction.look, namespace), call.work)
         notices = reporting.of_request(missed, call.statement)
 
+    digest = transaction.digest
+    storage = transaction.storage(namespace)
+    shows_values = command.what not in (pb.ListCommand.COUNT, pb.ListCommand.KEYS)
+    if digest is not None and path.keys is not None:
+        digest.add_keys(storage, EXISTENCE, path.keys)
+    elif digest is not None:
+        digest.add_range(storage, EXISTENCE, path.start, path.end)
+
     async def pairs() -> AsyncIterator[Page]:
         async for page in read(transaction, namespace, path):
             call.work.page_done()
@@ -75,6 +84,8 @@ async def show(transaction: Transaction, call: Call) -> Result:
     async def pages() -> AsyncIterator[Rows]:
         left, stream = command.limit if command.HasField("limit") else None, pairs()
         while left != 0 and (page := await anext(stream, None)) is not None:
+            if digest is not None and shows_values:
+                digest.add_keys(storage, keys.returned_fields(call), page.keys[:left])
             if rows := (list(zip(page.keys, strict=True)) if columns is KEY else keys.rows_of(call, page))[:left]:
                 yield rows
                 left = None if left is None else left - len(rows)

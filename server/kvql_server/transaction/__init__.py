@@ -48,6 +48,7 @@ if TYPE_CHECKING:
     from kvql_server.engines.index_entries import Index
     from kvql_server.transaction.checks import Checks
     from kvql_server.transaction.index_use import IndexUse
+    from kvql_server.transaction.read_digest import ReadDigest
 
 
 def _unchecked(writes: object) -> AbstractAsyncContextManager[None]:
@@ -70,6 +71,7 @@ class Transaction:
     __slots__ = (
         "_closed",
         "_indexes",
+        "digest",
         "failed",
         "failure",
         "guards",
@@ -97,6 +99,8 @@ class Transaction:
         self.reading = Reading(self.names, self.snapshots, self.writes, self.guards, user)
         self.writing = Writing(self.reading, read_only, is_block)
         self._indexes: IndexUse | None = None
+        self.digest: ReadDigest | None = None
+        """What the client has read. It is None unless the client can write after it has seen a result."""
         self.user = user
         self.time = self.snapshots.time
         self.is_block = is_block

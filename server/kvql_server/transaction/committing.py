@@ -86,7 +86,8 @@ class Commit(Struct):
         if self.guards.reads_committed and self.guards.reads.parents:
             await self.guards.renew_parents_last()
         guards = list(chain.from_iterable(self.guards.pages()))
-        commit = self._message(guards, writes, self.time)
+        digests = self.writes.digests
+        commit = self._message(guards, [*writes, *digests] if digests else writes, self.time)
         self.close()
         return commit
 
@@ -98,6 +99,8 @@ class Commit(Struct):
             for page in self.writes.pages():
                 await work.turn()
                 yield page
+            if self.writes.digests:
+                yield list(self.writes.digests)
 
         outcome = await self.snapshots.engine.commit_large(head, pages(), work.pause)
         await self.writes.drop_all(work.pause)

@@ -24,6 +24,7 @@ from kvql_server.transaction.guards import Parent
 if TYPE_CHECKING:
     from kvql_server.engines.direct_reads import Direct
     from kvql_server.transaction import Transaction
+    from kvql_server.transaction.read_digest import ReadDigest
 
 _FIRST_PAIRS: Final = 128
 _OWN_MAX: Final = 1024
@@ -55,6 +56,9 @@ def _converting(
 
 class Reader:
     """Reads the pairs of ``direct``. ``left`` is the number of pairs that the statement may still read."""
+
+    digest: ReadDigest | None = None
+    """As ``Transaction.digest``. The generated code reports to it what the statement returns."""
 
     def __init__(self, direct: Direct, user: str, clock: Callable[[], int]) -> None:
         self.direct, self.user, self.clock = direct, user, clock
@@ -209,6 +213,7 @@ class TransactionReader(Reader):
     def __init__(self, transaction: Transaction, direct: Direct, clock: Callable[[], int], *, weighs: bool) -> None:
         super().__init__(direct, transaction.user, clock)
         self._transaction, self._weighs, self.is_block = transaction, weighs, transaction.is_block
+        self.digest = transaction.digest
         self.get, self.look_up = [partial(transaction.reading.get_directly, direct, guards) for guards in (True, False)]
         if weighs:
             weighed = partial(TransactionReader._weighed, proxy(self))  # no cycle may keep the transaction

@@ -44,6 +44,9 @@ class ShortTransaction:
         "revision",
     )
 
+    digest = None
+    """A single command can't write after its client has seen a result."""
+
     def __init__(self, direct: Direct, storage: str, abilities: base.Abilities) -> None:
         self.direct = direct
         self.abilities = abilities

@@ -170,6 +170,7 @@ class WriteSet:
         "bytes_max",
         "cleared",
         "comment",
+        "digests",
         "file",
         "held",
         "is_full",
@@ -196,6 +197,8 @@ class WriteSet:
         """The comment of the session at the last write. It counts if no statement has one."""
         self.origin = ""
         self.statements = ""
+        self.digests: tuple[Put, ...] = ()
+        """The puts that store the read digests. They take no locks and count against no limit."""
         self.modes: dict[str, bool] = {}
         """Whether SET CONSTRAINTS has deferred a constraint; the empty name stands for all. Marks share the dict."""
         self._count = 0

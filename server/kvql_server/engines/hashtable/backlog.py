@@ -209,11 +209,13 @@ class Backlog:
     def _apply(self, table: Table, key: str, write: base.Write) -> Entry | None:
         """Apply one write to the table. Return the old value and metadata of the pair, or None for a new pair."""
         if isinstance(write, Put):
-            return self._store.put(table, key, write.value, write.expires_at, self.meta, self.revision)[1]
+            meta = Meta(self.meta.time, "", "") if table.has_digests else self.meta
+            return self._store.put(table, key, write.value, write.expires_at, meta, self.revision)[1]
         return self._store.remove(table, key, self.meta, self.revision)
 
     def _note(self, part: _Part, key: str, entry: Entry | None, previous: Entry | None, facts: str = "") -> None:
-        step = Step(self.revision, self.meta, key, entry, previous, self._expired, facts)
+        meta = Meta(self.meta.time, "", "") if part.table.has_digests else self.meta
+        step = Step(self.revision, meta, key, entry, previous, self._expired, facts)
         if self._large:
             part.steps.append(step)
         else:

@@ -136,8 +136,9 @@ class Store:
                 key = write.key
                 try:
                     if type(write) is Put:
-                        new, old = self.put(table, key, write.value, write.expires_at, meta, revision)
-                        table.journal.add(Step(revision, meta, key, new, old, False, write.facts))
+                        kept = Meta(meta.time, "", "") if table.has_digests else meta
+                        new, old = self.put(table, key, write.value, write.expires_at, kept, revision)
+                        table.journal.add(Step(revision, kept, key, new, old, False, write.facts))
                     elif (old := self.remove(table, key, meta, revision)) is not None:
                         table.journal.add(Step(revision, meta, key, None, old, expired, ""))
                 except Damaged as e:
@@ -326,6 +327,8 @@ class Store:
             self.abandoned.discard(namespace)
             keep_us += keep_us and self.stopped_us
             self.journal(namespace).keep(keep_us, bytes_max)
+            if namespace.endswith(base.READS):
+                self.journal(namespace.removesuffix(base.READS)).digests = self.journal(namespace)
             if (definitions := self.journals.get(DEFINITIONS)) is not None:
                 definitions.keep_us = max(definitions.keep_us, keep_us)
 

@@ -12,7 +12,7 @@ from itertools import chain, islice, repeat
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from kvql.values import Json
-from kvql_server.engines.base import Order, Page, Write
+from kvql_server.engines.base import READS, Order, Page, Write
 from kvql_server.engines.entries import Entry, Meta, Tombstone, part, visible
 from kvql_server.engines.hashtable.layers.file import GONE, Damaged, Run
 from kvql_server.engines.hashtable.layers.levels import Levels
@@ -72,6 +72,7 @@ class Table:
         "forgotten",
         "frame",
         "gaps",
+        "has_digests",
         "holders",
         "in_layers",
         "indexes",
@@ -94,6 +95,8 @@ class Table:
         self, name: str, born: int, journal: Journal, indexes: Mapping[Hashable, Index], older: Table | None = None
     ) -> None:
         self.name = name
+        self.has_digests = name.endswith(READS)
+        """Whether its pairs and changes keep only the time of their commit."""
         self.journal = journal
         self.indexes = indexes
         """The indexes of the namespace. Most namespaces have none."""

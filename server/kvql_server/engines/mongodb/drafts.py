@@ -422,7 +422,8 @@ class Draft:
                 size = plus(size, (1, pair_bytes(key, value), ends is not None))
                 is_new = old is None or place in renewed or self._live(place) is None
                 version, created_at = (1, 0) if old is None or is_new else (old.version + 1, old.created_at)
-                self.states[place] = WholeEntry(value, revision, version, created_at, 0, user, comment, ends)
+                author = ("", "") if storage.endswith(base.READS) else (user, comment)
+                self.states[place] = WholeEntry(value, revision, version, created_at, 0, *author, ends)
                 change = place, packed_value(value), version, created_at, ends, earlier, old is not None
                 commit.changes.append((*change, put.facts) if isinstance(put, Put) and put.facts else change)
                 if ends is not None:

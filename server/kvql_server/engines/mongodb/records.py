@@ -14,7 +14,7 @@ from typing import Any, Final, NamedTuple, TypeAlias
 import msgspec
 
 from kvql.values import Json
-from kvql_server.engines.base import Removed, WholeEntry
+from kvql_server.engines.base import READS, Removed, WholeEntry
 from kvql_server.engines.entries import Meta
 
 FORMAT: Final = 8
@@ -151,7 +151,9 @@ def decoded(group: Group, revision: int, now: int) -> Decoded:
         for place, value, version, created_at, expires_at, before, was_there, *facts in changes:
             chain = out.chains.get(place) or out.chains.setdefault(place, [before and _unpacked(before)])
             state: State
-            if version:
+            if version and storage_of(place).endswith(READS):
+                state = WholeEntry(value, revision, version, created_at or now, now, "", "", expires_at)
+            elif version:
                 state = WholeEntry(value, revision, version, created_at or now, now, user, comment, expires_at)
             else:
                 state = Removed(revision, now, user, comment, expired)

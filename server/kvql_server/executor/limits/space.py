@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING, Final
 from kvql import errors
 from kvql_server.catalog.records import DROPPED, Catalog
 from kvql_server.engines import management
-from kvql_server.engines.base import MEMBERS, SYSTEM_NAMESPACE, Pause, Put, PutRun, Write, members_storage
+from kvql_server.engines.base import MEMBERS, READS, SYSTEM_NAMESPACE, Pause, Put, PutRun, Write, members_storage
 from kvql_server.engines.management import ManagedEngine
 from kvql_server.engines.sizes import pair_bytes, run_bytes
 from kvql_server.executor import on_demand
@@ -215,7 +215,7 @@ class Space:
         self._dropped_bytes = 0
         self._histories = {}
         for name, pairs, history in self._engine.usage():
-            storage = name.removesuffix(MEMBERS)
+            storage = name.removesuffix(MEMBERS).removesuffix(READS)
             if storage in kept:
                 self._dropped_bytes += pairs
                 spare[storage] += pairs + history

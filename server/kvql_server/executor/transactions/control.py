@@ -20,11 +20,12 @@ from kvql_server.request import time_slices
 from kvql_server.request.context import Call
 from kvql_server.request.errors import about
 from kvql_server.request.idempotency import Key, fence, refused_inside
-from kvql_server.sql.history import retention
+from kvql_server.sql.history import digests, retention
 from kvql_server.system.accounts import Held
 from kvql_server.transaction import Transaction
 from kvql_server.transaction.conflicts import changed_error, conflict_error
 from kvql_server.transaction.expired import Expired
+from kvql_server.transaction.read_digest import ReadDigest
 
 NONE_OPEN: Final = Notice("there is no transaction in progress", sqlstate=errors.NO_TRANSACTION)
 _ONLY_SERIALIZABLE: Final = WarningNotice(
@@ -131,6 +132,8 @@ async def _open(call: Call, read_only: bool) -> Transaction:
     transaction.writes.savepoints_max = call.settings.savepoints_max
     transaction.last_used_s = time.monotonic()
     transaction.reading.expired = Expired(call.clock.now)
+    if not read_only:
+        transaction.digest = ReadDigest(transaction.writes)
     call.allow_bulk(transaction)
     if call.lane.keys_off:
         transaction.checks.keys_off = True
@@ -205,6 +208,10 @@ async def _commit(call: Call) -> Result:
                 return known
             transaction.read_only = False  # it may have written temporary tables, and must store the outcome
             key.remember(transaction, Result())
+        if has_writes:
+            if transaction.reads_committed:
+                await digests.forget_purged(transaction)
+            digests.attach(transaction, call)
         is_writing = True
         outcome = await transaction.commit(admit=call.admitted, work=call.work)
         if key is not None and not isinstance(outcome, Conflict):

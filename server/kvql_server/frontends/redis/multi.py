@@ -18,8 +18,10 @@ from kvql_server.frontends.redis.requests import ARGUMENT_BYTES
 from kvql_server.frontends.redis.scripts import evaluation
 from kvql_server.frontends.redis.values import key_of
 from kvql_server.request.context import Call
+from kvql_server.sql.history import digests
 from kvql_server.system.accounts import Held
 from kvql_server.transaction import Transaction
+from kvql_server.transaction.read_digest import VALUE, ReadDigest
 
 if TYPE_CHECKING:
     from kvql_server.frontends.redis.connection import Connection
@@ -135,6 +137,9 @@ async def exec_(connection: Connection) -> Any:
         nonlocal replies
         replies, session.namespace = None, start
         pairs = session.pairs(transaction, call)
+        transaction.digest = ReadDigest(transaction.writes)
+        pairs.shows_writes = False
+        pairs.returned_fields = VALUE  # a client watches a key because it then reads it
         for (namespace, key), revision in watched.items():
             await call.work.turn()
             pairs.use(namespace)
@@ -162,6 +167,7 @@ async def exec_(connection: Connection) -> Any:
                 raise Refusal(
                     f"EXECABORT Transaction discarded because command {len(replies) + 1} has failed: {error_text(e)}"
                 ) from None
+        digests.attach(transaction, call)
         return Result()
 
     try:

@@ -18,6 +18,7 @@ from kvql_server.collections.hashes import document_bytes_max
 from kvql_server.collections.heads import Head
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Entry, Page
 from kvql_server.engines.sizes import value_bytes
+from kvql_server.frontends.redis import read_fields
 from kvql_server.frontends.redis.replies import Refusal
 from kvql_server.frontends.redis.values import WRONG_TYPE, key_of
 from kvql_server.model import rules
@@ -75,6 +76,10 @@ class Pairs:
         """The messages that are delivered if the transaction commits."""
         self._is_readable: bool | None = None
         self._record: Namespace | None = None
+        self.shows_writes = True
+        """Whether the reply to a write can influence later commands. In MULTI it can't."""
+        self.returned_fields: str | None = None
+        """The fields under which the read digest records the reads of the running command, if it records them."""
         self.known_now = 0
         """The value of ``now``, or 0 before its first use."""
 
@@ -132,12 +137,26 @@ class Pairs:
         """Carry out a command. If it writes, record its name for the history."""
         if command.kind == "write":
             self.transaction.writes.record(texts.plain(self.namespace, command.name))
+        if (digest := self.transaction.digest) is not None:
+            is_shown = self.shows_writes or command.kind != "write"
+            self.returned_fields = read_fields.fields_of(command.name, arguments, digest) if is_shown else None
         reply: Awaitable[Any] = command.function(self, *arguments)
         return reply
 
     def note_read(self, word: str) -> None:
         """Record for an undo what a write depends on, where the name of its command does not show this."""
         self.transaction.writes.record(read_line(self.namespace, word))
+
+    def _note_returned(self, keys: Iterable[str] | None, start: str = "", end: str | None = None) -> None:
+        """Add keys to the read digest, or else a range."""
+        digest = self.transaction.digest
+        if digest is None or self.returned_fields is None or self._record is None:
+            return
+        storage = self.transaction.storage(self.namespace)
+        if keys is None:
+            digest.add_range(storage, self.returned_fields, start, end)
+        else:
+            digest.add_keys(storage, self.returned_fields, keys)
 
     async def attempt(self, command: Command, arguments: Sequence[bytes]) -> Any:
         """Carry out a command. If it fails, undo its writes, so that the transaction can go on."""
@@ -178,7 +197,10 @@ class Pairs:
     async def get(self, key: str) -> Entry | None:
         if not await self.readable():
             return None
-        return await self.transaction.get(self.namespace, padded(self._record, (key,))[0])
+        [key] = padded(self._record, (key,))
+        if self.returned_fields is not None:
+            self._note_returned([key])
+        return await self.transaction.get(self.namespace, key)
 
     async def names(self, keys: Sequence[bytes]) -> list[str]:
         """Return the keys that a client has sent as text. Other requests run after every ``AT_ONCE_MAX`` of them."""
@@ -194,6 +216,8 @@ class Pairs:
         if not await self.readable():
             return [function(key, None) for key in keys]
         keys = padded(self._record, keys)
+        if self.returned_fields is not None:
+            self._note_returned(keys)
         if len(keys) <= FEW_KEYS:
             return list(map(function, keys, await self.transaction.get_many(self.namespace, keys)))
         out: list[T] = []
@@ -207,12 +231,16 @@ class Pairs:
     async def scan(self, start: str = "", end: str | None = None) -> AsyncIterator[Page]:
         """Yield the pairs with keys from ``start`` up to, but not including, ``end``, in the order of the keys."""
         if await self.readable():
+            self._note_returned(None, start, end)
             async for page in self.transaction.scan(self.namespace, start, end):
                 await self.call.work.turn()
                 yield page
 
     async def count(self) -> int:
-        return await self.transaction.count(self.namespace, self.call.work.turn) if await self.readable() else 0
+        if not await self.readable():
+            return 0
+        self._note_returned(None)
+        return await self.transaction.count(self.namespace, self.call.work.turn)
 
     async def value_bytes_max(self) -> int:
         await self.readable()
@@ -233,6 +261,8 @@ class Pairs:
         name = key_of(key)
         record, entry = await find(self.transaction, self.call, self.namespace, name, writes=writes)
         self._record = record
+        if self.returned_fields is not None:
+            self._note_returned([name])
         self._is_readable = None if writes else record is not None  # a write may create the namespace
         if not writes:
             self._count_for_info(entry)  # ``find`` has counted it for eviction

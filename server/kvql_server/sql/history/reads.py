@@ -47,6 +47,15 @@ class Read(NamedTuple):
     searched: frozenset[Path]
 
 
+class ClientRead(NamedTuple):
+    """What the client of a transaction has read in one storage (``sql.history.digests``)."""
+
+    storage: str
+    written: frozenset[Path]
+    """The paths that it has read in exactly those pairs that it then wrote."""
+    has_digest: bool
+
+
 def path_of(column: str, inner: Path = ()) -> Path:
     """Return the path for a column of a pair, such as ``value`` or ``key.ttl``."""
     if column in ("key.ttl", "key.expires_at"):
@@ -96,13 +105,14 @@ def line_of(table: str, own: Collection[Path], searched: Collection[Path] = ()) 
     """Return the line for the reads of one table. It is empty if there are none."""
     if not (own or searched):
         return ""
-    words = [NOTHING, *_words(READS_OWN, {*own} - {*searched}), *_words(SEARCHES, searched)]
-    return statement_lines.line_of([table], "", " ".join(words))
+    facts = [NOTHING, *words(READS_OWN, {*own} - {*searched}), *words(SEARCHES, searched)]
+    return statement_lines.line_of([table], "", " ".join(facts))
 
 
-def _words(sign: str, paths: Collection[Path]) -> list[str]:
-    words = sorted([word(sign, path) for path in paths])
-    return words if sum(map(len, words)) <= _PATHS_MAX else [sign]
+def words(sign: str, paths: Collection[Path]) -> list[str]:
+    """Return the sorted words for some paths, or the word for the whole pair if they would be too long."""
+    found = sorted([word(sign, path) for path in paths])
+    return found if sum(map(len, found)) <= _PATHS_MAX else [sign]
 
 
 @lru_cache(maxsize=512)
@@ -119,6 +129,18 @@ def of_commit(lines: str) -> tuple[Read, ...] | None:
             known = found.get(table) or Read(table, frozenset(), frozenset())
             found[table] = Read(table, known.own.union(own), known.searched.union(searched))
     return tuple(found.values())
+
+
+@lru_cache(maxsize=512)
+def of_client(lines: str) -> tuple[ClientRead, ...]:
+    """Return the reads whose results a transaction has returned to its client."""
+    found = []
+    for line in statement_lines.entries(lines):
+        written = frozenset(paths_in(line.facts, statement_lines.RETURNS_OWN))
+        has_digest = statement_lines.HAS_DIGEST in line.facts.split(" ")
+        if written or has_digest:
+            found.append(ClientRead(line.names[0], written, has_digest))
+    return tuple(found)
 
 
 def overlap(some: Iterable[Path], others: Collection[Path]) -> bool:

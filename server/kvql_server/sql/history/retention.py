@@ -82,12 +82,13 @@ def doubt(engine: ManagedEngine, record: Namespace) -> Notice | None:
 
 
 def _keep_history(engine: ManagedEngine, storage: str, record: Namespace, keep_us: int, bytes_max: int) -> None:
-    for one in record.storages(storage):
+    for one in (*record.storages(storage), base.reads_storage(storage)):
         engine.keep_history(one, keep_us, bytes_max)
 
 
 def _forget(engine: ManagedEngine, storage: str, *, has_collections: bool) -> None:
     engine.forget(storage)
+    engine.forget(base.reads_storage(storage))
     if has_collections:
         engine.forget(members_storage(storage))
 
@@ -236,7 +237,7 @@ def keep_in_copy(store: Copy, catalog: Catalog) -> None:
         snapshot.close()
     for storage in store.with_history():
         # the others were removed permanently, and their pairs are freed when their history ends
-        store.keep_history(storage, *limits.get(storage.removesuffix(MEMBERS), IN_MEMORY))
+        store.keep_history(storage, *limits.get(storage.removesuffix(MEMBERS).removesuffix(base.READS), IN_MEMORY))
 
 
 RANGES: Final = tuple((prefix, prefix_end(prefix)) for prefix in (NAMESPACE, DROPPED, STORAGE, SETTING))

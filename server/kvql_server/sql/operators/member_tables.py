@@ -100,6 +100,7 @@ class MemberTable(Table):
                     return
 
     async def _in_range(self, path: Path) -> AsyncIterator[Page]:
+        self.heads.note_range(path)
         if self.heads.is_current:
             self._transaction.guard(self.namespace, path.start, path.end)
         if not self.heads.record.has_collections:

@@ -355,6 +355,7 @@ class Count(Operator):
         self.detail = f"all pairs of namespace {table.shown}"
 
     async def run(self) -> Batches:
+        self.table.note_range(access_path.FULL)
         count = await self.table.reader.count(self.table.namespace, self.work.turn)
         yield Batch({slot: [count] for slot in self.added}, 1)
 

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, Final
 from kvql_server.catalog.records import Namespace
 from kvql_server.engines.base import Entry, Order, Page, Pause
 from kvql_server.engines.index_entries import Found, Search
-from kvql_server.sql.expressions.access_path import Path, point
+from kvql_server.sql.expressions.access_path import FULL, Path, point
 from kvql_server.sql.history import as_of
 from kvql_server.sql.reading import indexed, pairs
 from kvql_server.sql.reading.index_choice import Lookup
@@ -23,6 +23,7 @@ if TYPE_CHECKING:
     from kvql_server.catalog.caches import Marks
     from kvql_server.engines.columns.frame import Frame, View
     from kvql_server.request.work import Work
+    from kvql_server.transaction.read_digest import Returned
 
 GUARDED_MAX: Final = 10_000
 """The maximum number of keys that a source guards one by one. If it looks up more, its transaction conflicts with every
@@ -56,6 +57,8 @@ class Table:
         self.alias = ""
         self.marks: Marks | None = None
         """Set if a query reads a namespace that evicts."""
+        self.returned: Returned | None = None
+        """Set if the client gets what the statement reads here, so that a read digest must record it."""
         self.lent: Input | None = None
         """Rows of the client that are read in place of the pairs."""
         self.times: dict[tuple[str, ...], tuple[str, str, str]] = {}
@@ -113,6 +116,44 @@ class Table:
         may_stop: bool = False,
     ) -> AsyncIterator[Page]:
         """``may_stop`` says that only the first pairs may be needed, and that each comes from another machine."""
+        pages = self._read(path, order, lookup, pushed, rows, may_stop=may_stop)
+        if self.returned is None or (digest := self._transaction.digest) is None:
+            return pages
+        if path.keys is not None:
+            digest.add_keys(self.returned.storage, self.returned.fields, path.keys)
+        elif pushed is not None:  # the engine may return groups instead of pairs
+            self.note_range(path)
+        elif digest.add_scan(self.returned, path.start, path.end, is_indexed=lookup is not None):
+            return self._with_keys_noted(pages)
+        return pages
+
+    def note_keys(self, keys: Iterable[str], *, is_written: bool = False) -> None:
+        """Add looked-up keys to the read digest, if the transaction has one."""
+        if self.returned is not None and (digest := self._transaction.digest) is not None:
+            digest.add_keys(self.returned.storage, self.returned.fields, keys, is_written=is_written)
+
+    def note_range(self, path: Path) -> None:
+        """Do the same for a scan whose keys are not known."""
+        if self.returned is not None and (digest := self._transaction.digest) is not None:
+            digest.add_range(self.returned.storage, self.returned.fields, path.start, path.end)
+
+    async def _with_keys_noted(self, pages: AsyncIterator[Page]) -> AsyncIterator[Page]:
+        async for page in pages:
+            if page is indexed.GIVEN_UP:  # a scan of all pairs follows
+                self.note_range(FULL)
+            self.note_keys(page.keys)
+            yield page
+
+    def _read(
+        self,
+        path: Path,
+        order: Order,
+        lookup: Lookup | None,
+        pushed: Pushed | None,
+        rows: indexed.Rows | None,
+        *,
+        may_stop: bool,
+    ) -> AsyncIterator[Page]:
         transaction = self._transaction
         if pushed is not None and path.keys is None:
             return transaction.reading.matching(self.namespace, (path.start, path.end), order, pushed.tests, pushed.by)
@@ -160,6 +201,8 @@ class Table:
         transaction = self._transaction
         if not self.can_search:
             return None
+        if self.returned is not None and transaction.digest is not None:
+            transaction.digest.add_scan(self.returned, "", None, is_indexed=True)
         for fetch in transaction.indexes.complete(self.namespace, search):
             await (fetch or work.turn)()
         with nullcontext() if is_guarded else transaction.looking():
@@ -167,6 +210,7 @@ class Table:
 
     def read_found(self, path: Path, keys: Sequence[str]) -> AsyncIterator[Page]:
         """Read the pairs that a guarded ``search`` has found."""
+        self.note_keys(keys)
         return indexed.pages(self._transaction, self.namespace, path, keys)
 
     def finds_few(self, search: Search, most: int) -> bool:
@@ -180,6 +224,7 @@ class Table:
             return None
         from kvql_server.transaction.partial_scans import PartialScan
 
+        self.note_range(path)
         pages = transaction.look(self.namespace, path.start, path.end, order, self.freeze())
         return PartialScan(transaction, self.namespace, path.start, path.end, order, count).pages(pages)
 
@@ -208,6 +253,7 @@ class Table:
         """Return the rows of a frame that are the pairs in a range of keys, or None if the pairs must be read."""
         transaction = self._transaction
         if self.is_current:
+            self.note_range(path)
             transaction.guard(self.namespace, path.start, path.end)
             view = await transaction.reading.view(frame, self.freeze(), pause)
         else:
@@ -228,6 +274,8 @@ class Table:
         transaction = self._transaction
         if not self.is_current:
             return await self.reader.get_many(namespace, keys)
+        if self.returned is not None:
+            self.note_keys(keys)
         self._looked_up += len(keys)
         if self._looked_up <= GUARDED_MAX:
             entries = await transaction.get_many(namespace, keys, self._decided)

@@ -5,7 +5,7 @@ A view or a quoted name makes no difference here, because each name already refe
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
@@ -21,6 +21,7 @@ from kvql_server.sql.history.actions import proposes_several
 from kvql_server.sql.history.effects import Write, inputs_of, needs_value
 from kvql_server.sql.planning.names import Pairs
 from kvql_server.sql.planning.opening import View
+from kvql_server.sql.planning.read_paths import existence_of, key_columns, names_in, paths_of, storage_of
 
 if TYPE_CHECKING:
     from kvql_server.sql.planning.queries import Planner
@@ -32,11 +33,11 @@ _PRODUCTS: Final = (pb.OP_MULTIPLY, pb.OP_DIVIDE)
 def lines_of(planner: Planner) -> str:
     """Return the lines that the commit keeps for a plan of one of its writes, or of a query inside that."""
     write = planner.write
-    names = _names_in([*planner.binder.roots, *planner.binder.compared, *planner.passed_on])
+    names = names_in([*planner.binder.roots, *planner.binder.compared, *planner.passed_on])
     searched: dict[str, set[Path]] = {}
     for source in planner.pairs:
         if source.table.lent is None and (write is None or source is not write.target):
-            searched.setdefault(_storage(source), set()).update(_paths(source, names), [_existence(source)])
+            searched.setdefault(storage_of(source), set()).update(paths_of(source, names), [existence_of(source)])
     for query in planner.queries.values():
         for at, other in query.others.items():
             if isinstance(other, View) and other.record.view is not None:  # a REFRESH also plans its query as one
@@ -60,67 +61,31 @@ def write_of(assignment: Assignment) -> Write:
     return Write([*assignment.target.path, *assignment.subscripts], assignment.value, assignment.subqueries)
 
 
-def _storage(source: Pairs) -> str:
-    return source.table.record.storage_of(source.table.namespace)
-
-
-def _existence(source: Pairs) -> Path:
-    return (reads.MEMBERS,) if source.table.of_members else (reads.EXISTENCE,)
-
-
-def _names_in(trees: Iterable[Node]) -> list[Node]:
-    return [node for node in walk(trees, bool) if node.reference is not None]
-
-
-def _key_columns(source: Pairs) -> set[Path]:
-    record = source.table.record
-    return {(name,) for name in record.primary_key.columns} if record.keyed and record.primary_key else set()
-
-
-def _paths(source: Pairs, names: Iterable[Node], *, of_any_state: bool = False) -> set[Path]:
-    """Return the paths of the names that belong to a source. Leave out the key, which identifies the pair."""
-    paths: set[Path] = set()
-    key = _key_columns(source)
-    for reference in [node.reference for node in names]:
-        if reference is None or not (
-            reference.slot is source.entries or (of_any_state and reference.columns is not None)
-        ):
-            continue
-        found = reference.found
-        if found.column in (KEY, MEMBER) or found.path in key:
-            continue
-        if source.table.of_members:
-            paths.add((reads.MEMBERS, SCORE) if found.column == SCORE else (reads.MEMBERS, *found.path))
-        else:
-            paths.add(reads.path_of(found.column, found.path))
-    return paths
-
-
 def _of_target(planner: Planner, write: BoundWrite, target: Pairs) -> str:
-    own = _paths(target, [name for one in write.assignments for name in _inputs(one, target)])
+    own = paths_of(target, [name for one in write.assignments for name in _inputs(one, target)])
     if any(one.value is None and not one.written.remove for one in write.assignments):
         own.add((reads.DEFINITION,))
-    key = _key_columns(target)
+    key = key_columns(target)
     written = sql_context(planner.context.call).written
     if written is not None and written.is_inside:  # the rest of the statement computes from RETURNING
-        returned = _names_in(write.results.difference(*[one.nodes for one in write.assignments]))
-        own |= _paths(target, returned, of_any_state=True)
+        returned = names_in(write.results.difference(*[one.nodes for one in write.assignments]))
+        own |= paths_of(target, returned, of_any_state=True)
     choosing = [root for root in planner.binder.roots if root not in write.results]
     if isinstance(write.command, pb.InsertCommand):
         tested = walk(choosing, lambda node: not _tests_type(node, target))
         if write.command.on_conflict.HasField("where") and proposes_several(write.command):
-            return reads.line_of(_storage(target), own, _paths(target, tested) | {_existence(target)})
-        return reads.line_of(_storage(target), own | _paths(target, tested))
-    chosen_by = _paths(target, _names_in([*choosing, *planner.binder.compared, *planner.passed_on]))
+            return reads.line_of(storage_of(target), own, paths_of(target, tested) | {existence_of(target)})
+        return reads.line_of(storage_of(target), own | paths_of(target, tested))
+    chosen_by = paths_of(target, names_in([*choosing, *planner.binder.compared, *planner.passed_on]))
     fixed = _fixed(write.conditions, target) if not isinstance(write.command, pb.MergeCommand) else set()
     if any(one.target.path in key for one in write.assignments):
         own.add(())  # the whole row goes to another key
     if KEY not in fixed and not (key and key <= fixed):
-        return reads.line_of(_storage(target), own, chosen_by | {_existence(target)})
+        return reads.line_of(storage_of(target), own, chosen_by | {existence_of(target)})
     # with one key, the statement has either written the pair that it has read, or nothing
     if target.table.of_members and MEMBER not in fixed:
         own.add((reads.MEMBERS,))
-    return reads.line_of(_storage(target), own | chosen_by)
+    return reads.line_of(storage_of(target), own | chosen_by)
 
 
 def _inputs(assignment: Assignment, target: Pairs) -> list[Node]:
@@ -128,7 +93,7 @@ def _inputs(assignment: Assignment, target: Pairs) -> list[Node]:
     column = assignment.target.column
     if column in ("", "value"):
         return inputs_of(write_of(assignment), partial(path_in, target), lambda node: node.value)
-    names = _names_in(assignment.nodes)
+    names = names_in(assignment.nodes)
     return [one for one in names if not (one.reference and one.reference.found.column == column == SCORE)]
 
 
@@ -178,5 +143,5 @@ def _scales(assignment: Assignment, target: Pairs) -> bool:
     outer = walk(assignment.nodes, lambda node: node.op not in _PRODUCTS)
     products = [node for node in outer if node.op in _PRODUCTS]
     path = tuple([step for step in assignment.target.path if isinstance(step, str)])
-    operands = [path_in(target, name) for name in _names_in(products)]
+    operands = [path_in(target, name) for name in names_in(products)]
     return reads.overlap([one for one in operands if one is not None], [path])

@@ -298,6 +298,9 @@ async def _remove(
         for one in record.namespace.storages(storage):
             engine.forget(one)
             transaction.clear(one)
+        engine.forget(reads := base.reads_storage(storage))
+        if await transaction.snapshot.count(reads, pause):
+            transaction.clear(reads)
         transaction.delete(SYSTEM_NAMESPACE, key)
         transaction.delete(SYSTEM_NAMESPACE, SEQUENCE + storage)
         if record.namespace.fields:

@@ -150,7 +150,11 @@ class ChosenCommits:
         self._chosen = selection.chosen
         if not self._chosen:
             notice = Notice("no commit matches the condition", "SHOW HISTORY VERBOSE lists the commits")
-            return [notice, *(await self._ended(first - 1) if command.HasField("first") else [])]
+            return [
+                notice,
+                *selection.of_condition,
+                *(await self._ended(first - 1) if command.HasField("first") else []),
+            ]
         before = min(self._chosen) - 1
         last = max(self._chosen)
         for revision in sorted([one.revision for one in await self._commits(SYSTEM_NAMESPACE, before, last)]):
@@ -161,6 +165,7 @@ class ChosenCommits:
             if table.since < last and table.record.view is None:
                 erased_changes += await self._add_table(table, max(before, table.since), last)
         notices = [erased.skipped(erased_changes)] if erased_changes else []
+        notices += selection.of_condition
         return notices + await self._ended(first - 1 if command.HasField("first") else before)
 
     def states(self, closing: ExitStack) -> Iterator[States | Interleaved]:

@@ -21,6 +21,7 @@ from kvql_server.statements.write.admission import Admission
 from kvql_server.statements.write.runs import COUNTED_AS, DEFAULT_TTL, PUT, UPDATE, UPSERT, names_columns
 from kvql_server.transaction import Transaction
 from kvql_server.transaction.direct import Reader
+from kvql_server.transaction.read_digest import EXISTENCE, VALUE
 
 KEYS_MAX: Final = 16
 Ending = tuple[str, str, int]
@@ -91,6 +92,10 @@ class ByKeys:
         valid = "False" if record.keyed else valid  # the executor pads a number
         code.unless(f"(e := io.get({self._storage}, k)) is None and not {valid}")
 
+    def _note_read(self, fields: str) -> None:
+        """Add the key ``k`` to the read digest, if the transaction has one."""
+        self._code.add(f"if io.digest: io.digest.add_key({self._storage}, {self._code.bind(fields)}, k)")
+
     def _expiry(self, command: Any, start: str, default_ms: int = 0) -> str:
         """Return the code for the time at which a new pair expires."""
         if not command.ttl_ms:
@@ -103,6 +108,7 @@ class ByKeys:
         with code.block():
             namespace, record = self._open(right=READ)
             self._each_key(command, record)
+            self._note_read(VALUE)
             code.add("if e is not None: rows.append((k, e.value))", *["else: raise Unusual"] * (not self._is_lenient))
             if (marks := self._call.marks(self._transaction, namespace)) is not None:
                 need(self._is_lenient or len(command.keys) == 1)  # after a miss, the executor would count again
@@ -113,6 +119,7 @@ class ByKeys:
         code, self._code.columns = self._code, KEY_EXISTS
         with code.block():
             self._each_key(command, self._open(right=READ)[1])
+            self._note_read(EXISTENCE)
             code.add("rows.append((k, e is not None))")
         return "rows", "len(rows)", 0
 
@@ -121,6 +128,7 @@ class ByKeys:
         with code.block():
             self._each_key(command, self._open()[1])
             code.unless(f"e is None or (write := Delete({self._storage}, k)) in writes")
+            self._note_read(VALUE)
             code.add("rows.append((k, e.value))", "writes.append(write)")
         self._count(deleted="len(rows)")
         return "rows", "len(rows)", 0

@@ -38,6 +38,7 @@ from kvql_server.sql.operators.rows import Append, Compute, Distinct, Filter, Li
 from kvql_server.sql.operators.sorting import Sort, SortKey
 from kvql_server.sql.operators.sources import Count, Given, Named, OneRow, Recursion, Scan, Shared, keys_in, part_for
 from kvql_server.sql.operators.subqueries import Apply, Lateral, Subquery, result_of
+from kvql_server.sql.operators.tables import Table
 from kvql_server.sql.operators.windows import Window
 from kvql_server.sql.planning import access
 from kvql_server.sql.reading import index_choice, indexed
@@ -106,6 +107,8 @@ class Loops:
                 return self._scan(operator)
             case Count():
                 need(operator.table.is_current)
+                if operator.table.returned is not None:
+                    code.add(f"if io.digest: io.digest.add_range({self._storage(operator)}, '')")
                 code.add(*[f"{slot.variable} = io.count({self._storage(operator)})" for slot in operator.added])
                 return [*operator.added]
             case Pass():
@@ -217,14 +220,27 @@ class Loops:
         need(scan.table.is_current and scan.pushed is None)
         single = access.single_key(scan.keys_to_read) if scan.chosen is None else None
         if found := self._partner.get(scan) or (single and single.name):
+            self.note_key(scan.table, found)
             read = f"io.get({storage}, {key} := {found})"
             if scan.table.marks is not None:
                 read = f"{code.bind(scan.table.marks.note)}({key} := {found}, io.get({storage}, {key}))"
             code.open(f"if ({entry} := {read}) is not None:")
             return [scan.keys, scan.entries]
         need(scan.table.marks is None)  # the operators mark the pairs of a list of keys, or of an index
-        code.open(f"for {key}, {entry} in {self._pairs(scan, storage)}:")
+        pairs = self._pairs(scan, storage)
+        if scan.table.returned is not None:
+            arguments = f"{code.bind(scan.table.returned)}, {code.known(scan.keys_to_read)}, {scan.searches}"
+            code.add(f"{(noted := code.name('r'))} = {pairs}")
+            code.add(f"if io.digest: {noted} = io.digest.scanned({arguments}, {noted})")
+            pairs = noted
+        code.open(f"for {key}, {entry} in {pairs}:")
         return [scan.keys, scan.entries]
+
+    def note_key(self, table: Table, key: str, condition: str = "io.digest") -> None:
+        """Add a key to the read digest, if the transaction has one and the client gets what the statement reads."""
+        if table.returned is not None:
+            storage, fields = map(self._code.bind, (table.returned.storage, table.returned.fields))
+            self._code.add(f"if {condition}: io.digest.add_key({storage}, {fields}, {key})")
 
     def _pairs(self, scan: Scan, storage: str) -> str:
         code = self._code
@@ -288,6 +304,7 @@ class Loops:
             need(join.scan.table.is_current and join.scan.table.marks is None)
             key, entry = join.scan.keys.variable, join.scan.entries.variable
             code.unless(f"type({key} := {join.keys.variable}) is not str and {key} is not None")
+            self.note_key(join.scan.table, key, f"io.digest and {key} is not None")
             code.open(f"if {key} is not None and ({entry} := io.get({self._storage(join.scan)}, {key})) is not None:")
         elif isinstance(join, HashJoin):
             return self._hashed(join, table)

@@ -158,6 +158,7 @@ class Statements(ByKeys):
         code, feed = self._code, returning.plan.feed
         # these lines run for each row, but a subquery without outer values must run only once
         need(all(one.outer for one in feed.last.stream() if isinstance(one, Apply)))
+        loops.note_key(returning.plan.old.table, "k", "io.digest and e is not None")
         key = "k" if returning.key_in is None else f"{code.bind(returning.key_in)}(v)"
         new = "None, None" if deletes else f"{key}, io.pending(v, ends, e)"
         code.add(f"{_variables(returning.plan.new)} = {new}")

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from kvql import ast
-from kvql.node import found
+from kvql.node import Node, found
 from kvql.result import ResultColumn
 from kvql.values import Type, differences
 from kvql_server.catalog.records import Field
@@ -41,11 +41,19 @@ def as_select(statement: ast.ShowHistory, primary_key: tuple[str, ...]) -> ast.S
     of the table after OF."""
     hides_erased = ERASED.name in map(str.lower, primary_key)
     fields = (*FIELDS, KEY) if hides_erased else (*FIELDS, ERASED, KEY)
-    query = ast.Select(_ONE, source=_row_of(fields), where=statement.where)
+    where = None if statement.where is None else statement.where.transform(_without_affected_by)
+    query = ast.Select(_ONE, source=_row_of(fields), where=where)
     own = {field.name for field in fields}
     if statement.namespace is None or all(column.parts[0].lower() in own for column in found(query, ast.Column)):
         return query
     return ast.Select(_ONE, source=ast.Source(statement.namespace), where=ast.Exists(query))  # for its primary key
+
+
+def _without_affected_by(node: Node) -> Node:
+    """Replace a call that a query can't make by a condition whose operands have the same types."""
+    if isinstance(node, ast.Call) and node.name == "affected_by" and node.arguments:
+        return ast.In(ast.Column(("revision",)), node.arguments)
+    return node
 
 
 def _row_of(fields: tuple[Field, ...]) -> ast.Derived:

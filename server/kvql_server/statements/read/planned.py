@@ -134,6 +134,14 @@ async def of_opened(
             from kvql_server.sql.planning import facts
 
             transaction.writes.record(await time_slices.aside(call.work, weight, partial(facts.lines_of, planner)))
+        # a plan that is kept may later run in a transaction with a digest
+        if (
+            transaction.digest is not None or sql_context(call).constants is not None
+        ) and not planner.context.describes:
+            from kvql_server.sql.planning.read_paths import mark_returned
+
+            mark = partial(mark_returned, planner, is_write=sql_context(call).records_reads)
+            await time_slices.aside(call.work, weight, mark)
         return planner, made
 
 

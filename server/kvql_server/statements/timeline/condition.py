@@ -19,6 +19,7 @@ from kvql.result import Notice
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json, from_micros, to_micros
 from kvql.values.sql_types import named
+from kvql_server.catalog.auth import Subject
 from kvql_server.catalog.records import Field
 from kvql_server.engines.base import Compacted, Page, Summary
 from kvql_server.engines.entries import Entry
@@ -26,16 +27,19 @@ from kvql_server.request import time_slices
 from kvql_server.request.context import Call
 from kvql_server.request.origin import parts_of
 from kvql_server.sql import expressions
+from kvql_server.sql.context import sql_context
 from kvql_server.sql.expressions import Builder, Scope
 from kvql_server.sql.expressions.access_path import FULL, Path, intersect, point
 from kvql_server.sql.expressions.decoding import tree_of
 from kvql_server.sql.expressions.items import NEGATED
 from kvql_server.sql.expressions.library.types import class_of
 from kvql_server.sql.expressions.trees import STARS, Node, terms_of
+from kvql_server.sql.functions.history import AFFECTED_BY, Affected
 from kvql_server.sql.reading.row_keys import key_of
 from kvql_server.statements.read.history_columns import ERASED, FIELDS, KEY, TOTALS
 from kvql_server.statements.timeline.commits import Commit
 from kvql_server.statements.timeline.keys import Changed, Keys, PrimaryKey
+from kvql_server.transaction import Transaction
 
 _LOWER: Final = (pb.OP_EQ, pb.OP_GT, pb.OP_GE)
 _UPPER: Final = (pb.OP_EQ, pb.OP_LT, pb.OP_LE)
@@ -56,10 +60,14 @@ class Condition:
         self._totals = TOTALS if hides_erased else (*TOTALS, ERASED.name)
         self.builder = Builder.of(call, Scope("history", (*fields, KEY, *columns)), now)
         self.builder.clause = "WHERE"
+        self._affected: Affected = {}
+        self.builder.variables[AFFECTED_BY] = self._affected
         self._test = expressions.test_function(self.builder, self.builder.program(where, 0).truth)
         terms = terms_of(tree_of(where))
         constants = Builder.of(call, Scope(), now, places=False)
         self.revisions = _range(constants, terms, "revision")
+        self._required = _required_mistakes(constants, terms)
+        """The arguments of those calls of ``affected_by`` that every selected commit must satisfy."""
         self.times = _range(constants, terms, "time")
         least = {kind: _range(constants, terms, kind).start for kind in ("inserted", "updated", "deleted")}
         self._least = [(kind, count) for kind, count in least.items() if count]
@@ -74,6 +82,19 @@ class Condition:
                 if len(columns) == len(primary_key.fields):
                     path = intersect(path, _path_of_row(constants, terms, columns))
             self.keys = Keys(path, of, primary_key if has_columns else None)
+
+    async def find_affected(self, transaction: Transaction, call: Call, user: Subject) -> None:
+        """Find the commits that the calls of ``affected_by`` select. Call this before any commit is tested."""
+        find = sql_context(call).find_affected
+        assert find is not None
+        for (first, last), selected in self._affected.items():
+            revisions, notices = await find(transaction, call, user, first, last)
+            selected.update(revisions)
+            self.notices += notices
+        for arguments in self._required:
+            selected = self._affected[arguments]
+            start = max(self.revisions.start, min(selected, default=0))
+            self.revisions = range(start, min(self.revisions.stop, max(selected, default=0) + 1))
 
     def is_too_small(self, parts: Collection[Summary]) -> bool:
         """Return whether the counts of a commit already show that it fails. This is much faster than the test."""
@@ -133,6 +154,11 @@ def _path(call: Call, where: pb.Expression, now: int, fields: Sequence[Field]) -
     with suppress(Error):  # the key of a pair has stricter rules than a column
         return Builder.of(call, Scope("history", fields), now, places=False).program(where).path.value
     return FULL
+
+
+def _required_mistakes(builder: Builder, terms: list[Node]) -> list[tuple[int, int]]:
+    calls = [term for term in terms if term.op == pb.OP_CALL and term.name.lower() == AFFECTED_BY]
+    return [(_value(builder, one.children[0]), _value(builder, one.children[-1])) for one in calls]
 
 
 def _path_of_row(builder: Builder, terms: list[Node], fields: Sequence[Field]) -> Path:

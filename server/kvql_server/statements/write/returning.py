@@ -59,6 +59,9 @@ class Returning:
 
     async def add(self, keys: Sequence[str], olds: Sequence[Entry | None], sources: Batch) -> None:
         """Compute the result for some written rows. Raise 53400 or 54001 if it is too large."""
+        table = self.plan.old.table
+        if table.returned is not None:
+            table.note_keys([key for key, old in zip(keys, olds, strict=False) if old is not None], is_written=True)
         variables = self._builder.variables
         of_set = variables["ttl_of"]
         variables["ttl_of"] = ttl_of(self._builder.now)  # as in a query of this transaction

@@ -14,6 +14,15 @@ TO_SETS = "KVQL \"INSERT {} INTO MEMBERS OF main (key, key.type, member) VALUES 
 LARGE_HASH = "KVQL \"INSERT INTO MEMBERS OF main (key, key.type, member, value) VALUES ('k', 'HASH', 'a', 1)\""
 SCRIPT = "redis.call('select', 0) local k = redis.call('get', 'k') redis.call('select', 1) redis.call('set', 'k', k)"
 
+
+def watching(key, write):
+    return f"WATCH {key}; GET {key}; MULTI; {write}; EXEC"
+
+
+def copying(read):
+    return f"EVAL \"redis.call('set', 'copy', redis.call({read}))\" 0"
+
+
 # the setup, the mistake, and later commits; a ! marks those that must be named
 STORIES = [
     ["MSET a 1 b 2", "DEL a", "!FLUSHDB"],
@@ -41,6 +50,17 @@ STORIES = [
     ["SET a 1", "XADD k 1 a 1", "!XADD k NOMKSTREAM 2 a 1"],
     ["SET k 1", "SET k 2", "SELECT 1", f'!EVAL "{SCRIPT}" 0'],
     ["SET k 1", "INCRBY k 9", "!EVAL \"redis.call('incr', 'k')\" 0"],
+    # the reads that reach a client or a script
+    ["MSET a 1 b 1", "SET a 2", watching("b", "SET c 1"), "!" + watching("a", "SET d 1"), "!" + watching("d", "DEL b")],
+    ["MSET a 1 b 1", "DEL a", watching("none", "SET c 1"), "!" + watching("a", "SET d 1")],
+    ["MSET a 1 b 1", "SET a 2", "MULTI; GET b; SET c 1; EXEC", "!MULTI; MGET b a; SET d 1; EXEC"],
+    ["MSET a 1 b 1", "SET a 2", "WATCH a; UNWATCH; MULTI; EXISTS a; SET c 1; EXEC", "GET a; SET d 1"],
+    ["MSET a 1 b 1", "SET a 2", copying("'get', 'b'"), copying("'exists', 'a'"), "!" + copying("'get', 'a'")],
+    ["MSET a 1 b 1", "SET a 2", "!MULTI; " + copying("'incr', 'a'") + "; EXEC"],
+    ["HSET h a 1 b 1", "HSET h a 2", copying("'hget', 'h', 'b'"), "!" + copying("'hget', 'h', 'a'")],
+    ["RPUSH l a; RPUSH m a", "RPUSH l b", copying("'llen', 'm'"), "!" + copying("'lindex', 'l', -1")],
+    ["ZADD z 1 a; SADD s a", "ZADD z 9 a", copying("'scard', 's'"), "!" + copying("'zscore', 'z', 'a'")],
+    ["SET a 1 EX 100", "EXPIRE a 900", copying("'get', 'a'"), "!" + copying("'ttl', 'a'")],
 ]
 
 
@@ -59,7 +79,8 @@ async def test_exactly_the_dependent_commands_are_named(door, story):
     reply = await stub.Execute(undo, metadata=await metadata_of(stub, "root"))
     notices = reply.responses[-1].done.notices
     named = ", ".join([str(one) for one, text in zip(revisions, story, strict=True) if text.startswith("!")])
-    hints = [one.hint for one in notices if "later commit" in one.message]
-    assert hints == ([f"SHOW HISTORY WHERE revision IN ({named})"] if named else [])
+    readers = [one for one in notices if "later commit" in one.message]
+    assert [one.message.rpartition(": revision")[2].lstrip("s ") for one in readers] == ([named] if named else [])
+    assert {one.hint for one in readers} <= {f"SHOW HISTORY WHERE affected_by({revisions[1]})"}
     # the result may be right, so a strict program must not fail
     assert STILL_WRONG not in [one.sqlstate for one in notices]

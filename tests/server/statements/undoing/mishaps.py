@@ -1,7 +1,7 @@
 """Generate one mistake with later work that may depend on it, and play the work in a twin without the mistake.
 
-A step is a statement, a ``Save`` or a ``Wait``. ``#`` stands for a random number, and ``@`` for 1, 2 or 3.
-No program copies a value to another path, because an undo cannot see that.
+A step is a statement, a ``Save``, a ``Copy`` or a ``Wait``. ``#`` stands for a random number, and ``@`` for 1, 2 or 3.
+Outside a transaction, no program copies a value to another path, because an undo cannot see that.
 """
 
 from __future__ import annotations
@@ -11,6 +11,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from random import Random
 from typing import NamedTuple
+from zlib import crc32
 
 from kvql_server.executor import step as carry_out
 
@@ -28,6 +29,13 @@ class Save(NamedTuple):
 
     change: Callable
     number: int = 0
+
+
+class Copy(NamedTuple):
+    """A transaction that runs a query, and writes a number that it computes from the result somewhere else."""
+
+    query: str
+    write: str
 
 
 class Wait(NamedTuple):
@@ -48,6 +56,10 @@ def of_key(*changes):
 
 def of_row(*changes):
     return [f"UPDATE t SET {change} WHERE id = @" for change in changes]
+
+
+def copies(queries, writes):
+    return [Copy(query, write) for query in queries for write in writes]
 
 
 WAITS = [Wait(20, sweeps=True), Wait(20, sweeps=False)]
@@ -148,6 +160,50 @@ SUBJECTS = {
         ["UPSERT a 1, b 2", "UPSERT a 1, b 2, c 3, d 4", "UPSERT a 1", "ALTER NAMESPACE main SET (max_keys = 2)"],
         [INCR, "UPSERT k@ #", "PUSH k3 #", "UPSERT k4 #"],
     ),
+    "transactions on rows": Subject(
+        """CREATE TABLE t (id int PRIMARY KEY, price int, stock int); CREATE INDEX ON t (price);
+        CREATE TABLE sums (id int PRIMARY KEY, total int); CREATE VIEW v AS SELECT id, price AS cost FROM t;
+        INSERT INTO t VALUES (1, 100, 50), (2, 200, 50); INSERT INTO sums VALUES (1, 0), (2, 0), (3, 0)""",
+        [
+            *of_row("price = 1", "price = price * 10", "stock = 0", "id = 9"),
+            *["UPDATE t SET price = 0", "DELETE FROM t WHERE id = @", "TRUNCATE t", "INSERT INTO t VALUES (3, #, 5)"],
+        ],
+        [
+            *copies(
+                [
+                    *[f"SELECT {column} FROM t WHERE id = @" for column in ("price", "stock", "*")],
+                    *[f"SELECT {item} FROM t" for item in ("count(*)", "sum(price)", "max(stock)")],
+                    *[f"SELECT id FROM t {rest}" for rest in ("WHERE price > 150", "ORDER BY price LIMIT 1")],
+                    "SELECT cost FROM v WHERE id = @",
+                    "SELECT price + total FROM t JOIN sums USING (id) WHERE id = @",
+                    "UPDATE t SET stock = stock - 1 WHERE id = @ RETURNING price",
+                    *["SELECT total FROM sums WHERE id = @"] * 3,
+                ],
+                [
+                    "INSERT INTO sums VALUES (#, ?) ON CONFLICT (id) DO UPDATE SET total = excluded.total",
+                    "UPDATE sums SET total = ? WHERE id = @",
+                    "INSERT INTO t VALUES (@, 1, ?) ON CONFLICT (id) DO UPDATE SET stock = excluded.stock",
+                ],
+            ),
+            *[*of_row("price = #", "price = price + #", "stock = stock + #"), UNDO, UNDO_LAST] * 2,
+        ],
+        ("t", "sums"),
+    ),
+    "transactions on pairs": Subject(
+        f"PUT k1 {DOCUMENT}, k3 {DOCUMENT}; PUSH q 1, 2",
+        [*TO_ANY, *of_key("SET n = 0", "SET p.x = 0", "REMOVE p"), f"PUT k2 {DOCUMENT}", "POP q", "PUSH q #"],
+        [
+            *copies(
+                [
+                    *["GET k@", "HAS k@", "SHOW KEYS", "COUNT", "SHOW DATA LIKE 'k%'", "POP q", "GET copy@"],
+                    *[f"SELECT {path} FROM main WHERE key = 'k@'" for path in ("n", "p", "p.y", "key.expires_at")],
+                    "SELECT value FROM MEMBERS OF main WHERE key = 'q'",
+                ],
+                ["UPSERT copy@ ?", "UPSERT other# ?"],
+            ),
+            *[*of_key("SET n = n + #", "SET n = #", "SET p.y = #"), f"UPSERT k@ {DOCUMENT}", "PUSH q #", *AFTER_ANY],
+        ],
+    ),
 }
 INDEPENDENT = {
     "documents": Subject(
@@ -171,6 +227,7 @@ class Mishap:
     def __init__(self, subject: Subject, seed: int) -> None:
         self._random = random = Random(seed)
         self._subject = subject
+        self.tables = subject.tables
         setup = self._filled(subject.setup)
         self.store = Store(script=setup)
         self.twin = Store(script=setup)
@@ -193,6 +250,8 @@ class Mishap:
         random = self._random
         if isinstance(step, str):
             return re.sub("[#@]", lambda sign: str(random.randint(*(10, 999) if sign[0] == "#" else (1, 3))), step)
+        if isinstance(step, Copy):
+            return Copy(*map(self._filled, step))
         return step._replace(number=random.randint(10, 999)) if isinstance(step, Save) else step
 
     def _work(self, step) -> None:
@@ -238,8 +297,21 @@ def wait(store: Store, step: Wait) -> None:
         pass
 
 
+def copy(store: Store, step: Copy) -> bool:
+    store("BEGIN")
+    try:
+        rows = store(step.query)
+        count = store.first.result(step.write, [crc32(repr(rows).encode()) % 100_000]).row_count
+    except Error:
+        count = 0
+    store("COMMIT" if count else "ROLLBACK")
+    return bool(count)
+
+
 def run(store: Store, step, *, is_late: bool = False) -> bool:
     """Return whether a step has written anything. If it ``is_late``, it ends a long commit."""
+    if isinstance(step, Copy):
+        return copy(store, step)
     parameters = []
     if isinstance(step, Save):
         try:

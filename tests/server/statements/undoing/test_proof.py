@@ -27,6 +27,17 @@ def undo(mishap, clause):
     return {place for place in pairs | right if pairs.get(place) != right.get(place)}, notices
 
 
+def written_by_readers(mishap, notices):
+    """Return the pairs that the commits have written which the hints of the notices list."""
+    found = set()
+    for hint in {notice.hint for notice in notices if "later commit" in notice.message}:
+        for revision, *_ in mishap.store(hint):
+            for table in mishap.tables:
+                keys = mishap.store(f"SELECT key FROM HISTORY OF {table} WHERE key.revision = {revision}")
+                found |= {(table, f"key {key}" if table == "main" else f"(id)=({int(key)})") for (key,) in keys}
+    return found
+
+
 def check_named(subject, seed):
     """Return whether the undo was exact."""
     clause = MERGE if seed % 2 else OTHER_CLAUSES[seed // 2 % 4]
@@ -34,6 +45,9 @@ def check_named(subject, seed):
         wrong, notices = undo(mishap, clause)
         text = "\n".join([notice.message for notice in mishap.notices + notices])
         silent = {place for place in wrong if " ".join(place) not in text}
+        if subject.startswith("transactions"):  # here the very pair must have been written by a named commit
+            silent -= written_by_readers(mishap, mishap.notices + notices)
+            assert not silent, (subject, seed, mishap.story[1:], clause, silent, text)
         for revisions in re.findall(r"later commit.*: revisions? (\d+(?:, \d+)*)", text) if silent else ():
             for _, _, _, changes, *_ in mishap.store(f"SHOW HISTORY WHERE revision IN ({revisions})"):
                 silent = {place for place in silent if place[0] not in changes.load()}

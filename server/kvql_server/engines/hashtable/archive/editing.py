@@ -213,9 +213,9 @@ class Edit:
         keeper = self._keeper
         for name, history in list(self._histories.items()):
             ended = keeper.ended(history, self._now, written_by)
-            journal = keeper.store.journal_of(name)
             if ended:
-                self.raise_floor(name, min(journal.floor, history.volumes[-1].last), journal.floor_time)
+                floor, floor_time = keeper.floor(name)
+                self.raise_floor(name, min(floor, history.volumes[-1].last), floor_time)
             for listed in ended:
                 if listed.last_time <= self._now - keeper.limits(name)[0]:
                     self.raise_floor(name, listed.last, listed.last_time)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import zlib
 from array import array
 from bisect import bisect_right
 from collections.abc import Iterator, Sequence
@@ -30,6 +31,7 @@ from kvql_server.engines.hashtable.checkpoint_columns import encode_metas, encod
 from kvql_server.engines.hashtable.checkpoint_history import FactColumn
 from kvql_server.engines.journal_records import Erased, Step
 from kvql_server.engines.sizes import value_bytes
+from kvql_server.model import digests, statement_lines
 
 BLOCK_BYTES = 12 << 10
 """The usual size of a block. A look-up reads one block of each volume."""
@@ -66,7 +68,8 @@ def encode(steps: list[Step], sizes: list[int], now: int) -> tuple[manifest.Volu
         own = bytes(pick(kinds))
         replacing = [steps[at] for at in compress(chosen, own)]  # an insertion has no old state
         states, revision = _states(replacing, pick(facts))
-        pieces.append(_encode(Block(pick(keys), own, numbers_bytes(array("q", pick(revisions))), states)))
+        block = _encode(Block(pick(keys), own, numbers_bytes(array("q", pick(revisions))), states))
+        pieces.append(_compressed(block) if _is_digest(steps[0]) else block)
         firsts.append(keys[chosen[0]])
         oldest.append(revision)
         for at in chosen:
@@ -155,7 +158,18 @@ def _page(steps: list[Step], revisions: array[int], kinds: bytes, blocks: array[
     origins: dict[str, int] = {}
     numbers = [origins.setdefault(meta.origin, len(origins)) for meta in metas]
     optional = (list(origins), numbers) if any(origins) else ([], [])
-    return _encode(Page(numbers_bytes(revisions), kinds, numbers_bytes(blocks), which, rows, list(texts), *optional))
+    page = _encode(Page(numbers_bytes(revisions), kinds, numbers_bytes(blocks), which, rows, list(texts), *optional))
+    return _compressed(page) if _is_digest(steps[0]) or any(map(statement_lines.has_digest, texts)) else page
+
+
+def _is_digest(step: Step) -> bool:
+    return step.key.startswith(digests.KEY)
+
+
+def _compressed(piece: bytes) -> bytes:
+    """Compress a piece. This is only done for read digests and the pages of their commits, where it makes up for the
+    space that the digests take. Other commits don't pay for it."""
+    return zlib.compress(piece, 1)
 
 
 class BulkVolume:

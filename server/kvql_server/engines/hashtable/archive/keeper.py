@@ -134,6 +134,16 @@ class Keeper:
         journal = self.store.journals.get(namespace)
         return (0, 0) if journal is None else (journal.keep_us, journal.limit)
 
+    def floor(self, namespace: str) -> tuple[int, int | None]:
+        """Return the revision up to which a history has ended, and its time. Read digests also end when the history of
+        their namespace is cut short."""
+        journal = self.store.journal_of(namespace)
+        floors = [(journal.floor, journal.floor_time)]
+        if namespace.endswith(base.READS):
+            name = namespace.removesuffix(base.READS)
+            floors += [(one.floor, one.floor_time) for one in (self.store.journal_of(name), self.archive.of(name))]
+        return max(floors, key=lambda floor: floor[0])
+
     def scrubs(self, namespace: str, now: int) -> list[Scrub]:
         return [scrub for scrub in self.store.scrubs.get(namespace, ()) if scrub.due_us <= now]
 
@@ -145,7 +155,7 @@ class Keeper:
         """Return the volumes with values that must leave the disk. To spare a volume many rewrites, leave out those
         that were written after the time ``written_by``."""
         name = history.namespace
-        floor, ended = max(history.floor, self.store.journal_of(name).floor), now - self.limits(name)[0]
+        floor, ended = max(history.floor, self.floor(name)[0]), now - self.limits(name)[0]
         scrubbed = self.scrubbed(name, now)
         return [
             one
@@ -177,7 +187,7 @@ class Keeper:
         name, began = history.namespace, history.floor_time
         if began is None or began <= now - self.limits(name)[0] or now < self._warn_at.get(name, 0):
             return
-        if name != DEFINITIONS and not self.store.unsettled:
+        if name != DEFINITIONS and not name.endswith(base.READS) and not self.store.unsettled:
             self._warn_at[name] = now + _WARN_US
             message = "the history of namespace %s in %s is shorter than was set, for lack of space: it begins at %s"
             logger(__name__).warning(message, name, self.folder.path, timestamp_text(from_micros(began)))

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import errno
 import os
+import zlib
 from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Container, Iterable, Iterator, Mapping, Sequence
 from contextlib import closing
@@ -39,6 +40,8 @@ NO_BLOCK: Final = 0xFFFF
 NO_STATE: Final = 2**63 - 1
 """Stands for the oldest replaced revision in a block whose steps have only created pairs."""
 _FEW: Final = 4
+_COMPRESSED: Final = b"\x78"
+"""The first byte of a zlib stream. No MessagePack array begins with it."""
 
 Read: TypeAlias = Callable[[int, int], bytes]
 """Takes an offset in a volume and a length, and returns these bytes."""
@@ -170,8 +173,8 @@ class Volume:
         if crc32(data) != checksum:
             raise Damaged(self._path, self.listed.offset + offset, "a checksum does not match")
         try:
-            return decode(data)
-        except UNREADABLE as e:
+            return decode(zlib.decompress(data) if data.startswith(_COMPRESSED) else data)
+        except (*UNREADABLE, zlib.error) as e:
             raise Damaged(self._path, self.listed.offset + offset, f"a piece cannot be read ({e})") from None
 
     def length_of(self, piece: int) -> int:

@@ -18,7 +18,8 @@ from kvql_server.frontends.redis.replies import OK, Encoded, Refusal, encode_in_
 from kvql_server.frontends.redis.scripts.pool import SCRIPT_BYTES, UserScripts
 from kvql_server.frontends.redis.scripts.process import Process
 from kvql_server.frontends.redis.values import integer_of
-from kvql_server.model.statement_lines import SEARCHES
+from kvql_server.sql.history import digests
+from kvql_server.transaction.read_digest import ReadDigest
 
 if TYPE_CHECKING:
     from kvql_server.frontends.redis.commands import Command
@@ -106,7 +107,18 @@ async def _evaluate(pairs: Pairs, sha: bytes, source: bytes, arguments: tuple[by
     if count >= len(arguments):
         raise Refusal("ERR Number of keys can't be greater than number of args")
     given = [list(arguments[1 : count + 1]), list(arguments[count + 1 :])]
-    reply = await _run(pairs, sha, source, given, writes=writes)
+    transaction = pairs.transaction
+    is_alone = writes and transaction.digest is None and not transaction.is_block
+    if is_alone:  # the script takes the place of a client, which can write after it has read
+        transaction.digest = ReadDigest(transaction.writes)
+    showed_writes = pairs.shows_writes
+    pairs.shows_writes = True
+    try:
+        reply = await _run(pairs, sha, source, given, writes=writes)
+    finally:
+        pairs.shows_writes = showed_writes
+    if is_alone:
+        digests.attach(transaction, pairs.call)
     pairs.call.work.take(len(reply))
     return Encoded(reply)
 
@@ -209,8 +221,6 @@ async def _called(pairs: Pairs, words: list[bytes], *, writes: bool) -> Any:
         command = _command_of(pairs, words, writes=writes)
         if command.function is client.select:  # it does not concern the connection
             pairs.use(client.namespace_of(words[1]))
-            if writes:  # the line of the script covers only the namespace in which it began
-                pairs.note_read(SEARCHES)
             return OK
         if command.kind == "client":
             return await command.function(pairs.connection, *words[1:])

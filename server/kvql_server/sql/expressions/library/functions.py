@@ -47,6 +47,7 @@ MODULES: Final = (
     "functions.unicode",
     "functions.sizes",
     "functions.trigrams",
+    "functions.history",
     "schemas.functions",
 )
 """The modules of ``kvql_server.sql`` that define functions. ``find`` loads them in turn: the usual ones first."""

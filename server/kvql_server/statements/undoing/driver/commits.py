@@ -92,8 +92,8 @@ class Commits:
         """Whether the commits are older than the history of definitions, which stores before format 11 did not have."""
         return self._defined_from > self.before
 
-    async def read(self) -> None:
-        """Raise 22023 for revisions that do not exist, and 72000 if a part of their history is missing."""
+    async def read_catalogs(self) -> None:
+        """Read the definitions before and after the commits. Raise 22023 for revisions that do not exist."""
         self.check_numbers()
         transaction, turn = self.transaction, self.call.work.turn
         self._defined_from, _ = await self.call.engine.find_oldest(SYSTEM_NAMESPACE)
@@ -102,6 +102,12 @@ class Commits:
         self.earliest = await self.catalog_at(self.before)
         # the chosen commits of a mixed part change no definitions
         self.catalogs = Sides(after if self.is_mixed else self.earliest, after, now)
+
+    async def read(self) -> None:
+        """Raise 22023 for revisions that do not exist, and 72000 if a part of their history is missing."""
+        await self.read_catalogs()
+        transaction = self.transaction
+        now = self.catalogs.now
         self.call.work.take(self.last - self.before)
         self._found = bytearray(self.last - self.before)
         defines = await self._search(SYSTEM_NAMESPACE)

@@ -83,6 +83,8 @@ class Selection:
         """The tables that have changes in the range which are no longer in their history."""
         self._undos: list[int] = []
         """The chosen commits that are undos themselves."""
+        self.of_condition: list[Notice] = []
+        """The notices about the condition itself."""
 
     async def read(self, transaction: Transaction, where: pb.Expression | None) -> None:
         call = self._call
@@ -92,6 +94,8 @@ class Selection:
                 if where is not None:
                     make = partial(Condition, call, where, transaction.time)
                     self._condition = await time_slices.aside(call.work, count_steps(where), make)
+                    await self._condition.find_affected(newest, call, self._user)
+                    self.of_condition = self._condition.notices
                     make_inputs = partial(inputs_of, call, where, transaction.time)
                     self._inputs = await time_slices.aside(call.work, count_steps(where), make_inputs)
                 await self._read_all()
@@ -213,7 +217,7 @@ class Selection:
 
     def notices(self) -> list[Notice]:
         """Say whose commits these are, and where the condition could not look."""
-        found = []
+        found = list(self.of_condition)
         if self._shortened:
             names = listed(sorted(self._shortened))
             message = f"the history of {names} does not reach back to revision {self._first}: its older changes stay"

@@ -1,187 +1,56 @@
-"""Name the later commits that have read what the undone ones had changed. The undo does not correct what they wrote.
+"""Find the later commits that have read what a mistake had changed. An undo doesn't correct what they wrote.
 
-The commits are visited in their order. Each undone one makes the paths that it changed *wrong*. A commit whose recorded
-reads (``sql.history.reads``) meet a wrong path is named, and its own changes are then wrong too. Values are compared
-only when a commit has read their table, so work by key costs nothing here.
+The commits are visited in their order. Each commit of the mistake makes the paths that it changed *wrong*
+(``wrong_values``). A later commit is *affected* if it has read a wrong path, and its own changes are then wrong too. It
+can have read a path in two ways: in a statement that writes, such as ``INSERT … SELECT`` (``sql.history.reads``), or by
+returning it to its client (``client_reads``). An undo reports these commits, and ``affected_by()`` selects them.
 
 Only tables that the user may read as a whole take part, as for the texts of SHOW HISTORY.
 """
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Collection
+from collections import Counter
+from collections.abc import Iterable
+from itertools import groupby
 from typing import Final, NamedTuple
 
 from kvql import errors
 from kvql.language.full_names import is_temporary
-from kvql.language.names import counted
+from kvql.language.names import counted, listed
 from kvql.result import Notice
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog import layouts
-from kvql_server.catalog.records import SET_DEFAULT, ColumnChange, Namespace
-from kvql_server.engines.base import Change, Compacted, Summary
+from kvql_server.catalog.auth import Subject
+from kvql_server.catalog.records import SET_DEFAULT, Namespace
+from kvql_server.engines.base import SYSTEM_NAMESPACE, Summary
+from kvql_server.model import statement_lines
 from kvql_server.model.facts import Path
-from kvql_server.model.rules import is_head
+from kvql_server.request.context import Call
 from kvql_server.sql.expressions.scope import COLUMNS
-from kvql_server.sql.history import reads, row_facts
-from kvql_server.sql.history.recorded import writes_to
+from kvql_server.sql.history import erased, reads
+from kvql_server.sql.history.recorded import statements_of, writes_to
 from kvql_server.statements.undoing.catalog.catalogs import Definitions, Relation
 from kvql_server.statements.undoing.driver.commits import Commits
+from kvql_server.statements.undoing.side_effects.client_reads import ClientReads
+from kvql_server.statements.undoing.side_effects.wrong_values import WHOLE, Reading, Span, WrongValues, in_value
 from kvql_server.statements.undoing.values import cells
-from kvql_server.statements.undoing.values.effects import differences
+from kvql_server.transaction import Transaction
 
 _NAMED_MAX: Final = 100
-_KEYS_MAX: Final = 50_000
-"""Beyond so many wrong pairs in a table, their paths count as wrong in all its pairs."""
-_PATHS_MAX: Final = 1_000
-"""Beyond so many wrong paths, all of a table counts as wrong."""
+_TABLES_MAX: Final = 5
 _COMMIT_BYTES: Final = 200
-_WHOLE: Final[frozenset[Path]] = frozenset({()})
+_RUN_MIN: Final = 10
+"""So many successive revisions are written as a range."""
+_Written = dict[WrongValues, Summary]
 
 
-class _Span(NamedTuple):
-    """Revisions whose changes are wrong."""
+class Reader(NamedTuple):
+    """A commit that has read a wrong value, with its part in each table that it has written."""
 
-    after: int
-    until: int
-    assigned: frozenset[Path] = frozenset()
-    """These count in each written pair, because a column that has kept its value might have got another one."""
-    in_all: bool = False
-    """Whether a wrong search has chosen the pairs, so that those which it has missed are wrong too."""
-
-
-class _Table:
-    """The wrong paths of one table, at the commit that is being visited."""
-
-    def __init__(self, commits: Commits, relation: Relation, columns: list[ColumnChange]) -> None:
-        self._commits = commits
-        self._snapshot = commits.transaction.snapshot
-        self._work = commits.call.work
-        self.storage = relation.storage
-        self.since = relation.record.since
-        earlier = [catalog.stored(relation.id) for catalog in commits.catalogs]
-        self.names = {relation.storage, *[one.name for one in earlier if one is not None]}
-        self._columns = columns
-        """The changes of its columns since the first undone commit."""
-        self._generated = {field.number for field in relation.record.fields if field.generated}
-        self.misdefined: dict[int, frozenset[Path]] = {}
-        """The result of ``under_definition``."""
-        self.misconstrained: set[Path] = set()
-        """The result of ``_under_new_constraints``."""
-        self._unread: list[_Span] = []
-        self._by_key: dict[str, frozenset[Path]] = {}
-        self._in_all: set[Path] = set()
-        self._in_some: set[Path] = set()
-        self._shared: dict[frozenset[Path], frozenset[Path]] = {}
-        self._moved_until = 0
-
-    def add(self, span: _Span) -> None:
-        self._moved_until = self._moved_until or span.after
-        is_chosen = self._commits.is_chosen
-        if self._unread and self._unread[-1].until == span.after and is_chosen(span.after) and is_chosen(span.until):
-            span = span._replace(after=self._unread.pop().after)  # one comparison serves a series of undone commits
-        self._unread.append(span)
-
-    def add_to_all(self, paths: Collection[Path]) -> None:
-        self._in_all.update(paths)
-        self._in_some.update(paths)
-
-    async def is_wrong_in_some(self, paths: Collection[Path], revision: int) -> bool:
-        """Return whether any pair had one of these paths wrong before a revision."""
-        paths = self._with_earlier_names(paths)
-        for change in self._columns:
-            is_undone = change.step.revision < revision and self._commits.is_chosen(change.step.revision)
-            if is_undone and change.after and change.is_retyped:
-                self.add_to_all([(reads.VALUE, change.after.name)])
-        while paths and self._unread and not reads.overlap(paths, self._in_some):
-            await self._compare(self._unread.pop())
-        return reads.overlap(paths, self._in_some)
-
-    async def is_wrong_in_written(self, paths: Collection[Path], revision: int) -> bool:
-        """Do the same for the pairs that this revision has written."""
-        if not await self.is_wrong_in_some(paths, revision):
-            return False
-        while self._unread:
-            await self._compare(self._unread.pop())
-        paths = self._with_earlier_names(paths)
-        if reads.overlap(paths, self._in_all):
-            return True
-        try:
-            await self._follow_moves(revision)
-            async for change in self._changes(revision - 1, revision):
-                if reads.overlap(paths, self._by_key.get(change.key, ())):
-                    return True
-        except Compacted:
-            return True
-        return False
-
-    def has_wrong_constraint(self, paths: Collection[Path]) -> bool:
-        """Return whether a constraint of the undone commits may have read one of these paths."""
-        constrained = [path for path in paths if path[:1] in ((), (reads.CONSTRAINED,))]
-        return reads.overlap(self._with_earlier_names(constrained), self.misconstrained)
-
-    def _with_earlier_names(self, paths: Collection[Path]) -> set[Path]:
-        found = set(map(_in_value, paths))
-        for change in reversed(self._columns):
-            if change.before and change.after:
-                renamed = [path for path in found if path[:2] == (reads.VALUE, change.after.name)]
-                found.update([(reads.VALUE, change.before.name, *path[2:]) for path in renamed])
-            elif change.after and change.step.number in self._generated:
-                added = (reads.VALUE, change.after.name)
-                if reads.overlap(found, [added]):
-                    found.add((reads.VALUE,))  # it was filled from other columns when it was added
-        return found
-
-    async def _follow_moves(self, until: int) -> None:
-        moves = row_facts.moves(self._snapshot, self.storage, self._moved_until, until, self._work)
-        for _, old_key, new_key in sorted([move async for move in moves]):
-            if old_key in self._by_key:
-                self._by_key[new_key] = self._by_key[old_key].union(self._by_key.get(new_key, ()))
-        self._moved_until = until
-
-    async def _changes(self, after: int, until: int) -> AsyncIterator[Change]:
-        async for page in self._snapshot.changes(self.storage, after, until):
-            async for piece in self._work.pieces(page):
-                for change in piece:
-                    yield change
-
-    async def _compare(self, span: _Span) -> None:
-        try:
-            async for change in self._changes(span.after, span.until):
-                if () in self._in_all:
-                    return
-                paths = _changed_paths(change, self._snapshot.time).union(
-                    span.assigned, self._by_key.get(change.key, ())
-                )
-                if len(self._in_some) + len(self._shared) + len(paths) > _PATHS_MAX:
-                    self.add_to_all(_WHOLE)
-                elif span.in_all or len(self._by_key) >= _KEYS_MAX:
-                    self.add_to_all(paths)
-                else:
-                    self._by_key[change.key] = self._shared.setdefault(paths, paths)
-                    self._in_some |= paths
-        except Compacted:
-            self.add_to_all(_WHOLE)
-
-
-def _in_value(path: Path) -> Path:
-    return (reads.VALUE, *path[1:]) if path[:1] == (reads.CONSTRAINED,) else path
-
-
-def _changed_paths(change: Change, now: int) -> frozenset[Path]:
-    old = change.previous
-    new = change.entry
-    if old is None or new is None:
-        return _WHOLE
-    changed = differences((reads.VALUE,), cells.as_part(old.value), cells.as_part(new.value))
-    paths: set[Path] = {(reads.METADATA,), *[path for path, _, _ in changed]}
-    if old.expires_at != new.expires_at:
-        paths.add((reads.EXPIRY,))
-        if any(end is not None and end <= now for end in (old.expires_at, new.expires_at)):
-            paths.add((reads.EXISTENCE,))
-    if is_head(old.value) or is_head(new.value):
-        paths.add((reads.MEMBERS,))
-    return frozenset(paths)
+    revision: int
+    reading: Reading
+    written: _Written
 
 
 class _OtherSources:
@@ -205,25 +74,186 @@ class _OtherSources:
 
 
 async def notices(commits: Commits) -> list[Notice]:
-    """Return the notice for the whole statement. ``commits`` are those of any of its parts."""
-    before = min(commits.chosen) - 1 if commits.chosen else commits.before
-    earliest = await commits.catalog_at(before) if commits.has_other_parts else commits.earliest
-    tables = await _tables(commits, before, earliest)
-    others = _OtherSources(commits, earliest)
-    named = []
-    for revision, written in sorted((await _commits(commits, tables, before)).items()):
-        await commits.call.work.turn()
-        if commits.is_chosen(revision):
+    """Return the notices for a whole undo, the certain readers first. ``commits`` are those of any of its parts."""
+    readers = await _Search(commits).readers()
+    hint = _statement_for(commits, [one.revision for one in readers])
+    found = []
+    for reading, deed in ((Reading.CERTAIN, "read"), (Reading.POSSIBLE, "possibly read")):
+        if some := [one for one in readers if one.reading is reading]:
+            deed += f" what the undone commits had changed, and written {_writes(some)}"
+            if reading is Reading.POSSIBLE:
+                deed += " (less certain, because only a range or a whole table is recorded as read)"
+            message = _described(commits, [one.revision for one in some], deed)
+            found.append(Notice(message, hint, errors.DOUBT))
+    return found
+
+
+async def affected_by(
+    transaction: Transaction, call: Call, user: Subject, first: int, last: int
+) -> tuple[list[int], list[Notice]]:
+    """Return the commits that an undo of these revisions reports, or has reported, and notices about them."""
+    commits = Commits(transaction, call, pb.RestoreRevisionCommand(first=first, last=last), user)
+    await commits.read_catalogs()
+    search = _Search(commits)
+    readers = await search.readers()
+    if not await search.has_mistake():
+        return [], [Notice(f"the history has no change in {commits.title}, so no commit is known to be affected")]
+    doubtful = [one.revision for one in readers if one.reading is Reading.POSSIBLE]
+    found = []
+    if doubtful:
+        deed = f"only possibly been affected by {commits.title} (less certain, because only a range or a whole table"
+        message = _described(commits, doubtful, f"{deed} is recorded as read)")
+        doubt = Notice(message, f"SHOW HISTORY WHERE {_condition(doubtful)}", errors.DOUBT)
+        # an undo of these commits may remove correct work, whereas a report only lists them
+        found.append(doubt if call.request.HasField("restore_revision") else Notice(doubt.message, doubt.hint))
+    return [one.revision for one in readers], found
+
+
+class _Search:
+    """One pass through the commits after a mistake."""
+
+    def __init__(self, commits: Commits) -> None:
+        self._commits = commits
+        self._before = min(commits.chosen) - 1 if commits.chosen else commits.before
+        self._last = max(commits.chosen) if commits.chosen else commits.last
+        self._tables: list[WrongValues] = []
+        self._client_reads: dict[str, ClientReads] = {}
+        self._undos: list[int] = []
+        """The commits that have undone the mistake."""
+        self._last_purge = 0
+
+    async def readers(self) -> list[Reader]:
+        commits = self._commits
+        earliest = await commits.catalog_at(self._before) if commits.has_other_parts else commits.earliest
+        self._tables = await _tables(commits, self._before, earliest)
+        self._client_reads = {one.storage: ClientReads(commits, one, self._before) for one in self._tables}
+        self._last_purge = await erased.last(commits.transaction)
+        others = _OtherSources(commits, earliest)
+        found = []
+        for revision, written in sorted((await self._relevant_commits()).items()):
+            await commits.call.work.turn()
+            if commits.is_chosen(revision):
+                self._add_mistake(revision, written)
+            elif reading := await self._visit(others, revision, written):
+                found.append(Reader(revision, reading, written))
             for table in written:
-                table.add(_Span(revision - 1, revision))
-        elif await _spreads(tables, others, revision, written):
-            named.append(revision)
-        for table in written:
-            table.add_to_all(table.misdefined.get(revision, ()))
-    return [notice(commits, named, "read what the undone commits had changed")] if named else []
+                table.add_to_all(table.misdefined.get(revision, ()))
+        return found
+
+    async def has_mistake(self) -> bool:
+        """Return whether the user's tables, or the definitions, have any commit of the mistake in their history."""
+        snapshot = self._commits.transaction.snapshot
+        for storage in (*[one.storage for one in self._tables], SYSTEM_NAMESPACE):
+            async for page in snapshot.commits(storage, self._before, self._last):
+                await self._commits.call.work.turn()
+                if page:
+                    return True
+        return False
+
+    async def _relevant_commits(self) -> dict[int, _Written]:
+        """Return the commits of the mistake, and those that read or restore, each with the tables that it wrote."""
+        commits = self._commits
+        snapshot = commits.transaction.snapshot
+        before = self._before
+        found: dict[int, _Written] = {}
+        read_until = [await snapshot.statements_until(one.storage, before, _has_read) for one in self._tables]
+        last_reader = max(read_until, default=before)
+        if last_reader <= before:
+            return found  # without a reader, the undone commits need no visit either
+        for table in self._tables:
+            # a write can correct a value for a client that reads it, and then writes to another table
+            until = max(last_reader, self._last, *table.misdefined)
+            async for page in snapshot.commits(table.storage, max(before, table.since), until):
+                await commits.call.work.turn()
+                table.overwrites.commit_revisions += [commit.revision for commit in page]
+                for commit in page:
+                    is_wrong = commits.is_chosen(commit.revision) or commit.revision in table.misdefined
+                    lines = commit.meta.statements
+                    if not commit.expired and (is_wrong or _has_read(lines) or _restores(lines)):
+                        commits.call.work.take(_COMMIT_BYTES)
+                        found.setdefault(commit.revision, {})[table] = commit
+        return found
+
+    def _add_mistake(self, revision: int, written: _Written) -> None:
+        self._add_wrong(Span(revision - 1, revision), written)
+        storages = statement_lines.storages_in(next(iter(written.values())).meta.statements)
+        for table in self._tables if storages else ():
+            if table.has_gap and table not in written and table.storage in storages:
+                table.add_to_all(WHOLE)  # its part of the commit is no longer kept
+
+    def _add_wrong(self, span: Span, written: _Written) -> None:
+        for table, summary in written.items():
+            assigned = _assigned(summary.meta.statements, table) if span.reading else frozenset()
+            table.add(span._replace(assigned=assigned))
+            if summary.erased:
+                table.erased_until = self._last_purge
+
+    async def _visit(self, others: _OtherSources, revision: int, written: _Written) -> Reading:
+        """Judge a commit that is no part of the mistake, and note what it has made wrong or right."""
+        commit = next(iter(written.values()))
+        restores = [one for one in statements_of(commit.meta.statements) if one.restores and not one.is_cut]
+        whole = [one.undone for one in restores if one.undone is not None and one.is_whole]
+        undoes_mistake = any(self._before + 1 in undone and self._last in undone for undone in whole)
+        if not undoes_mistake and any(undo in undone for undone in whole for undo in self._undos):
+            self._add_wrong(Span(revision - 1, revision), written)  # it has undone the undo
+            return Reading.NO
+        if undoes_mistake:
+            self._undos.append(revision)
+        reading = Reading.NO
+        has_searched = False
+        if not any(one.undone is not None and self._last in one.undone for one in restores):
+            has_searched = await self._has_searched(others, commit)
+            is_certain = has_searched or await self._has_read_in_written(commit, written)
+            reading = Reading.CERTAIN if is_certain else await self._judge_client(commit, written)
+        if reading:
+            self._add_wrong(Span(revision - 1, revision, reading, in_all=has_searched), written)
+        for table in written if restores and not reading else ():
+            await table.restore(revision, undoes_mistake=undoes_mistake)
+        return reading
+
+    def _statement_reads(self, commit: Summary) -> list[tuple[WrongValues, reads.Read]]:
+        recorded = reads.of_commit(commit.meta.statements) or ()
+        return [(table, one) for one in recorded for table in self._tables if one.table in table.names]
+
+    async def _has_searched(self, others: _OtherSources, commit: Summary) -> bool:
+        """Return whether a statement of the commit has searched a wrong path, in any pair of a table."""
+        recorded = reads.of_commit(commit.meta.statements)
+        if recorded is None or any(others.may_be_wrong(one, commit.meta.user) for one in recorded):
+            return True
+        for table, one in self._statement_reads(commit):
+            if table.has_wrong_constraint(one.searched) or await table.is_wrong_in_some(one.searched, commit.revision):
+                return True
+        return False
+
+    async def _has_read_in_written(self, commit: Summary, written: _Written) -> bool:
+        for table, one in self._statement_reads(commit):
+            if table in written and await table.is_wrong_in_written(one.own, commit.revision):
+                return True
+        return False
+
+    async def _judge_client(self, commit: Summary, written: _Written) -> Reading:
+        parts = {table.storage: summary for table, summary in written.items()}
+        found = Reading.NO
+        for read in reads.of_client(commit.meta.statements):
+            if found is not Reading.CERTAIN and (table := self._client_reads.get(read.storage)) is not None:
+                found = max(found, await table.judge(read, commit, parts.get(read.storage)))
+        return found
 
 
-async def _tables(commits: Commits, before: int, earliest: Definitions) -> list[_Table]:
+def _has_read(lines: str) -> bool:
+    return reads.of_commit(lines) != () or bool(reads.of_client(lines))
+
+
+def _restores(lines: str) -> bool:
+    return any(one.restores for one in statements_of(lines))
+
+
+def _assigned(lines: str, table: WrongValues) -> frozenset[Path]:
+    columns = [name for write in writes_to(lines, table.names) for name in write.assigned]
+    return frozenset([reads.path_of(name) if name in COLUMNS else (reads.VALUE, name) for name in columns])
+
+
+async def _tables(commits: Commits, before: int, earliest: Definitions) -> list[WrongValues]:
     now = commits.catalogs.now
     user = commits.user
     dropped = [one for one in now.dropped.values() if user.is_admin or user.owns(one.record)]
@@ -232,14 +262,14 @@ async def _tables(commits: Commits, before: int, earliest: Definitions) -> list[
         await commits.call.work.turn()
         if one.record.view is None and not is_temporary(one.name) and commits.may_read(one):
             past = await layouts.of(commits.transaction, one.record)
-            found.append(_Table(commits, one, past.since(before)))
+            found.append(WrongValues(commits, one, past.since(before)))
             changed = commits.transaction.snapshot.changed(one.storage)
             if (changed is None or changed > before) and not await commits.is_kept(one):
-                found[-1].add_to_all(_WHOLE)  # a commit that is no longer kept may have copied wrong values to it
+                found[-1].has_gap = True
             if (after := commits.catalogs.after.stored(one.id)) is None:
                 continue
             if one.id in commits.catalogs.after.live and earliest.named.get(after.name, after).id != one.id:
-                found[-1].add_to_all(_WHOLE)  # it has taken the place of another table
+                found[-1].add_to_all(WHOLE)  # it has taken the place of another table
             if (first := earliest.stored(one.id)) is not None:
                 found[-1].misdefined = await under_definition(commits, first, after, before)
                 found[-1].misconstrained = _under_new_constraints(first.record, after.record)
@@ -251,7 +281,7 @@ def _under_new_constraints(old: Namespace, new: Namespace) -> set[Path]:
     paths: set[Path] = set()
     for index in new.indexes:
         if index.unique and index not in old.indexes:
-            paths.update(map(_in_value, reads.of_index(index, new.fields)))
+            paths.update(map(in_value, reads.of_index(index, new.fields)))
     defaults = {field.number: field.default for field in old.fields}
     with_new_default = {field.name for field in new.fields if field.default != defaults.get(field.number)}
     for key in new.constraints:
@@ -290,56 +320,59 @@ def _takes_defaults(lines: str, table: Relation) -> bool:
     return any(write.inserts for write in writes_to(lines, [table.name]))
 
 
-async def _commits(commits: Commits, tables: list[_Table], before: int) -> dict[int, dict[_Table, Summary]]:
-    """Return the undone commits and those that have read anything, each with the tables that it has written."""
-    snapshot = commits.transaction.snapshot
-    found: dict[int, dict[_Table, Summary]] = {}
-    last = max(commits.chosen) if commits.chosen else commits.last
-    read_until = {table: await snapshot.statements_until(table.storage, before, _has_read) for table in tables}
-    if all(revision <= before for revision in read_until.values()):
-        return found  # without a reader, the undone commits need no visit either
-    for table in tables:
-        until = max(read_until[table], last, *table.misdefined)
-        async for page in snapshot.commits(table.storage, max(before, table.since), until):
-            await commits.call.work.turn()
-            for commit in page:
-                is_wrong = commits.is_chosen(commit.revision) or commit.revision in table.misdefined
-                if not commit.expired and (is_wrong or _has_read(commit.meta.statements)):
-                    commits.call.work.take(_COMMIT_BYTES)
-                    found.setdefault(commit.revision, {})[table] = commit
-    return found
-
-
-def _has_read(lines: str) -> bool:
-    return reads.of_commit(lines) != ()
-
-
-async def _spreads(tables: list[_Table], others: _OtherSources, revision: int, written: dict[_Table, Summary]) -> bool:
-    """Return whether a commit has read a wrong path. If so, count its changes as wrong."""
-    meta = next(iter(written.values())).meta
-    lines = meta.statements
-    recorded = reads.of_commit(lines)
-    read = [(table, one) for one in recorded or () for table in tables if one.table in table.names]
-    has_searched = recorded is None or any(others.may_be_wrong(one, meta.user) for one in recorded)
-    for table, one in read:
-        has_searched = has_searched or table.has_wrong_constraint(one.searched)
-        has_searched = has_searched or await table.is_wrong_in_some(one.searched, revision)
-    has_read = has_searched
-    for table, one in read:
-        has_read = has_read or (table in written and await table.is_wrong_in_written(one.own, revision))
-    for table in written if has_read else ():
-        columns = [name for write in writes_to(lines, table.names) for name in write.assigned]
-        assigned = [reads.path_of(name) if name in COLUMNS else (reads.VALUE, name) for name in columns]
-        table.add(_Span(revision - 1, revision, frozenset(assigned), has_searched))
-    return has_read
+# ── notices ───────────────────────────────────────────────────────────────────────────────────────────────────────
 
 
 def notice(commits: Commits, revisions: list[int], deed: str) -> Notice:
-    """Name later commits, with the statement that shows them."""
+    """Name later commits, with a statement that shows all of them."""
+    return Notice(_described(commits, revisions, deed), f"SHOW HISTORY WHERE {_condition(revisions)}", errors.DOUBT)
+
+
+def _described(commits: Commits, revisions: list[int], deed: str) -> str:
     is_dry = commits.call.request.mode == pb.MODE_DRY_RUN
     shown = revisions if is_dry else revisions[:_NAMED_MAX]
     numbers = ", ".join(map(str, shown))
     verb, noun = ("has", "revision") if len(revisions) == 1 else ("have", "revisions")
     message = f"{counted(len(revisions), 'later commit')} {verb} {deed}"
     rest = f" and {len(revisions) - len(shown):,} more" if len(shown) < len(revisions) else ""
-    return Notice(f"{message}: {noun} {numbers}{rest}", f"SHOW HISTORY WHERE revision IN ({numbers})", errors.DOUBT)
+    return f"{message}: {noun} {numbers}{rest}"
+
+
+def _writes(readers: Iterable[Reader]) -> str:
+    """Say how much the readers have written to each table, as in "139 changes to orders and 81 changes to stock"."""
+    counts = Counter[WrongValues]()
+    for reader in readers:
+        for table, part in reader.written.items():
+            counts[table] += part.inserted + part.updated + part.deleted + part.erased
+    texts = []
+    for table, count in counts.most_common(_TABLES_MAX):
+        texts.append(f"{counted(count, 'change')} to {table.relation.name}")
+    if len(counts) > _TABLES_MAX:
+        texts.append("changes to other tables")
+    return listed(texts)
+
+
+def _statement_for(commits: Commits, revisions: list[int]) -> str:
+    """Return a statement that lists these readers of an undo."""
+    chosen = commits.chosen or range(commits.before + 1, commits.last + 1)
+    first = min(chosen)
+    last = max(chosen)
+    if commits.call.request.restore_revision.HasField("where") and len(chosen) <= last - first:
+        return f"SHOW HISTORY WHERE {_condition(revisions)}"  # the range also has commits that were not undone
+    arguments = f"{first}" if first == last else f"{first}, {last}"
+    return f"SHOW HISTORY WHERE affected_by({arguments})"
+
+
+def _condition(revisions: list[int]) -> str:
+    """Return a condition for some ascending revisions."""
+    single = []
+    terms = []
+    for _, group in groupby(enumerate(revisions), lambda pair: pair[1] - pair[0]):
+        run = [revision for _, revision in group]
+        if len(run) < _RUN_MIN:
+            single += run
+        else:
+            terms.append(f"revision BETWEEN {run[0]} AND {run[-1]}")
+    if single:
+        terms.insert(0, f"revision IN ({', '.join(map(str, single))})")
+    return " OR ".join(terms)

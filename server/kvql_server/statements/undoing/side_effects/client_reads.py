@@ -1,0 +1,75 @@
+"""Judge what the client of a transaction has read in one table, by the records of ``sql.history.digests``."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from typing import Final
+
+from kvql_server.engines.base import Compacted, Summary, reads_storage
+from kvql_server.model import digests
+from kvql_server.model.facts import Path
+from kvql_server.sql.history import reads, retention
+from kvql_server.statements.undoing.driver.commits import Commits
+from kvql_server.statements.undoing.side_effects.wrong_values import WHOLE, Reading, WrongValues
+
+_DIGEST_BYTES: Final = 100
+
+
+class ClientReads:
+    """The recorded reads of one table after the revision ``before``. Ask for ascending revisions."""
+
+    def __init__(self, commits: Commits, table: WrongValues, before: int) -> None:
+        self._commits = commits
+        self._table = table
+        self._before = before
+        keep_us, bytes_max = retention.of(table.relation.record, commits.call.engine.history_defaults)
+        self._kept_after = commits.transaction.time - (keep_us if bytes_max else 0)
+        self._oldest: int | None = None
+        self._digests: dict[int, str] | None = None
+
+    async def judge(self, read: reads.ClientRead, commit: Summary, own: Summary | None) -> Reading:
+        """Judge one commit. ``own`` is its part in this table, if it has written any."""
+        revision = commit.revision
+        table = self._table
+        if not await table.may_be_wrong(revision) or await self._has_expired(commit):
+            return Reading.NO
+        try:
+            found = await self._judge_digest(revision) if read.has_digest else Reading.NO
+            if read.written:
+                found = max(found, await self._judge_written(read.written, revision, own))
+        except Compacted:  # the history has ended just now
+            return Reading.POSSIBLE
+        return found
+
+    async def _has_expired(self, commit: Summary) -> bool:
+        """Return whether a commit is older than the history of the table. Its reads of the table have then ended."""
+        if self._oldest is None:
+            self._oldest, _ = await self._commits.call.engine.find_oldest(self._table.storage)
+        return commit.revision <= self._oldest or commit.meta.time <= self._kept_after
+
+    async def _judge_written(self, paths: Collection[Path], revision: int, own: Summary | None) -> Reading:
+        found = await self._table.judge_written(paths, revision)
+        if not found and own is not None and own.erased:  # PURGE has erased a pair that it read
+            return await self._table.judge_tokens(paths, [digests.WHOLE_TABLE], revision)
+        return found
+
+    async def _judge_digest(self, revision: int) -> Reading:
+        digest = (await self._all_digests()).get(revision)
+        if digest is None:  # it wasn't stored, as for a bulk commit, or has given way to newer ones
+            return await self._table.judge_tokens(WHOLE, [digests.WHOLE_TABLE], revision)
+        found = Reading.NO
+        for part in digests.parts_of(digest):
+            paths = reads.paths_in(part, digests.FIELD)
+            found = max(found, await self._table.judge_tokens(paths, digests.tokens_in(part), revision))
+        return found
+
+    async def _all_digests(self) -> dict[int, str]:
+        if self._digests is None:
+            snapshot = self._commits.transaction.snapshot
+            work = self._commits.call.work
+            self._digests = {}
+            async for page in snapshot.facts(reads_storage(self._table.storage), self._before, snapshot.revision):
+                await work.turn()
+                work.take(sum([_DIGEST_BYTES + len(one.text) for one in page]))
+                self._digests |= {one.revision: one.text for one in page}
+        return self._digests

@@ -1,0 +1,354 @@
+"""Track which paths of one table are wrong, while ``readers`` visits the commits after a mistake in their order.
+
+A path becomes wrong when the mistake changes it, or a commit that has read a wrong value. It becomes right again when
+a RESTORE changes it. A client's lookup also takes into account that another write may have replaced it
+(``overwrites``). Values are compared only when a commit has read their table, so work by key costs nothing here.
+"""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Collection, Iterable
+from enum import IntEnum
+from itertools import chain
+from typing import Final, NamedTuple
+
+from kvql_server.catalog.records import ColumnChange
+from kvql_server.engines.base import Change, Compacted
+from kvql_server.model import digests
+from kvql_server.model.facts import Path
+from kvql_server.model.rules import is_head
+from kvql_server.sql.history import reads, row_facts
+from kvql_server.statements.undoing.catalog.catalogs import Relation
+from kvql_server.statements.undoing.driver.commits import Commits
+from kvql_server.statements.undoing.side_effects.overwrites import Overwrites
+from kvql_server.statements.undoing.values import cells
+from kvql_server.statements.undoing.values.effects import differences
+
+KEYS_MAX = 50_000
+"""Beyond so many wrong pairs in a table, their paths count as wrong in all its pairs."""
+_PATHS_MAX: Final = 1_000
+"""Beyond so many wrong paths, all of a table counts as wrong."""
+_LOOK_UPS_MAX: Final = 16
+"""For one range, only so many wrong pairs are checked for overwrites. The others count as still wrong."""
+WHOLE: Final[frozenset[Path]] = frozenset({()})
+_NONE: Final[frozenset[Path]] = frozenset()
+
+
+class Reading(IntEnum):
+    """How certain it is that a commit has read a wrong value."""
+
+    NO = 0
+    POSSIBLE = 1
+    CERTAIN = 2
+
+
+class Span(NamedTuple):
+    """Revisions whose changes are wrong."""
+
+    after: int
+    until: int
+    reading: Reading = Reading.NO
+    """NO for the mistake itself."""
+    assigned: frozenset[Path] = frozenset()
+    """These count in each written pair, because a column that has kept its value might have got another one."""
+    in_all: bool = False
+    """Whether a wrong search has chosen the pairs, so that those which it has missed are wrong too."""
+
+
+class WrongValues:
+    """The wrong paths of one table, at the commit that is being visited."""
+
+    def __init__(self, commits: Commits, relation: Relation, columns: list[ColumnChange]) -> None:
+        self._commits = commits
+        self._snapshot = commits.transaction.snapshot
+        self._work = commits.call.work
+        self.relation = relation
+        self.storage = relation.storage
+        self.since = relation.record.since
+        earlier = [catalog.stored(relation.id) for catalog in commits.catalogs]
+        self.names = {relation.storage, *[one.name for one in earlier if one is not None]}
+        self._columns = columns
+        """The changes of its columns since the first undone commit."""
+        self._generated = {field.number for field in relation.record.fields if field.generated}
+        self.misdefined: dict[int, frozenset[Path]] = {}
+        """The result of ``under_definition``."""
+        self.misconstrained: set[Path] = set()
+        """The result of ``_under_new_constraints``."""
+        self.has_gap = False
+        """Whether commits are no longer kept that may have copied wrong values to the table."""
+        self.erased_until = 0
+        """If PURGE has erased a wrong pair: a revision before which a scan may still have met it."""
+        self.overwrites = Overwrites(self._snapshot, self.storage, self._work)
+        self._unread: list[Span] = []
+        self._mistaken: dict[str, frozenset[Path]] = {}
+        """The paths that the mistake itself has changed."""
+        self._computed: dict[str, frozenset[Path]] = {}
+        """The paths that its readers have changed."""
+        self._certain: set[str] = set()
+        """The keys in ``_computed`` that a certain reader has written."""
+        self._since: dict[str, int] = {}
+        """For each wrong pair, the revision at which it became wrong."""
+        self._keys: list[str] = []
+        """The keys of ``_since``, in the order in which they were added."""
+        self._by_token: dict[int | None, tuple[int, dict[str, list[str]]]] = {}
+        """For a length of prefixes, or None for whole keys: how many of ``_keys`` are indexed, and their index."""
+        self._in_all: set[Path] = set()
+        self._uncounted: set[Path] = set()
+        """The paths that the mistake has changed in more pairs than can be listed. They count as wrong in all."""
+        self._in_some: set[Path] = set()
+        self._shared: dict[frozenset[Path], frozenset[Path]] = {}
+        self._moved_until = 0
+
+    # ── paths that become wrong, or right again ───────────────────────────────────────────────────────────────
+
+    def add(self, span: Span) -> None:
+        self._moved_until = self._moved_until or span.after
+        self.overwrites.wrong_revisions.add(span.until)
+        is_chosen = self._commits.is_chosen
+        if self._unread and self._unread[-1].until == span.after and is_chosen(span.after) and is_chosen(span.until):
+            span = span._replace(after=self._unread.pop().after)  # one comparison serves a series of undone commits
+        self._unread.append(span)
+
+    def add_to_all(self, paths: Collection[Path]) -> None:
+        self._in_all.update(paths)
+        self._in_some.update(paths)
+
+    async def restore(self, revision: int, *, undoes_mistake: bool) -> None:
+        """Count the paths that a RESTORE has changed as right. If it has repaired a change of the mistake, the whole
+        pair counts as right: the undo has reported its other fields, and they would affect every later reader."""
+        await self._compare_all()
+        if undoes_mistake:
+            self.erased_until = min(self.erased_until, revision)
+        if not self._in_some:
+            return
+        try:
+            await self._follow_moves(revision)
+            async for change in self._changes(revision - 1, revision):
+                if change.key in self._since:
+                    self._restore_pair(change)
+        except Compacted:
+            return
+        if undoes_mistake:
+            self._uncounted.clear()
+        self._in_some = {*self._in_all, *self._uncounted}
+        self._in_some.update(*set(chain(self._mistaken.values(), self._computed.values())))
+
+    def _restore_pair(self, change: Change) -> None:
+        changed = changed_paths(change, self._snapshot.time) - {(reads.METADATA,)}
+        key = change.key
+        mistaken = self._mistaken.pop(key, _NONE)
+        computed = self._computed.pop(key, _NONE)
+        if left := _without(mistaken, changed):
+            self._mistaken[key] = left
+        is_repaired = bool(mistaken) and not left
+        if not is_repaired and (left := _without(computed, changed)):
+            self._computed[key] = left
+
+    # ── what a statement has read ─────────────────────────────────────────────────────────────────────────────
+
+    async def is_wrong_in_some(self, paths: Collection[Path], revision: int) -> bool:
+        """Return whether any pair had one of these paths wrong before a revision."""
+        return bool(paths) and (self.has_gap or await self._has_wrong(self._with_earlier_names(paths), revision))
+
+    async def is_wrong_in_written(self, paths: Collection[Path], revision: int) -> bool:
+        """Do the same for the pairs that this revision has written."""
+        if not await self.is_wrong_in_some(paths, revision):
+            return False
+        await self._compare_all()
+        paths = self._with_earlier_names(paths)
+        if self.has_gap or self._is_wrong_in_all(paths):
+            return True
+        try:
+            await self._follow_moves(revision)
+            async for change in self._changes(revision - 1, revision):
+                if reads.overlap(paths, self._paths_of(change.key)):
+                    return True
+        except Compacted:
+            return True
+        return False
+
+    def has_wrong_constraint(self, paths: Collection[Path]) -> bool:
+        """Return whether a constraint of the undone commits may have read one of these paths."""
+        constrained = [path for path in paths if path[:1] in ((), (reads.CONSTRAINED,))]
+        return reads.overlap(self._with_earlier_names(constrained), self.misconstrained)
+
+    # ── what a client has read ────────────────────────────────────────────────────────────────────────────────
+
+    async def may_be_wrong(self, revision: int) -> bool:
+        """Return whether anything in the table was wrong before a revision."""
+        return revision < self.erased_until or await self._has_wrong(WHOLE, revision)
+
+    async def judge_tokens(self, paths: Collection[Path], tokens: Iterable[str], revision: int) -> Reading:
+        """Judge one part of the read digest of a commit."""
+        tokens = list(tokens)
+        paths = self._with_earlier_names([*paths, (reads.EXISTENCE,)])
+        is_erased = revision < self.erased_until and digests.WHOLE_TABLE in tokens
+        found = Reading.POSSIBLE if is_erased else Reading.NO
+        if not await self._has_wrong(paths, revision):
+            return found
+        await self._compare_all()
+        await self._follow_moves(revision - 1)
+        if self._is_wrong_in_all(paths):
+            found = Reading.POSSIBLE
+        for token in tokens:
+            length = digests.prefix_length(token)
+            if length is None:
+                for key in await self._keys_with(token, None):
+                    found = max(found, await self._judge_key(paths, key, revision))
+            elif not found and await self._is_wrong_in_range(paths, await self._keys_with(token, length), revision):
+                found = Reading.POSSIBLE
+            if found is Reading.CERTAIN:
+                break
+        return found
+
+    async def judge_written(self, paths: Collection[Path], revision: int) -> Reading:
+        """Judge a commit whose client has read exactly the pairs that it then wrote."""
+        paths = self._with_earlier_names(paths)
+        if not await self._has_wrong(paths, revision):
+            return Reading.NO
+        await self._compare_all()
+        await self._follow_moves(revision - 1)
+        found = Reading.POSSIBLE if self._is_wrong_in_all(paths) else Reading.NO
+        async for change in self._changes(revision - 1, revision):
+            found = max(found, await self._judge_key(paths, change.key, revision))
+            if found is Reading.CERTAIN:
+                break
+        return found
+
+    async def _judge_key(self, paths: Collection[Path], key: str, revision: int) -> Reading:
+        wrong = [path for path in self._paths_of(key) if reads.overlap(paths, [path])]
+        if wrong and not self._columns:  # the states of a pair can't be compared across a change of columns
+            wrong = await self.overwrites.still_wrong(key, wrong, self._since[key], revision)
+        if not wrong:
+            return Reading.NO
+        is_certain = key in self._certain or not self._mistaken.get(key, _NONE).isdisjoint(wrong)
+        return Reading.CERTAIN if is_certain else Reading.POSSIBLE
+
+    async def _is_wrong_in_range(self, paths: Collection[Path], keys: list[str], revision: int) -> bool:
+        look_ups = 0
+        async for piece in self._work.pieces(keys):
+            for key in piece:
+                if not reads.overlap(paths, self._paths_of(key)):
+                    continue
+                look_ups += not self.overwrites.is_loaded(key)
+                if look_ups > _LOOK_UPS_MAX or await self._judge_key(paths, key, revision):
+                    return True
+        return False
+
+    async def _keys_with(self, token: str, length: int | None) -> list[str]:
+        """Return the keys that have been wrong, and that match the token of a key or of a prefix with this length."""
+        if length == 0:
+            return self._keys
+        count, index = self._by_token.get(length) or (0, {})
+        async for piece in self._work.pieces(self._keys[count:]):
+            for key in piece:
+                own = digests.key_token(key) if length is None else digests.prefix_token(key[:length])
+                index.setdefault(own, []).append(key)
+        self._by_token[length] = len(self._keys), index
+        return index.get(token, [])
+
+    # ── finding the wrong paths ───────────────────────────────────────────────────────────────────────────────
+
+    async def _has_wrong(self, paths: Collection[Path], revision: int) -> bool:
+        for change in self._columns:
+            is_undone = change.step.revision < revision and self._commits.is_chosen(change.step.revision)
+            if is_undone and change.after and change.is_retyped:
+                self.add_to_all([(reads.VALUE, change.after.name)])
+        while self._unread and not reads.overlap(paths, self._in_some):
+            await self._compare(self._unread.pop())
+        return reads.overlap(paths, self._in_some)
+
+    def _is_wrong_in_all(self, paths: Collection[Path]) -> bool:
+        return reads.overlap(paths, self._in_all) or reads.overlap(paths, self._uncounted)
+
+    def _paths_of(self, key: str) -> frozenset[Path]:
+        return self._mistaken.get(key, _NONE) | self._computed.get(key, _NONE)
+
+    def _with_earlier_names(self, paths: Collection[Path]) -> set[Path]:
+        found = set(map(in_value, paths))
+        for change in reversed(self._columns):
+            if change.before and change.after:
+                renamed = [path for path in found if path[:2] == (reads.VALUE, change.after.name)]
+                found.update([(reads.VALUE, change.before.name, *path[2:]) for path in renamed])
+            elif change.after and change.step.number in self._generated:
+                added = (reads.VALUE, change.after.name)
+                if reads.overlap(found, [added]):
+                    found.add((reads.VALUE,))  # it was filled from other columns when it was added
+        return found
+
+    async def _follow_moves(self, until: int) -> None:
+        if until <= self._moved_until:
+            return
+        moves = row_facts.moves(self._snapshot, self.storage, self._moved_until, until, self._work)
+        for revision, old_key, new_key in sorted([move async for move in moves]):
+            for by_key in (self._mistaken, self._computed):
+                if old_key in by_key:
+                    self._add_pair(by_key, new_key, by_key[old_key], revision)
+            if old_key in self._certain:
+                self._certain.add(new_key)
+        self._moved_until = until
+
+    async def _changes(self, after: int, until: int) -> AsyncIterator[Change]:
+        async for page in self._snapshot.changes(self.storage, after, until):
+            async for piece in self._work.pieces(page):
+                for change in piece:
+                    yield change
+
+    async def _compare_all(self) -> None:
+        while self._unread:
+            await self._compare(self._unread.pop())
+
+    async def _compare(self, span: Span) -> None:
+        by_key = self._computed if span.reading else self._mistaken
+        overflow = self._in_all if span.reading else self._uncounted
+        try:
+            async for change in self._changes(span.after, span.until):
+                paths = changed_paths(change, self._snapshot.time) | span.assigned
+                if len(self._in_some) + len(self._shared) + len(paths) > _PATHS_MAX:
+                    paths = WHOLE
+                self._in_some |= paths
+                if span.in_all:
+                    self._in_all |= paths | self._paths_of(change.key)
+                if change.key in self._since or len(self._since) < KEYS_MAX:
+                    self._add_pair(by_key, change.key, paths, span.until)
+                    if span.reading is Reading.CERTAIN:
+                        self._certain.add(change.key)
+                    continue
+                overflow |= paths
+                if () in overflow:
+                    return
+        except Compacted:
+            self.add_to_all(WHOLE)
+
+    def _add_pair(self, by_key: dict[str, frozenset[Path]], key: str, paths: frozenset[Path], revision: int) -> None:
+        paths |= by_key.get(key, _NONE)
+        by_key[key] = self._shared.setdefault(paths, paths)
+        if key not in self._since:
+            self._keys.append(key)
+        self._since[key] = min(revision, self._since.get(key, revision))
+
+
+def _without(wrong: frozenset[Path], restored: Collection[Path]) -> frozenset[Path]:
+    """Return the paths that stay wrong. The metadata of a pair can't be restored, so it doesn't count on its own."""
+    left = frozenset([path for path in wrong if not reads.overlap([path], restored)])
+    return _NONE if left <= {(reads.METADATA,)} and left != wrong else left
+
+
+def in_value(path: Path) -> Path:
+    return (reads.VALUE, *path[1:]) if path[:1] == (reads.CONSTRAINED,) else path
+
+
+def changed_paths(change: Change, now: int) -> frozenset[Path]:
+    old = change.previous
+    new = change.entry
+    if old is None or new is None:
+        return WHOLE
+    changed = differences((reads.VALUE,), cells.as_part(old.value), cells.as_part(new.value))
+    paths: set[Path] = {(reads.METADATA,), *[path for path, _, _ in changed]}
+    if old.expires_at != new.expires_at:
+        paths.add((reads.EXPIRY,))
+        if any(end is not None and end <= now for end in (old.expires_at, new.expires_at)):
+            paths.add((reads.EXISTENCE,))
+    if is_head(old.value) or is_head(new.value):
+        paths.add((reads.MEMBERS,))
+    return frozenset(paths)
