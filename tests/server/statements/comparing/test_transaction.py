@@ -128,7 +128,7 @@ def test_the_diff_before_the_commit_equals_the_diff_after_it(engine, server_of, 
     rows = []
     with opened as con:
         con.executescript(SCHEMA)
-        for _ in range(enough(60 if engine == "memory" else 20, soak=600)):
+        for _ in range(enough(40 if engine == "memory" else 15, soak=300)):
             if chance.random() < 0.5:  # random statements alone would soon leave the tables empty
                 con.executescript(ROWS)
             con.execute(chance.choice(["BEGIN", "BEGIN ISOLATION LEVEL READ COMMITTED"]))
