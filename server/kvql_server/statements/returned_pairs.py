@@ -11,13 +11,16 @@ from itertools import islice
 from typing import Any, Final, TypeAlias
 
 from kvql import errors
-from kvql_server.engines.base import Entry, Snapshot
+from kvql.language.names import counted
+from kvql.result import Notice
+from kvql_server.engines.base import SYSTEM_NAMESPACE, Entry, Snapshot
 from kvql_server.engines.sizes import value_bytes
 from kvql_server.request.context import Call
 from kvql_server.request.pages import Pages
 from kvql_server.request.work import PIECE_ROWS
 from kvql_server.transaction import Transaction
 from kvql_server.transaction.key_pages import PAGE_BYTES
+from kvql_server.transaction.write_set import Mark
 
 Rows: TypeAlias = list[tuple[Any, ...]]
 Shown: TypeAlias = Callable[[Sequence[tuple[str, Any]]], Rows]
@@ -98,3 +101,26 @@ class ReturnedPairs:
             raise errors.error(errors.NO_SUCH_KEY, "a pair of the result was erased before it could be sent")
         found = iter(entries)
         return [(key, next(found) if type(kept) is int else kept) for key, kept in page]
+
+
+class ExpiryChanges:
+    """Counts the expiry times that a DRY RUN would change, because its rows show only values."""
+
+    def __init__(self) -> None:
+        self._count = 0
+
+    def add(self, old: Entry | None, new: Entry | None) -> None:
+        if new is not None and new.expires_at != (None if old is None else old.expires_at):
+            self._count += 1
+
+    async def add_all(self, transaction: Transaction, call: Call, mark: Mark) -> None:
+        """Add the writes since a mark, in every namespace that the user has opened."""
+        for name, reach in list(transaction.names.opened.items()):
+            if name != SYSTEM_NAMESPACE and transaction.writes.of(transaction.storage(name)):
+                async for key, old, new in transaction.reading.changes(name, mark, call.work.turn):
+                    if reach is None or not reach.hides(key):
+                        self.add(old, new)
+
+    def notices(self) -> list[Notice]:
+        hint = "to see them, run BEGIN, the statement, SHOW DIFF VERBOSE TRANSACTION and ROLLBACK"
+        return [Notice(f"{counted(self._count, 'expiry time')} would change", hint)] if self._count else []

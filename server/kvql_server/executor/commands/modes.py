@@ -28,7 +28,7 @@ from kvql_server.sql.expressions.access_path import FULL
 from kvql_server.sql.reading.explain import Stage, described, explained, with_totals
 from kvql_server.sql.reading.sorted_rows import in_order
 from kvql_server.statements import lists
-from kvql_server.statements.returned_pairs import ReturnedPairs, Rows
+from kvql_server.statements.returned_pairs import ExpiryChanges, ReturnedPairs, Rows
 from kvql_server.statements.write import runs
 from kvql_server.transaction import Transaction
 from kvql_server.transaction.statement_writes import StatementWrites
@@ -122,7 +122,7 @@ async def dry_run(statement: Statement, transaction: Transaction, call: Call) ->
     # DRY RUN may write in a read-only transaction, because its writes are undone below
     read_only, transaction.read_only = transaction.read_only, False
     news: dict[str, Entry | None] = {}
-    expiry_changes = 0
+    expiry = ExpiryChanges()
     totals = Result()
     try:
         with transaction.writes.without_spills():
@@ -138,8 +138,7 @@ async def dry_run(statement: Statement, transaction: Transaction, call: Call) ->
         async for key, old, new in transaction.reading.changes(changed, mark, call.work.turn):
             olds.extend([(key, old)])
             news[key] = new
-            if new is not None and new.expires_at != (None if old is None else old.expires_at):
-                expiry_changes += 1
+            expiry.add(old, new)
         olds.pairs = [pair async for page in in_order(olds.pairs, False, call.work) for pair in page]
         async for page in call.work.pieces(olds.pairs):
             keys = [key for key, _ in page]
@@ -157,19 +156,12 @@ async def dry_run(statement: Statement, transaction: Transaction, call: Call) ->
     if any(one.table != namespace for one in tables):
         noun = "rows" if await are_tables(transaction, call, tables) else "pairs"
         notices.append(Notice(f"{noun} that would change: {counts.described(tables)}"))
-    if expiry_changes:
-        notices.append(_of_expiry(expiry_changes))
+    notices += expiry.notices()
     # PURGE also erases rows that were deleted before
     erased = cast(Rows, result.rows) if call.request.HasField("purge_rows") else []
     rows = await olds.rows(partial(_change_rows, news, of_members=of_members), erased)
     count = -1 if isinstance(rows, Pages) else len(rows)
     return Result(CHANGES, rows, count, notices=notices, changes=tables)
-
-
-def _of_expiry(count: int) -> Notice:
-    """Return the notice about changed expiry times, which the rows of a DRY RUN don't show."""
-    hint = "to see them, run BEGIN, the statement, SHOW DIFF VERBOSE TRANSACTION and ROLLBACK"
-    return Notice(f"{counted(count, 'expiry time')} would change", hint)
 
 
 def _change_rows(news: Mapping[str, Entry | None], olds: Iterable[tuple[str, Any]], *, of_members: bool) -> Rows:

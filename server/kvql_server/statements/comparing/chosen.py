@@ -12,7 +12,7 @@ results are then joined wherever one run continues from the value that an earlie
 
 from __future__ import annotations
 
-from collections.abc import Hashable, Iterable, Iterator, Sequence
+from collections.abc import AsyncIterator, Hashable, Iterable, Iterator, Sequence
 from contextlib import ExitStack
 from functools import partial
 from itertools import groupby
@@ -28,8 +28,8 @@ from kvql_server.request.memory import Memory, weight
 from kvql_server.sql.expressions.access_path import FULL
 from kvql_server.sql.history import erased
 from kvql_server.statements.comparing.definitions import Redefinition
-from kvql_server.statements.comparing.pairs import States, candidates
-from kvql_server.statements.comparing.revisions import CatalogChanges, Run, check_numbers, states_of
+from kvql_server.statements.comparing.pairs import Candidate, States, candidates
+from kvql_server.statements.comparing.revisions import CatalogChanges, Run, check_numbers, has_same_columns, states_of
 from kvql_server.statements.timeline.sight import Sight, Table
 from kvql_server.statements.undoing.driver.selection import Selection
 from kvql_server.transaction import Transaction
@@ -53,6 +53,8 @@ class Interleaved:
     def __init__(self, transaction: Transaction, sight: Sight, table: Table, runs: Sequence[Run]) -> None:
         self.namespace = table.name
         self.states_of = partial(states_of, transaction, sight, table)
+        self._snapshot = sight.snapshot
+        self._table = table
         self._work = sight.call.work
         self._runs = runs
 
@@ -61,7 +63,7 @@ class Interleaved:
         found: dict[str, list[PairChange]] = {}
         for run in self._runs:
             with ExitStack() as closing:
-                async for page in candidates(self.states_of(run, closing), FULL, self._work, memory):
+                async for page in self._candidates(run, closing, memory):
                     for key, old, new in page:
                         earlier = found.setdefault(key, [])
                         if earlier and _is_same(earlier[-1].new, old):
@@ -73,6 +75,23 @@ class Interleaved:
                         memory.take(_size(key, change))
                         earlier.append(change)
         return found
+
+    def _candidates(self, run: Run, closing: ExitStack, memory: Memory) -> AsyncIterator[list[Candidate]]:
+        if run.existed and run.exists and has_same_columns(self._table.record, run.before, run.last):
+            return self._written(run)
+        return candidates(self.states_of(run, closing), FULL, self._work, memory)
+
+    async def _written(self, run: Run) -> AsyncIterator[list[Candidate]]:
+        """Read a run's changes from the history. Opening its two states would cost a pass over all later commits."""
+        table = self._table
+        conversion = table.record.conversion and table.record.conversion.until(run.last)
+        async for page in self._snapshot.changes(table.storage, run.before, run.last):
+            await self._work.turn()
+            shown = [one for one in page if table.reach is None or not table.reach.hides(one.key)]
+            if conversion is None:
+                yield [(one.key, one.previous, one.entry) for one in shown]
+            else:
+                yield [(one.key, conversion.entry(one.previous), conversion.entry(one.entry)) for one in shown]
 
 
 def _size(key: str, change: PairChange) -> int:

@@ -52,6 +52,8 @@ class States(NamedTuple):
     written: Written | None = None
     members: Callable[[str], Decided] | None = None
     """Returns the uncommitted writes to the members of a collection. By default, these are all writes so far."""
+    has_expiry: bool = True
+    """Whether the entries have their expiry times. An external Redis server needs a further command for each key."""
 
 
 def value_in(entry: Any) -> Any:
@@ -65,11 +67,11 @@ async def candidates(states: States, path: Path, work: Work, memory: Memory) -> 
         _keys_to_read(states.written, path, work) if is_ordered else _sorted_keys(states, path, work, memory)
     ):
         async for page in side_by_side(_read(states.old, keys), _read(states.new, keys), work):
-            yield [(key, old, new) for key, old, new in page if _may_differ(old, new)]
+            yield [(key, old, new) for key, old, new in page if _may_differ(old, new, states.has_expiry)]
 
 
-def _may_differ(old: Any, new: Any) -> bool:
-    if old is None or new is None or old.expires_at != new.expires_at:
+def _may_differ(old: Any, new: Any, has_expiry: bool) -> bool:
+    if old is None or new is None or (has_expiry and old.expires_at != new.expires_at):
         return True
     return not is_identical(old.value, new.value) or is_head(old.value)  # equal heads can have different members
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import sys
 from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Sequence
 from contextlib import ExitStack
+from functools import partial
 from itertools import chain
 from typing import Any, Final
 
@@ -129,7 +130,8 @@ class DiffRows:
             for key, old, new in page:
                 await self._call.work.turn()
                 if matches is None or matches(key):
-                    yield key, *await self._compare(lambda: states, key, old, new, of_pair)
+                    found, is_long = await self._compare(lambda: states, key, value_in(old), value_in(new), of_pair)
+                    yield key, _with_expiry(found, old, new) if states.has_expiry else found, is_long
                     of_pair.free()
 
     async def _of_runs(
@@ -149,22 +151,15 @@ class DiffRows:
     ) -> tuple[Iterable[Difference], bool]:
         await self._call.work.turn()
         with ExitStack() as closing:
-            return await self._compare(lambda: table.states_of(change.run, closing), key, *change[1:], memory)
+            states = partial(table.states_of, change.run, closing)
+            found, is_long = await self._compare(states, key, value_in(change.old), value_in(change.new), memory)
+        return _with_expiry(found, change.old, change.new), is_long
 
     async def _compare(
         self, states: Callable[[], States], key: str, old: Any, new: Any, memory: Memory
     ) -> tuple[Iterable[Difference], bool]:
-        """Return the differences of two entries, and whether reading them may take long. Only collections need the
+        """Return the differences of two values, and whether reading them may take long. Only collections need the
         ``states``."""
-        found, is_long = await self._compare_values(states, key, value_in(old), value_in(new), memory)
-        if new is None or new.expires_at == (old and old.expires_at):
-            return found, is_long
-        was = ABSENT if old is None else _expiry(old)
-        return chain(found, [Difference(_EXPIRY, was, _expiry(new))]), is_long
-
-    async def _compare_values(
-        self, states: Callable[[], States], key: str, old: Any, new: Any, memory: Memory
-    ) -> tuple[Iterable[Difference], bool]:
         kinds = [Head.of(value).kind for value in (old, new) if is_head(value)]
         if len(kinds) == 2 and kinds[0] == kinds[1]:
             before, after = _member_tables(states(), key)
@@ -182,6 +177,13 @@ class DiffRows:
 def _member_tables(states: States, key: str) -> list[MemberTable]:
     own = states.members and states.members(key)
     return [MemberTable(states.transaction, table, 0, own) for table in (states.old, states.new) if table is not None]
+
+
+def _with_expiry(found: Iterable[Difference], old: Any, new: Any) -> Iterable[Difference]:
+    """Add the difference between the expiry times of two entries, unless the pair is deleted."""
+    if new is None or new.expires_at == (None if old is None else old.expires_at):
+        return found
+    return chain(found, [Difference(_EXPIRY, ABSENT if old is None else _expiry(old), _expiry(new))])
 
 
 def _expiry(entry: Any) -> Any:

@@ -104,7 +104,8 @@ async def _of_states(transaction: Transaction, call: Call, command: pb.ShowDiffC
     closing.callback(newest.close)
     closing.callback(transaction.share().release)
     old, new = await _open(transaction, call, command, closing)
-    states = States(transaction, old.name, old, new, _span(transaction, newest, old, new))
+    has_expiry = command.verbose or transaction.abilities.has_history
+    states = States(transaction, old.name, old, new, _span(transaction, newest, old, new), has_expiry=has_expiry)
     is_one_table = old.name == new.name
     before, after = [
         definitions.of_table(*await _definition(transaction, call, table), call.dialect, has_own_names=is_one_table)

@@ -176,5 +176,11 @@ def test_show_diff_compares_two_databases(store: Redis) -> None:
     with kvql.connect(store.url(), autocommit=True) as con:
         rows = con.execute("SHOW DIFF FROM db0 TO db1").fetchall()
         assert rows == [("DELETE", "db0", "k00", None, 0, None), ("UPDATE", "db0", "k07", None, "x", 7)]
+        client.expire("k01", 1000)
+        query = "SELECT key, path FROM (SHOW DIFF VERBOSE FROM db0 TO db1 LIKE 'k01%')"
+        assert con.execute(query).fetchall() == [("k01", "key.expires_at")]
         with pytest.raises(kvql.NotSupportedError, match="AS OF"):
             con.execute("SHOW DIFF FROM db0 AS OF REVISION 1")
+        for source in ("SHOW HISTORY LIMIT 1", "SHOW DIFF TRANSACTION", "SHOW DIFF REVISION WHERE TRUE"):
+            with pytest.raises(kvql.NotSupportedError):
+                con.execute(f"SELECT * FROM ({source})")

@@ -14,6 +14,7 @@ from kvql_server.request.context import Call
 from kvql_server.sql.history import actions
 from kvql_server.sql.reading.explain import Stage, explained, with_totals
 from kvql_server.statements.admin.tables.schema import Schema
+from kvql_server.statements.returned_pairs import ExpiryChanges
 from kvql_server.statements.undoing.catalog import catalogs
 from kvql_server.statements.undoing.catalog.catalogs import Definitions, Id
 from kvql_server.statements.undoing.driver import rights
@@ -116,6 +117,9 @@ class Undo:
                 await self._call.check_quotas(transaction)
                 assert transaction.statement_writes is not None
                 changes = await transaction.statement_writes.count({}, self._call.work.turn)
+                expiry = ExpiryChanges()
+                await expiry.add_all(transaction, self._call, mark)
+                notices += expiry.notices()
                 if self._newest is not None:
                     await self._newest.take_back(mark, has_older=len(self._selection.parts) > 1)
                 rows = report.rows()
