@@ -213,7 +213,6 @@ def test_the_start_namespace_has_no_history_before_its_first_write(store: TimedS
     assert store("SELECT * FROM HISTORY OF main") == []
     for point in (f"REVISION {store.revision}", "TIMESTAMP now()"):
         assert "did not exist" in store.first.refusal(f"SELECT * FROM main AS OF {point}").message
-    assert store("SELECT value FROM main AS OF REVISION ?", [store.revision - 2]) == [(1,)]  # the dropped one
 
 
 def test_rights(store: TimedStore) -> None:

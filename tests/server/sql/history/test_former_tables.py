@@ -109,3 +109,13 @@ def test_show_diff_compares_the_earlier_table_with_the_present_one(store):
     [(change, name, _, *difference)] = store(f"SHOW DIFF FROM {source}")
     assert (change, name, difference) == ("UPDATE", "t", ["v", 10, 11])
     assert [row[:2] for row in store(f"DELETE FROM t; SHOW DIFF FROM {source}")] == [("DELETE", "t")] * 2
+
+
+def test_a_long_history_outlasts_the_default(store):
+    store(f"{CREATE}; ALTER NAMESPACE t SET (history = '30d')")
+    source = f"t AS OF REVISION {store.revision}"
+    store(RECREATE)
+    store.clock.advance(20 * 86_400)
+    store("PUT other 1")
+    store.engine.tick()
+    assert store(f"SELECT * FROM {source}") == ROWS

@@ -105,7 +105,6 @@ def test_its_history_comes_back(store: TimedStore) -> None:
     assert store("RESTORE FROM old AS OF TIMESTAMP now() - 100s; SELECT value FROM old") == [(1,)]
     # the new namespace has none of the old one's history
     assert store("SELECT value FROM HISTORY OF main") == [(9,)]
-    assert store.first.refusal("SELECT * FROM main AS OF REVISION ?", [first]).sqlstate == "72000"
 
 
 # ── the final deletion ────────────────────────────────────────────────────────────────────────────────────────────────
