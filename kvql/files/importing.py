@@ -117,6 +117,7 @@ class _Import:
         beside = os.path.join(host.folder.path if host.folder else "", "stdin") if source.is_pipe else source.name
         self._is_strict = chosen.strict and not dry_run
         self._is_dry, self._is_opening = dry_run, is_opening
+        self._needs_one_commit = self._target.is_limited and host.session.transaction_state == "none"
         saves_rejected = host.saves_rejected and not (dry_run or is_opening or chosen.strict)
         path = f"{beside}.rejected.jsonl" if saves_rejected else None
         self._rejected = Rejected(path, is_strict=self._is_strict)
@@ -174,6 +175,8 @@ class _Import:
     def run(self) -> Report:
         is_table = self._form not in (formats.JSON, formats.JSONL, formats.KVQL, *formats.SETTINGS)
         writer = Writer(self._host, self._statement, self._target, self._rejected.add, is_table=is_table)
+        # a limited user's import has a transaction, but must still be able to reject single rows
+        writer.uses_savepoints = self._needs_one_commit and not self._is_strict
         writer.share = lambda: self._source.share
         with self._rejected as rejected:
             try:
@@ -198,8 +201,8 @@ class _Import:
 
     @contextmanager
     def _all_or_nothing(self) -> Iterator[None]:
-        """With the option ``strict``, undo all writes of the block if it fails."""
-        if not self._is_strict:
+        """With the option ``strict``, or for a limited user, undo all writes of the block if it fails."""
+        if not (self._is_strict or self._needs_one_commit):
             yield
             return
         session = self._host.session
@@ -226,7 +229,9 @@ class _Import:
         """Say what an IMPORT that has failed leaves behind, and how to go on."""
         if self._is_opening:
             return ""
-        if self._is_strict:
+        if self._needs_one_commit and error.sqlstate != errors.OUTCOME_UNKNOWN:
+            return "the import is one commit, because the user has max_changed_rows"
+        if self._is_strict or self._needs_one_commit:
             is_large = error.sqlstate == errors.LIMIT
             advice = "; strict needs one transaction, so check with DRY RUN and import without it" if is_large else ""
             return "" if error.sqlstate == errors.OUTCOME_UNKNOWN else f"nothing was written{advice}"

@@ -41,7 +41,10 @@ class Target:
         if not name:
             session.run("COUNT")  # the server says that no namespace is in use
         self._node = ast.Name(name)
-        counts = {row[0]: row[2] for row in session.run(ast.ShowNamespaces()).rows}
+        listing = session.run(ast.ShowNamespaces())
+        counts = {row[0]: row[2] for row in listing.rows}
+        self.is_limited = any(notice.sqlstate == errors.LIMITED_USER for notice in listing.notices)
+        """Whether the user has ``max_changed_rows``, so that the whole import must be one commit."""
         names = list(counts)
         self.exists = name in names
         if must_exist and not self.exists:

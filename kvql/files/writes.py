@@ -29,6 +29,7 @@ from kvql.values.limits import check_text
 _IN_FLIGHT_MAX: Final = 8
 _FOREIGN_ROWS_MAX: Final = 1000
 """The number of pairs that one statement may change in a Redis."""
+_SAVEPOINT: Final = ast.Name("imported rows")
 _CHARACTERS_MAX: Final = 1 << 19
 _OF_ROWS: Final = ("22", "23", "54", errors.TYPE_MISMATCH)
 """The beginnings of the codes of errors that concern a single row. All others end the import."""
@@ -60,6 +61,8 @@ class Writer:
         """The number of rows that were written, or skipped by ON CONFLICT."""
         self._last: Pairs | Statement | None = None
         self.share: Callable[[], float] = float
+        self.uses_savepoints = False
+        """Whether each statement gets a savepoint, so that a wrong row doesn't abort the open transaction."""
 
     @property
     def line(self) -> int:
@@ -143,7 +146,7 @@ class Writer:
                 self._target.prepare(batch.keys or ())
             sent.append(self._numbered(batch))
         statements = [(self.statement_of(batch), None) for batch in sent]
-        results = list(self._host.session.run_many(statements, parameters=self._host.variables or None))
+        results = self._run(statements)
         for batch, (_, result) in zip(sent, results, strict=False):
             if isinstance(result, Error) and isinstance(batch, Statement) and batch.parts:
                 if not self.is_of_row(result) and result.sqlstate not in (errors.MORE_THAN_ONE_ROW, errors.LIMIT):
@@ -158,6 +161,26 @@ class Writer:
                 return False
             self._done(batch, result.row_count, is_generated=waiting.popleft() is not batch)
         return True
+
+    def _run(self, statements: Sequence[tuple[ast.Statement, None]], *, carry_on: bool = False) -> list[Any]:
+        """Run statements, and return each tag with its result or error. Stop at an error unless ``carry_on`` is set."""
+        session = self._host.session
+        parameters = None if carry_on else self._host.variables or None
+        if not self.uses_savepoints:
+            return list(session.run_many(statements, parameters=parameters, carry_on=carry_on))
+        outcomes: list[Any] = []
+        for statement in statements:
+            session.run(ast.Savepoint(_SAVEPOINT))
+            outcomes += session.run_many([statement], parameters=parameters)
+            _, result = outcomes[-1]
+            if isinstance(result, Error):
+                if not self._is_of_row(result) and result.sqlstate != errors.MORE_THAN_ONE_ROW:
+                    raise result
+                session.run(ast.Rollback(_SAVEPOINT))
+            session.run(ast.Release(_SAVEPOINT))
+            if isinstance(result, Error) and not carry_on:
+                break
+        return outcomes
 
     def _numbered(self, batch: Pairs | Statement) -> Pairs | Statement:
         """Generate the keys of a batch that has none. They go on after the highest one in the namespace."""
@@ -206,7 +229,7 @@ class Writer:
             raise error
         if isinstance(batch, Pairs):
             self._advise(error)
-        if self._host.session.transaction_state != "none":
+        if self._host.session.transaction_state != "none" and not self.uses_savepoints:
             raise _at_row(batch, error)
         if isinstance(batch, Statement):
             self._reject(batch.origin, error)
@@ -225,7 +248,7 @@ class Writer:
         self._host.check()
         part = batch.part(rows.start, rows.stop)
         statements = [(self.statement_of(part), None)]
-        [(_, result)] = self._host.session.run_many(statements, parameters=self._host.variables or None)
+        [(_, result)] = self._run(statements)
         if not isinstance(result, Error):
             self._done(part, result.row_count, is_generated=is_generated)
             return None
@@ -238,7 +261,7 @@ class Writer:
         before = self.accepted
         singles = [single for at in rows if self._is_valid(single := batch.part(at, at + 1))]
         statements = [(self.statement_of(single), None) for single in singles]
-        results = list(self._host.session.run_many(statements, carry_on=True))
+        results = self._run(statements, carry_on=True)
         for single, (_, result) in zip(singles, results, strict=True):
             if not isinstance(result, Error):
                 self._done(single, result.row_count, is_generated=is_generated)

@@ -20,7 +20,10 @@ from kvql_server.engines.journal_records import Pending, Record, Step
 
 DEFINITIONS: Final = "$definitions"
 """The name of the second journal. No table has this name."""
-PREFIXES: Final = ("namespace/", "dropped/", "sequences/", "schema/", "type/", "layout/", "schema/", "type/")
+ERASED_KEY: Final = "erased/table"
+"""The system key that is written whenever a namespace is removed permanently. It has no value. Its history is all that
+remains of the namespace: who erased it, and when."""
+PREFIXES: Final = ("namespace/", "dropped/", "sequences/", "schema/", "type/", "layout/", ERASED_KEY)
 _COUNTER: Final = "sequence/"
 _STORAGE: Final = "storage/"
 _NOTED: Final = (*PREFIXES, _COUNTER, _STORAGE)

@@ -31,6 +31,10 @@ class History(Protocol):
     def forget(self, namespace: str) -> None:
         """Free all memory of a namespace that is empty and no longer used. To cancel this, call ``keep_history``."""
 
+    def history_room(self, namespace: str) -> int | None:
+        """Return about how many more bytes the namespace's history can take before it loses its oldest changes early.
+        Return None if no limit on its size applies."""
+
     async def find_oldest(self, namespace: str) -> tuple[int, int | None]:
         """Return the oldest revision at which the namespace can be read, and its time. Without history, this is the
         newest revision. The time is None if no history was removed."""

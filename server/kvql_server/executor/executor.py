@@ -163,6 +163,8 @@ class Executor:
             await on_demand.time_slices.expiry(call)  # an earlier state could still show the expired pairs
         if transaction is not None:
             return await on_demand.in_block.carry_out(call, command, steps, self.statement)
+        if command is not None and lane.account is not None and lane.account.rows_max is not None:
+            on_demand.reversibility.check_request(call, command)
         while HANDLERS.get(command, NO_NEEDS).sweeps_first and self.sessions.temporary.is_due:
             await self.tick()
         if not (call.request.resolves or lane.path.is_active):
@@ -198,6 +200,9 @@ class Executor:
                     await self.hold.passed(call)
                 return await on_demand.autocommit_writes.write(call, self.autocommit, self.statement)
             case "batches" if getattr(call.request, command).HasField("batch_size"):
+                if call.lane.account is not None and call.lane.account.rows_max is not None:
+                    call.request = call.statement = on_demand.changed_rows.without_batches(call, command)
+                    return await self.autocommit(call, self.statement(command), on_demand.idempotency.Key.of(call))
                 return await on_demand.batches.carry_out(self, call, handlers.function_of(command), command)
             case "attempts" if call.request.pop.wait_ms:
                 return await on_demand.popping.carry_out(call, self.statement(command), self.autocommit)
@@ -307,7 +312,7 @@ class Executor:
         if self.peers is None:
             await retention.begin(self.engine, self.catalog)
         else:
-            await retention.follow_peers(self.peers, self.catalog, self.watches)
+            await retention.follow_peers(self.peers, self.catalog, self.watches, self.sessions)
             await on_demand.coordinator.Coordinator(self.peers, self.clock, self.locks).start()
         with closing(Transaction(self.engine, "", tracked=False, read_only=True)) as transaction:
             pages = transaction.look(SYSTEM_NAMESPACE, SCHEMA + TEMPORARY, prefix_end(SCHEMA + TEMPORARY))

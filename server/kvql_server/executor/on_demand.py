@@ -24,8 +24,10 @@ if TYPE_CHECKING:
     from kvql_server.executor.commands import purging as purging
     from kvql_server.executor.commands import sweeping as sweeping
     from kvql_server.executor.commands import taking as taking
+    from kvql_server.executor.limits import changed_rows as changed_rows
     from kvql_server.executor.limits import eviction as eviction
     from kvql_server.executor.limits import growth as growth
+    from kvql_server.executor.limits import reversibility as reversibility
     from kvql_server.executor.locking import key_queues as key_queues
     from kvql_server.executor.locking import statement_locks as statement_locks
     from kvql_server.executor.prepared import autocommit_writes as autocommit_writes
@@ -70,6 +72,8 @@ PACKAGES: Final = {
     "autocommit": "kvql_server.executor.transactions",
     "batches": "kvql_server.executor.commands",
     "counting": "kvql_server.executor",
+    "changed_rows": "kvql_server.executor.limits",
+    "reversibility": "kvql_server.executor.limits",
     "eviction": "kvql_server.executor.limits",
     "growth": "kvql_server.executor.limits",
     "in_block": "kvql_server.executor.transactions",

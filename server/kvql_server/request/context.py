@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from kvql import errors
 from kvql.language.dialects import Dialect, dialect_of
-from kvql.result import Result
+from kvql.result import Notice, Result
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog.auth import Access, Principal
 from kvql_server.catalog.records import MAX_VALUE_BYTES, Namespace
@@ -102,6 +102,10 @@ class Call(Struct, eq=False):
         """Raise error 53400 if the writes of a DRY RUN would exceed a quota."""
         if not transaction.is_block:  # there only COMMIT fails, because a later statement may make space
             await self._admission.check_quotas(self, transaction.writes)
+
+    async def preview_limit(self, transaction: Transaction) -> list[Notice]:
+        """Return a notice if the writes of a preview would exceed the user's ``max_changed_rows``."""
+        return await self._admission.preview_limit(self, transaction.writes)
 
     def namespace(self, named: str = "") -> str:
         """Return the namespace that the statement names, or else the current one. Raises error 3F000 if there is no

@@ -31,6 +31,8 @@ class Admission(Protocol):
 
     async def check_quotas(self, call: Call, writes: WriteSet) -> None: ...
 
+    async def preview_limit(self, call: Call, writes: WriteSet) -> list[Notice]: ...
+
 
 class StatementState(Protocol):
     """The private state of the layer that plans statements, which is ``sql.context.SqlContext``. A call only carries

@@ -35,6 +35,8 @@ VIEWS: Final = 12
 """The first format of a folder with materialized views, options of views, and views of renamed tables and columns."""
 CACHES: Final = 13
 """The first format of a folder with the options ``evict`` and ``max_value_bytes``."""
+LIMITED_USERS: Final = 15
+"""The first format of a folder whose users can have ``max_changed_rows``."""
 
 
 def has(engine: Engine, needed: int) -> bool:

@@ -7,7 +7,8 @@ from functools import partial
 from hashlib import blake2b
 from typing import Any, Final
 
-from kvql.result import Result, ResultColumn, WarningNotice
+from kvql import errors
+from kvql.result import Notice, Result, ResultColumn, WarningNotice
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
 from kvql_server.catalog.records import PUBLIC
@@ -20,6 +21,7 @@ from kvql_server.sql.expressions.traps import resembles_glob
 from kvql_server.sql.reading.pairs import read
 from kvql_server.statements import keys
 from kvql_server.statements.admin import dropped
+from kvql_server.system.accounts import limit_text
 from kvql_server.transaction import Transaction
 from kvql_server.transaction.read_digest import EXISTENCE
 
@@ -132,6 +134,10 @@ async def _namespaces(transaction: Transaction, call: Call) -> Result:
     subject = await call.access.subject(transaction, call.principal)
     rows: Rows = []
     notices = []
+    account = call.lane.account
+    if account is not None and account.rows_max is not None:
+        # an import begins with this statement, and learns from the notice that it must run as one commit
+        notices.append(Notice(limit_text(account.user, account.rows_max), sqlstate=errors.LIMITED_USER))
     for name, record in await call.access.catalog.namespaces(transaction):
         await call.work.turn()
         rights = await call.access.rights(transaction, call.principal, subject, name, record)

@@ -23,6 +23,8 @@ if TYPE_CHECKING:
 STATEMENT_TIMEOUT: Final = "statement_timeout"
 IDLE_TIMEOUT: Final = "idle_in_transaction_session_timeout"
 """The names of a user's time limits, as in PostgreSQL. They are stored in milliseconds; 0 means no limit."""
+MAX_CHANGED_ROWS: Final = "max_changed_rows"
+"""The name of the limit that ``executor.limits.changed_rows`` enforces."""
 _HOUR_S: Final = 3600.0
 _OUTCOME_HOURS: Final = 24
 _SLACK: Final = 16
@@ -59,13 +61,15 @@ class Pace:
 class Account:
     """The limits of one user, and what the user's requests use of them."""
 
-    __slots__ = ("_outcomes", "bytes_max", "is_admin", "limits", "pace", "temporary", "used", "user")
+    __slots__ = ("_outcomes", "bytes_max", "is_admin", "limits", "pace", "rows_max", "temporary", "used", "user")
 
     def __init__(self, user: str, bytes_max: int) -> None:
         self.limits: Mapping[str, int] = {}
         """The limits that ``ALTER USER u SET (…)`` has set."""
         self.pace: Pace | None = None
         """Delays the user's statements, or None if the user may run as many as the server can."""
+        self.rows_max: int | None = None
+        """The most rows that one commit may change, or None if the user isn't limited."""
         self.user = user
         self.is_admin = False
         """Whether the user was an administrator a second ago. It decides only on limits, never on rights."""
@@ -169,3 +173,16 @@ class Held:
         """Stop counting all memory of this transaction or statement."""
         self._account.give_back(self.bytes)
         self.bytes = 0
+
+
+def limit_text(user: str, rows_max: int) -> str:
+    return f"user {user} has {MAX_CHANGED_ROWS} = {rows_max}"
+
+
+def irreversible(user: str, action: str) -> Error:
+    """Return the error 42501 for a limited user who tries something that can't be undone, such as ``use PURGE``."""
+    return errors.error(
+        errors.PERMISSION_DENIED,
+        f"permission denied to {action}",
+        hint=f"user {user} has {MAX_CHANGED_ROWS}, and may only do what an administrator can undo",
+    )

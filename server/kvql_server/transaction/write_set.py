@@ -175,6 +175,7 @@ class WriteSet:
         "held",
         "is_full",
         "limits_spilled",
+        "lists_storages",
         "members_bytes",
         "modes",
         "new_file",
@@ -199,6 +200,8 @@ class WriteSet:
         self.statements = ""
         self.digests: tuple[Put, ...] = ()
         """The puts that store the read digests. They take no locks and count against no limit."""
+        self.lists_storages = True
+        """Whether the history may record which storages the commit writes."""
         self.modes: dict[str, bool] = {}
         """Whether SET CONSTRAINTS has deferred a constraint; the empty name stands for all. Marks share the dict."""
         self._count = 0
@@ -253,7 +256,7 @@ class WriteSet:
     @property
     def recorded(self) -> str:
         """The statements as the commit keeps them."""
-        if len(self.writes) + len(self.cleared) <= 1:
+        if len(self.writes) + len(self.cleared) <= 1 or not self.lists_storages:
             return self.statements
         return statement_lines.with_storages(self.statements, (*self.writes, *self.cleared))
 

@@ -28,6 +28,13 @@ class NoSingleCommit(Exception):
         self.error = error
 
 
+def exceeds_row_limit(target: Client, error: Error) -> bool:
+    """Return whether a commit may have failed for ``max_changed_rows``. Smaller commits would get around that limit."""
+    if error.sqlstate != errors.LIMIT or target.foreign is not None or target.transaction_state != "none":
+        return False
+    return any(notice.sqlstate == errors.LIMITED_USER for notice in target.run(ast.ShowNamespaces()).notices)
+
+
 def in_one_commit(
     source: Client, target: Client, work: Callable[[], T], may_commit: Callable[[T], bool], *, is_guarded: bool = False
 ) -> T:
@@ -53,6 +60,8 @@ def in_one_commit(
             may_repeat = e.sqlstate in _PASSING and not (is_guarded and e.sqlstate == errors.OUTCOME_UNKNOWN)
             if may_repeat and attempts < ATTEMPTS:
                 continue
+            if is_committing and exceeds_row_limit(target, e):
+                raise
             is_deferred = is_committing and e.sqlstate.startswith("23")
             if is_deferred or e.sqlstate in _PASSING or e.sqlstate.startswith(_LIMITS):
                 raise NoSingleCommit(e) from None

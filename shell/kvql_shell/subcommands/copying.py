@@ -33,7 +33,7 @@ from kvql.values import Json, encoded_size, from_micros, to_micros
 from kvql.values.differences import ABSENT, Difference, differ, differences, is_identical
 from kvql_shell.display.progress import Progress
 from kvql_shell.subcommands import copy_collections, copy_definition
-from kvql_shell.subcommands.copy_transactions import atomically, recoverable
+from kvql_shell.subcommands.copy_transactions import atomically, exceeds_row_limit, recoverable
 from kvql_shell.subcommands.key_sample import KeySample
 from kvql_shell.subcommands.spool import spooled
 
@@ -388,6 +388,8 @@ class Copy:
     def _is_of_pair(self, error: Error) -> bool:
         if error.sqlstate.startswith("53") and self._target.client.transaction_state != "none":
             return False  # the transaction is too large
+        if exceeds_row_limit(self._target.client, error):
+            return False
         return not _OF_PAIRS.isdisjoint({error.sqlstate, error.sqlstate[:2]})
 
     def _reject(self, key: bytes, error: Error) -> None:

@@ -145,6 +145,17 @@ class HashTableEngine:
         else:
             self._store.scrubs.pop(namespace, None)
 
+    def history_room(self, namespace: str) -> int | None:
+        store = self._store
+        journal = store.journals.get(namespace)
+        if journal is None:
+            return None
+        if store.archive is None:
+            return journal.limit - journal.bytes
+        from kvql_server.engines.hashtable.archive.keeper import room_on_disk
+
+        return room_on_disk(store, dict(store.archive.histories), journal)
+
     async def find_oldest(self, namespace: str) -> tuple[int, int | None]:
         store = self._store
         return await store.reach(namespace, self._clock.now()), store.history_of(namespace).floor_time

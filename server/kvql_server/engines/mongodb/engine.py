@@ -409,6 +409,9 @@ class MongoEngine:
         """How long the store keeps replaced states. All namespaces share the log, so the longest history counts."""
         return max([base.HISTORY_US, *self._keep_us.values()])
 
+    def history_room(self, namespace: str) -> int | None:
+        return None  # only time limits the history
+
     async def find_oldest(self, namespace: str) -> tuple[int, int | None]:
         head, keep_us = self.window.head, self._keep_us.get(namespace, base.HISTORY_US)
         if namespace == SYSTEM_NAMESPACE:

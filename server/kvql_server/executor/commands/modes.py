@@ -146,13 +146,14 @@ async def dry_run(statement: Statement, transaction: Transaction, call: Call) ->
         await transaction.check_unique(call.work.turn)
         if _needs_same_space(transaction, call, namespace):
             await call.check_quotas(transaction)
+        over_limit = await call.preview_limit(transaction)
         for _ in transaction.writes.back_to(mark):
             await call.work.pause()
     finally:  # after an error, the transaction can only be rolled back, and this undoes the writes
         transaction.read_only = read_only
         transaction.statement_writes = None
         transaction.writes.forget()
-    notices = list(result.notices)
+    notices = [*result.notices, *over_limit]
     if any(one.table != namespace for one in tables):
         noun = "rows" if await are_tables(transaction, call, tables) else "pairs"
         notices.append(Notice(f"{noun} that would change: {counts.described(tables)}"))

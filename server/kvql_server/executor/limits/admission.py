@@ -7,6 +7,9 @@ A commit must meet four conditions, in this order:
 3. Locks: no transaction has locked its rows or its unique values (``request.locks``).
 4. Space: the store and its namespaces stay within their limits (``space``). A full cache evicts after the commit.
 
+Before these, the commit of a user with ``max_changed_rows`` must be small enough and reversible (``changed_rows``).
+The fast paths always send the writes of such a user the general way.
+
 A statement with a transaction waits for the hold and takes its locks before it gets here, because a wait can make it
 run again. The fast paths never wait for these. They get ``NotAdmitted``, and send their statements the general way.
 """
@@ -18,6 +21,7 @@ from contextlib import asynccontextmanager
 from typing import Any
 
 from kvql.errors import Error
+from kvql.result import Notice
 from kvql_server.engines.base import MEMBERS, SYSTEM_NAMESPACE, Clear, Put, PutRun, Write
 from kvql_server.engines.management import ManagedEngine, archiving, file_reading
 from kvql_server.engines.sizes import pair_bytes
@@ -45,7 +49,10 @@ class Admission:
         """Return whether it is quickly seen that ``admitted`` has nothing to do, before or after the commit."""
         if self._files is not None and not self._files.has_all(writes):
             return False
-        if call.lane.account is not None and (self._hold.call is not None or self._sessions.locks.lockers):
+        account = call.lane.account
+        if account is not None and (
+            account.rows_max is not None or self._hold.call is not None or self._sessions.locks.lockers
+        ):
             return False
         return not self._space.is_limited or self._space.fits(writes)
 
@@ -58,6 +65,12 @@ class Admission:
         Pass a large transaction as its ``WriteSet``. With ``has_locks``, raise 53400 if there is no space. A fast path
         has no locks, and gets ``NotAdmitted`` instead of any wait or refusal.
         """
+        account = call.lane.account
+        if account is not None and account.rows_max is not None:
+            if not has_locks or isinstance(writes, PutRun):
+                raise NotAdmitted
+            pages = writes.pages() if isinstance(writes, WriteSet) else [writes]
+            await on_demand.changed_rows.check(call, pages, account.rows_max)
         await self._fetch(writes)
         locks = None if has_locks or not call.is_served else self._sessions.locks
         if locks is not None:
@@ -93,6 +106,13 @@ class Admission:
 
     async def check_quotas(self, call: Call, writes: WriteSet) -> None:
         await self._space.check_quotas(writes.pages(), call.work.pause)
+
+    async def preview_limit(self, call: Call, writes: WriteSet) -> list[Notice]:
+        """Check uncommitted writes against the user's ``max_changed_rows``, as ``changed_rows.preview`` does."""
+        account = call.lane.account
+        if account is None or account.rows_max is None:
+            return []
+        return await on_demand.changed_rows.preview(call, writes.pages(), account.rows_max)
 
     async def _fetch(self, writes: Sequence[Write] | PutRun | WriteSet) -> None:
         if self._files is None or isinstance(writes, WriteSet):  # the engine fetches for each page of a large commit

@@ -37,6 +37,8 @@ async def carry_out(
     mode = call.request.mode
     writes = command is not None and COMMANDS[command].writes
     try:
+        if command is not None and call.lane.account is not None and call.lane.account.rows_max is not None:
+            on_demand.reversibility.check_request(call, command)
         statement = statement_of(handlers.known(command), mode) if steps is None else steps.function
         if command is not None and mode:
             statement = on_demand.modes.applied(statement, mode, command)

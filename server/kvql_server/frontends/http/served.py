@@ -102,7 +102,9 @@ class Served(StoreAccess):
             record = await service.check_password(user, password, peer)
             audit.event("login", "ok", actor=user, peer=peer)
             self._known[place] = self._digest(password, record.hash)
-        await service.follow(user, record)
+            await service.follow(user, await service.user(user))  # the limits may have changed during the check
+        else:
+            await service.follow(user, record)
         return Principal(user, generation=record.generation, id=record.id)
 
     def _digest(self, password: str, stored: str) -> bytes:

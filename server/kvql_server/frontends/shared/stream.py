@@ -61,5 +61,6 @@ class Stream(Client, asyncio.BufferedProtocol):
             record = await self._backend.check_password(user, password, self.peer)
         finally:
             self.logs_in = False
-        await self._backend.follow(user, record)
+        # the limits may have changed while the password was checked
+        await self._backend.follow(user, await self._backend.user(user))
         return record

@@ -29,6 +29,7 @@ from kvql_server.catalog.records import (
     Catalog,
     Dropped,
     Namespace,
+    User,
     decode,
 )
 from kvql_server.engines import base
@@ -44,6 +45,7 @@ if TYPE_CHECKING:
     from kvql_server.engines.management import Copy
     from kvql_server.engines.peers import PeerEngine
     from kvql_server.request.protocols import WatchListener
+    from kvql_server.request.sessions import Sessions
 
 
 HISTORY: Final = "history"
@@ -151,20 +153,20 @@ def follow(call: Call, writes: Iterable[Write]) -> bool:
     immediately."""
     if call.engine.abilities.is_only_server:
         return _take_effect(
-            call.engine, call.access.catalog, call.watches, writes, call.work.revision, call.clock.now()
+            call.engine, call.access.catalog, call.watches, call.sessions, writes, call.work.revision, call.clock.now()
         )
     # the engine has reported these changes already, and perhaps later ones
     return any(isinstance(write, Put) and write.key.startswith(DROPPED) for write in writes)
 
 
-async def follow_peers(engine: PeerEngine, catalog: Catalog, watches: WatchListener) -> None:
+async def follow_peers(engine: PeerEngine, catalog: Catalog, watches: WatchListener, sessions: Sessions) -> None:
     """Let all changes of the catalog take effect from now on, whichever server commits them."""
     missed: list[tuple[Sequence[Write], int, int]] = []
     has_begun = False
 
     def note(writes: Sequence[Write], revision: int, time: int) -> None:
         if has_begun:
-            _take_effect(engine, catalog, watches, writes, revision, time)
+            _take_effect(engine, catalog, watches, sessions, writes, revision, time)
         else:
             missed.append((writes, revision, time))
 
@@ -179,6 +181,7 @@ def _take_effect(
     engine: ManagedEngine,
     catalog: Catalog,
     watches: WatchListener,
+    sessions: Sessions,
     writes: Iterable[Write],
     revision: int = 0,
     time: int = 0,
@@ -216,7 +219,10 @@ def _take_effect(
         elif key == SETTING and isinstance(write, Put):
             _set_default(engine, catalog, write.value)
         elif key.startswith(USER):
-            watches.look_again_for(key[len(USER) :])
+            name = key[len(USER) :]
+            watches.look_again_for(name)
+            if isinstance(write, Put):  # a dropped user can't commit any more, so its limits don't matter
+                sessions.follow(name, decode(write.value, User).limits)
         elif key.startswith(ROLE):
             watches.look_again_for(None)
     return purged

@@ -10,7 +10,7 @@ from contextlib import nullcontext
 from typing import Final, TypeVar
 
 from kvql import errors
-from kvql.result import Result, ResultColumn
+from kvql.result import Notice, Result, ResultColumn
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
 from kvql_server.catalog import schemas
@@ -19,6 +19,7 @@ from kvql_server.catalog.records import Grant, Role, User
 from kvql_server.request.context import Call
 from kvql_server.statements.admin import roles, server_settings, sessions, status
 from kvql_server.statements.admin.grants import pattern_of
+from kvql_server.system.accounts import MAX_CHANGED_ROWS, limit_text
 from kvql_server.transaction import Transaction
 
 USERS: Final = (
@@ -61,13 +62,16 @@ async def _listed(transaction: Transaction, subject: Subject, read: Callable[[Tr
 
 async def _users(transaction: Transaction, call: Call, subject: Subject) -> Result:
     rows = []
+    notices = []
     for name, user in await _listed(transaction, subject, call.access.catalog.users):
         await call.work.turn()
         if subject.is_admin or name == subject.name:
             held = await call.access.with_roles(transaction, name, user)
             names = sorted(role for role, _ in held.names if role != name)
             rows.append((name, held.is_admin, ", ".join(names)))
-    return Result(USERS, rows, len(rows))
+            if MAX_CHANGED_ROWS in user.limits:
+                notices.append(Notice(limit_text(name, user.limits[MAX_CHANGED_ROWS])))
+    return Result(USERS, rows, len(rows), notices=notices)
 
 
 async def _roles(transaction: Transaction, call: Call, subject: Subject) -> Result:

@@ -43,6 +43,7 @@ from kvql_server.catalog.records import (
 )
 from kvql_server.engines import base, management
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Conflict
+from kvql_server.engines.definitions import ERASED_KEY
 from kvql_server.engines.management import ManagedEngine
 from kvql_server.model import rules, statement_lines
 from kvql_server.model.key_ranges import prefix_end
@@ -269,6 +270,12 @@ async def remove_due(engine: ManagedEngine, catalog: Catalog, pause: base.Pause 
         # once
         if engine.expire_due():
             return True
+        # the history shows who erased a table, so one commit removes only the tables of one user
+        users = [await _eraser_of(transaction, key) for _, key in due]
+        transaction.user = next(filter(None, users), "")
+        for end in [end for end, user in zip(due, users, strict=True) if user not in ("", transaction.user)]:
+            due.remove(end)
+            heappush(catalog.ends, end)
         done = await _remove(transaction, engine, catalog, [key for _, key in due], pause)
         return True  # after a conflict, the same ones are due again
     except base.StoreFull as e:
@@ -278,6 +285,12 @@ async def remove_due(engine: ManagedEngine, catalog: Catalog, pause: base.Pause 
         transaction.close()
         for end in () if done else due:
             heappush(catalog.ends, end)
+
+
+async def _eraser_of(transaction: Transaction, key: str) -> str:
+    """Return the user who dropped or purged the namespace with this record, or "" if it is gone or was temporary."""
+    entry = await transaction.get(SYSTEM_NAMESPACE, key)
+    return "" if entry is None or is_temporary(key.removeprefix(DROPPED)) else entry.updated_by
 
 
 async def _remove(
@@ -311,6 +324,9 @@ async def _remove(
             transaction.delete(SYSTEM_NAMESPACE, layout.marker)
     if purged:
         await purged_results.erase(transaction, purged, pause)
+    if not all(map(is_temporary, storages)):
+        transaction.put(SYSTEM_NAMESPACE, ERASED_KEY, None, None)
+        transaction.writes.lists_storages = False  # the commit stays in the history, and must not name the tables
     # After a restart, the server may read the removed pairs from the log again. These records tell it to ignore them.
     # They come last, because the first one takes all these namespaces out of the history (``engines.definitions``).
     for storage, namespace in storages.items():

@@ -17,8 +17,9 @@ from kvql_server.catalog.records import NAMESPACE, USER, User
 from kvql_server.engines.base import SYSTEM_NAMESPACE
 from kvql_server.model.key_ranges import prefix_end
 from kvql_server.request.context import Call
+from kvql_server.statements import formats
 from kvql_server.statements.admin import options, roles
-from kvql_server.system.accounts import IDLE_TIMEOUT, STATEMENT_TIMEOUT
+from kvql_server.system.accounts import IDLE_TIMEOUT, MAX_CHANGED_ROWS, STATEMENT_TIMEOUT
 from kvql_server.transaction import Transaction
 
 LIMITS: Final[dict[str, options.Reader]] = {
@@ -26,6 +27,7 @@ LIMITS: Final[dict[str, options.Reader]] = {
     "statements_per_second": options.count("statements_per_second", 1),
     STATEMENT_TIMEOUT: options.time_limit(STATEMENT_TIMEOUT),
     IDLE_TIMEOUT: options.time_limit(IDLE_TIMEOUT),
+    MAX_CHANGED_ROWS: options.count(MAX_CHANGED_ROWS),
 }
 """The limits of ``ALTER USER u SET (…)``, which are stored in ``User.limits``."""
 _LISTED_MAX: Final = 5
@@ -64,6 +66,9 @@ async def alter(transaction: Transaction, call: Call) -> Result:
         user = msgspec.structs.replace(user, hash=hashed, generation=_generation(), login=login)
     kept = {name: value for name, value in (user.limits | limits).items() if value is not None}
     roles.put_user(transaction, command.user, msgspec.structs.replace(user, limits=kept))
+    if limits.get(MAX_CHANGED_ROWS) is not None:
+        formats.require(call.engine, formats.LIMITED_USERS)
+        await roles.keep_administrator(transaction, call)
     return Result()
 
 

@@ -78,7 +78,7 @@ async def _of_transaction(transaction: Transaction, call: Call, closing: ExitSta
     closing.callback(transaction.share().release)
     own = Uncommitted(transaction, call)
     await own.prepare()
-    return _Found(own.redefinitions, lambda _: own.states, [], own.reader, own.used)
+    return _Found(own.redefinitions, lambda _: own.states, await call.preview_limit(transaction), own.reader, own.used)
 
 
 async def _of_commits(transaction: Transaction, call: Call, command: pb.ShowDiffCommand, closing: ExitStack) -> _Found:

@@ -25,10 +25,13 @@ from kvql_server.catalog.records import (
     first_name,
 )
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Change, Summary
+from kvql_server.engines.definitions import ERASED_KEY
 from kvql_server.engines.entries import Meta
 from kvql_server.model import statement_lines
 from kvql_server.statements.timeline.sight import Sight, Table
 
+ERASED_TABLE: Final = "(table)"
+"""Stands in ``Commit.changes`` for a table that was erased, because its name was erased with it."""
 _NAME: Final = r'"(?:[^"]|"")*"|\w+'
 _SCHEMA_NAME: Final = re.compile(rf"SET SCHEMA (?P<target>{_NAME})|(?P<qualifier>{_NAME})\.|{_NAME}")
 
@@ -174,7 +177,10 @@ class _Definitions:
                 await self._sight.call.work.turn()
                 if is_temporary(change.key.partition("/")[2]):
                     continue
-                if change.key.startswith((SCHEMA, TYPE)):
+                if change.key == ERASED_KEY:
+                    if self._sight.subject.is_admin:
+                        self.events[ERASED_TABLE] = "erased"
+                elif change.key.startswith((SCHEMA, TYPE)):
                     self._add_owned(change)
                 elif change.key.startswith(NAMESPACE):
                     before |= _by_storage(change.key, change.previous)

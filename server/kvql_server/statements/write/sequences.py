@@ -31,6 +31,7 @@ from kvql_server.sql.expressions.index_terms import part
 from kvql_server.sql.reading.row_keys import key_of
 from kvql_server.statements import formats
 from kvql_server.statements.constraints.rows import table_of
+from kvql_server.system.accounts import irreversible
 from kvql_server.transaction import Transaction
 from kvql_server.transaction.direct import Reader
 from kvql_server.transaction.records import change
@@ -218,6 +219,11 @@ class Numbers:
         counter = self._loaded(name)
         if counter.is_apart:  # a sequence that this transaction has created is rolled back with it
             self._transaction.refuse_in_preview("setval")
+        account = self._call.lane.account
+        # in a transaction, only a sequence that it has created counts without commits of its own
+        is_private = is_temporary(name) or (self._transaction.is_block and not counter.is_apart)
+        if account is not None and account.rows_max is not None and not is_private:
+            raise irreversible(account.user, "call setval")
         low, high = counter.sequence.minimum, counter.sequence.maximum
         if not low <= number <= high:
             message = f'setval: value {number} is out of bounds for sequence "{name}" ({low}..{high})'

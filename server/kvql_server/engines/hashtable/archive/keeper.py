@@ -18,6 +18,7 @@ from kvql_server.engines.disk.folder import Folder
 from kvql_server.engines.disk.manifest import History
 from kvql_server.engines.hashtable.archive.space import Space
 from kvql_server.engines.hashtable.layers.stack import Stack
+from kvql_server.engines.journal import Journal
 from kvql_server.engines.journal_records import Record
 from kvql_server.system.logs import logger
 
@@ -174,8 +175,7 @@ class Keeper:
             while keep_us and kept[name].bytes > limit and kept[name].volumes[0].last < history.volumes[-1].last:
                 kept[name] = kept[name].without_oldest()
         if sum(shared.values()) > BUDGET_BYTES:
-            earlier = [one.pair_bytes for history in histories.values() for one in history.volumes]
-            budget = max(BUDGET_BYTES, BUDGET_FACTOR * max([self.store.pair_bytes, *earlier]))
+            budget = _budget(self.store, histories)
             while sum(shared.values()) > budget:
                 name = max(shared, key=shared.__getitem__)
                 kept[name] = kept[name].without_oldest()
@@ -191,3 +191,20 @@ class Keeper:
             self._warn_at[name] = now + _WARN_US
             message = "the history of namespace %s in %s is shorter than was set, for lack of space: it begins at %s"
             logger(__name__).warning(message, name, self.folder.path, timestamp_text(from_micros(began)))
+
+
+def _budget(store: Store, histories: dict[str, History]) -> int:
+    """Return how many bytes the histories without a limit of their own may have together."""
+    earlier = [one.pair_bytes for history in histories.values() for one in history.volumes]
+    return max(BUDGET_BYTES, BUDGET_FACTOR * max([store.pair_bytes, *earlier]))
+
+
+def room_on_disk(store: Store, histories: dict[str, History], journal: Journal) -> int:
+    """Return how many bytes a namespace can add to its history before ``Keeper.within_budget`` shortens it."""
+    sizes = {name: history.bytes for name, history in histories.items()}
+    used = sizes.pop(journal.namespace, 0) + journal.bytes
+    if journal.limit != base.BY_DISK:
+        return journal.limit - used
+    others = [size for name, size in sizes.items() if store.journal_of(name).limit == base.BY_DISK]
+    # when the shared budget is used up, only the largest history loses changes
+    return max([_budget(store, histories) - sum(others), *others]) - used

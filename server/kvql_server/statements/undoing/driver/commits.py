@@ -15,6 +15,7 @@ from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog.auth import Subject, is_of_catalog, rights_on
 from kvql_server.catalog.records import first_name
 from kvql_server.engines.base import MEMBERS, SYSTEM_NAMESPACE, Change, Snapshot, members_storage
+from kvql_server.engines.definitions import ERASED_KEY
 from kvql_server.model import statement_lines
 from kvql_server.request.context import Call
 from kvql_server.sql.history import erased, retention
@@ -271,6 +272,15 @@ class Commits:
 
     def missing(self, reason: str, hint: str = _LIST) -> Error:
         return errors.error(errors.COMPACTED, f"cannot undo {self.title}: {reason}", hint=hint)
+
+    async def skip_erasure(self) -> None:
+        """Handle commits with nothing to undo. Raise 72000 unless they are just the line of an erased table."""
+        if self.user.is_admin and self.last == self.before + 1:
+            async for page in self.transaction.snapshot.changes(SYSTEM_NAMESPACE, self.before, self.last):
+                if any(change.key == ERASED_KEY for change in page):
+                    self.notices.append(Notice(f"skipped {self.title}: an erased table can't be restored"))
+                    return
+        raise self.unknown()
 
     def unknown(self) -> Error:
         hint = f"users, grants and purged data never come back; {_LIST}"

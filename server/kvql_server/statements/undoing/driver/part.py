@@ -52,7 +52,7 @@ class PartUndo:
             map(sequences.is_changed, sequences.matched(commits.catalogs).values())
         )
         if not (self._defines or commits.written or self._schemas.has_changes) and commits.chosen is None:
-            raise commits.unknown()
+            await commits.skip_erasure()
         return await rights.check(commits, self._changed)
 
     async def run(self, counters: Counters, lost: Sequence[moves.Item]) -> Report:

@@ -20,6 +20,7 @@ from kvql.values import quote
 from kvql_server.catalog.auth import Subject
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Compacted, Summary
 from kvql_server.model import statement_lines
+from kvql_server.engines.definitions import ERASED_KEY
 from kvql_server.request import time_slices
 from kvql_server.request.context import Call
 from kvql_server.request.origin import parts_of
@@ -143,6 +144,10 @@ class Selection:
                 await self._call.work.turn()
                 for summary in page:
                     found.setdefault(summary.revision, {})[storage] = summary
+        # the line that an erased table leaves in SHOW HISTORY has nothing to undo
+        async for page in sight.snapshot.history(SYSTEM_NAMESPACE, ERASED_KEY, ERASED_KEY + "\0", after):
+            for entry in page.entries:
+                found.pop(entry.revision, None)
         return {revision: found[revision] for revision in sorted(found, reverse=True)}
 
     async def _matching(self, commits: dict[int, _Parts]) -> dict[int, Commit]:

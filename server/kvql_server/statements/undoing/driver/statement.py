@@ -115,6 +115,7 @@ class Undo:
                     self._record_range()
                     return Result(row_count=report.pairs, notices=notices, of_tables=not report.has_documents)
                 await self._call.check_quotas(transaction)
+                report.notices += await self._call.preview_limit(transaction)
                 assert transaction.statement_writes is not None
                 changes = await transaction.statement_writes.count({}, self._call.work.turn)
                 expiry = ExpiryChanges()

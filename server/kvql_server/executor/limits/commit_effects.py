@@ -1,0 +1,152 @@
+"""Work out what a commit does to each namespace, by comparing its writes with the newest committed state.
+
+The checks for limited users read this summary instead of the statements. That is why they hold for every port, and
+for cascades, scripts and commands that don't exist yet.
+"""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Iterable, Sequence
+from dataclasses import dataclass, field
+from itertools import islice
+from typing import Final
+
+from kvql.language.full_names import is_temporary
+from kvql_server.catalog.auth import rights_on
+from kvql_server.catalog.records import DROPPED, NAMESPACE, Dropped, Namespace, decode, decode_entry
+from kvql_server.engines.base import MEMBERS, SYSTEM_NAMESPACE, Clear, Delete, Entry, Put, Write
+from kvql_server.request.context import Call
+from kvql_server.transaction import Transaction
+
+_PAGE: Final = 64
+
+
+@dataclass
+class Effect:
+    """The changes of one commit to one namespace."""
+
+    storage: str
+    before: Namespace | None
+    """The namespace's record before the commit, or None if it didn't exist or was dropped."""
+    after: Namespace | None
+    name: str = ""
+    """The namespace's name, if the commit writes its record."""
+    dropped: Dropped | None = None
+    """The record that the commit adds to the dropped namespaces, or changes there."""
+    is_cleared: bool = False
+    pairs: dict[str, Put | Delete] = field(default_factory=dict)
+    members: dict[str, Put | Delete] = field(default_factory=dict)
+    """The writes to the members of its collections."""
+
+    @property
+    def records(self) -> list[Namespace]:
+        """All known versions of the namespace's record."""
+        return [one for one in (self.before, self.after, self.dropped and self.dropped.namespace) if one]
+
+    @property
+    def writes_data(self) -> bool:
+        return self.is_cleared or bool(self.pairs or self.members)
+
+
+class CommitEffects:
+    """The effects of one commit. Temporary tables are left out, because they end with their session anyway."""
+
+    def __init__(self, call: Call, newest: Transaction) -> None:
+        self.call = call
+        self.newest = newest
+        """A transaction that reads the state which the commit will change."""
+        self.namespaces: dict[str, Effect] = {}
+        """The effects by storage."""
+        self.system: list[Write] = []
+        """The writes to the system namespace."""
+        self.is_complete = True
+        """False if the commit has too many writes to collect."""
+
+    async def read(self, pages: Iterable[Sequence[Write]], writes_max: int) -> None:
+        """Collect the writes of the commit. Stop once there are more than ``writes_max``."""
+        count = 0
+        for page in pages:
+            await self.call.work.pause()
+            for write in page:
+                if write.namespace == SYSTEM_NAMESPACE:
+                    self.system.append(write)
+                elif not is_temporary(write.namespace):
+                    self._add(write)
+                    count += 1
+            if count > writes_max:
+                self.is_complete = False
+                break
+        await self._read_definitions()
+
+    def _effect_on(self, storage: str) -> Effect:
+        if storage not in self.namespaces:
+            record = self.call.access.catalog.records.get(storage) or Namespace("")
+            self.namespaces[storage] = Effect(storage, record, record)
+        return self.namespaces[storage]
+
+    def _add(self, write: Write) -> None:
+        effect = self._effect_on(write.namespace.removesuffix(MEMBERS))
+        if isinstance(write, Clear):
+            effect.is_cleared = True
+        elif write.namespace.endswith(MEMBERS):
+            effect.members[write.key] = write
+        else:
+            effect.pairs[write.key] = write
+
+    async def _read_definitions(self) -> None:
+        """Match old and new records by their storage, which stays the same when a table is renamed or dropped."""
+        before: dict[str, Namespace] = {}
+        after: dict[str, Namespace] = {}
+        dropped: dict[str, Dropped] = {}
+        names: dict[str, str] = {}
+        for write in self.system:
+            await self.call.work.pause()
+            if isinstance(write, Put) and write.key.startswith(DROPPED):
+                kept = decode(write.value, Dropped)
+                dropped[kept.namespace.storage] = kept
+                names.setdefault(kept.namespace.storage, write.key.split("/")[1])
+            elif not isinstance(write, Clear) and write.key.startswith(NAMESPACE):
+                name = write.key.removeprefix(NAMESPACE)
+                if (entry := await self.newest.get(SYSTEM_NAMESPACE, write.key)) is not None:
+                    old = decode_entry(entry, Namespace)
+                    before[old.storage_of(name)] = old
+                    names.setdefault(old.storage_of(name), name)
+                if isinstance(write, Put):
+                    new = decode(write.value, Namespace)
+                    after[new.storage_of(name)] = new
+                    names[new.storage_of(name)] = name
+        for storage, name in names.items():
+            if not is_temporary(storage):
+                effect = self._effect_on(storage)
+                effect.name = name
+                effect.before = before.get(storage)
+                effect.after = after.get(storage)
+                effect.dropped = dropped.get(storage)
+
+    async def old_entries(self, storage: str, keys: Iterable[str]) -> AsyncIterator[tuple[str, Entry | None]]:
+        """Yield each key with the entry that it has before the commit, or with None."""
+        remaining = iter(keys)
+        while page := list(islice(remaining, _PAGE)):
+            await self.call.work.turn()
+            for pair in zip(page, await self.newest.snapshot.get_many(storage, page), strict=True):
+                yield pair
+
+    # ── for error messages ────────────────────────────────────────────────────────────────────────────────────
+
+    async def may_read(self, effect: Effect) -> bool:
+        """Return whether the user may read every key of a namespace. A cascade can reach hidden ones."""
+        subject = await self.call.access.subject(self.newest, self.call.principal)
+        rights = rights_on(subject, effect.records[0])
+        return bool(rights.right) and (rights.reach is None or rights.reach.reads is None)
+
+    async def title_of(self, effect: Effect) -> str:
+        """Return a phrase such as ``table orders``, without the name if the user may not know it."""
+        record = effect.records[0]
+        subject = await self.call.access.subject(self.newest, self.call.principal)
+        if not rights_on(subject, record).right:
+            return f"another {record.noun}"
+        if effect.name:
+            return f"{record.noun} {effect.name}"
+        existing = await self.call.access.catalog.namespaces(self.newest)
+        names = [name for name, one in existing if one.storage_of(name) == effect.storage]
+        return f"{record.noun} {names[0] if names else effect.storage}"
