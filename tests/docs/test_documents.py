@@ -82,7 +82,8 @@ def logged_in(server: Server, user: str, password: str) -> Callable[[str], Any]:
 
 def test_every_page_with_server_examples_is_run() -> None:
     pages = {block.page for block in BLOCKS if block.label == "kvql-server"}
-    assert pages <= {*operations.PAGES, ROOT / "docs/guides/redis.md"}  # test_redis_page.py runs that page
+    # test_redis_page.py and test_agents_page.py run these two pages
+    assert pages <= {*operations.PAGES, ROOT / "docs/guides/redis.md", ROOT / "docs/guides/agents.md"}
 
 
 @pytest.mark.long
