@@ -4,6 +4,7 @@ import json
 import re
 import shlex
 import subprocess
+import sys
 
 import psycopg
 import pytest
@@ -29,7 +30,7 @@ def test_the_examples(tmp_path):
                 shown.append(text.strip())
                 real.append(transcript(text, logged_in(server, user, passwords[user]), tmp_path))
             elif label == "py":
-                exec(local, {})
+                subprocess.run([sys.executable, "-c", local], check=True)
             elif label == "json":
                 with psycopg.connect(json.loads(local)["mcpServers"]["kvql"]["args"][-1]) as connection:
                     assert connection.execute("SELECT current_user").fetchone() == ("agent",)
@@ -44,5 +45,4 @@ def test_the_examples(tmp_path):
                 assert "would exceed the limit" in done.stderr
             else:
                 assert text == "kvql-server start --postgres localhost:5432\n"
-    (tmp_path / "real.json").write_text(json.dumps([shown, real]))  # TMP
     assert real == shown

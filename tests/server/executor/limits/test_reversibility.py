@@ -139,3 +139,14 @@ def test_ordinary_clients_still_work(admin, ports, server):
     ports.redis.hset("profile", "name", "ann")
     ports.redis.set("token", 1, ex=100)
     assert ports.redis.publish("news", "hello") == 0
+
+
+@pytest.mark.long
+def test_a_change_that_leaves_a_definition_as_it_was_does_not_block_the_undo(admin, ports):
+    before = state(admin)
+    first = newest(admin) + 1
+    retype = "ALTER TABLE notes ALTER body TYPE int USING length(body::text)"
+    for text in (retype, "TRUNCATE notes", retype, "UPSERT a 1"):
+        assert ports.run("grpc", text) is None
+    admin.execute(f"RESTORE REVISION {first} TO {newest(admin)} WHERE user = 'user'")
+    assert state(admin) == before

@@ -94,7 +94,8 @@ def test_tables_that_are_purged_together_all_leave_the_files(tmp_path):
         connection.executescript(each(table, 3) + "; CREATE TABLE kept (shown int); VACUUM")
         assert has_secret()
         connection.executescript("DROP TABLE t0, t1, t2 PURGE; VACUUM")
-        assert [row[3] for row in connection.execute("SHOW HISTORY")] == [{"kept": {"definition": "created"}}]
+        changes = [row[3] for row in connection.execute("SHOW HISTORY")]
+        assert changes == [{"(table)": {"definition": "erased"}}, {"kept": {"definition": "created"}}]
     assert not has_secret()
 
 

@@ -113,7 +113,7 @@ async def test_tasks_share_a_session_and_a_transaction_has_its_own_comment(place
             await transaction.execute("PUT a 1")
         for n in range(REPEATS):
             await asyncio.gather(con.execute("UPSERT ? ?", ["b", n]), con.use("main").execute("UPSERT ? ?", ["c", n]))
-        rows = await (await con.execute("SHOW HISTORY VERBOSE")).fetchall()
+        rows = await (await con.execute("SHOW HISTORY VERBOSE OF main")).fetchall()
     assert [row[4] for row in rows] == [None] * 2 * REPEATS + ["mine"]
     assert {row[6:] for row in rows} == {("tasks", *rows[0][7:])}
 

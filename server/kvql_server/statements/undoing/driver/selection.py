@@ -19,8 +19,8 @@ from kvql.v1 import kvql_pb2 as pb
 from kvql.values import quote
 from kvql_server.catalog.auth import Subject
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Compacted, Summary
-from kvql_server.model import statement_lines
 from kvql_server.engines.definitions import ERASED_KEY
+from kvql_server.model import statement_lines
 from kvql_server.request import time_slices
 from kvql_server.request.context import Call
 from kvql_server.request.origin import parts_of
@@ -81,6 +81,8 @@ class Selection:
         """Whether the last of the ``parts`` changes only rows."""
         self._origins = Counter[tuple[str, str]]()
         self._shortened: list[str] = []
+        self._unlisted = 0
+        """The number of chosen commits that SHOW HISTORY leaves out. The notices don't count them."""
         """The tables that have changes in the range which are no longer in their history."""
         self._undos: list[int] = []
         """The chosen commits that are undos themselves."""
@@ -182,9 +184,20 @@ class Selection:
                 samples.append(Commit(revision, fullest(parts).meta, {}, "", self._sight, []))
             elif (commit := await self._described(parts)) is not None:
                 samples.append(commit)
+            elif is_by_meta and self._is_unlisted(parts):
+                samples.append(Commit(revision, fullest(parts).meta, {}, "", self._sight, []))
         if condition is not None:
             samples = await condition.chosen(samples)
         return {revision: sample for sample in samples for revision in members[sample.revision]}
+
+    def _is_unlisted(self, parts: _Parts) -> bool:
+        """Return whether a commit that SHOW HISTORY leaves out has rewritten a definition without changing it.
+
+        It must be chosen together with the other commits of its user. Otherwise it would count as somebody else's later
+        change. Only for administrators is it certain that the commit isn't just hidden.
+        """
+        is_of_catalog = parts.keys() == {SYSTEM_NAMESPACE}
+        return self._user.is_admin and is_of_catalog and bool(statement_lines.parsed(fullest(parts).meta.statements))
 
     async def _described(self, parts: _Parts) -> Commit | None:
         with suppress(Compacted):  # the commit has just left the history
@@ -200,6 +213,10 @@ class Selection:
                     self._end_series()
                     continue
                 self._series = [self._series[0] if self._series else revision, revision]
+                if SYSTEM_NAMESPACE in commits[revision] and not commit.changes:
+                    self._series_defines = True
+                    self._unlisted += 1
+                    continue
                 if SYSTEM_NAMESPACE in commits[revision]:
                     self._series_defines |= any("definition" in one for one in commit.changes.values())
                     # a REFRESH goes back as a whole, together with the record that identifies it
@@ -220,6 +237,10 @@ class Selection:
         self._series = []
         self._series_defines = False
 
+    @property
+    def _count(self) -> int:
+        return len(self.chosen) - self._unlisted
+
     def notices(self) -> list[Notice]:
         """Say whose commits these are, and where the condition could not look."""
         found = list(self.of_condition)
@@ -229,12 +250,12 @@ class Selection:
             if not self._has_range:
                 message = f"the history of {names} has partly expired, so any older commits that match stay as they are"
             found.append(Notice(message))
-        if self._condition is not None and not self.chosen:
+        if self._condition is not None and not self._count:
             hint = "SHOW HISTORY VERBOSE"
             if self._has_range:
                 hint += f" WHERE revision BETWEEN {self._first} AND {self._last}"
             found.append(Notice("no commit matches the condition, so nothing is undone", hint))
-        elif self._condition is not None or len(self.chosen) > 1:
+        elif self._condition is not None or self._count > 1:
             found.append(self._of_origins())
         if self._undos:
             found.append(self._of_undos())
@@ -250,12 +271,12 @@ class Selection:
     def _of_origins(self) -> Notice:
         named = self._origins.most_common(_ORIGINS_NAMED)
         parts = [f"{count:,} {_by(user, application)}" for (user, application), count in named]
-        if rest := len(self.chosen) - sum([count for _, count in named]):
+        if rest := self._count - sum([count for _, count in named]):
             parts.append(f"{rest:,} by others")
         hint = None
         if self._condition is None and len(self._origins) > 1:
             hint = "to undo only some of them, add WHERE user = '…' or WHERE application = '…'"
-        return Notice(f"this undoes {counted(len(self.chosen), 'commit')}: {', '.join(parts)}", hint)
+        return Notice(f"this undoes {counted(self._count, 'commit')}: {', '.join(parts)}", hint)
 
 
 def _is_undo(lines: str) -> bool:
