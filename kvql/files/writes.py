@@ -174,7 +174,7 @@ class Writer:
             outcomes += session.run_many([statement], parameters=parameters)
             _, result = outcomes[-1]
             if isinstance(result, Error):
-                if not self._is_of_row(result) and result.sqlstate != errors.MORE_THAN_ONE_ROW:
+                if not self.is_of_row(result) and result.sqlstate != errors.MORE_THAN_ONE_ROW:
                     raise result
                 session.run(ast.Rollback(_SAVEPOINT))
             session.run(ast.Release(_SAVEPOINT))
