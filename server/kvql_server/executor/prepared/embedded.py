@@ -127,7 +127,9 @@ class InProcess:
         """Take over the function from the plan cache if it has one, or else generate one."""
         request = template.bind(values)
         request.namespace = namespace
-        if template.command in _PLANNED:
+        # A cached function ignores the fields around its statement, such as COMMENT, because the executor handles them.
+        # Here nothing would, so such a statement must go on to ``prepare``, which refuses it.
+        if template.command in _PLANNED and on_demand.plan_cache.essence(request, namespace) == request:
             fingerprint, all_values = on_demand.plan_cache.fingerprint_of(request, namespace)
             cached = self._executor.plan_cache.statement(LOCAL, fingerprint)
             if statement.adopt(cached, all_values, template.changing):

@@ -102,6 +102,13 @@ def test_a_hot_statement_keeps_its_literals(con, planners):
     assert con.execute(text.replace("100", "200"), [1]).fetchall() == [(201,)]
 
 
+def test_a_repeated_statement_keeps_its_comment(con):
+    for number in range(6):
+        con.execute("UPDATE sales SET total = total + 1 WHERE id = ? COMMENT 'raise'", [number])
+    comments = con.execute("SELECT key.comment FROM sales WHERE id < 6").fetchall()
+    assert comments == [("raise",)] * 6
+
+
 @pytest.mark.long
 @pytest.mark.parametrize("grows_later", [False, True])
 def test_a_large_scan_is_vectorised(con, planners, monkeypatch, grows_later):
