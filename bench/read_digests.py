@@ -100,7 +100,7 @@ def _exactness() -> str:
                 readers.add(con.last_revision)
         began = time.process_time()
         with warnings.catch_warnings(action="ignore"):
-            hint = con.execute(f"RESTORE REVISION {mistake}").notices[-1].hint
+            hint = con.execute(f"RESTORE REVISION {mistake}").notices[0].hint
         took = time.process_time() - began
         found = {row[0] for row in con.execute(str(hint))}
     others = f"{len(found - readers)} of {COUNT - len(readers)} others"

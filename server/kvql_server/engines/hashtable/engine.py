@@ -331,14 +331,19 @@ class HashTableEngine:
 
     def status(self) -> dict[str, Any]:
         store = self._store
-        histories = store.history_figures(self._clock.now())
+        histories = {name: self._with_archive(name, one) for name, one in store.history_figures(self._clock.now())}
+        for name in [name for name in histories if name.endswith(base.READS)]:
+            digests = histories.pop(name)  # they are a part of the history of the namespace that was read
+            if (own := histories.get(name.removesuffix(base.READS))) is not None:
+                own["bytes"] += digests["bytes"]
+                own["disk_bytes"] += digests["disk_bytes"]
         figures = {
             "sync": self._log.mode,
             "revision": store.revision,
             "synced_revision": self._log.synced_revision,
             "pairs": store.pairs,
             "open_snapshots": len(store.readers),
-            "history": {name: self._with_archive(name, one) for name, one in histories},
+            "history": histories,
             "segments": len(self._folder.manifest.segments),
             "last_checkpoint": None,
             "checkpoint_running": store.threads.is_busy,

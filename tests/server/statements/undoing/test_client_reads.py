@@ -255,6 +255,16 @@ def test_the_hint_lists_all_readers_and_each_statement_accepts_it(tmp_path, is_u
         assert con.execute("SELECT DISTINCT total FROM shop WHERE key LIKE 'order%'").fetchall() == [(7,)]
 
 
+def test_the_same_commits_are_affected_after_each_repair(con):
+    wrong = commit(con, PRICE)
+    readers = {read_and_write(con, OF_PEN): CERTAIN for _ in range(3)}
+    for repair in (f"RESTORE REVISION {wrong}", f"RESTORE REVISION WHERE affected_by({wrong})"):
+        con.execute(repair)
+        assert affected(con, wrong) == readers
+    read_and_write(con, "SELECT * FROM log; SELECT price FROM products")
+    assert affected(con, wrong) == readers
+
+
 def test_the_hint_covers_exactly_the_undone_commits(con):
     first = commit(con, PRICE)
     between = commit(con, FIELD)
@@ -262,7 +272,8 @@ def test_the_hint_covers_exactly_the_undone_commits(con):
     readers = [read_and_write(con, text) for text in (OF_PEN, "GET k", "SELECT size FROM parts WHERE id = 1")]
     for where, expected in (("", readers), (f"WHERE revision <> {between}", readers[::2])):
         notices = con.execute(f"DRY RUN RESTORE REVISION {first} TO {last} {where}").notices
-        assert sorted(row[0] for row in con.execute(notices[-1].hint)) == expected
+        [hint] = [one.hint for one in notices if "later commits" in one.message]
+        assert sorted(row[0] for row in con.execute(hint)) == expected
     both = f"SHOW HISTORY WHERE affected_by({first}) OR affected_by({between}, {last})"
     assert sorted(row[0] for row in con.execute(both)) == readers
     others = con.execute(f"SHOW HISTORY WHERE NOT affected_by({first}) AND revision > {last}")
@@ -406,6 +417,13 @@ def test_digests_end_when_the_history_is_cut_for_its_size(tmp_path, monkeypatch,
         for number in range(24):
             store(f"UPDATE users SET value = repeat('x', 400000) || {number} WHERE key = 'bob'; VACUUM")
         assert not stored_digests(store)
+
+
+def test_digests_count_as_the_history_of_the_namespace_that_was_read(users):
+    before = users.engine.status()["history"]
+    look_up(users, "bob")
+    after = users.engine.status()["history"]
+    assert after.keys() == before.keys() and after["users"]["bytes"] > before["users"]["bytes"]
 
 
 def test_nothing_is_recorded_of_a_namespace_without_history(users, tmp_path):
