@@ -67,6 +67,30 @@ def test_accidents_and_conflicts(server_of: Callable[[str], Server], engine: str
                 assert state(con) == state(twin), accident
 
 
+def recover_a_recreated_table(con: Any, run: Callable[[str], Any]) -> None:
+    """Copy the rows of a dropped table into its successor, and undo that without a range."""
+    con.executescript("CREATE TABLE t (id int PRIMARY KEY, v int); INSERT INTO t VALUES (1, 10)")
+    source = f"t AS OF REVISION {newest(con)}"
+    con.executescript("DROP TABLE t; CREATE TABLE t (id int PRIMARY KEY, w int)")
+    assert run(f"SELECT t.id, v FROM {source}").fetchall() == [(1, 10)]
+    assert run(f"INSERT INTO t SELECT * FROM {source}").rowcount == 1
+    run(f"RESTORE REVISION WHERE revision >= {newest(con)}")
+    assert con.execute("SELECT * FROM t").fetchall() == []
+
+
+@pytest.mark.parametrize("engine", ["etcd", "mongodb"])
+def test_each_engine_reads_a_recreated_table(server_of: Callable[[str], Server], engine: str) -> None:
+    server = server_of(engine)
+    server.drop_namespaces()
+    with server.connect("main") as con:
+        recover_a_recreated_table(con, con.execute)
+
+
+def test_the_postgres_port_reads_a_recreated_table() -> None:
+    with started() as server, server.connect("main") as con, connect(server) as postgres:
+        recover_a_recreated_table(con, postgres.execute)
+
+
 def test_each_port_undoes_the_commit_of_another() -> None:
     with started("--redis", "localhost:0", *HTTP) as server, server.connect("main") as con, connect(server) as postgres:
         con.executescript(SHOP)
