@@ -86,6 +86,14 @@ class PeerEngine(ManagedEngine, Protocol):
         """The time up to which this server has learnt of all commits."""
 
     @property
+    def revision(self) -> int:
+        """The newest revision that this server has learnt of."""
+
+    @property
+    def confirmed_s(self) -> float:
+        """When the last successful confirmation began, by ``time.monotonic``. Snapshots show all earlier commits."""
+
+    @property
     def is_answered(self) -> bool:
         """Whether the store answers this server. A server asks once a second, also without clients."""
 

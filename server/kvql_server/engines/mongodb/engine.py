@@ -36,6 +36,7 @@ from kvql_server.engines.row_layouts import Scrub
 from kvql_server.engines.sizes import value_bytes
 from kvql_server.engines.store_lock import Lock
 from kvql_server.model.key_ranges import prefix_end
+from kvql_server.system.budget import default_budget
 from kvql_server.system.clock import Clock
 
 T = TypeVar("T")
@@ -49,6 +50,14 @@ _DRAFT: Final[ContextVar[Draft | None]] = ContextVar("draft", default=None)
 
 def new_header(slot: int) -> Header:
     return Header(FORMAT, secrets.token_hex(8), secrets.token_hex(32), slot, encode(Checkpoint()))
+
+
+def _cache_bytes() -> int:
+    """Return the size of the cache: three quarters of the memory setting, which leaves room for the window.
+
+    The default is lower than for a store on disk, because several servers and MongoDB itself may share the machine.
+    """
+    return default_budget(share=8) * 3 // 4
 
 
 async def _shard(to: Database) -> None:
@@ -143,7 +152,7 @@ class MongoEngine:
                 raise base.Corrupted(
                     f"the log of the store lacks record {header.slot}; stop all servers and restore a backup"
                 )
-            log = Log(to, Window(found[0], records.as_checkpoint(header.checkpoint)), clock)
+            log = Log(to, Window(found[0], records.as_checkpoint(header.checkpoint), _cache_bytes()), clock)
             clock.advance_to(found[0].time)
             await log.current()
             if creates and header.format < FORMAT:
@@ -187,6 +196,14 @@ class MongoEngine:
     @property
     def known_until(self) -> int:
         return self.log.known_until
+
+    @property
+    def revision(self) -> int:
+        return self.window.head.last
+
+    @property
+    def confirmed_s(self) -> float:
+        return self.log.confirmed_s
 
     @property
     def is_answered(self) -> bool:
@@ -396,6 +413,7 @@ class MongoEngine:
 
     def scrub(self, namespace: str, scrubs: Sequence[Scrub]) -> None:
         self.scrubs[namespace] = scrubs
+        self.window.has_dropped_columns |= bool(scrubs)
 
     def forget(self, namespace: str) -> None:
         if namespace not in self.window.sizes:

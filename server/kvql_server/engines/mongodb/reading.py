@@ -44,7 +44,7 @@ class Reader:
         """Return the state of each place at a revision, or None if it has none."""
         window = self.window
         touched, cache = window.touched, window.cache
-        stored = {place: cache[place] for place in places if place not in touched and place in cache}
+        stored = {place: cache.use(place) for place in places if place not in touched and place in cache}
         asked = [place for place in places if place not in touched and place not in stored]
         # take these now, because applied records can leave the window during the call
         known = {place: window.state(place, revision) for place in places if place in touched}

@@ -49,8 +49,9 @@ class Snapshot(base.Snapshot):
     async def get(self, namespace: str, key: str) -> Entry | None:
         window, place = self._reader.window, f"{namespace}\0{key}"
         # most reads are for the catalog, which is in the cache
-        state: Any = self if place in window.touched else window.cache.get(place, self)
-        if state is self or self.revision < window.floor.last:
+        if place in window.cache and place not in window.touched and self.revision >= window.floor.last:
+            state = window.cache.use(place)
+        else:
             state = (await self._reader.states((place,), self.revision))[place]
         return state if self._is_shown(state, window.cleared(namespace, self.revision)) else None
 

@@ -16,11 +16,12 @@ from typing import Final
 from kvql_server.engines.base import Removed
 from kvql_server.engines.mongodb import records
 from kvql_server.engines.mongodb.records import EMPTY, Checkpoint, Decoded, Group, Record, Size, Span, State, plus
-from kvql_server.engines.sizes import pair_bytes
+from kvql_server.engines.mongodb.state_cache import StateCache
 
 KEPT_BYTES: Final = 8 << 20
 """Applied records stay in the window up to this weight."""
-CACHE_BYTES: Final = 16 << 20
+CACHE_BYTES: Final = 64 << 30
+"""The upper limit for the cache, however much memory the server may use."""
 _PLACE_BYTES, _RECORD_BYTES = 200, 2000
 _LAST, _SLOT, _REVISION = attrgetter("last"), attrgetter("slot"), attrgetter("revision")
 
@@ -68,7 +69,7 @@ def weight(record: Record) -> int:
 
 
 class Window:
-    def __init__(self, head: Record, checkpoint: Checkpoint) -> None:
+    def __init__(self, head: Record, checkpoint: Checkpoint, cache_bytes: int) -> None:
         self.head = self.floor = self.applied = head
         """The newest known record, the last one that has left the window, and the one up to which all are applied."""
         self.records: deque[Record] = deque()
@@ -80,9 +81,10 @@ class Window:
         """No pair expires before this time."""
         self.lag_bytes = self._bytes = 0
         """The weight of the records after ``applied``."""
-        self.cache: dict[str, State | None] = {}
+        self.cache = StateCache(min(cache_bytes, CACHE_BYTES))
         """The states of some places at ``floor``. It is valid only for places that are not in ``touched``."""
-        self._cached_bytes = 0
+        self.has_dropped_columns = False
+        """Whether upkeep may rewrite stored rows, to erase their dropped columns."""
         self._changed: dict[str, int] = {}
         self._begun = head.last
         self._pins = Counter[int]()
@@ -113,14 +115,22 @@ class Window:
 
     def _forget(self, swept: int) -> None:
         """Forget the figures that only deleted documents need."""
+        # A cached row may have dropped columns, which a write would copy into the log again. A cached pair may belong
+        # to a storage that was emptied, and would reappear when that is forgotten.
+        is_cache_outdated = self.has_dropped_columns
         for storage, clears in list(self.clears.items()):
+            is_cache_outdated |= any(self.head.swept < clear.revision <= swept for clear in clears)
             # keep the last one: the history may have a pair that it removed, and whose key was written much later
             del clears[: max(0, bisect_right(clears, swept, key=_REVISION) - 1)]
             if self.changed(storage) <= swept:
                 del self.clears[storage]
+                is_cache_outdated = True
         self._changed = {storage: last for storage, last in self._changed.items() if last > swept}
         self._begun = max(self._begun, swept)
-        self.cache.clear()  # its rows may have dropped columns, which a write would copy into the log again
+        if is_cache_outdated:
+            self.cache.clear()
+        else:
+            self.cache.discard_tombstones()
 
     def record(self, slot: int) -> Record:
         return self.records[slot - self.floor.slot - 1]
@@ -136,8 +146,7 @@ class Window:
             self._bytes -= weight(self.floor)
             count += len(self.floor.groups)
         for one in self.groups[:count]:
-            for place in self.cache.keys() & one.group.written:
-                del self.cache[place]
+            self.cache.discard(one.group.written)
             for place in one.group.written:
                 if touched[place] is one:
                     del touched[place]
@@ -156,11 +165,7 @@ class Window:
                 del self._pins[slot]
 
     def remember(self, place: str, state: State | None) -> None:
-        self._cached_bytes += pair_bytes(place, None if state is None else state.value)
-        if self._cached_bytes > CACHE_BYTES:
-            self.cache.clear()
-            self._cached_bytes = 0
-        self.cache[place] = state
+        self.cache.put(place, state)
 
     # ── reading ───────────────────────────────────────────────────────────────────────────────────────────────
 
