@@ -19,7 +19,7 @@ from kvql.cache.claims import Claim
 from kvql.cache.function import Function, NeedsRecord
 from kvql.cache.namespace import is_loss
 from kvql.cache.records import Records
-from kvql.cache.statements import Statement, run, run_together
+from kvql.cache.statements import Statement, has_everywhere, run_together
 from kvql.mapping.values import MISSING
 
 _COMPUTING: Final[ContextVar[Mapping[str, str]]] = ContextVar("kvql_computing", default=MappingProxyType({}))
@@ -106,8 +106,7 @@ class Call:
         # only reads, so that waiting callers do not queue up to write; a holder stores before it releases
         holder = self._function.claims.holder(claim)
         try:
-            [(_, exists)] = run(self._function.backend, "HAS ?", [self._key])  # HAS does not count as a miss
-            if exists:
+            if self._function.backend.run_outside(has_everywhere, self._key):  # HAS does not count as a miss
                 self.result = self._function.read(self._key)
                 return 0
         except errors.DatabaseError as e:

@@ -3,13 +3,16 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
-from typing import Any, TypeVar
+from typing import TYPE_CHECKING, Any, TypeVar, cast
 
 from kvql import ast, errors
 from kvql.client.rows import Row
 from kvql.dbapi import Connection
 from kvql.mapping.backend import Backend
 from kvql.result import Result
+
+if TYPE_CHECKING:
+    from kvql.transport.wire import WireTransport
 
 T = TypeVar("T")
 Statement = tuple[str, Sequence[Any]]
@@ -21,6 +24,16 @@ def run(backend: Backend, text: str, parameters: Sequence[Any] = ()) -> list[Row
 
 def fetch(connection: Connection, statement: Statement) -> list[Row]:
     return list(connection._client.run(*statement).rows)
+
+
+def has_everywhere(connection: Connection, key: str) -> bool:
+    """Return whether a key exists. If it does, a later read also finds it on a server with ``max_read_lag``."""
+    client = connection._client
+    result = client.run("HAS ?", [key])
+    [(_, exists)] = result.rows
+    if exists and not client.is_local:
+        cast("WireTransport", client._transport).note_revision(result.revision)
+    return bool(exists)
 
 
 def if_present(connection: Connection, work: Callable[..., T], *arguments: Any) -> T:

@@ -20,11 +20,11 @@ class Option(NamedTuple):
     """How the value is parsed and displayed. A size is stored in bytes, and a duration in milliseconds."""
     is_carried: bool
     """Whether exports and copies include the option, and an imported file may set it. This must be false for an option
-    that gives anyone access, because a stranger's file could then publish the data."""
+    that gives anyone access or weakens a guarantee, because a stranger's file could then do so."""
     least: int = 0
     """The smallest count, size or duration."""
     most: int | None = None
-    """The largest size."""
+    """The largest size or duration."""
     choices: tuple[str, ...] = ()
 
 
@@ -41,6 +41,7 @@ OPTIONS: Final = {
         Option("max_hash_bytes", "size", is_carried=True),
         Option("max_value_bytes", "size", is_carried=True, least=1, most=LARGE_VALUE_BYTES_MAX),
         Option("evict", "switch", is_carried=True),
+        Option("max_read_lag", "duration", is_carried=False, most=60_000),
         Option("public", "switch", is_carried=False),
         Option("max_age", "duration", is_carried=True),
         Option("types", "content types", is_carried=False),

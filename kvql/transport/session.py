@@ -37,6 +37,7 @@ from kvql.transport.failures import (
     too_long,
     transaction_lost,
 )
+from kvql.transport.own_writes import OwnWrites
 from kvql.transport.repeats import Repeats, changes_nothing
 from kvql.transport.single_keys import SingleKeyQueue, Waiting
 from kvql.v1 import kvql_pb2 as pb
@@ -50,7 +51,8 @@ class Conversation:
     The requests are sent on a gRPC stream. If it breaks, the same ``Conversation`` continues on a new stream.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, own_writes: OwnWrites | None = None) -> None:
+        self.own_writes = own_writes or OwnWrites()
         self.buffered = 0
         """Number of messages with rows that have arrived, but were not read by the callers yet."""
         self.waiting = 0
@@ -287,6 +289,8 @@ class Conversation:
 
     def _load(self, batch: pb.ClientBatch) -> None:
         batch.sends_during_waits = True
+        if self.own_writes.revision:
+            batch.min_revision = self.own_writes.revision
         for shared in self._single_keys.take(BATCH_BYTES_MAX, self._ids) if self._single_keys.waiting else ():
             if self.repeats.on:
                 self.repeats.give(shared, inside=False)
@@ -324,6 +328,8 @@ class Conversation:
     def receive(self, batch: pb.ServerBatch) -> None:
         self.silent_s = 0.0
         self._is_movable = batch.is_movable
+        if batch.write_revision:  # before any caller learns that its write has ended
+            self.own_writes.advance(batch.write_revision)
         if batch.waiting_lanes:
             self._stop_awaiting(set(batch.waiting_lanes))
         for response in batch.responses:

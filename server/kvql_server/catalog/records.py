@@ -64,6 +64,9 @@ EXPIRING: Final = frozenset({"default_ttl", EVICT})
 """The options with which rows leave a table without a statement."""
 PUBLIC: Final = "public"
 """The option of namespaces that everybody may read by HTTP, through a gateway."""
+MAX_READ_LAG: Final = "max_read_lag"
+NEVER_RESTORED: Final = frozenset({PUBLIC, MAX_READ_LAG})
+"""The options that affect who can read a namespace. Like privileges, they are outside the reach of undo."""
 GATEWAY: Final = "gateway"
 """The name of the built-in role for gateways. Its users may read public namespaces."""
 PRIMARY_KEY: Final = "PRIMARY KEY"
@@ -603,6 +606,8 @@ class Catalog:
         """The counts of namespaces that no longer evict."""
         self.public: set[str] = set()
         """The names of all public namespaces. Some may have been dropped already."""
+        self.read_lags: dict[str, float] = {}
+        """Maps the name of each namespace with the option ``max_read_lag`` to that lag, in seconds."""
         self.newest = 0
         """The revision of the newest record that was ever read. So no right that a statement has used is newer."""
         self._decoded: Recent[str, tuple[int, Any]] = Recent(self.CACHE_MAX)
@@ -621,6 +626,9 @@ class Catalog:
             self.quotas[storage] = Quota(
                 name, options.get(MAX_KEYS), options.get(MAX_BYTES), bool(record.fields), EVICT in options
             )
+        self.read_lags.pop(name, None)
+        if options.get(MAX_READ_LAG):
+            self.read_lags[name] = options[MAX_READ_LAG] / 1000
         self.public.discard(name)
         if PUBLIC in options:
             self.public.add(name)

@@ -8,6 +8,7 @@ from kvql import errors
 from kvql.protocol.commands import COMMANDS
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.engines.peers import PeerEngine
+from kvql_server.executor import read_lag
 from kvql_server.request.context import Call
 from kvql_server.request.lock_modes import SESSION_EXCLUSIVE, SESSION_SHARE
 from kvql_server.request.shared_locks.coordinator import Coordinator
@@ -24,7 +25,9 @@ async def prepare(engine: PeerEngine, call: Call, command: str | None) -> None:
     shared = call.sessions.locks.shared
     if command == "select" and call.lane.await_wanted is not None and _has_advisory_lock(request):
         request.locks_rows = True  # such a statement confirms its locks before it returns a row, and can run again
-    if call.lane.transaction is None or (shared is not None and _may_meet_locks(shared, request, command)):
+    if call.lane.transaction is None:
+        await read_lag.confirm_unless_fresh(engine, call)
+    elif shared is not None and _may_meet_locks(shared, request, command):
         await engine.current(call.work.begun_s)
     if shared is not None and not _is(request, pb.TransactionCommand.ROLLBACK):
         _check_lease(shared, call)

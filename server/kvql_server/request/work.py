@@ -48,6 +48,18 @@ class Misspelling(NamedTuple):
     meant: str
 
 
+class Freshness:
+    """What the reads of one connection must see, even where ``max_read_lag`` lets them lag (``executor.read_lag``)."""
+
+    __slots__ = ("has_read", "min_revision")
+
+    def __init__(self, *, has_read: bool = False, min_revision: int = 0) -> None:
+        self.has_read = has_read
+        """Whether the connection has made an exact read of a namespace with the option. Only later ones may lag."""
+        self.min_revision = min_revision
+        """The newest write that the client has made on any of its connections."""
+
+
 class Work:
     """The deadline and progress of one running request.
 
@@ -59,11 +71,13 @@ class Work:
         "_deadline_s",
         "_end_s",
         "_is_new",
+        "arrived_s",
         "begun_s",
         "cancelled",
         "computed_s",
         "discarded",
         "fingerprint",
+        "freshness",
         "held",
         "is_done",
         "limit_s",
@@ -88,6 +102,10 @@ class Work:
 
     def __init__(self, limit_s: float, deadline_ms: int = 0) -> None:
         self.begun_s = now_s = time.monotonic()
+        self.arrived_s = now_s
+        """A time at which the client had already sent the request. An exact read sees all earlier commits."""
+        self.freshness: Freshness | None = None
+        """The state of the connection if the request's reads may lag, or None if they are always exact."""
         self._end_s = end_s = now_s + deadline_ms / 1000 if deadline_ms else math.inf
         self._deadline_s = min(end_s, now_s + limit_s) if deadline_ms else now_s + limit_s
         self._is_new = True

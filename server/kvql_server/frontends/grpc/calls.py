@@ -77,10 +77,24 @@ class Service(Backend, kvql_pb2_grpc.KvqlServicer):
         if self.executor.peers is not None:  # another server may have ended the login, or replaced the signing key
             await self.catch_up()
             await self._follow_key()
+        return await self._admit(context)
+
+    async def _admit(self, context: Context[Any, Any]) -> Claims:
         claims = self.claims(context)
         record = check_login(claims.principal, await self.user(claims.user), begins=True)
         await self.follow(claims.user, record)
         return claims
+
+    async def begin_unconfirmed(self, context: Context[Any, Any]) -> Claims:
+        """Do the same as ``begin``, but accept a token without asking whether another server has revoked it.
+
+        The caller must call ``begin`` before it runs a statement, unless that is a read that may lag.
+        """
+        if self.executor.peers is not None and not self.is_cut_off:
+            with contextlib.suppress(Error):  # the token may be newer than this server's state
+                await self._follow_key()
+                return await self._admit(context)
+        return await self.begin(context)
 
     def budget(self, user: str) -> Budget:
         """Return the object that limits the memory for messages of this user. All calls of the user share it."""

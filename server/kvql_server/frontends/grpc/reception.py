@@ -34,6 +34,8 @@ SMALL_BYTES: Final = 16_384
 _KVQL: Final = "/kvql.v1.Kvql/"
 _WATCH: Final = f"{_KVQL}Watch"
 """The gRPC method that runs a WATCH. A watch has no end, so its message does not count for the user's memory limit."""
+_CONFIRMED_LATER: Final = (f"{_KVQL}Select", f"{_KVQL}Execute")
+"""The methods that check their token again later, so that the check shares its confirmation with the statement."""
 _WITHOUT_TOKEN: Final = {f"{_KVQL}Login": wrong_login, f"{_KVQL}Refresh": invalid}
 """The gRPC methods that need no access token, each with the error for a message that is too long. No message with a
 valid password is that long."""
@@ -120,7 +122,8 @@ class Reception(grpc.aio.ServerInterceptor):
 
     async def _with_token(self, method: _Method, messages: Any, context: Context[Any, Any]) -> Any:
         service, settings = self._service, self._service.settings
-        user = (await service.begin(context)).user
+        begin = service.begin_unconfirmed if method.name in _CONFIRMED_LATER else service.begin
+        user = (await begin(context)).user
         reserved = settings.sessions_reserved if service.executor.sessions.account(user).is_admin else 0
         with self._calls.counted(f"user {user}", settings.calls_max // 2, reserved):
             if method.reads_stream:

@@ -25,7 +25,7 @@ import grpc
 from kvql import errors
 from kvql.errors import Error
 from kvql.protocol.codec import encode_header
-from kvql.protocol.commands import COMMANDS
+from kvql.protocol.commands import COMMANDS, properties_of
 from kvql.result import Result
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog.throttle import host_of
@@ -63,7 +63,7 @@ from kvql_server.request.origin import Origin, new_session
 from kvql_server.request.pages import pages_of
 from kvql_server.request.scheduler import TURN_S
 from kvql_server.request.sessions import STOPPED, OpenSession
-from kvql_server.request.work import Changed
+from kvql_server.request.work import Changed, Freshness
 from kvql_server.statements.watching.positions import Progress
 from kvql_server.statements.watching.watcher import Watching
 from kvql_server.system.accounts import IDLE_TIMEOUT, Held
@@ -110,6 +110,9 @@ class Session(OpenSession):
         self._filling_bytes = 0
         self._out_bytes = 0
         self._revision = 0
+        self._freshness = Freshness()
+        self._write_revision = 0
+        """The next ``ServerBatch.write_revision``."""
         self._wake_writer = asyncio.Event()
         self._room = asyncio.Event()
         self._room.set()
@@ -248,6 +251,8 @@ class Session(OpenSession):
             self._service.tokens.check(self.claims)
         self._sends_during_waits = self._sends_during_waits or batch.sends_during_waits
         self._wants_to_move = batch.wants_to_move
+        if batch.min_revision > self._freshness.min_revision:
+            self._freshness.min_revision = batch.min_revision
         if self._works:
             stop(self._works, batch)
         if self._parked.by_request:
@@ -307,6 +312,7 @@ class Session(OpenSession):
         if state.task is None and not is_large and await self._answer_at_once(state, request, work):
             return
         work.waited_ms = waited_ms
+        work.freshness = self._freshness
         # if servers share the store, every request waits for it, and must not stop the other lanes meanwhile
         waits = self._executor.peers is not None
         is_large = is_large or waits or is_long(request) or self._executor.takes_long(request, state.lane)
@@ -596,6 +602,10 @@ class Session(OpenSession):
     def _saw(self, work: Work) -> None:
         if work.revision > self._revision:
             self._revision = work.revision
+        peers = self._executor.peers
+        # Reads don't count. Otherwise, in a busy store, each read would force the client's other servers to catch up.
+        if peers is not None and work.request is not None and not properties_of(work.request).query:
+            self._write_revision = peers.revision
 
     def _in_its_own(self, response: pb.Response, size: int) -> pb.Response:
         """Move the newest response into a new message if it would make the current one too large, and return it."""
@@ -636,6 +646,8 @@ class Session(OpenSession):
             if self._wants_to_move:
                 message.is_movable = self._is_movable
             revision = self._revision
+            if self._write_revision:
+                message.write_revision = self._write_revision
             self._sending = True
             if revision:
                 try:

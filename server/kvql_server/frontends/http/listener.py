@@ -20,6 +20,7 @@ from uvicorn.server import ServerState
 
 from kvql_server.frontends.gateway import http
 from kvql_server.frontends.shared.listener import Client, Listener
+from kvql_server.request.work import Freshness
 from kvql_server.system.settings import Settings
 
 _PIPELINED_MAX: Final = 16
@@ -57,6 +58,7 @@ class Connection(Client, http.Protocol):
         Client.__init__(self, peer)
         http.Protocol.__init__(self, listener.config, listener.state, {"connection": self})
         self._listener = listener
+        self.freshness = Freshness()
         self.lost: asyncio.Future[None] = self.loop.create_future()
         """A future that is done when the client has disconnected."""
 

@@ -91,14 +91,19 @@ class Site:
         await self._app(scope, receive, send)
 
     @asynccontextmanager
-    async def _call(self, request: Request) -> AsyncIterator[Caller]:
-        """Check the credentials, before the body is read. Cancel the request if the client disconnects."""
+    async def _call(self, request: Request, *, may_lag: bool = False) -> AsyncIterator[Caller]:
+        """Check the credentials, before the body is read. Cancel the request if the client disconnects.
+
+        Pass ``may_lag`` if the request does nothing but ``Caller.run``, which then completes the check.
+        """
         connection = Connection.of(request)
         async with self.store_access.call(request_parts.credentials(request), connection) as caller:
 
             def cancel(_: object) -> None:
                 caller.end(errors.cancelled())
 
+            if not may_lag:
+                await caller.confirm_login()
             connection.know()
             connection.lost.add_done_callback(cancel)
             try:
@@ -109,7 +114,7 @@ class Site:
     # ── statements ────────────────────────────────────────────────────────────────────────────────────────────
 
     async def _query(self, request: Request, send: Send) -> None:
-        async with self._call(request) as caller:
+        async with self._call(request, may_lag=True) as caller:
             body = await request_parts.body(request, caller, self.store_access.settings)
             work = await caller.begin(len(body))
             read = partial(_read_query, request, body)

@@ -6,8 +6,9 @@ import asyncio
 import hmac
 import secrets
 import socket
-from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterable, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Iterable, Sequence
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
+from functools import partial
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, NoReturn, cast
 
 from kvql import errors
@@ -78,11 +79,12 @@ class Served(StoreAccess):
     async def call(self, credentials: Credentials, connection: Connection) -> AsyncIterator[Caller]:
         service, claims = self._service, None
         if credentials.user is None:
-            claims = await service.begin(_context(connection.peer, credentials))
+            claims = await service.begin_unconfirmed(_context(connection.peer, credentials))
             principal = claims.principal
         else:
             principal = await self._check_password(credentials.user, credentials.secret, connection.peer)
-        call = _Call(service, principal, claims, connection)
+        confirm = None if service.executor.peers is None else partial(self._confirm, credentials, connection.peer)
+        call = _Call(service, principal, claims, connection, confirm)
         call.account.check()
         service.enter(call)
         try:
@@ -91,11 +93,17 @@ class Served(StoreAccess):
             call.close()
             service.leave(call)
 
+    async def _confirm(self, credentials: Credentials, peer: str) -> Principal:
+        """Check credentials again, because another server may have ended the login or changed the password."""
+        if credentials.user is None:
+            return (await self._service.begin(_context(peer, credentials))).principal
+        await self._service.catch_up()
+        return await self._check_password(credentials.user, credentials.secret, peer)
+
     async def _check_password(self, user: str, password: str, peer: str) -> Principal:
         """Check the password of ``Basic``. A right one is remembered, because the check takes a tenth of a second. Any
         other one removes it, so that guesses cannot pass by the limit for failed logins."""
         service, place = self._service, (user, address_of(peer))
-        await service.catch_up()  # another server of the store may have changed the password
         record = await service.user(user) if place in self._known else None
         if record is None or not hmac.compare_digest(self._known.get(place, b""), self._digest(password, record.hash)):
             self._known.pop(place, None)
@@ -133,13 +141,26 @@ class _Call(LaneSession, Caller):
 
     work: Work
 
-    def __init__(self, service: Service, principal: Principal, claims: Claims | None, connection: Connection) -> None:
+    def __init__(
+        self,
+        service: Service,
+        principal: Principal,
+        claims: Claims | None,
+        connection: Connection,
+        confirm: Callable[[], Awaitable[Principal]] | None,
+    ) -> None:
         super().__init__(service, principal, connection.peer)
         self._service, self._claims, self._connection = service, claims, connection
         self._budget, self._parsed = service.budget(self.user), 0
+        self._confirm = confirm
         self._why: Error | None = None
         self._force: asyncio.TimerHandle | None = None
         self.work = service.executor.work(account=self.account)
+
+    async def confirm_login(self) -> None:
+        if self._confirm is not None:
+            self.principal = await self._confirm()
+            self._confirm = None
 
     def hold(self, size: int) -> None:
         self.held.take(size)
@@ -153,10 +174,14 @@ class _Call(LaneSession, Caller):
         self.work.free()
         revision, self.work = self.work.revision, self._service.executor.work(timeout_ms, self.account)
         self.work.saw(revision)
+        if self._confirm is not None:  # all routes but that for queries have confirmed the login by now
+            self.work.freshness = self._connection.freshness
         self.work.share(self._service.scheduler, self.account)
         return self.work
 
     async def run(self, one: text.TextStatement) -> Result:
+        if self._confirm is not None and not self._service.may_lag(one.request, self.lane, self.work.freshness):
+            await self.confirm_login()
         return await self.carry_out(one, self.work, self.lane)
 
     async def watch(self, one: text.TextStatement) -> AsyncGenerator[Events, None]:

@@ -40,6 +40,13 @@ class Caller(ABC):
     work: Work
     """The deadline of the statements that run now."""
 
+    async def confirm_login(self) -> None:
+        """Check the credentials against the newest state of a store that several servers share.
+
+        ``run`` does this itself, unless its statement is a read that may lag.
+        """
+        return
+
     @abstractmethod
     def hold(self, size: int) -> None:
         """Count ``size`` bytes as memory of the user until the request ends. Raises error 53400."""

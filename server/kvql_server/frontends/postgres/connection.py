@@ -45,6 +45,8 @@ class Connection(Stream):
         self.server = server
         self.messages, self.out = wire.Messages(), bytearray()
         self.must_send = self.is_closed = False
+        self.received_s = time.monotonic()
+        """When data last arrived. The client had sent every message that is being answered by then."""
         self.counted = 0
         """The bytes of buffers that are counted as the user's memory."""
         self._key = b""
@@ -58,6 +60,7 @@ class Connection(Stream):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         super().connection_made(transport)
         self.messages.data += self.early
+        self.received_s = time.monotonic()
         self.wake()
 
     def connection_lost(self, exc: Exception | None) -> None:
@@ -68,6 +71,7 @@ class Connection(Stream):
         if self.is_closed:
             return
         data, self.active_s = self.messages.data, time.monotonic()
+        self.received_s = self.active_s
         data += self._backend.buffer[:nbytes]
         if len(data) > ROOM_BYTES:
             self.count_buffers()

@@ -11,7 +11,7 @@ from typing import Any, Final
 from kvql import ast, errors
 from kvql.protocol.commands import COMMANDS
 from kvql.result import Result
-from kvql_server.executor import Pages, Steps, Work
+from kvql_server.executor import Pages, Steps, Work, read_lag
 from kvql_server.frontends.postgres import wire
 from kvql_server.frontends.postgres.prepared import Prepared, computed, table
 from kvql_server.frontends.postgres.rows import Columns, Row, Shape, columns_of
@@ -92,6 +92,8 @@ class Portal:
                 one, steps = await computed(work, length, statement.compiled, session, self.arguments), None
                 one.request.has_parameters = bool(self.arguments)
             command = one.request.WhichOneof("command") or ""
+            if command == "select" and session.executor.peers is not None and session.executor.catalog.read_lags:
+                statement.namespaces = statement.namespaces or read_lag.namespaces_of(one.request, session.lane)
             if statement.is_described_late and command == "select":
                 steps = Steps(partial(self._describing, session.executor.statement(command)), writes=False)
             elif statement.is_described_late:  # it has writes in WITH
@@ -138,7 +140,7 @@ class Portal:
         if self._rights_check is None or (self.is_endless and self._at >= len(self._rows)):
             return  # a watch checks each new page itself
         await self.session.connection.enter_task()
-        await self.session.backend.catch_up()
+        await self.session.backend.catch_up(self.session.connection.received_s)
         await self._rights_check()
 
     async def _checked(self, write: Statement, transaction: Transaction, call: Call) -> Result:

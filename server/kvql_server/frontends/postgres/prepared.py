@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import AsyncIterator, Callable, Sequence
+from collections.abc import AsyncIterator, Callable, Collection, Sequence
 from contextlib import asynccontextmanager, closing
 from copy import copy
 from functools import cache, partial
@@ -95,13 +95,14 @@ async def has_own_schema(engine: ManagedEngine, user: str) -> bool:
 
 
 @asynccontextmanager
-async def looking(session: Session, work: Work) -> AsyncIterator[Transaction]:
-    """Lend the transaction in which to read the catalog."""
+async def looking(session: Session, work: Work, namespaces: Collection[str] = ()) -> AsyncIterator[Transaction]:
+    """Lend the transaction in which to read the catalog. For a query with ``namespaces``, it lags as the query may."""
     if session.lane.transaction is not None:
         await session.lane.open_block.refresh(work)
         yield session.lane.transaction
         return
-    await session.backend.catch_up()
+    if not (namespaces and session.backend.is_fresh(namespaces, session.lane, session.freshness)):
+        await session.backend.catch_up(work.arrived_s)
     with closing(Transaction(session.backend.engine, session.user)) as transaction:
         work.saw(transaction.revision)
         yield transaction
@@ -131,6 +132,8 @@ class Prepared:
         """Whether the execution must tell the columns."""
         self._ends = node is None or isinstance(node, ast.Commit | ast.Rollback | ast.EndAndChain)
         self.tag = _tag(node)
+        self.namespaces: Collection[str] = ()
+        """The ``read_lag.namespaces_of`` the statement, once it has run in a store that uses ``max_read_lag``."""
         self._relied: Relied | None = {}
         self._seen: Sequence[seen.Relied] = ()
         self._place: object = None
@@ -215,13 +218,13 @@ class Prepared:
         if self._relied is None or self._place != _place(session):
             return False
         if self._relied and ((epoch := _epoch(session)) is None or epoch is not self._epoch):
-            async with looking(session, await session.short_work()) as transaction:
+            async with looking(session, await session.short_work(), self.namespaces) as transaction:
                 for key, state in self._relied.items():
                     if state_of(await transaction.get(SYSTEM_NAMESPACE, key)) != state:
                         return False
             self._epoch = epoch
         for types in self._seen:
-            async with looking(session, work := await session.new_work()) as transaction:
+            async with looking(session, work := await session.new_work(), self.namespaces) as transaction:
                 if not await types.holds(transaction, session.call(work)):
                     return False
         return True

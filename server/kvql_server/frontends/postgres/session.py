@@ -246,6 +246,8 @@ class Session(LaneSession):
 
     def _new_work(self) -> Work:
         work = _Work(self.limit_s)
+        work.arrived_s = self.connection.received_s  # so Parse, Bind and Execute share one confirmation
+        work.freshness = self.freshness
         work.share(self.backend.scheduler, self.account)
         self.use(work)
         return work

@@ -58,6 +58,10 @@ READS_MAX: Final = 128
 """The maximum number of commands that only read and are carried out together. They take half a millisecond."""
 TOGETHER_BYTES: Final = 1024 * 1024
 """The number of bytes of replies after which no further commands are carried out together."""
+_NAMESPACE_READS: Final = frozenset(
+    {"KEYS", "SCAN", "DBSIZE", "SINTERCARD", "ZUNION", "ZINTER", "ZDIFF", "ZINTERCARD", "XINFO"}
+)
+"""The commands without ``by_key`` that read nothing but the current namespace."""
 Step = tuple[Command, Request]
 """A command with its arguments."""
 
@@ -241,11 +245,22 @@ class Session(LaneSession):
             has_scripts = command.function in RUN_SCRIPTS
             key = arguments[0].decode(errors="replace") if writes and command.by_key else ""
             await self.execute(
-                function, len(steps), writes=writes, long=_are_long(steps), has_scripts=has_scripts, key=key
+                function,
+                len(steps),
+                writes=writes,
+                long=_are_long(steps),
+                has_scripts=has_scripts,
+                key=key,
+                may_lag=self._may_lag(command),
             )
         except (Error, Refusal) as e:
             return [e] * len(steps)
         return replies
+
+    def _may_lag(self, command: Command) -> bool:
+        """Return whether ``max_read_lag`` applies to a command. Reads after WATCH belong to a transaction."""
+        is_plain_read = command.kind == "read" and (command.by_key or command.name.upper() in _NAMESPACE_READS)
+        return is_plain_read and not (command.blocks or self.multi.watched)
 
     async def _carry_out_blocking(self, step: Step) -> Any:
         """Carry out a command such as BLPOP, and repeat it until it finds something, or its time is over."""
@@ -330,14 +345,16 @@ class Session(LaneSession):
         long: bool = True,
         has_scripts: bool = False,
         key: str = "",
+        may_lag: bool = False,
     ) -> Result:
         """Carry out a function that stands for ``count`` commands as one transaction, and deliver the messages that it
-        has published. It is called again after a conflict with another commit."""
+        has published. It is called again after a conflict with another commit. With ``may_lag``, it only reads the
+        current namespace, and ``max_read_lag`` applies."""
         request, outcome = pb.Request(namespace=self.namespace), "failed"
         revision = 0
         try:
             steps = Steps(function, count, writes, key=key)
-            result = await self._execute(request, steps, long=long, has_scripts=has_scripts)
+            result = await self._execute(request, steps, long=long, has_scripts=has_scripts, may_lag=may_lag)
             outcome = "ok"
             revision = result.committed
         except Error as e:
@@ -359,6 +376,7 @@ class Session(LaneSession):
     async def carry_out_text(self, command: pb.TextCommand, *, maps: bool) -> Any:
         """Carry out the statements of a KVQL text, and return the reply for the last one."""
         work, reply = self.executor.work(account=self.account), None
+        work.freshness = None if self.multi.watched else self.freshness
         asked = pb.Request(namespace=self.namespace, text=command)
         try:
             self._begin(work, long=True)
@@ -380,9 +398,17 @@ class Session(LaneSession):
         return reply
 
     async def _execute(
-        self, request: pb.Request, steps: Steps | None = None, *, long: bool, has_scripts: bool = False
+        self,
+        request: pb.Request,
+        steps: Steps | None = None,
+        *,
+        long: bool,
+        has_scripts: bool = False,
+        may_lag: bool = False,
     ) -> Result:
         work = self.executor.work(account=self.account)
+        if may_lag:
+            work.freshness = self.freshness
         try:
             self._begin(work, long=long)
             if has_scripts:  # wait before the transaction begins, or its snapshot would be outdated

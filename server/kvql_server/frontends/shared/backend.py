@@ -8,6 +8,7 @@ import secrets
 import sys
 import time
 from collections import Counter
+from collections.abc import Collection
 from contextlib import closing
 from typing import Final
 
@@ -21,12 +22,13 @@ from kvql_server.catalog.throttle import Throttle, address_of
 from kvql_server.engines import base
 from kvql_server.engines.management import ManagedEngine
 from kvql_server.engines.store_lock import Lock
-from kvql_server.executor import Executor, Lane, engine_error
+from kvql_server.executor import Executor, Lane, engine_error, read_lag
 from kvql_server.frontends.shared import audited
 from kvql_server.model import rules
 from kvql_server.request.errors import memory_error
 from kvql_server.request.scheduler import Scheduler
 from kvql_server.request.sessions import OpenSession
+from kvql_server.request.work import Freshness
 from kvql_server.system import audit
 from kvql_server.system.settings import Settings
 from kvql_server.transaction import Transaction
@@ -78,13 +80,25 @@ class Backend:
             raise wrong_login()
         return record
 
-    async def catch_up(self) -> None:
-        """Learn of all that other servers of the store have committed, if there are any."""
+    async def catch_up(self, since_s: float | None = None) -> None:
+        """Learn of all that other servers of the store have committed, up to now or to the monotonic ``since_s``."""
         if self.executor.peers is not None:
             try:
-                await self.executor.peers.current()
+                await self.executor.peers.current(since_s)
             except base.EngineError as e:
                 raise engine_error(e) from e
+
+    def may_lag(self, request: pb.Request, lane: Lane, freshness: Freshness | None) -> bool:
+        """Return whether a request is a read that needs no confirmation now, because of ``max_read_lag``."""
+        if self.executor.peers is None or not self.executor.catalog.read_lags:
+            return False
+        return self.is_fresh(read_lag.namespaces_of(request, lane), lane, freshness)
+
+    def is_fresh(self, namespaces: Collection[str], lane: Lane, freshness: Freshness | None) -> bool:
+        """Do the same as ``may_lag``, for a read whose ``read_lag.namespaces_of`` are known."""
+        peers = self.executor.peers
+        lag_s = read_lag.allowed_s(self.executor.catalog, lane, namespaces)
+        return peers is not None and read_lag.is_fresh(peers, freshness, lag_s)
 
     async def user(self, name: str) -> User | None:
         """Return the record of a user, or None if there is no such user."""

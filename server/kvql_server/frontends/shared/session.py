@@ -14,7 +14,7 @@ from kvql_server.frontends.shared import text
 from kvql_server.frontends.shared.backend import Backend
 from kvql_server.request.lane import Lane
 from kvql_server.request.sessions import STOPPED, OpenSession
-from kvql_server.request.work import Work
+from kvql_server.request.work import Freshness, Work
 from kvql_server.system.accounts import Held
 
 
@@ -30,6 +30,7 @@ class LaneSession(OpenSession):
         self.backend, self.executor, self.principal, self.peer = backend, backend.executor, principal, peer
         self.lane = Lane(account=self.account)
         self.lane.path = self.path
+        self.freshness = Freshness()
         self.held = Held(self.account)
         """Counts the memory that belongs to no statement, such as that of subscriptions and cursors."""
 

@@ -202,6 +202,8 @@ def _take_effect(
                 catalog.follow_options(name, record)
                 catalog.dropped_storages.pop(storage, None)
                 engine.indexes.declare(storage, _indexes(record))
+            else:
+                catalog.read_lags.pop(name, None)
             watches.look_again(name)
         elif key.startswith(DROPPED) and isinstance(write, Put):
             dropped = decode(write.value, Dropped)

@@ -210,7 +210,7 @@ async def opened(
 
 async def load_if_needed(transaction: Transaction, call: Call, expressions: Iterable[pb.Expression]) -> None:
     """Read the catalog if a function or a cast needs it."""
-    if any(_reads_catalog(node) for one in expressions for node in nodes_with(one, (pb.OP_CALL, pb.OP_CAST))):
+    if any(reads_catalog(node) for one in expressions for node in nodes_with(one, (pb.OP_CALL, pb.OP_CAST))):
         await load_catalog(transaction, call)
 
 
@@ -224,7 +224,8 @@ async def find(transaction: Transaction, call: Call, name: str) -> Computed | Na
     return computed or await call.access.find(transaction, call.principal, name)
 
 
-def _reads_catalog(node: Node) -> bool:
+def reads_catalog(node: Node) -> bool:
+    """Return whether a call or a cast looks up objects in the catalog."""
     function = functions.find(node.name) if node.op == pb.OP_CALL else None
     if function is not None:
         return function.reads_catalog

@@ -31,6 +31,7 @@ from kvql_server.catalog.records import (
     ADDED_COLUMNS,
     DROPPED,
     NAMESPACE,
+    NEVER_RESTORED,
     PUBLIC,
     SEQUENCE,
     STORAGE,
@@ -50,6 +51,7 @@ from kvql_server.model.key_ranges import prefix_end
 from kvql_server.request.context import Call
 from kvql_server.sql.history import retention
 from kvql_server.statements.admin import purged_results
+from kvql_server.statements.admin.options import read_lag_notices
 from kvql_server.transaction import Transaction
 
 _LOG: Final = logging.getLogger("kvql.server")
@@ -187,10 +189,11 @@ async def restore(transaction: Transaction, call: Call) -> Result:
         record = msgspec.structs.replace(record, owner=subject.name, owner_id=subject.id)
     notices = []
     if PUBLIC in record.options:
-        options = {name: value for name, value in record.options.items() if name != PUBLIC}
-        record = msgspec.structs.replace(record, options=options)
         hint = f"ALTER NAMESPACE {sql_table(new)} SET (public = TRUE)"
         notices = [Notice(f"{record.noun} {new} is not public any more", hint)]
+    notices += read_lag_notices(new, record)
+    options = {name: value for name, value in record.options.items() if name not in NEVER_RESTORED}
+    record = msgspec.structs.replace(record, options=options)
     transaction.put(SYSTEM_NAMESPACE, NAMESPACE + new, encode(record), None)
     if record.fields or "." in new:
         from kvql_server.statements import jobs

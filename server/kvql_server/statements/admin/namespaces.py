@@ -19,6 +19,7 @@ from kvql_server.catalog.records import (
     EXPIRING,
     MAX_BYTES,
     MAX_KEYS,
+    MAX_READ_LAG,
     MAX_VALUE_BYTES,
     NAMESPACE,
     PUBLIC,
@@ -91,13 +92,15 @@ def _with_doubt(result: Result, call: Call, record: Namespace, given: dict[str, 
 
 
 async def _check_options(transaction: Transaction, call: Call, given: dict[str, Any]) -> None:
-    """Raise 42501 if these options make the namespace public, or let browsers run its scripts, and the user may not do
-    that. Raise 0A000 for an option that the engine lacks."""
+    """Raise 42501 if these options make the namespace public, let browsers run its scripts or allow stale reads, and
+    the user may not do that. Raise 0A000 for an option that the engine lacks."""
     if given.get(retention.HISTORY_BYTES) and not transaction.abilities.limits_history_size:
         hint = "limit the history by time: history = '10m'"
         raise errors.error(errors.NOT_SUPPORTED, "option history_bytes is not supported in MongoDB", hint=hint)
     if given.get(EVICT) or given.get(MAX_VALUE_BYTES):
         formats.require(call.engine, formats.CACHES)
+    if given.get(MAX_READ_LAG) is not None:  # it delays the effect of REVOKE
+        await call.access.check_admin(transaction, call.principal, f"set {MAX_READ_LAG}")
     if given.get(PUBLIC):
         await call.access.check_publishing(transaction, call.principal, "make a namespace public")
     if content_types.allows_scripts(given.get("types")):

@@ -9,12 +9,14 @@ from typing import Any, Final, assert_never
 
 from kvql import errors
 from kvql.errors import Error
-from kvql.language.names import nearest
-from kvql.language.namespace_options import OPTIONS, Option
+from kvql.language.names import nearest, sql_table
+from kvql.language.namespace_options import OPTIONS, Option, display_option
 from kvql.protocol.codec import decode_values
+from kvql.result import Notice
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import parse_interval, quote, to_interval_micros
 from kvql.values.sizes import parse_size
+from kvql_server.catalog.records import MAX_READ_LAG, Namespace
 from kvql_server.model import content_types, rules
 from kvql_server.request.errors import about
 
@@ -51,6 +53,15 @@ def tuning(given: Sequence[str]) -> tuple[str, ...]:
     return tuple(given)
 
 
+def read_lag_notices(name: str, record: Namespace) -> list[Notice]:
+    """Return a notice if a dropped namespace had ``max_read_lag``, which it loses when it is restored."""
+    if not record.options.get(MAX_READ_LAG):
+        return []
+    lag = quote(display_option(MAX_READ_LAG, record.options[MAX_READ_LAG]))
+    hint = f"ALTER NAMESPACE {sql_table(name)} SET ({MAX_READ_LAG} = {lag})"
+    return [Notice(f"{record.noun} {name} no longer has the option {MAX_READ_LAG}", hint)]
+
+
 def _unknown(name: str, item: int, readers: Mapping[str, Reader]) -> Error:
     near = nearest(name, list(readers))
     shown = name if name.isidentifier() and len(name) <= 64 else "of that name"
@@ -85,13 +96,15 @@ def switch(name: str) -> Reader:
     return read
 
 
-def duration_ms(name: str, least_ms: int) -> Reader:
+def duration_ms(name: str, least_ms: int, most_ms: int | None = None) -> Reader:
     def read(value: Any) -> int:
         if type(value) is str:
             value = parse_interval(value)
         if type(value) is not timedelta:
             raise errors.error(errors.INVALID, f"option {name} must be a duration", hint=f"write {name} = '1h'")
         ms = to_interval_micros(value) // 1000
+        if most_ms is not None and value > timedelta(milliseconds=most_ms):
+            raise errors.error(errors.INVALID, f"option {name} can be at most {display_option(name, most_ms)}")
         if not least_ms <= ms <= rules.TTL_MS_MAX:
             raise errors.error(errors.INVALID, f"option {name} is out of range")
         return ms
@@ -149,7 +162,7 @@ def _reader_of(option: Option) -> Reader:
         case "size":
             return size(option.name, option.least, option.most)
         case "duration":
-            return duration_ms(option.name, option.least)
+            return duration_ms(option.name, option.least, option.most)
         case "content types":
             return content_types.read_option
         case _:

@@ -14,7 +14,7 @@ from kvql_server.catalog.auth import is_of_catalog
 from kvql_server.catalog.records import (
     DROPPED,
     NAMESPACE,
-    PUBLIC,
+    NEVER_RESTORED,
     SCHEMA,
     SEQUENCES,
     TYPE,
@@ -255,7 +255,7 @@ def _event(old: _Named | None, new: _Named | None) -> str:
 
 def _own_parts(record: Namespace) -> tuple[object, ...]:
     """Return the definition in a record: no rights, and no references from other namespaces, which may be hidden."""
-    options = {name: value for name, value in record.options.items() if name != PUBLIC}
+    options = {name: value for name, value in record.options.items() if name not in NEVER_RESTORED}
     query = record.query and record.query.query
     storage = record.unlogged, record.tuning
     return record.fields, record.constraints, record.indexes, query, record.comment, options, storage

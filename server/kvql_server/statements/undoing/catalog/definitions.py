@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from kvql.language.full_names import is_temporary
 from kvql_server.catalog import view_names
-from kvql_server.catalog.records import PUBLIC, Namespace
+from kvql_server.catalog.records import NEVER_RESTORED, Namespace
 from kvql_server.statements.undoing.catalog import sequences, tables
 from kvql_server.statements.undoing.catalog.catalogs import Definitions, Id, Relation, Sides
 from kvql_server.statements.undoing.catalog.names import Names, Translation
@@ -34,7 +34,7 @@ def definition_of(relation: Relation | None, catalog: Definitions) -> object:
             numbers = {field.name: field.number for field in parent.record.fields}
             columns = [numbers.get(name) for name in one.parent_columns]
             constraints.append((replace(one, parent="", parent_columns=()), parent.id, columns))
-    options = {name: value for name, value in record.options.items() if name != PUBLIC}
+    options = {name: value for name, value in record.options.items() if name not in NEVER_RESTORED}
     indexes = [replace(index, id="") for index in record.indexes]
     shown = record.comment, record.unlogged, record.tuning
     return relation.name, record.fields, constraints, indexes, options, _query_of(record), record.refresh, shown

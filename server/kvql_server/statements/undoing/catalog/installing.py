@@ -11,12 +11,13 @@ from kvql.result import Notice
 from kvql.values import Json
 from kvql_server.catalog import layouts
 from kvql_server.catalog.auth import rights_on
-from kvql_server.catalog.records import NAMESPACE, PUBLIC, SEQUENCES, STORAGE, Field, Index, Namespace
+from kvql_server.catalog.records import NAMESPACE, NEVER_RESTORED, PUBLIC, SEQUENCES, STORAGE, Field, Index, Namespace
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Entry
 from kvql_server.model.key_ranges import prefix_end
 from kvql_server.model.sameness import is_same_value
 from kvql_server.statements import jobs
 from kvql_server.statements.admin import dropped, grants
+from kvql_server.statements.admin.options import read_lag_notices
 from kvql_server.statements.admin.tables import column_changes, columns
 from kvql_server.statements.admin.tables.schema import Schema, index_id, named
 from kvql_server.statements.undoing.catalog import differences, labels, sequences
@@ -152,12 +153,13 @@ class Installation:
         if not schema.call.principal.local and (owner is None or owner.id != record.owner_id):
             record = replace(record, owner=user.name, owner_id=user.id)
         self._report.notices += jobs.notices_after_drop(name, record)
+        self._report.notices += read_lag_notices(name, record)
         lost = [grants.written(grant, name, record, "") for grant in record.grants]
         if PUBLIC in record.options:
             lost.append(f"ALTER NAMESPACE {sql_table(name)} SET (public = TRUE)")
         if lost:
             self._report.notices.append(Notice(f"the rights of others on {name} do not come back", "; ".join(lost)))
-        options = {option: value for option, value in record.options.items() if option != PUBLIC}
+        options = {option: value for option, value in record.options.items() if option not in NEVER_RESTORED}
         return replace(record, options=options, grants=(), published=0)
 
     async def _put(self, id: Id, relation: Relation) -> None:

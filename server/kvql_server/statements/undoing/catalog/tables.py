@@ -7,7 +7,7 @@ from typing import Any, Final, TypeVar
 
 from msgspec.structs import replace
 
-from kvql_server.catalog.records import PRIMARY_KEY, PUBLIC, Field, Namespace
+from kvql_server.catalog.records import NEVER_RESTORED, PRIMARY_KEY, Field, Namespace
 from kvql_server.statements.undoing.catalog.catalogs import Relation, Sides
 from kvql_server.statements.undoing.catalog.names import Lack, Rule, Translation
 from kvql_server.statements.undoing.driver.report import Conflict, Report
@@ -104,7 +104,7 @@ class TableMerge:
         options = {}
         for name in in_order(record.options for record in self._records):
             values = [record.options.get(name) for record in self._records]
-            value = values[-1] if name == PUBLIC else self._merged(values, f"option {name}")
+            value = values[-1] if name in NEVER_RESTORED else self._merged(values, f"option {name}")
             if value is not None:
                 options[name] = value
         return options
