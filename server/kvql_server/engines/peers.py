@@ -123,6 +123,20 @@ class PeerEngine(ManagedEngine, Protocol):
         With ``is_strict``, ``act`` may run any transactions: their reads and commits raise :class:`Alone` where the
         earlier commits of the group would give them a wrong answer. A call inside ``act`` joins its group."""
 
+    async def as_unconfirmed_group(self, act: Callable[[], Awaitable[object]], prefix: str) -> int | None:
+        """Do the same as a strict ``as_group``, without awaiting ``current`` first. Return the number to add to the
+        provisional revisions, or None if nothing was committed. In that case, discard whatever ``act`` has found.
+
+        The group lands only if all that it has read is still current, and so are the keys of the system namespace that
+        begin with ``prefix``. This doesn't cover ``size``.
+        """
+
+    @property
+    def is_in_unconfirmed_group(self) -> bool: ...
+
+    def postpone(self, step: Callable[[int], Awaitable[None]]) -> None:
+        """Inside an unconfirmed group: call ``step`` once it has landed, with the revision of the latest commit."""
+
     async def expire(self) -> None:
         """Commit the removal of the pairs that have expired, or of many of them."""
 

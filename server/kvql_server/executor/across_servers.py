@@ -6,9 +6,12 @@ from typing import Final
 
 from kvql import errors
 from kvql.protocol.commands import COMMANDS
+from kvql.result import Result
 from kvql.v1 import kvql_pb2 as pb
-from kvql_server.engines.peers import PeerEngine
 from kvql_server.executor import read_lag
+from kvql_server.executor.executor import Executor
+from kvql_server.executor.handlers import Steps
+from kvql_server.executor.transactions import groups
 from kvql_server.request.context import Call
 from kvql_server.request.lock_modes import SESSION_EXCLUSIVE, SESSION_SHARE
 from kvql_server.request.shared_locks.coordinator import Coordinator
@@ -19,18 +22,29 @@ from kvql_server.sql.expressions.decoding import nodes_with
 _ADVISORY: Final = ("pg_advisory_", "pg_try_advisory_")
 
 
-async def prepare(engine: PeerEngine, call: Call, command: str | None) -> None:
-    """Learn of the commits and locks that the request must see. Raise an error if its session has lost a lock."""
+async def prepare(executor: Executor, call: Call, command: str | None, steps: Steps | None) -> Result | None:
+    """Learn of the commits and locks that the request must see. Raise an error if its session has lost a lock.
+
+    Many writes can commit without that. Return the result of such a write, or None if the request has yet to run.
+    """
+    engine = executor.peers
+    assert engine is not None
     request = call.request
     shared = call.sessions.locks.shared
     if command == "select" and call.lane.await_wanted is not None and _has_advisory_lock(request):
         request.locks_rows = True  # such a statement confirms its locks before it returns a row, and can run again
     if call.lane.transaction is None:
+        if command is not None and COMMANDS[command].writes:
+            if shared is not None:
+                _check_lease(shared, call)
+            if (result := await groups.try_unconfirmed(executor, call, steps)) is not None:
+                return result
         await read_lag.confirm_unless_fresh(engine, call)
     elif shared is not None and _may_meet_locks(shared, request, command):
         await engine.current(call.work.begun_s)
     if shared is not None and not _is(request, pb.TransactionCommand.ROLLBACK):
         _check_lease(shared, call)
+    return None
 
 
 def _is(request: pb.Request, action: int) -> bool:

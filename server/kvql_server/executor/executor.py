@@ -124,9 +124,9 @@ class Executor:
         if lane.locker is not None:
             lane.locker.idle_since_s = math.inf
         try:
-            if self.peers is not None:
-                await on_demand.across_servers.prepare(self.peers, call, command)
-            result = await self.dispatch(call, command, steps)
+            result = None if self.peers is None else await on_demand.across_servers.prepare(self, call, command, steps)
+            if result is None:
+                result = await self.dispatch(call, command, steps)
             if work.misspelling is not None:
                 result.notices.append(Notice(*new_namespace_notice(*work.misspelling)))
             if lane.locker is not None and lane.locker.table.shared is not None:

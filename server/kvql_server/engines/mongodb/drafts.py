@@ -6,7 +6,7 @@ written one of them, and the engine then makes a new draft. Until then, revision
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from typing import Any, Final
 
@@ -101,6 +101,8 @@ class Draft:
         """Whether the guards for ranges and indexes hold at ``base``."""
         self._first_expiry = NEVER
         self.is_strict = False
+        self.postponed: list[tuple[int, Callable[[int], Awaitable[None]]]] | None = None
+        """In an unconfirmed group: the steps to run after it has landed, each with a provisional revision."""
         self.bytes = 0
 
     @property

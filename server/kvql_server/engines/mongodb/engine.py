@@ -8,7 +8,7 @@ import logging
 import secrets
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator, Sequence
-from contextlib import nullcontext, suppress
+from contextlib import contextmanager, nullcontext, suppress
 from contextvars import ContextVar
 from typing import Any, Final, TypeVar
 
@@ -44,8 +44,21 @@ _LOG: Final = logging.getLogger("kvql.server")
 LAG_BYTES: Final = 16 << 20
 """Writers wait while the records that are not applied weigh more than this."""
 _INSISTS_AFTER: Final = 3
+_UNCONFIRMED_TRIES: Final = 3
+_UNCONFIRMED_S: Final = 0.05
+"""An unconfirmed group is tried again after a refusal, unless its statements have computed for longer than this."""
 _CLOSE_S: Final = 5.0
 _DRAFT: Final[ContextVar[Draft | None]] = ContextVar("draft", default=None)
+
+
+@contextmanager
+def _inside(draft: Draft) -> Iterator[None]:
+    """Send the reads and commits of the running task to a draft."""
+    token = _DRAFT.set(draft)
+    try:
+        yield
+    finally:
+        _DRAFT.reset(token)
 
 
 def new_header(slot: int) -> Header:
@@ -57,7 +70,10 @@ def _cache_bytes() -> int:
 
     The default is lower than for a store on disk, because several servers and MongoDB itself may share the machine.
     """
-    return default_budget(share=8) * 3 // 4
+    try:
+        return default_budget(share=8) * 3 // 4
+    except ValueError as e:
+        raise base.Unusable(str(e)) from None
 
 
 async def _shard(to: Database) -> None:
@@ -341,13 +357,50 @@ class MongoEngine:
 
         async def inside(draft: Draft) -> T:
             draft.is_strict = is_strict
-            token = _DRAFT.set(draft)
-            try:
+            with _inside(draft):
                 return await act()
-            finally:
-                _DRAFT.reset(token)
 
         return await self.drafted(inside)
+
+    async def as_unconfirmed_group(self, act: Callable[[], Awaitable[object]], prefix: str) -> int | None:
+        window = self.window
+        for _ in range(_UNCONFIRMED_TRIES):
+            await self._wait_for_applying()
+            # If MongoDB is away, a confirmation fails cleanly, whereas a commit would have an unknown outcome.
+            if not self.log.is_checked:
+                return None
+            with window.pinned():
+                draft = Draft(self.reader, self.indexes, self.log.clock.now(), self.held, self.scrubs)
+                draft.is_strict = True
+                postponed = draft.postponed = []
+                draft.spans.add(span_of(SYSTEM_NAMESPACE, prefix, prefix_end(prefix)))
+                begun_s = time.thread_time()
+                with _inside(draft):
+                    await act()
+                is_long = time.thread_time() - begun_s > _UNCONFIRMED_S
+                if not draft.commits:
+                    return None
+                group, read = draft.group(f"{self.sequencer.id}.{next(self._numbers)}")
+                proposal = Proposal(draft.slot, group, read, [*draft.spans], draft.now, draft.until)
+                landed = await self.sequencer.submit(proposal)
+            if landed is not None:
+                shift = landed.last - len(draft.commits) - PROVISIONAL
+                for revision, step in postponed:
+                    await step(revision + shift)
+                return shift
+            if is_long or window.head.slot == draft.slot:  # without new records, the next try would be refused too
+                break
+        return None
+
+    @property
+    def is_in_unconfirmed_group(self) -> bool:
+        draft = _DRAFT.get()
+        return draft is not None and draft.postponed is not None
+
+    def postpone(self, step: Callable[[int], Awaitable[None]]) -> None:
+        draft = _DRAFT.get()
+        assert draft is not None and draft.postponed is not None
+        draft.postponed.append((PROVISIONAL + len(draft.commits), step))
 
     async def commit_many(
         self, transactions: Sequence[base.Transaction], relied: Sequence[Guard] = ()

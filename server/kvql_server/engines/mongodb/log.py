@@ -91,12 +91,12 @@ class Log:
         return more
 
     @property
-    def _is_checked(self) -> bool:
+    def is_checked(self) -> bool:
         return abs(_system_us() - self._checked_us) < CHECKED_US and not self.database.failed
 
     async def check(self) -> None:
         """Check the log and the clock, unless this has just happened."""
-        if not self._is_checked:
+        if not self.is_checked:
             await self.current()
 
     @property
@@ -133,7 +133,7 @@ class Log:
 
         async def checked() -> T:
             nonlocal is_repeat
-            is_due, is_repeat = is_repeat or not self._is_checked, True
+            is_due, is_repeat = is_repeat or not self.is_checked, True
             if is_due:
                 await self._check()
             return await call(*arguments)

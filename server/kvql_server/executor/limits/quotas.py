@@ -19,6 +19,7 @@ from kvql.language.names import sql_table
 from kvql.support.records import NamedTuple
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog.records import Catalog, Quota
+from kvql_server.engines import peers
 from kvql_server.engines.base import MEMBERS, Pause, Put, Write, members_storage
 from kvql_server.engines.management import ManagedEngine
 from kvql_server.engines.sizes import pair_bytes
@@ -45,6 +46,7 @@ class Quotas:
 
     def __init__(self, engine: ManagedEngine, catalog: Catalog) -> None:
         self._engine = engine
+        self._peers = peers.of(engine)
         self._catalog = catalog
         self._expected: dict[str, _Size] = {}
         """The size that each namespace will have after its unfinished large commits. The engine reports only the size
@@ -55,6 +57,10 @@ class Quotas:
 
     def size(self, storage: str) -> tuple[int, int]:
         """Return the pairs and the bytes that count for the quota of a namespace."""
+        if self._peers is not None and self._peers.is_in_unconfirmed_group:
+            quota = self._catalog.quotas.get(storage)
+            if quota is not None and not quota.evicts:
+                raise peers.Alone  # other servers may have filled the namespace, and no guard would notice
         pairs, size = self._engine.size(storage)
         if self._catalog.has_collections:
             size += self._engine.size(members_storage(storage))[1]
@@ -79,8 +85,13 @@ class Quotas:
             quota = self._catalog.quotas.get(storage)
             if quota is None or not quota.evicts or storage in self._unfinished:
                 continue  # an unfinished commit evicts at its end
-            if not quota.allows(*self.size(storage)):
+            if self._peers is not None and self._peers.is_in_unconfirmed_group:
+                self._peers.postpone(partial(self._evict_before, {storage: key}, pause))  # the size may be stale
+            elif not quota.allows(*self.size(storage)):
                 await self._evictor(storage, key).evict(quota, newest, pause)
+
+    async def _evict_before(self, written: Mapping[str, str], pause: Pause, revision: int) -> None:
+        await self.evict(written, revision - 1, pause)
 
     def _evictor(self, storage: str, key: str) -> Evictor:
         caches = self._catalog.caches

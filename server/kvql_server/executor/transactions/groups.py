@@ -3,6 +3,11 @@
 Each write is carried out as if it were alone, and gets its own commit and revision. But all wait for the store once,
 and nothing is answered before that. A write that fails, or that needs what a group cannot show, ends the group before
 it. It is then carried out alone, which gives it the right outcome.
+
+A group, even of a single write, is first tried *unconfirmed*: on the state that the server has, without asking whether
+other servers have committed since. The sequencer refuses it if anything that it has read has changed, including
+privileges and definitions, or if any explicit lock has. So a group that lands has seen the current state. If it doesn't
+land, or writes nothing, its results are discarded. The server then confirms its state, and runs the writes again.
 """
 
 from __future__ import annotations
@@ -27,6 +32,7 @@ from kvql_server.request.context import Call
 from kvql_server.request.errors import engine_error
 from kvql_server.request.idempotency import final
 from kvql_server.request.lane import Lane
+from kvql_server.request.shared_locks.records import PREFIX as LOCKS
 from kvql_server.request.work import Work
 
 WRITES_MAX: Final = 256
@@ -57,6 +63,19 @@ async def carry_out(
 async def carry_out_steps(executor: Executor, call: Call, steps: Sequence[Steps]) -> list[Result | Error]:
     """Do the same for commands that are not KVQL statements. One that raises ``Alone`` ends the group."""
     return await _carry_out(executor, [call] * len(steps), steps) if _is_possible(executor, call.lane) else []
+
+
+async def try_unconfirmed(executor: Executor, call: Call, steps: Steps | None) -> Result | None:
+    """Commit a single write outside a transaction without a confirmation. If this returns None, nothing happened."""
+    assert executor.peers is not None
+    if call.request.locks_rows or not _fits(call.request):
+        return None
+    results = await _Group(executor, executor.peers, [call], () if steps is None else [steps]).unconfirmed()
+    if not results:
+        return None
+    call.work.saw(results[0].revision)
+    call.work.is_done = results[0].columns is not None
+    return results[0]
 
 
 def _is_possible(executor: Executor, lane: Lane) -> bool:
@@ -105,10 +124,38 @@ class _Group:
         self._executor, self._engine, self._calls = executor, engine, calls
         self._steps = steps
         self._results: list[Result] = []
+        self._arrived_s = max([call.work.arrived_s for call in calls])
+
+    async def unconfirmed(self) -> list[Result]:
+        """Try to commit the first writes without a confirmation, and return their results."""
+        if self._engine.confirmed_s > self._arrived_s:  # there is nothing to save
+            return []
+        unlocked = self._executor.locks.unlocked
+
+        async def attempt() -> None:
+            unlocked.discard(self)
+            await self._attempt()
+            unlocked.add(self)  # a transaction that locks one of the rows now waits for the commit
+
+        try:
+            shift = await self._engine.as_unconfirmed_group(attempt, LOCKS)
+        except (_Spoilt, Error):
+            shift = None
+        finally:
+            unlocked.discard(self)
+        if shift is not None:
+            return self._committed(shift)
+        for call in self._calls:
+            call.work.misspelling = None
+        return []
 
     async def outcomes(self) -> list[Result | Error]:
         try:
-            await self._engine.current(max([call.work.begun_s for call in self._calls]))
+            if results := await self.unconfirmed():
+                return [*results]
+            if len(self._calls) == 1:
+                return []
+            await self._engine.current(self._arrived_s)
             while self._calls:
                 try:
                     _, shift = await self._engine.as_group(self._attempt, is_strict=True)
@@ -117,10 +164,11 @@ class _Group:
                 except Error:  # the group is too large, or other commits kept coming first
                     self._calls = self._calls[: len(self._results) // 2]
                 else:
-                    return self._committed(shift)
+                    return [*self._committed(shift)]
         except base.OutcomeUnknown as e:
             error = engine_error(e)
-            error.hint = f"{error.hint}; this applies to {len(self._results):,} consecutive statements"
+            if len(self._results) > 1:
+                error.hint = f"{error.hint}; this applies to {len(self._results):,} consecutive statements"
             return [copy.copy(error) for _ in self._results]
         except (base.Unreachable, base.Closed) as e:
             return [engine_error(e)]
@@ -136,9 +184,12 @@ class _Group:
             if size > BYTES_MAX or time.monotonic() > ends_s or not (steps or _fits(call.request)):
                 return
             work.request, work.is_done, seen = call.request, False, work.revision
+            work.misspelling = None
             try:
                 await work.turn()
-                self._results.append(await self._executor.dispatch(call, call.request.WhichOneof("command"), steps))
+                # an attempt must not inherit the plans or the resolved names of one that saw another state
+                fresh = self._executor.call(call.request, call.lane, call.principal, work)
+                self._results.append(await self._executor.dispatch(fresh, call.request.WhichOneof("command"), steps))
             except (Error, Alone) as e:
                 if isinstance(e, Error) and e.sqlstate == errors.UNAVAILABLE:  # do not wait for as long again
                     raise base.Unreachable(e.message) from e
@@ -148,7 +199,7 @@ class _Group:
             finally:
                 work.revision, work.is_done = seen, False
 
-    def _committed(self, shift: int) -> list[Result | Error]:
+    def _committed(self, shift: int) -> list[Result]:
         newest = 0
         for result in self._results:
             revision, result.committed, *revisions = final(
@@ -156,4 +207,4 @@ class _Group:
             )
             result.revision = newest = max(newest, revision)  # a write that changes nothing has seen those before it
             result.revisions = tuple(revisions)
-        return [*self._results]
+        return self._results

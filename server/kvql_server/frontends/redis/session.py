@@ -199,7 +199,7 @@ class Session(LaneSession):
         # the position of a new item in a list needs the final revision
         following = takewhile(lambda step: not step[0].of_collections, _by_key(requests, at))
         steps = list(islice(following, groups.WRITES_MAX))
-        if len(steps) < 2:
+        if not steps or (len(steps) == 1 and run_at(requests, at)):  # a plain SET becomes an UPSERT
             return []
         replies: dict[int, Any] = {}
         sizes: dict[int, int] = {}

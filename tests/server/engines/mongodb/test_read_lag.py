@@ -12,12 +12,12 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 
 import psycopg
-import pymongo
 import pytest
 import redis
 
 import kvql
 import kvql.aio
+from tests.server.engines.mongodb.confirmations import counting
 from tests.server.engines.mongodb.test_servers import fails, rows
 from tests.servers import ADMIN, PASSWORD, WAIT_S, TwoServers, wait_until
 
@@ -45,24 +45,8 @@ def servers(mongodb, tmp_path_factory):
 
 @pytest.fixture(scope="module")
 def confirmations(mongodb):
-    """Return a function that tells how many confirmations each call of an operation usually makes."""
-    with pymongo.MongoClient(mongodb.url("")) as client:
-
-        def count():
-            return client.local["oplog.rs"].count_documents({"op": "n", "o.msg": "linearizable read"})
-
-        def of(operation):
-            for _ in range(4):  # the first read is exact, and statements are prepared after a few runs
-                operation()
-            counts = []
-            for _ in range(9):
-                before = count()
-                operation()
-                counts.append(count() - before)
-            # the servers also confirm on a timer, so a few samples are too high
-            return sorted(counts)[1]
-
-        yield of
+    with counting(mongodb) as count:
+        yield count
 
 
 def url(servers, namespace):

@@ -42,7 +42,7 @@ def servers(mongodb, tmp_path_factory):
 @pytest.fixture
 def two(servers, request):
     """Return a connection to each server, in a new namespace."""
-    name = request.node.name.replace("_", "")[-40:]
+    name = "".join(filter(str.isalnum, request.node.name))[-40:]
     with servers[0].connect(name) as one, servers[1].connect(name) as other:
         one.execute(f"CREATE NAMESPACE {name}")
         yield one, other, name

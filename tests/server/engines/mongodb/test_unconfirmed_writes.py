@@ -1,0 +1,100 @@
+"""A write that commits needs no confirmation, and still sees everything that another server has just done."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.server.engines.mongodb import test_servers
+from tests.server.engines.mongodb.confirmations import counting
+from tests.server.engines.mongodb.test_servers import fails, rows
+
+pytestmark = pytest.mark.long
+servers = test_servers.servers
+two = test_servers.two
+ROUNDS = 6
+"""A server polls the log four times a second, so it is out of date in most of these rounds."""
+
+
+@pytest.mark.parametrize(
+    "statements",
+    [
+        ["UPSERT a 2"],
+        ["PUT b 1", "EXPIRE b 1h", "DELETE b"],
+        ["INSERT INTO {} VALUES ('b', 1)", "UPDATE {} SET value = value + 1", "DELETE FROM {} WHERE key = 'b'"],
+    ],
+    ids=["upsert", "keys", "sql"],
+)
+def test_a_write_makes_no_confirmation(two, mongodb, statements):
+    one, other, name = two
+    turns = [one, other]
+
+    def write():
+        turns.reverse()
+        for statement in statements:
+            turns[0].execute(statement.format(name))
+
+    with counting(mongodb) as confirmations:
+        assert confirmations(write) == 0
+
+
+def test_values(two):
+    one, other, name = two
+    for _ in range(ROUNDS):
+        one.execute("PUT a 1")
+        other.execute("UPDATE a 2")
+        one.execute("DELETE a")
+        fails("02000", other, "UPDATE a 3")
+        one.execute("PUT a 4")
+        fails("23505", other, "PUT a 5")
+        one.execute("PUT b 5")
+        assert other.execute(f"UPDATE {name} SET value = value + 1").rowcount == 2
+        one.execute("PUT c 9")
+        assert other.execute(f"DELETE FROM {name} WHERE value = 9").rowcount == 1
+        assert rows(one, "SHOW DATA") == [("a", 5), ("b", 6)]
+        one.execute("DELETE a, b")
+
+
+@pytest.mark.parametrize("lock", ["SELECT key FROM {} WHERE key = 'a' FOR UPDATE", "LOCK TABLE {}"], ids=["row", "all"])
+def test_locks(two, lock):
+    one, other, name = two
+    for number in range(3):
+        other.execute("UPSERT a ?", [number])
+        one.execute("BEGIN")
+        one.execute(lock.format(name))
+        fails("57014", other, "UPSERT a -1", timeout=0.3)
+        one.execute("COMMIT")
+        assert one.get("a") == number
+
+
+def test_privileges_and_definitions(two, servers):
+    one, _, name = two
+    one.executescript(f"CREATE TABLE {name}t (id int PRIMARY KEY, n int); GRANT READ ON NAMESPACE {name}t TO other")
+    with servers[1].connect(name, "other") as guest:
+        for number in range(ROUNDS):
+            insert = f"INSERT INTO {name}t VALUES (?, 7)"
+            one.execute(f"GRANT WRITE ON NAMESPACE {name}t TO other")
+            guest.execute(insert, [number])
+            one.execute(f"CREATE UNIQUE INDEX {name}i ON {name}t (n)")
+            fails("23505", guest, insert, [-1])
+            one.executescript(f"DROP INDEX {name}i; DELETE FROM {name}t")
+            one.execute(f"ALTER TABLE {name}t ADD CONSTRAINT small CHECK (n < 5)")
+            fails("23514", guest, insert, [-1])
+            one.execute(f"ALTER TABLE {name}t DROP CONSTRAINT small")
+            one.execute(f"REVOKE WRITE ON NAMESPACE {name}t FROM other")
+            fails("42501", guest, insert, [-1])
+
+
+def test_quotas_and_eviction(two):
+    one, other, name = two
+    one.execute(f"ALTER NAMESPACE {name} SET (max_keys = 1)")
+    for _ in range(ROUNDS):
+        one.execute("PUT a 1")
+        fails("53400", other, "PUT b 1")
+        other.execute("DELETE a")
+    one.execute(f"ALTER NAMESPACE {name} SET (max_keys = 3, evict = TRUE)")
+    for number in range(ROUNDS):
+        one.execute(f"DELETE FROM {name}")
+        assert rows(other, "COUNT") == [(0,)]
+        one.execute("PUT a 1, b 1, c 1")
+        other.execute("PUT new ?", [number])
+        assert rows(one, "COUNT") == [(3,)] and one.get("new") == number
