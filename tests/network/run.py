@@ -14,13 +14,14 @@ from functools import partial
 
 import kvql
 from tests.checkout import ROOT
-from tests.network import hosts, recipes, table, vanishing
+from tests.network import hosts, recipes, stale_reads, table, vanishing
 from tests.network.failures import DISTURBANCES, FAILURES
 
 SCENES = {
     "vanished clients": vanishing.vanished_clients,
     **{name: partial(table.column, failure) for name, failure in (FAILURES | DISTURBANCES).items()},
     "other clients": recipes.other_clients,
+    "stale reads": stale_reads.stale_reads,
 }
 SCENE_S = 500
 MISSING = "separate hosts need root, and Debian's iproute2, nftables, etcd-server and nginx-light"

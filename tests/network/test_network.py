@@ -6,6 +6,7 @@ from tests import needs
 from tests.checkout import ROOT
 from tests.network import run, table
 from tests.network.failures import DISTURBANCES
+from tools import shards
 
 
 def _need_hosts():
@@ -33,3 +34,12 @@ def test_a_sample_on_separate_hosts():
 def test_a_slow_link_and_a_short_outage_end_no_connection():
     _need_hosts()
     assert run.failed_scenes(list(DISTURBANCES)) == []
+
+
+@pytest.mark.long
+@pytest.mark.timeout(2 * run.SCENE_S)
+def test_no_read_is_older_than_max_read_lag():
+    _need_hosts()
+    if not shards.is_installed():
+        needs.missing(shards.MISSING)
+    assert run.failed_scenes(["stale reads"]) == []
