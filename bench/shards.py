@@ -9,14 +9,17 @@ import statistics
 import tempfile
 import time
 from collections.abc import Awaitable, Callable, Sequence
+from contextlib import AsyncExitStack, ExitStack
 from pathlib import Path
 from typing import Any
 
 import pymongo
+import redis.asyncio
 from pymongo.read_concern import ReadConcern
 
 import kvql.aio
 from bench.measure import Figure, compare
+from tests.release import releases
 from tests.server.engines.mongodb.mongodb import running
 from tests.servers import ADMIN, PASSWORD, Server
 from tools import shards
@@ -24,10 +27,12 @@ from tools import shards
 METHOD = (
     "CPU time of the client, the KVQL server that is asked, and MongoDB together, less their idle use. Two shards of "
     "three members and a router; documents of 100 bytes; KVQL over TLS, PyMongo without, with majority writes and, "
-    "but for the second row, one call for each operation. The server that is asked is the sequencer."
+    "but for the second row, one call for each operation. The server that is asked is the sequencer. The rows "
+    "for one client leave out the client's time; the last release runs on the same cluster."
 )
 ROUNDS, TASKS, PAIRS = 3, 64, 20_000
 _SETTLE_S = 1.0
+_CACHED = 200
 Work = Callable[[int], Awaitable[Any]]
 
 
@@ -157,6 +162,78 @@ async def _filter(ours: kvql.aio.Connection, client: pymongo.AsyncMongoClient[An
     )
 
 
+async def _one_client(mongodb: shards.MongoDB, ours: Server, on_disk: Server, released: Server) -> list[Figure]:
+    """Measure single statements, as a cache gets them, in the server and in MongoDB."""
+    servers = [ours, on_disk, released]
+    mongo = [int(path.read_text()) for path in mongodb.folder.glob("*.pid")]
+    meter = _Meter([mongo, *[[server.process.pid] for server in servers if server.process]])
+
+    async def cost_us(server: Server, work: Work, count: int) -> float:
+        in_mongodb, *in_servers = await meter.each_us(work, count, 1)
+        return in_servers[servers.index(server)] + (0 if server is on_disk else in_mongodb)
+
+    async with AsyncExitStack() as stack:
+
+        async def client(server: Server, namespace: str, options: str = "") -> dict[str, Work]:
+            """Fill a namespace, and return the operations on it."""
+            url = f"kvql://{ADMIN}@localhost:{server.port}/{namespace}"
+            native = await stack.enter_async_context(kvql.aio.connect(url, password=PASSWORD, ca=str(server.ca)))
+            await native.execute(f"CREATE NAMESPACE {namespace} {options}")
+            await native.executemany("PUT ? ?", [(_key(n), "x" * 100) for n in range(_CACHED)])
+            login = {"username": ADMIN, "password": PASSWORD, "ssl": True, "ssl_ca_certs": str(server.ca)}
+            resp = redis.asyncio.Redis(host="localhost", port=server.redis_port, single_connection_client=True, **login)
+            await (await stack.enter_async_context(resp)).execute_command("SELECT", namespace)
+            return {
+                "gRPC": lambda n: native.execute("GET ?", [_key(n % _CACHED)]),
+                "Redis": lambda n: resp.get(_key(n % _CACHED)),
+                "UPSERT": lambda n: native.execute("UPSERT ? ?", [_key(n % _CACHED), "y" * 100]),
+            }
+
+        lagging = await client(ours, "lagging", "WITH (max_read_lag = '1s')")
+        exact = await client(ours, "exact")
+        single = await client(on_disk, "exact")
+        earlier = await client(released, "exact")
+        await meter.rest()
+        figures = []
+        for port in ("gRPC", "Redis"):
+            rounds = [
+                {
+                    "kvql": await cost_us(ours, lagging[port], 4000),
+                    "a server on disk": await cost_us(on_disk, single[port], 4000),
+                    "without the option": await cost_us(ours, exact[port], 150),
+                }
+                for _ in range(ROUNDS)
+            ]
+            figures.append(compare(f"one client, a hit with max_read_lag: {port}", "µs", rounds, more_is_better=False))
+        rounds = [
+            {
+                "kvql": await cost_us(ours, exact["UPSERT"], 200),
+                "the last release": await cost_us(released, earlier["UPSERT"], 200),
+                "a server on disk": await cost_us(on_disk, single["UPSERT"], 200),
+            }
+            for _ in range(ROUNDS)
+        ]
+        return [*figures, compare("one client, UPSERT", "µs", rounds, more_is_better=False)]
+
+
+def _measure_one_client(mongodb: shards.MongoDB, folder: Path) -> list[Figure]:
+    import uvloop
+
+    tree = releases.tree_of([*releases.commits().values()][-1])
+    last_release = "env", f"PYTHONPATH={tree}:{tree / 'server'}:{tree / 'shell'}"
+    with ExitStack() as stack:
+
+        def start(name: str, *arguments: str, prefix: tuple[str, ...] = ()) -> Server:
+            (folder / name).mkdir()
+            server = Server(folder / name, arguments=("--redis", "localhost:0", *arguments), prefix=prefix).start()
+            stack.callback(server.stop)
+            return server
+
+        ours = start("ours", "--engine", mongodb.url("cache"))
+        released = start("released", "--engine", mongodb.url("released"), prefix=last_release)
+        return uvloop.run(_one_client(mongodb, ours, start("on-disk"), released))
+
+
 def measure() -> list[Figure]:
     import uvloop
 
@@ -164,6 +241,7 @@ def measure() -> list[Figure]:
         tempfile.TemporaryDirectory(prefix="kvql-bench-") as name,
         running(Path(name) / "mongodb", members=3) as mongodb,
     ):
+        of_one_client = _measure_one_client(mongodb, Path(name))
         arguments = "--engine", mongodb.url("bench")
         servers = [Server(Path(name), arguments=arguments, logs=[Path(name)] * number).start() for number in range(2)]
         try:
@@ -171,7 +249,7 @@ def measure() -> list[Figure]:
             shards.command(mongodb.port, "shardCollection", "plain.pairs", key={"_id": 1})
             other = next(one for one in shards.SHARDS if one != mongodb.shard_of("plain"))
             shards.command(mongodb.port, "moveRange", "plain.pairs", min={"_id": "m"}, toShard=other)
-            return uvloop.run(_measure(mongodb, servers))
+            return [*uvloop.run(_measure(mongodb, servers)), *of_one_client]
         finally:
             for server in servers:
                 server.stop()
