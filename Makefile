@@ -23,7 +23,7 @@ SECONDS ?= 1800
 # without the compiled files of tests and of changed modules, each process compiles them again
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: help install shell cluster cluster-down shards shards-down edge edge-down test test-long test-all test-changed times check check-release check-types check-others format proto grammar sync reference docs pictures console check-console golden bench twin fuzz logictest soak soak-kill mutants examples lock dist clean
+.PHONY: help install shell cluster cluster-down shards shards-edge shards-down edge edge-down test test-long test-all test-changed times check check-release check-types check-others format proto grammar sync reference docs pictures console check-console golden bench twin fuzz logictest soak soak-kill mutants examples lock dist clean
 
 help: ## this list
 	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/^([a-z-]+):.*## (.*)/  make \1\t\2/' | expand -t 20
@@ -62,6 +62,9 @@ cluster-down: $(RUN_STAMP) ## stop them
 
 shards: $(STAMP) ## two servers with one store in two shards of MongoDB, on this machine
 	@$(RUN) -m tools.shards up
+
+shards-edge: $(STAMP) ## add gateways, memcached and nginx in front of them
+	@$(RUN) -m tools.shards edge
 
 shards-down: $(STAMP) ## stop them
 	@$(RUN) -m tools.shards down

@@ -33,14 +33,12 @@ def main(arguments: Sequence[str]) -> int:
     if arguments == ["down"]:
         processes.stop(_FOLDER)
         return 0
-    for program in _PROGRAMS:
-        if program_path(program) is None:
-            print(f"{program} is missing; on Debian and Ubuntu: apt-get install nginx-light memcached", file=sys.stderr)
-            return 2
+    if not has_programs():
+        return 2
     if list(_FOLDER.glob("*.pid")):
         print("the edge is running already; stop it with: make edge-down", file=sys.stderr)
         return 2
-    first = int(os.environ.get("KVQL_EDGE_PORT", "8081"))
+    first = first_port()
     try:
         start(_FOLDER, first)
     except TimeoutError as e:
@@ -60,13 +58,19 @@ def main(arguments: Sequence[str]) -> int:
 def start(folder: Path, first: int) -> None:
     """Start everything. Raises TimeoutError if a process does not answer."""
     folder.mkdir(mode=0o700, parents=True, exist_ok=True)
-    server, spare, *nodes = processes.free_ports(5)
+    [server] = processes.free_ports(1)
+    _start_server(folder, server)
+    start_gateways(folder, first, f"localhost:{server}", "/prices/made")
+
+
+def start_gateways(folder: Path, first: int, servers: str, path: str) -> None:
+    """Start memcached, the gateways and nginx in front of some servers, and wait until they all serve ``path``."""
+    spare, *nodes = processes.free_ports(4)
     gateways = [f"127.0.0.1:{first + 2}", f"127.0.0.1:{spare}"]
     places = [f"127.0.0.1:{port}" for port in nodes]
-    _start_server(folder, server)
     for number, port in enumerate(nodes, 1):
         processes.run(folder, f"memcached-{number}", memcached(port))
-    url = f"kvql://edge@localhost:{server}"
+    url = f"kvql://edge@{servers}"
     for number, (address, options) in enumerate(zip(gateways, (["--memcached", ",".join(places)], []), strict=True), 1):
         command = [str(_BIN / "kvql-server"), "gateway", url, "--listen", address, *options]
         secret = {"KVQL_PASSWORD": (folder / "edge-password").read_text(), "KVQL_CA": str(folder / "certs" / "ca.pem")}
@@ -75,7 +79,7 @@ def start(folder: Path, first: int) -> None:
         configuration = nginx(folder / f"nginx-{kind}", kind, first + number, gateways, places)
         processes.run(folder, f"nginx-{kind}", [program_path("nginx") or "", "-c", str(configuration)])
     for port in (first, first + 1, first + 2, spare):
-        processes.wait(lambda port=port: status(port, "/prices/made") == 200, f"nothing answers at port {port}")  # type: ignore[misc]  # mypy cannot infer lambdas with defaults
+        processes.wait(lambda port=port: status(port, path) == 200, f"nothing answers at port {port}")  # type: ignore[misc]  # mypy cannot infer lambdas with defaults
 
 
 def _start_server(folder: Path, port: int) -> None:
@@ -87,9 +91,6 @@ def _start_server(folder: Path, port: int) -> None:
     log = processes.run(folder, "server", command)
     processes.wait(lambda: "connect" in log.read_text(), "the server does not answer")
     password, authority = folder / "store" / first_start.PASSWORD, folder / "certs" / certs.CA
-    secret = secrets.token_urlsafe(15)
-    (folder / "edge-password").touch(mode=0o600)
-    (folder / "edge-password").write_text(secret)
     with kvql.connect(
         f"kvql://{users.ADMINISTRATOR}@localhost:{port}/prices",
         password=password.read_text().strip(),
@@ -99,9 +100,7 @@ def _start_server(folder: Path, port: int) -> None:
         connection.execute("CREATE NAMESPACE IF NOT EXISTS prices")
         connection.execute("ALTER NAMESPACE prices SET (keys = 'text', public = TRUE)")
         connection.execute("UPSERT made (now())")
-        known = [name for name, *_ in connection.execute("SHOW USERS")]
-        connection.execute(f"{'ALTER' if 'edge' in known else 'CREATE'} USER edge PASSWORD ?", [secret])
-        connection.execute("GRANT gateway TO edge")
+        create_user(folder, connection)
     connect = first_start.shell_command(
         f"kvql://localhost:{port}", users.ADMINISTRATOR, authority.parent, password, "prices"
     )
@@ -109,6 +108,29 @@ def _start_server(folder: Path, port: int) -> None:
 
 
 # ── for tests and measurements too ────────────────────────────────────────────────────────────────────────────────
+
+
+def create_user(folder: Path, connection: kvql.Connection) -> None:
+    """Create the user edge, as whom the gateways log in, and keep its password in the folder."""
+    secret = secrets.token_urlsafe(15)
+    (folder / "edge-password").touch(mode=0o600)
+    (folder / "edge-password").write_text(secret)
+    known = [name for name, *_ in connection.execute("SHOW USERS")]
+    connection.execute(f"{'ALTER' if 'edge' in known else 'CREATE'} USER edge PASSWORD ?", [secret])
+    connection.execute("GRANT gateway TO edge")
+
+
+def has_programs() -> bool:
+    """Return whether nginx and memcached are installed. If not, say how to install them."""
+    for program in _PROGRAMS:
+        if program_path(program) is None:
+            print(f"{program} is missing; on Debian and Ubuntu: apt-get install nginx-light memcached", file=sys.stderr)
+            return False
+    return True
+
+
+def first_port() -> int:
+    return int(os.environ.get("KVQL_EDGE_PORT", "8081"))
 
 
 def program_path(name: str) -> str | None:

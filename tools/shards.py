@@ -1,7 +1,10 @@
 """``make shards`` and ``make shards-down``: MongoDB with two shards and a router, and two servers, for trying out.
 
 Everything is in the folder ``data/shards``: the data of MongoDB, logs, certificates, process ids, the scripts
-``shell``, ``shell-1`` and ``shell-2`` that connect, and ``status``. All ports are free ones on loopback.
+``shell``, ``shell-1`` and ``shell-2`` that connect, ``status``, and the file ``env`` with the addresses and the login
+for other clients. All ports are free ones on loopback.
+
+``make shards-edge`` adds the gateways, memcached and nginx of ``tools.edge``, on the same ports as there.
 """
 
 from __future__ import annotations
@@ -20,7 +23,8 @@ from kvql_server.catalog import first_start, users
 from kvql_server.system import certs
 from pymongo import errors
 
-from tools import processes
+import kvql
+from tools import edge, processes
 
 MISSING: Final = (
     "mongod and mongos are missing; install MongoDB 8.0 from mongodb.com, or run:\n"
@@ -136,6 +140,8 @@ def main(arguments: Sequence[str]) -> int:
     if arguments == ["down"]:
         processes.stop(_FOLDER, kills=("mongo",))
         return 0
+    if arguments == ["edge"]:
+        return _add_edge(_FOLDER)
     if not is_installed():
         print(MISSING, file=sys.stderr)
         return 2
@@ -161,18 +167,64 @@ def start(folder: Path) -> None:
     mongodb = MongoDB(folder)
     certs.make(folder / "certs", ["localhost"])
     (folder / first_start.PASSWORD).unlink(missing_ok=True)
-    store, places = mongodb.url("shop"), [f"localhost:{port}" for port in processes.free_ports(2)]
+    store, ports = mongodb.url("shop"), processes.free_ports(4)
+    places = [f"localhost:{port}" for port in ports[:2]]
+    redis_ports = ports[2:]
     for number, place in enumerate(places, 1):
         options = ["--data", str(folder), "--certs", str(folder / "certs"), "--listen", place, "--engine", store]
+        options += ["--redis", f"localhost:{redis_ports[number - 1]}"]
         log = processes.run(folder, f"server-{number}", [str(_BIN / "kvql-server"), "start", *options])
         processes.wait(lambda log=log: "connect" in log.read_text(), f"server {number} does not answer")  # type: ignore[misc]  # mypy cannot infer lambdas with defaults
     # MongoDB splits a collection only when it has hundreds of megabytes
-    mongodb.move("shop", "main\0m", next(name for name in SHARDS if name != mongodb.shard_of("shop")))
+    first = mongodb.shard_of("shop")
+    mongodb.move("shop", "main\0m", next(name for name in SHARDS if name != first))
+    mongodb.move("shop", "pages\0m", first)
+    _write_environment(folder, places, redis_ports)
     for name, some in {"shell": places, "shell-1": places[:1], "shell-2": places[1:]}.items():
         url, password = f"kvql://{','.join(some)}", folder / first_start.PASSWORD
         connect = first_start.shell_command(url, users.ADMINISTRATOR, folder / "certs", password)
         processes.script(folder / name, f'{connect} "$@"')
     processes.script(folder / "status", shlex.join([str((_BIN / "kvql-server").absolute()), "status", store]))
+
+
+def _write_environment(folder: Path, places: Sequence[str], redis_ports: Sequence[int]) -> None:
+    (folder / "addresses").write_text(",".join(places))
+    password = f"$(cat {shlex.quote(str((folder / first_start.PASSWORD).absolute()))})"
+    variables = {
+        "SERVERS": f"kvql://{users.ADMINISTRATOR}@{','.join(places)}",
+        "KVQL_CA": shlex.quote(str((folder / "certs" / certs.CA).absolute())),
+        "KVQL_PASSWORD": f'"{password}"',
+        "REDISCLI_AUTH": '"$KVQL_PASSWORD"',
+        **{f"REDIS_PORT_{number}": str(port) for number, port in enumerate(redis_ports, 1)},
+    }
+    (folder / "env").write_text("".join(f"export {name}={value}\n" for name, value in variables.items()))
+
+
+def _add_edge(folder: Path) -> int:
+    """Start the gateways in front of the running servers, and return the exit code."""
+    if not edge.has_programs():
+        return 2
+    if not list(folder.glob("server-*.pid")):
+        print("the cluster is not running; start it with: make shards", file=sys.stderr)
+        return 2
+    if list(folder.glob("gateway-*.pid")):
+        print("the gateways are running already; stop everything with: make shards-down", file=sys.stderr)
+        return 2
+    servers = (folder / "addresses").read_text()
+    password = (folder / first_start.PASSWORD).read_text().strip()
+    url = f"kvql://{users.ADMINISTRATOR}@{servers}/edge"
+    with kvql.connect(url, password=password, ca=str(folder / "certs" / certs.CA), autocommit=True) as connection:
+        connection.execute("CREATE NAMESPACE IF NOT EXISTS edge WITH (public = TRUE)")
+        connection.execute("UPSERT ready TRUE")  # shows when the gateways have loaded the public namespaces
+        edge.create_user(folder, connection)
+    first = edge.first_port()
+    try:
+        edge.start_gateways(folder, first, servers, "/edge/ready")
+    except TimeoutError as e:
+        print(f"{e}; the logs are in {folder}", file=sys.stderr)
+        return 1
+    print(f"public namespaces are at http://localhost:{first + 1}/, through nginx and memcached")
+    return 0
 
 
 if __name__ == "__main__":

@@ -15,8 +15,10 @@ from kvql_server.system import certs, exits
 import kvql
 from tests import checkout, needs
 from tests.server.engines.mongodb.test_servers import tool
+from tests.server.frontends.gateway.parts import MISSING
+from tests.server.frontends.gateway.test_page import three_free_ports
 from tests.servers import Server, wait_until
-from tools import processes, shards
+from tools import edge, processes, shards
 
 PAGE = (checkout.ROOT / "docs/guides/scaling.md").read_text(encoding="utf-8")
 
@@ -55,6 +57,39 @@ def test_the_tour(tmp_path):
         assert not list((tmp_path / "data" / "shards").glob("*.pid"))
     finally:
         subprocess.run(["make", "shards-down"], cwd=tmp_path, check=False, capture_output=True)
+
+
+@pytest.mark.long
+@pytest.mark.timeout(600)
+def test_the_cache(tmp_path):
+    """Other programs may use the ports of the page, so this test uses others."""
+    if not shards.is_installed():
+        needs.missing(shards.MISSING)
+    needs.program("redis-cli", "redis-cli is missing")
+    if not edge.has_programs():
+        pytest.skip(MISSING)
+    checkout.prepare(tmp_path)
+    first = three_free_ports()
+    start, python, resp, publish, kill, read, stop = re.findall(r"^```sh cache\n((?s:.*?))^```", PAGE, re.MULTILINE)
+
+    def run(block):
+        command = ["sh", "-ec", block.replace("localhost:8082", f"localhost:{first + 1}")]
+        environment = os.environ | {"KVQL_EDGE_PORT": str(first)}
+        done = subprocess.run(command, cwd=tmp_path, env=environment, text=True, capture_output=True, check=False)
+        assert not done.returncode, f"{block}\n{done.stdout}{done.stderr}"
+        return done.stdout.splitlines()
+
+    try:
+        run(start)
+        assert run(python) == ["Welcome!"]
+        assert run(resp) == ["OK", "OK", "OK", "About us", "Apples are in"]
+        run(publish)
+        wait_until(lambda: run(read) == ["Apples are in"])
+        run(kill)
+        wait_until(lambda: run(read) == ["Pears are in"])
+    finally:
+        run(stop)
+    assert not list((tmp_path / "data" / "shards").glob("*.pid"))
 
 
 def check_that_a_copy_is_spread(url, folder):

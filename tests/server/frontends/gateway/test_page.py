@@ -23,7 +23,7 @@ def test_the_tour(tmp_path: Path) -> None:
     if not edge.program_path("nginx") or not edge.program_path("memcached"):
         pytest.skip(MISSING)
     checkout.prepare(tmp_path)
-    first = _three_free_ports()
+    first = three_free_ports()
     blocks = re.findall(r"^```sh edge\n(.*?)^```", PAGE, re.MULTILINE | re.DOTALL)
     assert len(blocks) == 6
 
@@ -48,7 +48,7 @@ def test_the_tour(tmp_path: Path) -> None:
     assert not list((tmp_path / "data" / "edge").glob("*.pid"))
 
 
-def _three_free_ports() -> int:
+def three_free_ports() -> int:
     """Return the first of three ports that follow each other, and that no program uses."""
     while True:
         [port] = processes.free_ports(1)
