@@ -10,7 +10,7 @@ from kvql_server.engines.base import Removed
 from kvql_server.engines.mongodb.records import State
 from kvql_server.engines.sizes import pair_bytes
 
-_ENTRY_BYTES: Final = 300
+_ENTRY_BYTES: Final = 280
 """The memory that a cached state needs on top of ``pair_bytes``: its metadata, and its links in the LRU order."""
 
 
