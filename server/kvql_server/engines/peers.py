@@ -11,7 +11,7 @@ Such an engine has ``abilities.is_only_server`` false, and differs from the rule
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
-from typing import Any, Final, Literal, Protocol, TypeAlias, TypeVar, cast
+from typing import TYPE_CHECKING, Any, Final, Literal, Protocol, TypeAlias, TypeVar, cast
 
 from kvql import errors
 from kvql.support.records import NamedTuple
@@ -19,6 +19,9 @@ from kvql_server.engines.base import Duplicate, Engine, Order, Page, Put, Snapsh
 from kvql_server.engines.index_entries import Search
 from kvql_server.engines.management import ManagedEngine
 from kvql_server.engines.row_layouts import Conversion
+
+if TYPE_CHECKING:
+    from kvql_server.engines.direct_reads import Direct
 
 T = TypeVar("T")
 PROVISIONAL: Final = 1 << 62
@@ -103,6 +106,10 @@ class PeerEngine(ManagedEngine, Protocol):
 
     async def current(self, since_s: float | None = None) -> None:
         """Learn of every commit that was confirmed before the call, or before ``since_s`` of ``time.monotonic``."""
+
+    def in_memory(self) -> Direct:
+        """Return the newest pairs that this server can read by key without a call. It is always the same object, and
+        each call moves it to the newest revision."""
 
     def follow(self, listener: Callable[[Sequence[Write], int, int], object], *prefixes: str) -> None:
         """Call ``listener`` with all later writes to keys of the system namespace that have these prefixes, by any

@@ -18,6 +18,7 @@ if TYPE_CHECKING:
     from kvql_server.executor import across_servers as across_servers
     from kvql_server.executor import counting as counting
     from kvql_server.executor import naming as naming
+    from kvql_server.executor import read_lag as read_lag
     from kvql_server.executor.commands import batches as batches
     from kvql_server.executor.commands import modes as modes
     from kvql_server.executor.commands import popping as popping
@@ -95,6 +96,7 @@ PACKAGES: Final = {
     "time_slices": "kvql_server.request",
     "coordinator": "kvql_server.request.shared_locks",
     "describing": "kvql_server.sql",
+    "read_lag": "kvql_server.executor",
     "resolving": "kvql_server.sql",
     "session_settings": "kvql_server.sql",
     "execution": "kvql_server.sql.expressions",

@@ -10,7 +10,7 @@ import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager, nullcontext, suppress
 from contextvars import ContextVar
-from typing import Any, Final, TypeVar
+from typing import TYPE_CHECKING, Any, Final, TypeVar, cast
 
 from msgspec.structs import replace
 
@@ -22,6 +22,7 @@ from kvql_server.engines.mongodb import database, records
 from kvql_server.engines.mongodb.applying import Applier
 from kvql_server.engines.mongodb.database import Database, Header, patiently, started
 from kvql_server.engines.mongodb.drafts import Draft
+from kvql_server.engines.mongodb.in_memory import InMemory
 from kvql_server.engines.mongodb.indexes import HIDDEN, Move, Stored, StoredIndexes
 from kvql_server.engines.mongodb.log import Log, check_clock
 from kvql_server.engines.mongodb.reading import Reader
@@ -38,6 +39,9 @@ from kvql_server.engines.store_lock import Lock
 from kvql_server.model.key_ranges import prefix_end
 from kvql_server.system.budget import default_budget
 from kvql_server.system.clock import Clock
+
+if TYPE_CHECKING:
+    from kvql_server.engines.direct_reads import Direct
 
 T = TypeVar("T")
 _LOG: Final = logging.getLogger("kvql.server")
@@ -194,6 +198,7 @@ class MongoEngine:
         self._hold_changed = asyncio.Event()
         self._keep_us: dict[str, int] = {}
         self.scrubs: dict[str, Sequence[Scrub]] = {}
+        self._in_memory = InMemory(self.window)
         self._followed: tuple[str, ...] = ()
         self._numbers = itertools.count()
         self._is_closed = False
@@ -291,6 +296,12 @@ class MongoEngine:
         if revision > newest:
             raise base.Compacted(f"revision {revision} is in the future; the newest one is {newest}")
         return Snapshot(*parts, revision, -NEVER if time is None else time)
+
+    def in_memory(self) -> Direct:
+        reads = self._in_memory
+        reads.revision = self.window.head.last
+        reads.time = self.log.clock.now()
+        return cast("Direct", reads)
 
     def watch(self, namespace: str, from_revision: int, interest: Interest | None = None) -> AsyncIterator[base.Commit]:
         return self.watches.watch(namespace, from_revision)

@@ -16,7 +16,7 @@ Before an entrance answers, it must wait until the revision that it has read or 
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
 from contextlib import closing, nullcontext
 from typing import TYPE_CHECKING, Any, Final
 
@@ -33,6 +33,7 @@ from kvql_server.transaction.write_set import for_writes
 if TYPE_CHECKING:
     from kvql_server.executor.executor import Executor
     from kvql_server.request.idempotency import Key
+    from kvql_server.request.work import Freshness
     from kvql_server.statements.prepared.plan_cache import Statement
     from kvql_server.transaction.direct import Reader
 
@@ -51,6 +52,7 @@ class FastPath:
         self._renew: Callable[[Any, float], bool] = renewing.renew if renewing else lambda direct, now_s: False
         self.exists = renewing is not None
         self._io: Reader | None = None
+        self._lagging: Reader | None = None
         self._checked_at = -1
         self.catalog_revision = -1
         """The revision of the last change of the system namespace that the reader shows."""
@@ -94,6 +96,24 @@ class FastPath:
         io = self.reader(now_s)
         if io is not None:
             io.user = user
+        return io
+
+    def enter_lagging(self, lane: Lane, user: str, namespaces: Collection[str], freshness: Freshness) -> Reader | None:
+        """Do the same as ``enter`` where servers share the store. Only reads that may lag can take the fast path there,
+        and only to pairs that are in memory (``executor.read_lag``)."""
+        executor = self._executor
+        engine = executor.peers
+        if engine is None or lane.account is None or lane.account.pace is not None:
+            return None
+        read_lag = on_demand.read_lag
+        if not read_lag.is_fresh(engine, freshness, read_lag.allowed_s(executor.catalog, lane, namespaces)):
+            return None
+        direct = engine.in_memory()
+        io = self._lagging = self._lagging or on_demand.direct.ServerReader(direct, user, executor.clock.now)
+        if (changed := direct.changed(SYSTEM_NAMESPACE)) != self.catalog_revision:
+            io.epoch = object()
+            self.catalog_revision = changed
+        io.user = user
         return io
 
     # ── writing ───────────────────────────────────────────────────────────────────────────────────────────────

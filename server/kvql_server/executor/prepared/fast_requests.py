@@ -20,6 +20,7 @@ from kvql.values import NAMESPACE_LENGTH_MAX
 from kvql_server.catalog.auth import Principal
 from kvql_server.engines.base import SYSTEM_NAMESPACE, EngineError
 from kvql_server.engines.errors import Unusual
+from kvql_server.executor import on_demand
 from kvql_server.executor.executor import LANGUAGE, Executor
 from kvql_server.request.context import Call
 from kvql_server.request.idempotency import Key
@@ -72,6 +73,9 @@ async def carry_out(
     if command == "pop" and request.pop.HasField("wait_ms"):
         return None  # it may have to replace an earlier copy that still waits (``popping``)
     io = executor.fast_path.enter(lane, principal.name, work.begun_s)
+    if io is None and executor.catalog.read_lags and work.freshness is not None:
+        namespaces = on_demand.read_lag.namespaces_of(request, lane)
+        io = executor.fast_path.enter_lagging(lane, principal.name, namespaces, work.freshness)
     if io is None:
         return None
     call = executor.call(request, lane, principal, work)

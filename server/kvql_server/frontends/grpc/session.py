@@ -309,10 +309,10 @@ class Session(OpenSession):
             self._refuse(request, errors.error(errors.SHUTTING_DOWN, "the server is shutting down"))
             return
         work = self._executor.work(request.deadline_ms, self.account)
+        work.freshness = self._freshness
         if state.task is None and not is_large and await self._answer_at_once(state, request, work):
             return
         work.waited_ms = waited_ms
-        work.freshness = self._freshness
         # if servers share the store, every request waits for it, and must not stop the other lanes meanwhile
         waits = self._executor.peers is not None
         is_large = is_large or waits or is_long(request) or self._executor.takes_long(request, state.lane)

@@ -82,12 +82,13 @@ class ShortCommands:
             return []
         session = self._session
         begun_s = monotonic()
-        io = self._road.enter(session.lane, session.principal.name, begun_s)
+        io = self._road.enter(session.lane, session.principal.name, begun_s) or self._enter_lagging()
         if io is None or session.backend.stopping or session.account.used > session.account.bytes_max:
             return []
         if self._opened_for != (io.epoch, session.namespace):
             await self._open(io)
-            io = self._road.enter(session.lane, session.principal.name, begun_s)  # others may have run meanwhile
+            # other requests may have run meanwhile
+            io = self._road.enter(session.lane, session.principal.name, begun_s) or self._enter_lagging()
             if io is None or self._opened_for != (io.epoch, session.namespace):
                 return []
         pairs = self._pairs
@@ -128,6 +129,12 @@ class ShortCommands:
             await session.executor.watches.waiters.offer(session.namespace, short.commits[-1].writes, revision)
         return replies
 
+    def _enter_lagging(self) -> Reader | None:
+        session = self._session
+        if session.namespace not in session.executor.catalog.read_lags or session.multi.watched:
+            return None
+        return self._road.enter_lagging(session.lane, session.principal.name, (session.namespace,), session.freshness)
+
     def _is_skipped(self, name: str) -> bool:
         left = self._skips.pop(name, 0)
         if left:
@@ -151,6 +158,8 @@ class ShortCommands:
                 if record is None or record.query is not None:
                     return
                 self._pairs = _ShortPairs(transaction, call, session, record)
+                if session.executor.peers is not None:
+                    return  # with other servers, every write needs guards
                 await call.access.find(transaction, call.principal, namespace, WRITE)
                 if not (record.fields or record.constrained):  # rows need the checks of a transaction
                     self._pairs.admission = Admission(transaction, call, namespace, record)

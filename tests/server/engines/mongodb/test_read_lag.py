@@ -183,6 +183,28 @@ def test_the_first_read_of_a_connection_is_exact(servers):
                     assert value in read()
 
 
+def test_hits_follow_changes_on_the_fast_path(servers):
+    with servers[1].connect("hot") as native, redis_client(servers[1], "hot") as resp:
+        native.execute("CREATE NAMESPACE hot WITH (max_read_lag = '1m')")
+
+        def seen():
+            query = "SELECT value WHERE key = ?"
+            found = {(native.get("k"), resp.get("k"), *rows(native, query, ["k"])) for _ in range(12)}
+            return found.pop() if len(found) == 1 else found
+
+        for removal in ("DELETE k", "TRUNCATE NAMESPACE hot", "EXPIRE k 1ms"):
+            native.execute("PUT k 'old'")
+            assert seen() == ("old", b"old", ("old",))
+            resp.set("k", "new")
+            assert seen() == ("new", b"new", ("new",))
+            native.execute(removal)
+            wait_until(lambda: native.get("k") is None)
+            assert seen() == (None, None)
+        resp.rpush("list", 1, 2)
+        resp.sadd("set", 1)
+        assert (resp.lrange("list", 0, -1), resp.smembers("set"), resp.llen("list")) == ([b"1", b"2"], {b"1"}, 2)
+
+
 def test_transactions_are_exact(servers):
     with servers[0].connect("pages") as writer, servers[1].connect("pages") as reader:
         for number in range(10):
@@ -257,7 +279,7 @@ def test_privileges_and_the_end_of_the_option(servers, confirmations):
         admin.executescript("CREATE NAMESPACE brief WITH (max_read_lag = '1m'); PUT a 1")
         for _ in range(3):
             admin.execute('GRANT READ ON NAMESPACE brief TO "user"')
-            assert user.get("a") == 1
+            assert {user.get("a") for _ in range(12)} == {1}  # often enough to take the fast path
             admin.execute('REVOKE READ ON NAMESPACE brief FROM "user"')
             fails("3F000", user, "DESCRIBE brief")
             fails("3F000", user, "GET a")
