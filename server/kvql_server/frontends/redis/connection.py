@@ -252,7 +252,7 @@ class Connection(Stream):
                 )
             ]
         elif command.kind == "client":
-            await self._enter_task()
+            await self.enter_task()
             try:
                 replies = [await command.function(self, *request[1:])]
             except (Error, Refusal) as e:
@@ -263,8 +263,9 @@ class Connection(Stream):
             if command.by_key and not (command.blocks or is_run):
                 replies = await session.short.answer(requests, at)
             if not replies:
-                if not (command.kind == "read" and command.by_key):
-                    await self._enter_task()
+                # MongoDB's driver needs a task, even for a read
+                if not (command.kind == "read" and command.by_key) or session.executor.peers is not None:
+                    await self.enter_task()
                 replies = await session.answer(requests, at, command)
             if command.blocks and is_shutdown(replies[0]):  # without a reply, as in ``close``
                 self.ends = True
@@ -283,7 +284,7 @@ class Connection(Stream):
             self.ends = self.ends or self._refused == REFUSED_MAX
         return len(replies)
 
-    async def _enter_task(self) -> None:
+    async def enter_task(self) -> None:
         """Go on in a task, because some functions of asyncio need one."""
         if self._task is None:
             await asyncio.sleep(0)

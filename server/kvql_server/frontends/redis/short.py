@@ -144,6 +144,8 @@ class ShortCommands:
     async def _open(self, io: Reader) -> None:
         """Look up the rights and rules of the session's namespace."""
         session = self._session
+        if session.executor.peers is not None:  # the catalog may have to be fetched from MongoDB
+            await session.connection.enter_task()
         namespace = session.namespace
         self._opened_for = io.epoch, namespace
         self._pairs = None
