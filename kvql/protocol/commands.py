@@ -216,9 +216,6 @@ COMMANDS: Final[dict[str, Command]] = {
     "rotate_key": Command({"RotateKey": "key replaced"}, writes=True, audit=True, right="ADMINISTRATOR"),
 }
 
-MIN_REVISION: Final = "kvql-min-revision"
-"""The gRPC metadata that takes the place of ``ClientBatch.min_revision`` in a call of Select."""
-
 _GROUPED: Final = Handled(
     Request=f"{ENVELOPE} {SETTINGS} queries inputs resolves locks_rows "
     "write insert update_rows delete_rows delete expire rename push",

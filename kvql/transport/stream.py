@@ -173,9 +173,8 @@ class StreamExchange(OwnStream):
     async def _begin(self, metadata: Any) -> None:
         self._result = Result()
         self.complete = False
-        self._call = self._stub.Select(self._request, metadata=(*metadata, *self._transport.lag_metadata(self._stub)))
+        self._call = self._stub.Select(self._request, metadata=metadata)
         rows = await self.more()
-        self._transport.note_query(self._stub)
         # a small result is returned whole or not at all, so that it can be read again after a lost connection
         ahead = await self.more()
         if self.complete:

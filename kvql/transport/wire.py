@@ -21,7 +21,6 @@ from kvql.compiler.single_keys import GET, SingleKeyStatement
 from kvql.errors import Error
 from kvql.hosts import process
 from kvql.language.full_names import TEMPORARY, schema_of
-from kvql.protocol.commands import MIN_REVISION
 from kvql.protocol.origin import Claims
 from kvql.result import Result
 from kvql.transport import FRESH_S, OnCommit, core, forks, own_writes, repeats, silence, warn_unclosed
@@ -64,8 +63,6 @@ class WireTransport:
         self._group = silence.Group.current()
         self._channel = Channel(access, self._group)
         self._conversation = conversation = Conversation(own_writes.of(access.places))
-        self._queried: Any = None
-        """The stub of the last server that has answered a query on a stream of its own."""
         self._has_temporary = False
         """Whether queries must stay in the session, because a stream of their own cannot see its temporary tables."""
         self._streams: set[OwnStream] = set()
@@ -172,13 +169,6 @@ class WireTransport:
         queued = self._conversation.add(request, self._login.message_bytes_max)
         self._wanted.set()
         return queued
-
-    def lag_metadata(self, stub: Any) -> tuple[tuple[str, str], ...]:
-        """Return the metadata that lets a query on its own stream lag. The first one on each server must be exact."""
-        return ((MIN_REVISION, str(self._conversation.own_writes.revision)),) if stub is self._queried else ()
-
-    def note_query(self, stub: Any) -> None:
-        self._queried = stub
 
     def note_revision(self, revision: int) -> None:
         """Make all connections of this process see a revision from now on, as if it were one of their own writes."""

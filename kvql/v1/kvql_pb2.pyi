@@ -642,8 +642,7 @@ class ClientBatch(_message.Message):
     """
     min_revision: _builtins.int
     """The highest ServerBatch.write_revision that the client has received, on any of its connections. From now on, reads in
-    this session see at least this revision, even in a namespace with max_read_lag. For a call of Select, send the number
-    as the metadata kvql-min-revision; without it, such a call is always exact.
+    this session see at least this revision, even in a namespace with max_read_lag. Requests outside a session are exact.
     """
     @_builtins.property
     def cancel(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:

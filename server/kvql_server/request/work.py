@@ -53,10 +53,10 @@ class Freshness:
 
     __slots__ = ("has_read", "min_revision")
 
-    def __init__(self, *, has_read: bool = False, min_revision: int = 0) -> None:
-        self.has_read = has_read
+    def __init__(self) -> None:
+        self.has_read = False
         """Whether the connection has made an exact read of a namespace with the option. Only later ones may lag."""
-        self.min_revision = min_revision
+        self.min_revision = 0
         """The newest write that the client has made on any of its connections."""
 
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import re
 from collections.abc import Sequence
 from contextlib import aclosing
 from typing import TYPE_CHECKING, Any, Final
@@ -13,7 +12,7 @@ import grpc
 from kvql import errors
 from kvql.errors import Error
 from kvql.protocol.codec import encode_header
-from kvql.protocol.commands import COMMANDS, MIN_REVISION
+from kvql.protocol.commands import COMMANDS
 from kvql.result import Result, ResultColumn
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog.throttle import host_of
@@ -33,7 +32,6 @@ from kvql_server.frontends.shared.answers import (
 )
 from kvql_server.request.pages import pages_of
 from kvql_server.request.sessions import FORCE_S, OpenSession
-from kvql_server.request.work import Freshness
 from kvql_server.statements.watching.watcher import Watching
 
 if TYPE_CHECKING:
@@ -134,13 +132,6 @@ class SingleCall(OwnCall):
         if self._service.executor.peers is not None:
             await self._service.begin(self._context)
 
-    def _freshness(self) -> Freshness | None:
-        """Return what the client has said that its query must see. A single call has no session that could know."""
-        for name, value in self._context.invocation_metadata() or ():
-            if name == MIN_REVISION and isinstance(value, str) and re.fullmatch("[0-9]{1,20}", value):
-                return Freshness(has_read=True, min_revision=int(value))
-        return None
-
     def _admit(self) -> None:
         self.account.check()
         self.complete = 0
@@ -226,6 +217,7 @@ class SingleCall(OwnCall):
         return query
 
     async def _start(self) -> StartedQuery:
+        await self._confirm_login()
         self._admit()
         asked, work = self._request, self._work
         try:
@@ -235,9 +227,6 @@ class SingleCall(OwnCall):
                 raise errors.error(errors.NOT_SUPPORTED, "Select carries out one statement that reads", hint=hint)
             asked = one.request
             await work.turn()
-            work.freshness = self._freshness()
-            if not self._service.may_lag(one.request, self._lane, work.freshness):
-                await self._confirm_login()
             return StartedQuery(await self._carry_out(one), self._lane, work)
         except Error as e:
             self._note(asked, e)
