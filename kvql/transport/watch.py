@@ -85,6 +85,8 @@ class WatchExchange(OwnStream, Fetching):
             self.stop()
             raise too_old("end_on_grant")
         rows = decode_rows(response.rows, trusted=True) if response.HasField("rows") else []
+        if rows:  # a callback that reads the changed pair must find the change, even with max_read_lag
+            self._transport.note_revision(max([row[1] for row in rows if type(row[1]) is int], default=0))
         return self._arrived(self._request, rows, response.progress if response.HasField("progress") else None)
 
     async def _resume(self, cause: Error) -> None:

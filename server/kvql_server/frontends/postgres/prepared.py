@@ -101,7 +101,8 @@ async def looking(session: Session, work: Work, namespaces: Collection[str] = ()
         await session.lane.open_block.refresh(work)
         yield session.lane.transaction
         return
-    if not (namespaces and session.backend.is_fresh(namespaces, session.lane, session.freshness)):
+    may_lag = namespaces and not (session.block or session.is_read_only)  # otherwise a transaction is about to begin
+    if not (may_lag and session.backend.is_fresh(namespaces, session.lane, session.freshness)):
         await session.backend.catch_up(work.arrived_s)
     with closing(Transaction(session.backend.engine, session.user)) as transaction:
         work.saw(transaction.revision)

@@ -165,6 +165,7 @@ def test_the_first_read_of_a_connection_is_exact(servers):
         for number in range(5):
             with (
                 servers[1].connect("pages") as native,
+                servers[1].connect("pages") as querying,
                 redis_client(servers[1], "pages") as resp,
                 postgres_client(servers[1]) as postgres,
                 http_client(servers[1]) as web,
@@ -173,7 +174,7 @@ def test_the_first_read_of_a_connection_is_exact(servers):
                 query = "SELECT value FROM pages WHERE key LIKE 'first'"
                 reads = [
                     lambda: native.get("first"),
-                    lambda: rows(native, query)[0][0],  # noqa: B023 - it is called at once
+                    lambda: rows(querying, query)[0][0],  # noqa: B023 - it is called at once
                     lambda: resp.get("first").decode(),
                     lambda: postgres.execute(query).fetchone()[0],  # noqa: B023 - it is called at once
                     lambda: json.dumps(post(web, "/v1/query", query=query)),  # noqa: B023 - it is called at once
@@ -229,6 +230,18 @@ def test_connections_see_each_others_writes(servers):
                 one.executemany("PUT ? 1", [[f"part{number}"], ["own"]])
             assert other.get(f"part{number}") == 1
             one, other = other, one
+
+
+def test_a_read_sees_what_a_watch_has_reported(servers):
+    one, other = connect_to_each(
+        lambda: kvql.connect(url(servers, "pages"), autocommit=True, **login(servers)), servers
+    )
+    first = next(server for server in servers if one._client._transport.address.endswith(f":{server.port}"))
+    with one, other, first.connect("pages") as stranger, one.watch("WATCH", timeout=WAIT_S) as watch:
+        for number in range(10):
+            other.get("a")
+            stranger.execute("UPSERT watched ?", [number])
+            assert next(watch).value == number == other.get("watched")
 
 
 def test_a_store_sees_its_own_writes_in_threads_and_tasks(servers):
