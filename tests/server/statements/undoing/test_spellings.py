@@ -93,4 +93,6 @@ def test_both_sides_of_a_transfer_in_lua_go_back(clients: Clients) -> None:
     bad = newest(clients)
     clients.redis.eval("redis.call('INCRBY', 'n2', 5) redis.call('SET', 'other', 1)", 0)
     pairs, named = merge(clients, [bad])
-    assert (pairs["n1"], pairs["n2"], named) == (100, 205, {"n2"})  # a script may have read any value
+    # the addition is merged exactly; the script has seen the wrong sum, so it is reported as a reader instead
+    assert (pairs["n1"], pairs["n2"], named) == (100, 205, set())
+    assert len(clients.connection.execute(f"SHOW HISTORY WHERE affected_by({bad})").fetchall()) == 1
