@@ -118,9 +118,12 @@ class ReadDigest:
         return is_indexed or not returned.is_filtered
 
     def scanned(
-        self, returned: Returned, path: Any, is_indexed: bool, pairs: Iterable[tuple[str, Any]]
+        self, returned: Returned, path: Any, is_indexed: bool, rows_max: int | None, pairs: Iterable[tuple[str, Any]]
     ) -> Iterable[tuple[str, Any]]:
-        """Record a scan of a prepared function, and return its pairs. ``path`` is an ``access_path.Path``."""
+        """Record a scan of a prepared function, and return its pairs. ``path`` is an ``access_path.Path``. A
+        search of a unique index that finds ``rows_max`` rows can't have missed any."""
+        if rows_max is not None and len(pairs := list(pairs)) >= rows_max:
+            return self._with_keys_added(returned, pairs)
         if path.keys is not None:
             self.add_keys(returned.storage, returned.fields, path.keys)
         elif self.add_scan(returned, path.start, path.end, is_indexed=is_indexed):

@@ -123,6 +123,8 @@ class Table:
             digest.add_keys(self.returned.storage, self.returned.fields, path.keys)
         elif pushed is not None:  # the engine may return groups instead of pairs
             self.note_range(path)
+        elif lookup is not None and (rows_max := lookup.rows_max) is not None:
+            return self._with_keys_noted(self._with_misses_noted(pages, rows_max))
         elif digest.add_scan(self.returned, path.start, path.end, is_indexed=lookup is not None):
             return self._with_keys_noted(pages)
         return pages
@@ -136,6 +138,24 @@ class Table:
         """Do the same for a scan whose keys are not known."""
         if self.returned is not None and (digest := self._transaction.digest) is not None:
             digest.add_range(self.returned.storage, self.returned.fields, path.start, path.end)
+
+    def _note_search(self) -> None:
+        """Record that the query searches an index, and so may miss a row that a mistake has removed from it."""
+        if self.returned is not None and (digest := self._transaction.digest) is not None:
+            digest.add_scan(self.returned, "", None, is_indexed=True)
+
+    async def _with_misses_noted(self, pages: AsyncIterator[Page], rows_max: int) -> AsyncIterator[Page]:
+        """Record a search of a unique index only if it hasn't found a row for each value. The first rows decide this,
+        because the query may not ask for more."""
+        is_decided = False
+        async for page in pages:
+            if len(page) and not is_decided:
+                is_decided = True
+                if len(page) < rows_max:
+                    self._note_search()
+            yield page
+        if not is_decided:
+            self._note_search()
 
     async def _with_keys_noted(self, pages: AsyncIterator[Page]) -> AsyncIterator[Page]:
         async for page in pages:
@@ -201,8 +221,7 @@ class Table:
         transaction = self._transaction
         if not self.can_search:
             return None
-        if self.returned is not None and transaction.digest is not None:
-            transaction.digest.add_scan(self.returned, "", None, is_indexed=True)
+        self._note_search()
         for fetch in transaction.indexes.complete(self.namespace, search):
             await (fetch or work.turn)()
         with nullcontext() if is_guarded else transaction.looking():

@@ -81,6 +81,14 @@ class Lookup(NamedTuple):
         """Whether each range has the entries of one term, which are in the order of their keys."""
         return self.choice is None and self.equal == len(self.declared.paths)
 
+    @property
+    def rows_max(self) -> int | None:
+        """The number of rows that the search can find at most, if it looks up values in a unique index."""
+        if not (self.declared.unique and self.has_whole_terms and self.search.order == "all"):
+            return None
+        has_null = any(part.startswith(NULL) for start, _ in self.search.ranges for part in start.split(PART))
+        return None if has_null else len(self.search.ranges)
+
     def containers(self) -> Search:
         """Return the search for these arrays and objects. They do not satisfy the condition, but may show a slip."""
         if self.loose == (0,):

@@ -80,6 +80,8 @@ class Loops:
         """For a scan before a LIMIT: the code for the number of rows that the query needs."""
         self._sorted: dict[Operator, str] = {}
         """For a scan that reads an index in order: the list of the rows that have reached the sort."""
+        self._searched: dict[Scan, str] = {}
+        """The variable with the ``Lookup`` of each scan whose rows reach the client."""
         self._joined: dict[Operator, str] = {}
         """For a scan that finds the partners of a row by an index: the code of the look-up."""
         self._partner: dict[Operator, str] = {}
@@ -230,6 +232,7 @@ class Loops:
         pairs = self._pairs(scan, storage)
         if scan.table.returned is not None:
             arguments = f"{code.bind(scan.table.returned)}, {code.known(scan.keys_to_read)}, {scan.searches}"
+            arguments += f", {self._searched[scan]}.rows_max" if scan in self._searched else ", None"
             code.add(f"{(noted := code.name('r'))} = {pairs}")
             code.add(f"if io.digest: {noted} = io.digest.scanned({arguments}, {noted})")
             pairs = noted
@@ -258,6 +261,9 @@ class Loops:
         elif scan.lookup is not None:
             is_declared = scan.lookup.declared.paths[0] in [(one.name,) for one in scan.table.record.fields]
             lookup = self._joined.get(scan) or self._lookup(scan)
+            if scan.table.returned is not None:  # the read digest needs it too
+                self._searched[scan] = code.name("r")
+                lookup = f"({self._searched[scan]} := {lookup})"
             rest = f"{scan.order!r}, {is_declared}, {code.bind(_Containers())}"
             pairs = f"{code.bind(_found)}(io, {storage}, {path}, {lookup}, {rest})"
         elif scan.branches:

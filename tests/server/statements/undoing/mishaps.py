@@ -301,8 +301,10 @@ def copy(store: Store, step: Copy) -> bool:
     store("BEGIN")
     try:
         rows = store(step.query)
+        if step.query.startswith("UPDATE") and not rows:
+            raise LookupError  # a statement that wrote nothing is a blind spot
         count = store.first.result(step.write, [crc32(repr(rows).encode()) % 100_000]).row_count
-    except Error:
+    except (Error, LookupError):
         count = 0
     store("COMMIT" if count else "ROLLBACK")
     return bool(count)

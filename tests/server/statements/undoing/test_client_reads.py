@@ -22,7 +22,7 @@ pytestmark = pytest.mark.filterwarnings("ignore::kvql.DoubtWarning")
 SETUP = """
 CREATE TABLE products (id text PRIMARY KEY, price int, stock int, code int);
 CREATE INDEX ON products (code);
-CREATE TABLE parts (id int PRIMARY KEY, product text, size int);
+CREATE TABLE parts (id int PRIMARY KEY, product text UNIQUE, size int);
 CREATE VIEW prices AS SELECT id, price AS cost FROM products;
 CREATE NAMESPACE log;
 INSERT INTO products VALUES ('a:pen', 5, 9, 1), ('a:ink', 7, 9, 2), ('b:cup', 3, 9, 3);
@@ -76,6 +76,10 @@ READS = [
     (REMOVAL, f"{OF} code = 1", POSSIBLE),
     (REMOVAL, "SELECT count(*) FROM products", POSSIBLE),
     (REMOVAL, f"{OF} id = 'none'", UNAFFECTED),
+    (REMOVAL, f"{OF} id IN ('a:ink', 'b:cup')", UNAFFECTED),
+    (REMOVAL, f"{OF} id IN ('a:ink', 'a:pen')", POSSIBLE),
+    ("DELETE FROM parts WHERE id = 1", "SELECT size FROM parts WHERE product = 'a:ink'", UNAFFECTED),
+    ("DELETE FROM parts WHERE id = 1", "SELECT size FROM parts WHERE product = 'a:pen'", POSSIBLE),
     (REMOVAL, f"{OF} key LIKE 'b%'", UNAFFECTED),
     (REMOVAL, f"{OF} key LIKE 'a%'", POSSIBLE),
     ("UPDATE products SET code = 0 WHERE id = 'a:pen'", f"{OF} code = 1", POSSIBLE),
@@ -220,6 +224,30 @@ def test_a_value_is_right_after_it_was_overwritten_but_not_after_an_addition(con
     reader = read_and_write(con, OF_PEN)
     con.execute("UPDATE products SET price = 5 WHERE id = 'a:pen'")
     read_and_write(con, f"{OF_PEN}; {OF} stock > 5")
+    assert affected(con, wrong) == {reader: CERTAIN}
+
+
+@pytest.mark.parametrize(
+    ("mistake", "correction"),
+    [(PRICE, PRICE.replace("= 1", "= 6")), (REMOVAL, "INSERT INTO products VALUES ('a:pen')")],
+)
+def test_undoing_a_correction_brings_the_wrong_value_back(con, mistake, correction):
+    wrong = commit(con, mistake)
+    corrected = commit(con, correction)
+    read_and_write(con, OF_PEN)
+    con.execute(f"RESTORE REVISION {corrected}")
+    reader = read_and_write(con, OF_PEN)
+    assert affected(con, wrong) == {reader: CERTAIN}
+
+
+@pytest.mark.parametrize("repair", ["REVISION WHERE revision = {0}", "FROM products AS OF REVISION {1}"])
+@pytest.mark.parametrize("mistake", [PRICE, REMOVAL, "INSERT INTO products VALUES ('new', 1)"])
+def test_other_forms_of_restore_repair_too(con, mistake, repair):
+    query = f"{OF_PEN}; {OF} id = 'new'"
+    wrong = commit(con, mistake)
+    reader = read_and_write(con, query)
+    con.execute(f"RESTORE {repair.format(wrong, wrong - 1)}")
+    read_and_write(con, query)
     assert affected(con, wrong) == {reader: CERTAIN}
 
 

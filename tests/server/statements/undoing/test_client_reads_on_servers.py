@@ -84,7 +84,7 @@ def test_the_postgres_port_records_reads():
             with client.transaction():
                 product = "a:ink" if number % 2 else "a:pen"
                 [(price,)] = client.execute(f"{OF} id = %s", [product]).fetchall()
-                client.execute("INSERT INTO parts VALUES (%s, %s, %s)", [number + 10, product, price])
+                client.execute("INSERT INTO parts (id, size) VALUES (%s, %s)", [number + 10, price])
         assert len(client.execute("SHOW HISTORY WHERE affected_by(%s)", [wrong]).fetchall()) == 8
         shown = con.execute(f"SHOW DIFF REVISION WHERE affected_by({wrong})").fetchall()
         assert [int(row[2]) for row in shown] == list(range(10, 26, 2))

@@ -45,7 +45,7 @@ class Overwrites:
         self._storage = storage
         self._work = work
         self.wrong_revisions: set[int] = set()
-        """The visited commits whose changes are wrong."""
+        """The visited commits whose changes are wrong, or may have brought a wrong value back."""
         self.commit_revisions: list[int] = []
         """All commits that have written the table since the mistake, the newest one first."""
         self._first_other: int | None = None

@@ -208,7 +208,7 @@ class _Search:
         if reading:
             self._add_wrong(Span(revision - 1, revision, reading, in_all=has_searched), written)
         for table in written if restores and not reading else ():
-            await table.restore(revision, undoes_mistake=undoes_mistake)
+            await table.restore(revision, self._before, undoes_mistake=undoes_mistake)
         return reading
 
     def _statement_reads(self, commit: Summary) -> list[tuple[WrongValues, reads.Read]]:

@@ -1,7 +1,7 @@
 """Track which paths of one table are wrong, while ``readers`` visits the commits after a mistake in their order.
 
 A path becomes wrong when the mistake changes it, or a commit that has read a wrong value. It becomes right again when
-a RESTORE changes it. A client's lookup also takes into account that another write may have replaced it
+a RESTORE repairs it. A client's lookup also takes into account that another write may have replaced it
 (``overwrites``). Values are compared only when a commit has read their table, so work by key costs nothing here.
 """
 
@@ -32,6 +32,7 @@ _LOOK_UPS_MAX: Final = 16
 """For one range, only so many wrong pairs are checked for overwrites. The others count as still wrong."""
 WHOLE: Final[frozenset[Path]] = frozenset({()})
 _NONE: Final[frozenset[Path]] = frozenset()
+_METADATA: Final[frozenset[Path]] = frozenset({(reads.METADATA,)})
 
 
 class Reading(IntEnum):
@@ -113,19 +114,32 @@ class WrongValues:
         self._in_all.update(paths)
         self._in_some.update(paths)
 
-    async def restore(self, revision: int, *, undoes_mistake: bool) -> None:
-        """Count the paths that a RESTORE has changed as right. If it has repaired a change of the mistake, the whole
-        pair counts as right: the undo has reported its other fields, and they would affect every later reader."""
+    async def restore(self, revision: int, before: int, *, undoes_mistake: bool) -> None:
+        """Count the paths that a RESTORE has repaired as right. ``before`` is the last revision before the mistake.
+
+        An undo of the whole mistake repairs each path that it changes. Any other RESTORE may as well bring a wrong
+        value back, so it only repairs the paths that now have their value from before the mistake.
+        """
         await self._compare_all()
         if undoes_mistake:
             self.erased_until = min(self.erased_until, revision)
+        else:
+            self.overwrites.wrong_revisions.add(revision)
         if not self._in_some:
             return
         try:
             await self._follow_moves(revision)
-            async for change in self._changes(revision - 1, revision):
-                if change.key in self._since:
-                    self._restore_pair(change)
+            with self._commits.snapshot(before) as earlier:
+                async for change in self._changes(revision - 1, revision):
+                    if change.key not in self._since:
+                        continue
+                    changed = self._changed_content(change)
+                    repaired = changed
+                    if not undoes_mistake and change.key in self._mistaken:
+                        right = await earlier.get(self.storage, change.key)
+                        differing = self._changed_content(Change(change.key, change.entry, right))
+                        repaired = _without(self._mistaken[change.key] - _METADATA, differing)
+                    self._restore_pair(change.key, changed, repaired)
         except Compacted:
             return
         if undoes_mistake:
@@ -133,12 +147,17 @@ class WrongValues:
         self._in_some = {*self._in_all, *self._uncounted}
         self._in_some.update(*set(chain(self._mistaken.values(), self._computed.values())))
 
-    def _restore_pair(self, change: Change) -> None:
-        changed = changed_paths(change, self._snapshot.time) - {(reads.METADATA,)}
-        key = change.key
+    def _changed_content(self, change: Change) -> frozenset[Path]:
+        if change.entry is None and change.previous is None:
+            return _NONE
+        return changed_paths(change, self._snapshot.time) - _METADATA
+
+    def _restore_pair(self, key: str, changed: frozenset[Path], repaired: frozenset[Path]) -> None:
+        """Once the mistake's own changes are repaired, the whole pair counts as right. The undo has reported its other
+        fields, and they would otherwise affect every later reader."""
         mistaken = self._mistaken.pop(key, _NONE)
         computed = self._computed.pop(key, _NONE)
-        if left := _without(mistaken, changed):
+        if left := _without(mistaken, repaired):
             self._mistaken[key] = left
         is_repaired = bool(mistaken) and not left
         if not is_repaired and (left := _without(computed, changed)):
@@ -331,7 +350,7 @@ class WrongValues:
 def _without(wrong: frozenset[Path], restored: Collection[Path]) -> frozenset[Path]:
     """Return the paths that stay wrong. The metadata of a pair can't be restored, so it doesn't count on its own."""
     left = frozenset([path for path in wrong if not reads.overlap([path], restored)])
-    return _NONE if left <= {(reads.METADATA,)} and left != wrong else left
+    return _NONE if left <= _METADATA and left != wrong else left
 
 
 def in_value(path: Path) -> Path:
