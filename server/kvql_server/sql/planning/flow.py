@@ -89,7 +89,7 @@ class Flow:
             outer = self.slots(subquery.children)
             rows = subquery.value
             variants = cast("Variants | None", rows.variants)  # the operator knows it only as a ``Replanner``
-            question = variants and variants.question(self, rows, outer)
+            question = None if variants is None else variants.question(self, rows, outer)
             self.last = apply = Apply(self.last, rows, outer, guard)
             apply.question = question
             apply.detail = f"{subquery.step.argument + 1}" + (", as a join" if outer else ", once")
