@@ -19,7 +19,7 @@ from kvql.protocol.handled import Handled
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog import records
 from kvql_server.catalog.records import EVICT, Namespace
-from kvql_server.engines.base import Clear, members_storage
+from kvql_server.engines.base import SYSTEM_NAMESPACE, Clear, Put, members_storage
 from kvql_server.engines.journal_records import STATE_BYTES, STEP_BYTES, state_bytes
 from kvql_server.executor.limits.commit_effects import CommitEffects, Effect
 from kvql_server.request.context import Call
@@ -96,11 +96,21 @@ def check_request(call: Call, command: str) -> None:
         raise irreversible(call.principal.name, _phrase_for(command, message))
     for action in message.actions if command == "alter" else ():
         if action.action in _SEQUENCE_ACTIONS:
-            if not _OWNED_BY.covers(action.sequence):
+            if not (_OWNED_BY.covers(action.sequence) or _is_new_sequence(call, message.name)):
                 raise irreversible(call.principal.name, "change the numbers of a sequence")
         elif action.action not in _ACTIONS:
             name = pb.Alteration.Action.Name(action.action) if action.action in pb.Alteration.Action.values() else ""
             raise irreversible(call.principal.name, f"use ALTER … {name.replace('_', ' ')}")
+
+
+def _is_new_sequence(call: Call, name: str) -> bool:
+    """Return whether the open transaction has created a sequence, as an import does before it sets the next number."""
+    if call.lane.transaction is None:
+        return False
+    written = call.lane.transaction.writes.of(SYSTEM_NAMESPACE)
+    record = written.get(records.SEQUENCES + name)
+    # a transaction writes the counter of an older sequence in separate commits
+    return isinstance(record, Put) and records.decode(record.value, records.Sequence).counter in written
 
 
 def _phrase_for(command: str, message: Any) -> str:

@@ -2,7 +2,6 @@
 
 import os
 import random
-from collections import Counter
 from contextlib import suppress
 
 import psycopg
@@ -178,19 +177,22 @@ def members(admin):
 
 @pytest.mark.parametrize("seed", range(SEEDS))
 def test_no_commit_exceeds_the_limit_and_all_can_be_undone(admin, ports, seed):
-    if seed % 2:
+    if seed % 4 == 3:  # in these runs nobody else writes, because an administrator could undo their commits
         admin.execute("GRANT ADMIN ON NAMESPACE * TO user")
+    admin.execute("CREATE TABLE diary AS SELECT 0 AS day")
     original = state(admin)
     agent = Agent(seed, ports, admin)
-    for _ in range(STEPS):
-        before = members(admin)
+    after = members(admin)
+    for step in range(STEPS):
+        if seed % 4 < 2 and step % 7 == 3:  # other people keep working
+            admin.execute("UPDATE diary SET day = day + 1")
+            original["diary"][0][:] = map(repr, admin.execute("SELECT * FROM diary"))
         agent.step()
-        after = members(admin)
+        before, after = after, members(admin)
         changed = [place for place in before.keys() | after.keys() if before.get(place) != after.get(place)]
         assert len(changed) <= LIMIT, agent.log[-1]
     print(*agent.log, sep="\n")  # pytest shows this after a failure
-    commits = admin.execute(f"SHOW HISTORY WHERE revision >= {agent.first}").fetchall()
-    assert Counter(commit[2] for commit in commits).keys() == {"user"}
+    commits = admin.execute(f"SHOW HISTORY WHERE revision >= {agent.first} AND user = 'user'").fetchall()
     assert len(commits) > STEPS // 5
     for revision, *rest in commits:
         assert changed_rows(admin, revision) <= LIMIT, rest

@@ -37,6 +37,7 @@ IRREVERSIBLE = [
     "BEGIN; SELECT nextval('tickets'); SELECT setval('tickets', 1000); COMMIT",
     "UPDATE notes SET body = setval('tickets', 1000)::text",
     "ALTER SEQUENCE tickets RESTART WITH 1000",
+    "BEGIN; ALTER SEQUENCE tickets RENAME TO own; ALTER SEQUENCE own RESTART WITH 1000; COMMIT",
     "ALTER SEQUENCE tickets INCREMENT BY 1000000",
     "TRUNCATE notes RESTART IDENTITY",
     "ALTER TYPE mood RENAME VALUE 'sad' TO 'blue'",
@@ -130,6 +131,7 @@ def test_ordinary_clients_still_work(admin, ports, server):
         "SELECT nextval('tickets')",
         "ALTER SEQUENCE tickets OWNED BY notes.id",
         "BEGIN; CREATE SEQUENCE own; SELECT setval('own', 50); COMMIT",
+        "BEGIN; CREATE TABLE counted (id serial); ALTER SEQUENCE counted_id_seq RESTART WITH 50; COMMIT",
         "SELECT * FROM cache",
     ):
         assert ports.run("grpc", text) is None, text
