@@ -6,6 +6,7 @@ from contextlib import closing
 
 import pytest
 
+import kvql
 from tests.rights.people import add_user
 from tests.server.statements.undoing.twins import Store
 
@@ -203,3 +204,24 @@ def test_only_the_chosen_commits_need_rights() -> None:
         assert store("SELECT * FROM tickets") == []
         mixed = store.release(["!DELETE s1, x", "PUT s3 1", "!DELETE s2"])
         assert ann.refusal(mixed).sqlstate == "42501"
+
+
+@pytest.mark.parametrize(
+    "mistakes",
+    [
+        ["DROP NAMESPACE spare", "INSERT INTO spare VALUES ('new', 2)"],
+        ["CREATE SEQUENCE early", "BEGIN; CREATE SCHEMA side; CREATE TABLE side.t (id int); COMMIT"],
+    ],
+)
+def test_definitions_are_undone_across_the_commits_of_others(mistakes):
+    with kvql.connect(":memory:", autocommit=True) as con:
+        con.execute("INSERT INTO spare VALUES ('old', 1)")
+        first = con.last_revision + 1
+        for number, mistake in enumerate(mistakes):
+            con.set_origin(application_name="agent")
+            con.executescript(mistake)
+            con.set_origin(application_name="person")
+            con.execute("UPSERT a ?", [number])
+        con.execute(f"RESTORE REVISION {first} TO {con.last_revision} WHERE application = 'agent'")
+        assert con.execute("SELECT key, value FROM spare").fetchall() == [("old", 1)]
+        assert not con.execute("SELECT 1 FROM pg_namespace WHERE nspname = 'side'").fetchall()

@@ -55,7 +55,7 @@ def changed_by(commits: Commits) -> list[Id]:
         is_implied = (
             old is None and id in commits.written and not (relation.record.fields or relation.record.created_at)
         )
-        if is_implied and relation.name not in before.named:
+        if is_implied and relation.name not in before.named and relation.name not in commits.needed_names:
             continue
         if definition_of(old, before) != definition_of(new, after):
             changed.append(id)

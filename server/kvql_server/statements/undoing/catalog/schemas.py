@@ -18,7 +18,7 @@ from kvql.values.enum_types import EnumType
 from kvql_server.catalog import schemas
 from kvql_server.catalog.records import NAMESPACE, SCHEMA, SEQUENCES, TYPE
 from kvql_server.catalog.schemas import EnumRecord, Owned, SchemaRecord
-from kvql_server.engines.base import SYSTEM_NAMESPACE
+from kvql_server.engines.base import SYSTEM_NAMESPACE, Put
 from kvql_server.model.key_ranges import prefix_end
 from kvql_server.sql import enum_uses
 from kvql_server.statements.admin.schemas import enums, labels, restoring
@@ -219,7 +219,9 @@ class SchemaUndo:
         now = self._catalogs.now
         known = {*now.named, *now.sequences, *now.enums}
         for prefix in (NAMESPACE, SEQUENCES, TYPE):
-            keys = [key for key in transaction.writes.of(SYSTEM_NAMESPACE) if key.startswith(prefix)]
+            # an object that a newer part has dropped needs no schema
+            puts = [write for write in transaction.writes.of(SYSTEM_NAMESPACE).values() if isinstance(write, Put)]
+            keys = [put.key for put in puts if put.key.startswith(prefix)]
             for name in {key.removeprefix(prefix) for key in keys} - known:
                 if not is_temporary(name):
                     await restoring.ensure_schema(self._changes, name)

@@ -13,8 +13,8 @@ from kvql.language.names import counted, listed
 from kvql.result import Notice
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog.auth import Subject, is_of_catalog, rights_on
-from kvql_server.catalog.records import first_name
-from kvql_server.engines.base import MEMBERS, SYSTEM_NAMESPACE, Change, Snapshot, members_storage
+from kvql_server.catalog.records import NAMESPACE, first_name
+from kvql_server.engines.base import MEMBERS, SYSTEM_NAMESPACE, Change, Removed, Snapshot, members_storage
 from kvql_server.engines.definitions import ERASED_KEY
 from kvql_server.model import statement_lines
 from kvql_server.request.context import Call
@@ -64,6 +64,8 @@ class Commits:
         self.title = "the matching commits" if command.whole_history else whole.title
         self.written: list[Id] = []
         """The namespaces whose pairs the commits changed."""
+        self.needed_names: set[str] = set()
+        """The names of new namespaces that an older part needs, because it restores another one of that name."""
         self.renamed_before: Renamings = {}
         """The labels from before the commits that have other texts in the target."""
         self.renamed_after: Renamings = {}
@@ -122,9 +124,24 @@ class Commits:
         if 1 not in self._found:
             raise self.unknown()
         await self._leave_out_lost(existed, defines=defines)
+        await self._find_needed_names()
         await erased.last(transaction)
         if self._erased:
             self.notices.append(erased.skipped(self._erased))
+
+    async def _find_needed_names(self) -> None:
+        before, after, _ = self.catalogs
+        if not (self.chosen and self.has_other_parts):
+            return
+        for name in after.named.keys() - before.named.keys():
+            if after.named[name].record.fields:  # the undo drops a new table in any case
+                continue
+            key = NAMESPACE + name
+            async for page in self.transaction.snapshot.history(SYSTEM_NAMESPACE, key, key + "\0"):
+                await self.call.work.turn()
+                removals = [one.revision for one in page.entries if isinstance(one, Removed)]
+                if any(revision <= self.before and revision in self.chosen for revision in removals):
+                    self.needed_names.add(name)
 
     async def _leave_out_lost(self, existed: dict[str, Relation], *, defines: bool) -> None:
         """Raise 72000 if the commits have written a table whose history lacks them, unless conflicts are skipped."""
