@@ -39,7 +39,7 @@ _DATE_HINT: Final = (
     "name the format of its dates: WITH (date_format = 'DD/MM/YYYY') or WITH (date_format = 'MM/DD/YYYY')"
 )
 _STORED_SCALARS: Final = lazy_pattern(
-    r"(?:(?:-?[1-9][0-9]{0,40}+(?:\.[0-9]{1,40}+)?+|0(?:\.0{1,6}+)?+|-?0\.0{0,5}+[1-9][0-9]{0,40}+"
+    r"(?:(?:-?[1-9][0-9]{0,40}+(?:\.[0-9]{1,40}+)?|0(?:\.0{1,6}+)?|-?0\.0{0,5}+[1-9][0-9]{0,40}+"
     r'|"[ !#-\[\]-~]*+"|true|false|null)\n|(?!))*+'
 )
 """Lines of simple JSON values. A store respells or refuses other numbers, such as 1e5, -0 and 0.0000001."""

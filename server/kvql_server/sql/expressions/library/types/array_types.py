@@ -108,7 +108,7 @@ class Array(DataType):
         item = rb"(?!(?i:null)[,}])[\w.+@:/-]++"  # one that needs no quotes
         if self.element.sql.name not in _ITEMS_AS_MEMBERS or self.sql.arguments:
             return None
-        if not all_match(rb"\{(?:%b(?:,%b)*+)?+\}" % (item, item), cells):
+        if not all_match(rb"\{(?:%b(?:,%b|(?!))*+)?\}" % (item, item), cells):
             return None
         rows = [cell[1:-1].split(b",") if cell != b"{}" else [] for cell in cells]
         items = [one for row in rows for one in row]

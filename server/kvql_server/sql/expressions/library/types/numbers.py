@@ -31,7 +31,7 @@ exponent."""
 _LONG_NUMBER: Final = lazy_pattern(rf"(?=.{{{_LONG + 1}}})[+-]?(?:[0-9]+\.?[0-9]*|\.[0-9]+)(?:[eE][+-]?[0-9]+)?")
 _PLAIN_SCALE_MAX: Final = 6
 """With more digits after the point, a row stores a small number with an exponent."""
-_USUAL_NUMBER: Final = rb" *+[+-]?+(?:[0-9]{1,40}+(?:\.[0-9]{0,40}+)?+|\.[0-9]{1,40}+)(?:[eE][+-]?+[0-9]{1,2}+)?+ *+"
+_USUAL_NUMBER: Final = rb" *+[+-]?+(?:[0-9]{1,40}+(?:\.[0-9]{0,40}+)?|\.[0-9]{1,40}+)(?:[eE][+-]?+[0-9]{1,2}+)? *+"
 """A spelling of a finite number that is too short to reach any limit of a decimal or of a 64-bit float."""
 _ROUNDING: Final = Context(prec=2 * DECIMAL_DIGITS_MAX, rounding=ROUND_HALF_UP)
 _NUMERIC_HEAD: Final = struct.Struct("!HhHH")

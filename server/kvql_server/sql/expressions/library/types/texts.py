@@ -244,7 +244,7 @@ class Bytea(DataType):
         return bytes(data)
 
     def member_texts(self, cells: Sequence[bytes]) -> Sequence[bytes] | None:
-        if not all_match(rb"\\x(?:[0-9a-fA-F]{2})*+", cells):
+        if not all_match(rb"\\x(?:[0-9a-fA-F]{2}|(?!))*+", cells):
             return None
         return in_quotes(b"\n".join(cells).lower().replace(b"\\", b"\\\\").split(b"\n"))
 

@@ -157,8 +157,8 @@ class Dated(Temporal):
     def _plain_spelling(self) -> bytes:
         """A pattern for the usual spellings of times that need no rounding and no change of zone."""
         digits = min((*self.sql.arguments, 6)[0], 6)
-        fraction = rb"(?:\.\d{1,%d}+)?+" % digits if digits > 0 else b""
-        zone = rb"(?:Z|\+00(?::00)?+)" + (b"" if self.is_moment and self.rules.zone else b"?+")
+        fraction = rb"(?:\.\d{1,%d}+)?" % digits if digits > 0 else b""
+        zone = rb"(?:Z|\+00(?::00)?)" + (b"" if self.is_moment and self.rules.zone else b"?")
         return rb"\d{4}-\d\d-\d\d[T ](?!24)\d\d:\d\d:\d\d" + fraction + zone
 
     def _in_utc(self, times: list[datetime]) -> list[datetime]:
@@ -294,7 +294,7 @@ class Time(Temporal, Spelt):
 
     def member_texts(self, cells: Sequence[bytes]) -> Sequence[bytes] | None:
         digits = min((*self.sql.arguments, 6)[0], 6)
-        fraction = rb"(?:\.\d{1,%d}+0{0,%d}+)?+" % (digits, 6 - digits) if digits > 0 else b""
+        fraction = rb"(?:\.\d{1,%d}+0{0,%d}+)?" % (digits, 6 - digits) if digits > 0 else b""
         if not all_match(rb"(?:[01]\d|2[0-3]):[0-5]\d:[0-5]\d" + fraction, cells):
             return None
         return in_quotes([cell.rstrip(b"0").rstrip(b".") if len(cell) > len("00:00:00") else cell for cell in cells])
