@@ -44,6 +44,7 @@ class Rehearsal:
     def add(self, item: Pairs | Statement) -> None:
         if isinstance(item, Pairs):
             for batch in self._writer.batches_of(item):
+                assert isinstance(batch, Pairs)
                 self._try_rows(batch)
         elif is_plain_upsert(item):
             assert isinstance(item.statement, ast.Upsert)

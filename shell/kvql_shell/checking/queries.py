@@ -73,8 +73,8 @@ def harmless(statement: ast.Statement, nodes: list[Node]) -> ast.Statement | Non
         case ast.Insert(members=False) if not any(isinstance(node, ast.Select | ast.OnConflict) for node in nodes):
             return ast.DryRun(statement)  # this also compares the values with the types and constraints
         case ast.Select() | ast.Insert() | ast.Update() | ast.Delete() | ast.Merge():
-            statement = replaced(statement, ast.ShowDiff, _without_history)
-            return ast.DryRun(statement) if _writes_in_with(nodes) else ast.Explain(statement)
+            planned = replaced(statement, ast.ShowDiff, _without_history)
+            return ast.DryRun(planned) if _writes_in_with(nodes) else ast.Explain(planned)
         case ast.Truncate() | ast.PurgeRows() | ast.Take():
             return ast.Explain(statement)
         case ast.Put() | ast.Upsert() | ast.Push() if any(isinstance(node, ast.Call) for node in nodes):

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Callable, Hashable
 from functools import cache
 
 from kvql.language.full_names import is_temporary
@@ -45,7 +45,7 @@ class Uncommitted:
         writes = self._transaction.writes
         changes = await self._catalog_changes()
         redefined = definitions.tables_in(changes)
-        written = {
+        written: dict[Hashable, tuple[Named | None, Named | None]] = {
             record.identity(name): (Named(name, record), Named(name, record))
             for name, record in await call.access.catalog.namespaces(self.reader)
             if writes.of(record.storage_of(name)) or record.storage_of(name) in writes.cleared

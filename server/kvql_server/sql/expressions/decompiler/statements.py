@@ -387,8 +387,12 @@ class Decompiler:
             else None
             for one in (diff.old_state, diff.new_state)
         ]
-        masked = [MASK if diff.HasField(name) else None for name in ("pattern", "limit", "first", "last")]
-        return ast.ShowDiff(old, new, *masked, self.tree(diff.where), diff.verbose, diff.transaction)
+        pattern = MASK if diff.HasField("pattern") else None
+        limit = MASK if diff.HasField("limit") else None
+        first = MASK if diff.HasField("first") else None
+        last = MASK if diff.HasField("last") else None
+        where = self.tree(diff.where)
+        return ast.ShowDiff(old, new, pattern, limit, first, last, where, diff.verbose, diff.transaction)
 
     def _field(self, field: pb.FieldDefinition) -> ast.FieldDef:
         kind = ast.TypeName(sql_types.shown(field.type), tuple(self._style.some(field.type_arguments)))
