@@ -131,17 +131,14 @@ async def _by_fingerprint(executor: Executor, call: Call, io: Reader, command: s
     if result is None:
         backoff.skips = backoff.next_skips
         backoff.next_skips = policy.skips_after_miss(backoff.next_skips)
-    elif policy.needs_scheduler(_cpu_time_s(call.work.begun_s, computed_s), TURN_S, is_query=command == "select"):
+        return None
+    # The wall clock is cheaper to read, but on a busy machine it would blame good functions.
+    cpu_s = thread_time() - computed_s if monotonic() - call.work.begun_s > TURN_S else 0.0
+    if cpu_s and policy.needs_scheduler(cpu_s, TURN_S, is_query=command == "select"):
         backoff.skips = policy.SKIPS_MAX
     else:
         backoff.next_skips = 0
     return result
-
-
-def _cpu_time_s(begun_s: float, computed_s: float) -> float:
-    """Return the CPU time since ``computed_s``, or 0 if less than a time slice has passed since ``begun_s``."""
-    # The wall clock is cheaper to read, but on a busy machine it would blame good functions.
-    return thread_time() - computed_s if monotonic() - begun_s > TURN_S else 0.0
 
 
 async def run(
@@ -199,7 +196,8 @@ def _run_timed(io: Reader, statement: Statement, values: Sequence[Any], begun_s:
         return None  # the general way prepares it, and counts this execution
     computed_s = thread_time()
     result = statement.run(io, values)
-    if (cpu_s := _cpu_time_s(begun_s, computed_s)) and policy.is_wasteful(cpu_s):
+    cpu_s = thread_time() - computed_s if monotonic() - begun_s > TURN_S else 0.0
+    if cpu_s and policy.is_wasteful(cpu_s):
         statement.wasted()
     return result
 
