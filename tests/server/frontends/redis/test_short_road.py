@@ -227,14 +227,13 @@ async def test_a_pipeline_waits_for_mongodb_together(monkeypatch):
     async with opened(await MongoEngine.open(fake.Connection(fake.FakeMongo(), fake.Faults()), SystemClock())) as door:
         wire = await door.log_in()
         await wire("SET n 0")
-        groups = []
-        as_group = door.here.engine.as_group
-        door.here.engine.as_group = lambda *given, **more: groups.append(1) or as_group(*given, **more)
+        window = door.here.engine.window
+        before = window.head.slot
         some = [("INCR", "n"), ("HINCRBY", "h", "f", 2), ("GET", "n")] * 5
         replies = await pipeline(wire, [*some, ("HSET", "n", "f", 1), *some])
         assert replies.pop(len(some)).startswith("WRONGTYPE")
         assert replies == [reply for n in range(1, 11) for reply in (n, 2 * n, b"%d" % n)]
-        assert 2 <= len(groups) <= 3
+        assert 2 <= window.head.slot - before <= 3  # records in the log
 
 
 async def test_writers_of_one_large_hash_queue_up(door, monkeypatch, caplog):
