@@ -9,7 +9,7 @@ from hashlib import sha256
 from typing import Any, Final
 
 from kvql.values import Type, to_micros, type_of
-from kvql_server.engines.base import Entry
+from kvql_server.engines.base import READS, Entry
 
 HEADER: Final = b"KVQL content 1\n"
 _NUMBERS: Final = struct.Struct("<qqqqBqB").pack
@@ -21,6 +21,8 @@ def content_hash(namespaces: Iterable[tuple[str, Iterable[tuple[str, Entry]]]]) 
     """Return the SHA-256 hash of all pairs in hexadecimal. Namespaces and keys must be sorted by their UTF-8 bytes."""
     hashed = sha256(HEADER)
     for namespace, pairs in namespaces:
+        if namespace.endswith(READS):  # read digests belong to the history, which a copy may lack
+            continue
         name = _text(namespace)
         for key, entry in pairs:
             hashed.update(name + _pair(key, entry))

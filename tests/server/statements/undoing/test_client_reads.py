@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
+import subprocess
 from contextlib import closing
 
 import pytest
 from kvql_server.engines.base import reads_storage
+from kvql_server.engines.entries import Entry, Meta
 from kvql_server.engines.hashtable.archive import encoding
 from kvql_server.executor import step
 from kvql_server.model import digests
 from kvql_server.statements.undoing.side_effects import wrong_values
+from kvql_server.tools.content_hash import content_hash
 from kvql_server.transaction import read_digest, write_set
 
 import kvql
@@ -17,6 +20,7 @@ from kvql import errors
 from tests.folders import as_program
 from tests.server import timed
 from tests.server.statements.undoing.twins import Store
+from tests.servers import BIN
 
 pytestmark = pytest.mark.filterwarnings("ignore::kvql.DoubtWarning")
 SETUP = """
@@ -454,6 +458,11 @@ def test_digests_count_as_the_history_of_the_namespace_that_was_read(users):
     assert after.keys() == before.keys() and after["users"]["bytes"] > before["users"]["bytes"]
 
 
+def test_digests_are_no_part_of_the_hash_of_a_store():
+    pairs = [("k", Entry(None, 1, Meta(0, "", "")))]
+    assert content_hash([("t", pairs), (reads_storage("t"), pairs)]) == content_hash([("t", pairs)]) != content_hash([])
+
+
 def test_nothing_is_recorded_of_a_namespace_without_history(users, tmp_path):
     users("ALTER NAMESPACE users SET (history = '0s')")
     users.engine.sync(look_up(users, EMAIL))
@@ -467,6 +476,21 @@ def test_a_digest_does_not_keep_the_comment_of_its_commit(users, tmp_path):
     users.clock.advance(3601)
     users("VACUUM")
     assert stored_digests(users) and b"a private remark" not in on_disk(tmp_path)
+
+
+@pytest.mark.long
+def test_a_backup_keeps_the_digests_and_the_files_are_sound(tmp_path):
+    with kvql.connect(tmp_path / "store", autocommit=True) as con:
+        con.executescript(SETUP)
+        wrong = commit(con, PRICE)
+        saved = read_and_write(con, OF_PEN)
+        con.execute("VACUUM")
+        read_and_write(con, f"{OF} id = 'a:ink'")
+        logged = read_and_write(con, OF_PEN)
+    for arguments in (["verify", "store"], ["backup", "store", "copy"]):
+        subprocess.run([BIN / "kvql-server", *arguments], cwd=tmp_path, check=True, capture_output=True)
+    with kvql.connect(tmp_path / "copy", autocommit=True) as con:
+        assert affected(con, wrong) == {saved: CERTAIN, logged: CERTAIN}
 
 
 @pytest.mark.long
