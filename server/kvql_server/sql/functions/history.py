@@ -21,14 +21,10 @@ Affected: TypeAlias = dict[tuple[int, int], set[int]]
 condition is translated, because that needs the history."""
 
 
-def _misplaced(*arguments: object) -> bool:
-    message = "affected_by selects commits, so it works only in SHOW HISTORY, SHOW DIFF REVISION and RESTORE REVISION"
-    raise errors.error(errors.NOT_SUPPORTED, message, hint="for example: SHOW HISTORY WHERE affected_by(41)")
-
-
 def _translate(builder: Builder, function: Scalar, operands: list[Item]) -> Item:
     if AFFECTED_BY not in builder.variables:
-        _misplaced()
+        message = "affected_by works only in the WHERE of SHOW HISTORY, SHOW DIFF REVISION and RESTORE REVISION"
+        raise errors.error(errors.NOT_SUPPORTED, message, hint="for example: SHOW HISTORY WHERE affected_by(41)")
     revisions = [one.value for one in operands if one.is_constant and type(one.value) is int]
     if len(revisions) < len(operands):
         message = "the arguments of affected_by must be revisions, given as constant integers"
@@ -44,7 +40,7 @@ def _translate(builder: Builder, function: Scalar, operands: list[Item]) -> Item
 
 define(
     AFFECTED_BY,
-    [Signature([BIGINT], "boolean", _misplaced), Signature([BIGINT, BIGINT], "boolean", _misplaced)],
+    [Signature([BIGINT], "boolean"), Signature([BIGINT, BIGINT], "boolean")],
     Help(
         "history",
         "affected_by(revision [, last])",
