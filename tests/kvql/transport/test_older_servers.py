@@ -82,3 +82,10 @@ def test_the_comment_of_a_session_is_not_dropped_in_silence(faulty: FaultyServer
 )
 def test_release_0_4_is_too_old_for_these(statement: str) -> None:
     assert compile_statement(kvql.parse(statement)[0]).language == 4
+
+
+def test_the_hint_names_the_release_that_has_the_statement(faulty: FaultyServer) -> None:
+    with kvql.connect(faulty.url, password="secret", insecure=True, autocommit=True) as con:
+        with pytest.raises(kvql.NotSupportedError, match=TOO_OLD) as caught:
+            con.execute("SHOW DIFF TRANSACTION")
+        assert caught.value.hint == "upgrade it to release 0.8.0 or later"
