@@ -67,7 +67,7 @@ def about(item: int, part: int) -> Iterator[None]:
 
 
 class NotAdmitted(Exception):
-    """Tells a fast path that it has committed nothing, and that its statements must go the general way."""
+    """Tells a fast path that it has committed nothing, and that its statements must take the general path."""
 
 
 class Restart(Exception):

@@ -26,7 +26,7 @@ class ShortTransaction:
     """Reads the newest pairs, and makes one commit of the writes of each command. A command sees the earlier ones.
 
     It has the part of ``Transaction`` that short commands need. **Any other part raises** ``Unusual``, so code
-    that needs more goes the general way. The caller checks rights and rules.
+    that needs more takes the general path. The caller checks rights and rules.
     """
 
     __slots__ = (

@@ -8,10 +8,10 @@ A commit must meet four conditions, in this order:
 4. Space: the store and its namespaces stay within their limits (``space``). A full cache evicts after the commit.
 
 Before these, the commit of a user with ``max_changed_rows`` must be small enough and reversible (``changed_rows``).
-The fast paths always send the writes of such a user the general way.
+The fast paths always send the writes of such a user down the general path.
 
 A statement with a transaction waits for the hold and takes its locks before it gets here, because a wait can make it
-run again. The fast paths never wait for these. They get ``NotAdmitted``, and send their statements the general way.
+run again. The fast paths never wait for these. They get ``NotAdmitted``, and fall back on the general path.
 """
 
 from __future__ import annotations

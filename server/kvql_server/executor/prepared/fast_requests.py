@@ -63,8 +63,8 @@ async def carry_out(
     work: Work,
     backoff: Backoff | None = None,
 ) -> Result | None:
-    """Return the result, or None if the request must go the general way. No other request of the lane may be running.
-    Only a write that has got to its commit raises an error."""
+    """Return the result, or None if the request must take the general path. No other request of the lane may be
+    running. Only a write that has got to its commit raises an error."""
     command = request.WhichOneof("command") or ""
     if command not in _COMMANDS or request.language > LANGUAGE or lane.path.is_active:
         return None
@@ -193,7 +193,7 @@ def _begin_write(call: Call, io: Reader) -> Key | None:
 
 def _run_timed(io: Reader, statement: Statement, values: Sequence[Any], begun_s: float) -> Result | None:
     if not statement.variants:
-        return None  # the general way prepares it, and counts this execution
+        return None  # the general path prepares it, and counts this execution
     computed_s = thread_time()
     result = statement.run(io, values)
     cpu_s = thread_time() - computed_s if monotonic() - begun_s > TURN_S else 0.0

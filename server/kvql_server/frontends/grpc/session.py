@@ -431,7 +431,7 @@ class Session(OpenSession):
             self._fail(state, request, work, error, number)
 
     async def _answer_at_once(self, state: LaneState, request: pb.Request, work: Work) -> bool:
-        """Try the short road, and return whether the request was answered."""
+        """Try the fast path, and return whether the request was answered."""
         try:
             result = await fast_requests.carry_out(
                 self._executor, request, state.lane, self.principal, work, self._backoff

@@ -12,7 +12,7 @@ from kvql_server.frontends.redis.values import value_of
 RUN_MAX: Final = 512
 """The maximum number of SETs that are carried out together."""
 RUN_MIN: Final = 16
-"""The number of SETs in a row from which a run is faster than the short road."""
+"""The number of SETs in a row from which a run is faster than the fast path."""
 SET_NAMES: Final = frozenset({"SET", "SETEX", "PSETEX"})
 _UNITS: Final = {b"SETEX": b"EX", b"PSETEX": b"PX"}
 _TTL_END: Final = 10**13

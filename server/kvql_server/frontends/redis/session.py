@@ -1,6 +1,6 @@
 """Carry out the commands of one client that has logged in.
 
-Most commands take the short road (``short``). Of the others, those that only read share a transaction if they have
+Most commands take the fast path (``short``). Of the others, those that only read share a transaction if they have
 arrived together, and SETs without conditions share a request. Each remaining command has a transaction of its own. The
 executor repeats it if another commit has changed what it has read.
 """
@@ -176,7 +176,7 @@ class Session(LaneSession):
 
     async def answer(self, requests: Sequence[Request], at: int, command: Command) -> list[Any]:
         """Carry out the request with the index ``at``, and those behind it that can be carried out together with it.
-        Returns their replies. This is the general way, for commands that ``short`` has left."""
+        Returns their replies. This is the general path, for commands that ``short`` has left."""
         steps: list[Step] = [(command, requests[at][1:])]
         if command.blocks:
             return [await self._carry_out_blocking(steps[0])]

@@ -1,8 +1,8 @@
-"""Run the unchanged functions of Redis commands on the short road (``executor.prepared.fast_path``).
+"""Run the unchanged functions of Redis commands on the fast path (``executor.prepared.fast_path``).
 
 Commands that have arrived together go to the engine in one call, each as a commit of its own. So history, watches and
 versions are the same as if they had been sent one by one. A quota is checked for all of them: if their result fits,
-the states in between need not. A command that fails, or turns out to be long, is left to the general way.
+the states in between need not. A command that fails, or turns out to be long, is left to the general path.
 """
 
 from __future__ import annotations
@@ -54,7 +54,7 @@ _FREE_TURNS: Final = 6
 
 
 class ShortCommands:
-    """The entrance to the short road for one session."""
+    """The entrance to the fast path for one session."""
 
     def __init__(self, session: Session) -> None:
         self._session = session
@@ -77,7 +77,7 @@ class ShortCommands:
 
     async def answer(self, requests: Sequence[Request], at: int) -> list[Any]:
         """Carry out commands from the index ``at`` on, and return their replies. Return none if the first one must go
-        the general way."""
+        the general path."""
         if self._skips and self._is_skipped(COMMANDS[requests[at][0].upper()].name):
             return []
         session = self._session
@@ -166,7 +166,7 @@ class ShortCommands:
                 if not (record.fields or record.constrained):  # rows need the checks of a transaction
                     self._pairs.admission = Admission(transaction, call, namespace, record)
         except (Error, EngineError):
-            pass  # the general way reports it
+            pass  # the general path reports it
 
     async def _run(
         self, pairs: _ShortPairs, requests: Sequence[Request], at: int, begun_s: float

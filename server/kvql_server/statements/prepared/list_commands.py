@@ -33,7 +33,7 @@ class Queues:
 
     def push(self, io: Reader, key: str, head: Entry | None, values: Sequence[Any]) -> None:
         for value in values:
-            if stored(value) is not value:  # the general way converts JSON's null
+            if stored(value) is not value:  # the general path converts JSON's null
                 raise Unusual
         short, queue = self._open(io, key, head)
         step(queue.push(values))
