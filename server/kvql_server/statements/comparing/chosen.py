@@ -172,7 +172,7 @@ class ChosenCommits:
             return [
                 notice,
                 *selection.of_condition,
-                *(await self._ended(first - 1) if command.HasField("first") else []),
+                *(await self._ended(selection, first - 1) if command.HasField("first") else []),
             ]
         before = min(self._chosen) - 1
         last = max(self._chosen)
@@ -185,7 +185,7 @@ class ChosenCommits:
                 erased_changes += await self._add_table(table, max(before, table.since), last)
         notices = [erased.skipped(erased_changes)] if erased_changes else []
         notices += selection.of_condition
-        return notices + await self._ended(first - 1 if command.HasField("first") else before)
+        return notices + await self._ended(selection, first - 1 if command.HasField("first") else before)
 
     def states(self, closing: ExitStack) -> Iterator[States | Interleaved]:
         """Yield what to compare in each namespace. States stay open until the next ones, or until ``closing`` ends."""
@@ -241,10 +241,12 @@ class ChosenCommits:
                     found.append(one)
         self.redefinitions = sorted([one for one in found if one.old != one.new], key=lambda one: one.name)
 
-    async def _ended(self, before: int) -> list[Notice]:
+    async def _ended(self, selection: Selection, before: int) -> list[Notice]:
         """Name the tables that may have changed after a revision, but whose history doesn't reach back to it."""
         names = []
         for storage, table in self._sight.tables.items():
+            if selection.is_unrelated_cache(table):
+                continue
             oldest, _ = await self._call.engine.find_oldest(storage)
             # for a user with hidden keys, the notice must not depend on them
             changed = None if table.reach else self._sight.snapshot.changed(storage)

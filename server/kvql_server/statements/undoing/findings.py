@@ -136,7 +136,7 @@ class Findings:
             reasons.append("…")
         return ", ".join(reasons)
 
-    def remark(self) -> Remark | None:
+    def remark(self) -> str | None:
         """Describe all findings under their headings, for the ``conflict`` column of DRY RUN."""
         by_group: dict[Group, list[str]] = {}
         for section in self.sections():
@@ -144,26 +144,18 @@ class Findings:
         if not by_group:
             return None
         parts = [group.label(", ".join(reasons)) for group, reasons in by_group.items()]
-        return Remark(min(by_group), "; ".join(parts))
+        return "; ".join(parts)
 
 
-class Remark(NamedTuple):
-    """The ``conflict`` column of one row of DRY RUN, with the worst group that it mentions."""
+def skipped_remark(reason: str) -> str:
+    """Describe a skipped conflict, for the ``conflict`` column of DRY RUN."""
+    return Group.NOT_UNDONE.label(reason)
 
-    group: Group
-    text: str
 
-    @classmethod
-    def skipped(cls, reason: str) -> Remark:
-        return cls(Group.NOT_UNDONE, Group.NOT_UNDONE.label(reason))
-
-    @classmethod
-    def overwritten(cls, reason: str, others: Findings) -> Remark:
-        """Describe a pair whose conflict DO UPDATE has overwritten, after the findings about its ``others`` fields."""
-        own = Group.SAVED_AGAIN.label(reason)
-        if (first := others.remark()) is None:
-            return cls(Group.SAVED_AGAIN, own)
-        return cls(first.group, f"{first.text}; {own}")
+def overwritten_remark(reason: str, others: Findings) -> str:
+    """Describe a pair whose conflict DO UPDATE has overwritten, after the findings about its ``others`` fields."""
+    own = Group.SAVED_AGAIN.label(reason)
+    return f"{others.remark()}; {own}" if others else own
 
 
 def _rank(finding: Finding) -> tuple[int, int]:
@@ -293,8 +285,9 @@ def matched_items(field: str, *, keeps_changes: bool) -> Finding:
 
 
 def too_many_writes(field: str) -> Finding:
+    """Report a field whose later writes weren't examined. One of them may have assigned it, so strict programs stop."""
     reason = "still had the value that the mistake left, after too many writes to check"
-    return _about(field, Finding(Group.SAVED_AGAIN, Certainty.POSSIBLE, reason))
+    return _about(field, Finding(Group.SAVED_AGAIN, Certainty.EVIDENT, reason))
 
 
 def created_by_mistake(field: str) -> Finding:

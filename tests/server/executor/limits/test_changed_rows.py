@@ -112,6 +112,13 @@ def test_dry_run_shows_the_change_with_a_notice(ports):
     assert not ports.grpc.execute("DRY RUN UPDATE people SET credit = 0 WHERE id = 1").notices
 
 
+def test_the_dry_run_of_an_undo_has_the_notice_too(admin, ports):
+    ports.grpc.execute("UPDATE people SET credit = credit + 1 WHERE id IN (1, 2)")
+    undo = f"DRY RUN RESTORE REVISION {ports.grpc.last_revision}"
+    admin.execute("ALTER USER user SET (max_changed_rows = 1)")
+    assert [notice for notice in ports.grpc.execute(undo).notices if "max_changed_rows" in notice.message]
+
+
 def test_prepared_statements_and_runs_are_limited(admin, ports):
     update = "UPDATE people SET credit = credit + 1 WHERE id IN (?, ?)"
     for number in range(10):

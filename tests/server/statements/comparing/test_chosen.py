@@ -65,6 +65,20 @@ def test_collections_expiry_times_and_definitions(con):
     ]
 
 
+@pytest.mark.parametrize("statement", ["SHOW DIFF", "DRY RUN RESTORE"])
+def test_a_namespace_without_history_is_not_named_if_only_other_commits_wrote_to_it(con, statement):
+    run(con, "PUT z 0", "CREATE NAMESPACE brief WITH (history = '0s')", "*PUT a 1", "INSERT INTO brief VALUES ('a', 1)")
+    notices = con.execute(f"{statement} REVISION WHERE comment = 'mine'").notices
+    assert not [notice for notice in notices if "brief" in notice.message]
+
+
+def test_a_namespace_without_history_is_named_if_a_chosen_commit_wrote_to_it(con):
+    run(con, "PUT z 0", "CREATE NAMESPACE brief WITH (history = '0s')")
+    run(con, "*BEGIN", "*PUT a 1", "*INSERT INTO brief VALUES ('a', 1)", "*COMMIT")
+    [notice] = con.execute("SHOW DIFF REVISION WHERE comment = 'mine'").notices
+    assert notice.message.startswith("the history of brief does not reach back")
+
+
 def test_an_empty_answer_is_explained(con):
     run(con, "PUT a 1", "CREATE NAMESPACE brief WITH (history = '0s')", "*INSERT INTO brief VALUES ('a', 1)")
     cursor = con.execute("SHOW DIFF REVISION 1 TO 3 WHERE comment = 'mine'")

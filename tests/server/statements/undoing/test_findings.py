@@ -53,11 +53,11 @@ def test_the_groups_come_in_order(store):
     assert read.message.endswith("main key z: read was read by a later write to copy")
 
 
-def test_a_dry_run_lists_the_worst_rows_and_fields_first(store):
+def test_a_dry_run_keeps_its_order_and_lists_the_worst_field_of_a_row_first(store):
     rows = store(f"DRY RUN {three_groups(store)}{MERGE}")
-    assert [row[1] for row in rows] == ["z", "m", "a"]
-    assert [part.partition(":")[0] for part in rows[0][5].split("; ")] == [NOT_UNDONE, COMPUTED, SAVED_AGAIN]
-    assert rows[2][5] is None
+    assert [row[1] for row in rows] == ["a", "m", "z"]
+    assert [part.partition(":")[0] for part in rows[2][5].split("; ")] == [NOT_UNDONE, COMPUTED, SAVED_AGAIN]
+    assert rows[0][5] is None
 
 
 def test_do_update_reports_the_fields_that_it_has_not_overwritten(store):
@@ -104,14 +104,14 @@ def test_counters_is_suggested_only_where_it_works(store, values, counter):
         assert "4" in store("SELECT value::text FROM main")[0][0]
 
 
-@pytest.mark.parametrize("purchases", [3, pytest.param(1_001, marks=pytest.mark.long)])
-def test_a_restored_price_is_not_called_wrong(store, purchases):
+@pytest.mark.parametrize(("purchases", "code"), [(3, DOUBT), pytest.param(1_001, STILL_WRONG, marks=pytest.mark.long)])
+def test_a_restored_price_is_not_called_wrong(store, purchases, code):
     store('PUT pen {"price": 5, "stock": 2000}')
     undo = store.happen("UPDATE main SET price = 1")
     for number in range(purchases):
         store(f'UPSERT pen {{"price": 1, "stock": {number}}}')
     [notice] = store.first.result(undo).notices
-    assert (notice.sqlstate, notice.message.partition(":")[0]) == (DOUBT, SAVED_AGAIN)
+    assert (notice.sqlstate, notice.message.partition(":")[0]) == (code, SAVED_AGAIN)
     assert "wrong" not in notice.message + notice.hint
 
 

@@ -1,6 +1,6 @@
 """Collect the conflicts, findings and changes of an undo, and turn them into its notices and the rows of DRY RUN.
 
-ON CONFLICT decides here what becomes of each conflict. The result lists the worst news first, in the three groups of
+ON CONFLICT decides here what becomes of each conflict. The notices give the worst news first, in the three groups of
 ``findings.Group``. Notices that only describe what the undo did come last.
 """
 
@@ -18,7 +18,7 @@ from kvql.values import Type
 from kvql_server.engines.sizes import pair_bytes
 from kvql_server.request.context import Call
 from kvql_server.statements.jobs import may_run_again
-from kvql_server.statements.undoing.findings import Certainty, Findings, Group, Remark, Section
+from kvql_server.statements.undoing.findings import Certainty, Findings, Group, Section, skipped_remark
 
 COLUMNS: Final = (
     ResultColumn("change", Type.TEXT), ResultColumn("key", Type.TEXT), ResultColumn("old_value"),
@@ -210,8 +210,8 @@ class Report:
         self.has_documents = False
         """Whether a namespace without columns takes part. Otherwise the pairs are called rows."""
         self.lists = call.request.mode == pb.MODE_DRY_RUN
-        self._rows: dict[Group | None, list[tuple[Any, ...]]] = {group: [] for group in (*Group, None)}
-        """The result of DRY RUN, by the worst group that each row belongs to."""
+        self.rows: list[tuple[Any, ...]] = []
+        """The result of DRY RUN, in the order of the changes."""
         self.notices: list[Notice] = []
         """The notices that belong to no group, such as those that describe restored definitions."""
         self.hint = ""
@@ -224,7 +224,7 @@ class Report:
             self.skip(conflict)
         self.skipped.absorb(withdrawn.further)
         for conflict in withdrawn.further.first:
-            self.show("SKIP", conflict.namespace, conflict.key, None, None, Remark.skipped(conflict.reason))
+            self.show("SKIP", conflict.namespace, conflict.key, None, None, skipped_remark(conflict.reason))
 
     # ── conflicts ─────────────────────────────────────────────────────────────────────────────────────────────
 
@@ -247,7 +247,7 @@ class Report:
     def skip(self, conflict: Conflict, now: Any = None) -> None:
         """Record a conflict. The caller must leave the part as it is."""
         self.skipped.add(conflict)
-        self.show("SKIP", conflict.namespace, conflict.key, now, now, Remark.skipped(conflict.reason))
+        self.show("SKIP", conflict.namespace, conflict.key, now, now, skipped_remark(conflict.reason))
 
     def withdraw(self, part: Hashable, conflict: Conflict) -> None:
         """Do the same as ``skip`` for a part that this attempt has merged already."""
@@ -298,18 +298,11 @@ class Report:
                 if finding.is_number and len(flagged.numbers) < NAMED_MAX:
                     flagged.numbers[pair.namespace, finding.column] = None
 
-    def show(
-        self, change: str, namespace: str, key: str | None, old: Any, new: Any, remark: Remark | None = None
-    ) -> None:
+    def show(self, change: str, namespace: str, key: str | None, old: Any, new: Any, remark: str | None = None) -> None:
         """Add a row to the result of DRY RUN."""
         if self.lists:
-            group, text = remark or (None, None)
-            self._work.take(pair_bytes(key or "", old) + pair_bytes("", new) + len(text or ""))
-            self._rows[group].append((change, key, old, new, namespace, text))
-
-    def rows(self) -> list[tuple[Any, ...]]:
-        """Return the result of DRY RUN: the rows of each group, and then those that need no attention."""
-        return [row for rows in self._rows.values() for row in rows]
+            self._work.take(pair_bytes(key or "", old) + pair_bytes("", new) + len(remark or ""))
+            self.rows.append((change, key, old, new, namespace, remark))
 
     def defined(self, change: str, namespace: str, description: str) -> None:
         """Record that a definition changes. ``change`` is CREATE, ALTER or DROP."""
@@ -332,8 +325,7 @@ class Report:
         self.outdated |= older.outdated
         self.last_copies.absorb(older.last_copies)
         self.left.update(older.left)
-        for worst, rows in older._rows.items():
-            self._rows[worst] += rows
+        self.rows += older.rows
         self.notices += older.notices
         self.hint = "; ".join(filter(None, [self.hint, older.hint]))
         self.has_documents |= older.has_documents

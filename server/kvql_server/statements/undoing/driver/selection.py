@@ -27,11 +27,12 @@ from kvql_server.request.origin import parts_of
 from kvql_server.sql.context import sql_context
 from kvql_server.sql.costing import count_steps
 from kvql_server.sql.expressions.execution import placed
+from kvql_server.sql.history import retention
 from kvql_server.sql.history.recorded import statements_of
 from kvql_server.statements.read.history_columns import ERASED, ORIGIN, TOTALS
 from kvql_server.statements.timeline.commits import Commit, described, fullest
 from kvql_server.statements.timeline.condition import Condition, inputs_of
-from kvql_server.statements.timeline.sight import Sight
+from kvql_server.statements.timeline.sight import Sight, Table
 from kvql_server.transaction import Transaction
 
 _WINDOW: Final = 16_384
@@ -81,9 +82,11 @@ class Selection:
         """Whether the last of the ``parts`` changes only rows."""
         self._origins = Counter[tuple[str, str]]()
         self._shortened: list[str] = []
+        """The tables that have changes in the range which are no longer in their history."""
+        self._written: set[str] = set()
+        """The storages that the chosen commits have written, including those without history."""
         self._unlisted = 0
         """The number of chosen commits that SHOW HISTORY leaves out. The notices don't count them."""
-        """The tables that have changes in the range which are no longer in their history."""
         self._undos: list[int] = []
         """The chosen commits that are undos themselves."""
         self.of_condition: list[Notice] = []
@@ -119,10 +122,17 @@ class Selection:
             await self._add(commits, await self._matching(commits))
         self._end_series()
         for storage, table in self._sight.tables.items() if self._condition is not None else ():
+            if not self._has_range and self.is_unrelated_cache(table):
+                continue
             oldest, _ = await self._call.engine.find_oldest(storage)
             changed = self._sight.snapshot.changed(storage)
             if oldest > max(wanted, table.since) and (changed is None or changed > wanted):
                 self._shortened.append(table.name)
+
+    def is_unrelated_cache(self, table: Table) -> bool:
+        """Return whether a table keeps no history, and the chosen commits have only written other tables."""
+        keeps_history = all(retention.of(table.record, self._call.engine.history_defaults))
+        return bool(self.chosen) and not keeps_history and table.storage not in self._written
 
     async def _before_history(self) -> int:
         """Return a revision that is older than every commit which is still in the history."""
@@ -212,6 +222,7 @@ class Selection:
                 if (commit := matching.get(revision)) is None:
                     self._end_series()
                     continue
+                self._written.update(statement_lines.storages_in(fullest(commits[revision]).meta.statements))
                 self._series = [self._series[0] if self._series else revision, revision]
                 if SYSTEM_NAMESPACE in commits[revision] and not commit.changes:
                     self._series_defines = True

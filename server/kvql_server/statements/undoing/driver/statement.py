@@ -115,7 +115,7 @@ class Undo:
                     self._record_range()
                     return Result(row_count=report.pairs, notices=notices, of_tables=not report.has_documents)
                 await self._call.check_quotas(transaction)
-                report.notices += await self._call.preview_limit(transaction)
+                notices += await self._call.preview_limit(transaction)
                 assert transaction.statement_writes is not None
                 changes = await transaction.statement_writes.count({}, self._call.work.turn)
                 expiry = ExpiryChanges()
@@ -123,7 +123,7 @@ class Undo:
                 notices += expiry.notices()
                 if self._newest is not None:
                     await self._newest.take_back(mark, has_older=len(self._selection.parts) > 1)
-                rows = report.rows()
+                rows = report.rows
                 return Result(COLUMNS, rows, len(rows), notices=notices, changes=changes)
         finally:
             transaction.read_only = read_only

@@ -26,7 +26,7 @@ from kvql_server.statements.undoing import findings
 from kvql_server.statements.undoing.catalog.catalogs import Relation, Sides, open_table
 from kvql_server.statements.undoing.driver.commits import Commits
 from kvql_server.statements.undoing.driver.report import Conflict, Report
-from kvql_server.statements.undoing.findings import Findings, Remark
+from kvql_server.statements.undoing.findings import Findings
 from kvql_server.statements.undoing.side_effects.identities import Identities, unguarded
 from kvql_server.statements.undoing.side_effects.links import Links, Written
 from kvql_server.statements.undoing.values import cells, removals
@@ -336,7 +336,7 @@ class PairUndo:
             report.show("SKIP", self.name, key, current, current, remark)
         return True
 
-    def _remark(self, found: Findings) -> Remark | None:
+    def _remark(self, found: Findings) -> str | None:
         return found.remark() if found and self._report.lists else None
 
     def _report_findings(
@@ -373,11 +373,11 @@ class PairUndo:
         if outcome.other_unit and now is not None:
             self._report_unit(key, outcome.other_unit, now)
         is_skipped = outcome.stays and outcome.conflict != REMOVED
-        remark: Remark | None
+        remark: str | None
         if is_skipped:
             conflict = await self._with_new_key(conflict, key, episodes[-1])
             report.skipped.add(conflict)
-            remark = Remark.skipped(conflict.reason)
+            remark = findings.skipped_remark(conflict.reason)
         elif report.keeps:
             _add_conflict(later.findings, outcome)
             self._report_findings(key, outcome, episodes, now, later)
@@ -392,14 +392,14 @@ class PairUndo:
             report.show("SKIP", self.name, key, current, current, remark)
         return not is_left
 
-    def _report_overwritten(self, conflict: Conflict, found: Findings) -> Remark:
+    def _report_overwritten(self, conflict: Conflict, found: Findings) -> str:
         """Report the findings about the fields of an overwritten pair that have no conflict themselves."""
         others = Findings()
         # the user has asked to overwrite this pair, so its findings must not stop a strict program
         others.add_all(findings.as_advice(one) for one in found if one.column not in conflict.columns)
         if others:
             self._report.add_pair(conflict, others)
-        return Remark.overwritten(conflict.reason, others)
+        return findings.overwritten_remark(conflict.reason, others)
 
     async def _with_new_key(self, conflict: Conflict, key: str, episode: Episode) -> Conflict:
         """Name the key that a skipped row got later, because the wrong value is there now."""
@@ -508,7 +508,7 @@ class PairUndo:
         self._recent = inserts | updates | deletes
         return others
 
-    def _write(self, key: str, now: Entry | None, outcome: Outcome, remark: Remark | None = None) -> bool:
+    def _write(self, key: str, now: Entry | None, outcome: Outcome, remark: str | None = None) -> bool:
         """Write the outcome, and return whether the pair has changed."""
         transaction, report = self._transaction, self._report
         value, expires_at, _, replaces, *_ = outcome
