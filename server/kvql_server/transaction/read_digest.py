@@ -29,6 +29,8 @@ EXISTENCE: Final = ""
 VALUE: Final = "<m <v"
 """The whole value, or the members of a collection."""
 VALUE_AND_EXPIRY: Final = "<e <m <v"
+POPPED: Final = "<p"
+"""The items that the transaction has taken from a list."""
 PAIR: Final = "<"
 
 

@@ -7,7 +7,7 @@ from typing import Final
 
 from kvql_server.model.digests import FIELD
 from kvql_server.sql.history import reads
-from kvql_server.transaction.read_digest import EXISTENCE, VALUE, ReadDigest
+from kvql_server.transaction.read_digest import EXISTENCE, POPPED, VALUE, ReadDigest
 
 _BLIND: Final = frozenset({"HSET", "HMSET", "SETEX", "PSETEX", "MSET", "LPUSH", "RPUSH", "XADD"})
 """These replies show no stored data, apart from a count."""
@@ -16,6 +16,7 @@ _OF_EXISTENCE: Final = frozenset(
     | {"EXPIRE", "PEXPIRE", "EXPIREAT", "PEXPIREAT", "RENAME", "RENAMENX"}
 )
 _OF_EXPIRY: Final = frozenset({"TTL", "PTTL", "EXPIRETIME", "PEXPIRETIME", "PERSIST"})
+_POPS: Final = frozenset({"LPOP", "RPOP", "BLPOP", "BRPOP", "LMPOP", "BLMPOP"})
 _OF_ONE_FIELD: Final = frozenset({"HGET", "HEXISTS", "HSTRLEN", "HSETNX", "HINCRBY", "HINCRBYFLOAT"})
 _OF_FIELDS: Final = frozenset({"HMGET", "HDEL"})
 _FIELDS_MAX: Final = 32
@@ -29,6 +30,8 @@ def fields_of(command: str, arguments: Sequence[bytes], digest: ReadDigest) -> s
         return VALUE if b"GET" in map(bytes.upper, arguments[2:]) else EXISTENCE
     if command in _OF_EXISTENCE:
         return EXISTENCE
+    if command in _POPS:
+        return POPPED
     if command in _OF_EXPIRY:
         return reads.word(FIELD, (reads.EXPIRY,))
     names = arguments[1:2] if command in _OF_ONE_FIELD else arguments[1:] if command in _OF_FIELDS else ()

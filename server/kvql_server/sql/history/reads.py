@@ -17,7 +17,7 @@ from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog.records import Field, Index, formula_in
 from kvql_server.model import statement_lines
 from kvql_server.model.facts import Path
-from kvql_server.model.statement_lines import NOTHING, READS_OWN, SEARCHES, UNKNOWN
+from kvql_server.model.statement_lines import FILTERS, NOTHING, READS_OWN, SEARCHES, UNKNOWN
 from kvql_server.sql.expressions.decoding import nodes_with
 from kvql_server.sql.expressions.partial import decoded
 from kvql_server.sql.expressions.scope import Scope
@@ -26,6 +26,8 @@ from kvql_server.sql.expressions.trees import Node
 # Here, the first name of a path says which side of a pair it means. The empty path is the whole pair.
 VALUE: Final = "v"
 MEMBERS: Final = "m"
+POPPED: Final = "p"
+"""Those items of a list that the commit has removed from it."""
 EXPIRY: Final = "e"
 METADATA: Final = "k"
 EXISTENCE: Final = "x"
@@ -45,6 +47,8 @@ class Read(NamedTuple):
     table: str
     own: frozenset[Path]
     searched: frozenset[Path]
+    consulted: frozenset[Path] = frozenset()
+    """The searched paths that a query has read, as opposed to the WHERE of a write in its own table."""
 
 
 class ClientRead(NamedTuple):
@@ -101,11 +105,13 @@ def _unescaped(name: str) -> str:
     return name
 
 
-def line_of(table: str, own: Collection[Path], searched: Collection[Path] = ()) -> str:
+def line_of(table: str, own: Collection[Path], searched: Collection[Path] = (), *, filters: bool = False) -> str:
     """Return the line for the reads of one table. It is empty if there are none."""
     if not (own or searched):
         return ""
     facts = [NOTHING, *words(READS_OWN, {*own} - {*searched}), *words(SEARCHES, searched)]
+    if filters:
+        facts.append(FILTERS)
     return statement_lines.line_of([table], "", " ".join(facts))
 
 
@@ -125,9 +131,12 @@ def of_commit(lines: str) -> tuple[Read, ...] | None:
     for line in entries:
         own = paths_in(line.facts, READS_OWN)
         searched = paths_in(line.facts, SEARCHES)
+        consulted = [] if FILTERS in line.facts.split(" ") else searched
         for table in line.names if own or searched else ():
             known = found.get(table) or Read(table, frozenset(), frozenset())
-            found[table] = Read(table, known.own.union(own), known.searched.union(searched))
+            found[table] = Read(
+                table, known.own.union(own), known.searched.union(searched), known.consulted.union(consulted)
+            )
     return tuple(found.values())
 
 

@@ -43,7 +43,11 @@ def lines_of(planner: Planner) -> str:
             if isinstance(other, View) and other.record.view is not None:  # a REFRESH also plans its query as one
                 name = planner.context.call.namespace(query.sources[at].name)
                 searched.setdefault(name, set()).add((reads.DEFINITION,))
-    found = "".join([reads.line_of(storage, (), paths) for storage, paths in searched.items()])
+    if planner.context.call.request.update_rows.lease_ms:
+        # TAKE accepts any job that is due, so its work doesn't depend on the jobs that it passes over
+        found = "".join([reads.line_of(storage, paths) for storage, paths in searched.items()])
+    else:
+        found = "".join([reads.line_of(storage, (), paths) for storage, paths in searched.items()])
     if write is not None and isinstance(write.target, Pairs):
         found += _of_target(planner, write, write.target) + _of_assignments(write, write.target)
     return found
@@ -81,7 +85,8 @@ def _of_target(planner: Planner, write: BoundWrite, target: Pairs) -> str:
     if any(one.target.path in key for one in write.assignments):
         own.add(())  # the whole row goes to another key
     if KEY not in fixed and not (key and key <= fixed):
-        return reads.line_of(storage_of(target), own, chosen_by | {existence_of(target)})
+        filters = not (isinstance(write.command, pb.MergeCommand) or write.command.sources or target.table.of_members)
+        return reads.line_of(storage_of(target), own, chosen_by | {existence_of(target)}, filters=filters)
     # with one key, the statement has either written the pair that it has read, or nothing
     if target.table.of_members and MEMBER not in fixed:
         own.add((reads.MEMBERS,))

@@ -98,7 +98,10 @@ READS = [
     ("DELETE k", "HAS k", CERTAIN),
     ("DELETE k", "SHOW KEYS", POSSIBLE),
     ("DELETE k", "HAS none", UNAFFECTED),
-    ("PUSH q 7", "POP q", CERTAIN),
+    ("PUSH q 7", "POP q", UNAFFECTED),
+    ("POP q", "POP q", CERTAIN),
+    ("DELETE q", "POP q", CERTAIN),
+    ("PUSH q 7", "POP q; SELECT value FROM MEMBERS OF main WHERE key = 'q'", CERTAIN),
     ("PUSH q 7", "SELECT value FROM MEMBERS OF main WHERE key = 'q'", CERTAIN),
     ("PUSH q 7", "SELECT count(*) FROM MEMBERS OF main WHERE key = 'q'", CERTAIN),
     ("PUSH q 7", "SELECT value FROM MEMBERS OF main", CERTAIN),
@@ -199,6 +202,51 @@ def test_the_chain_of_readers_is_followed(con):
     con.execute(f"RESTORE REVISION {wrong}")
     fourth = read_and_write(con, "GET total")
     assert affected(con, wrong) == dict.fromkeys([first, second, third, fourth], CERTAIN)
+
+
+def test_only_the_worker_that_takes_a_wrong_job_is_affected(con):
+    push = "INSERT INTO mail (job) VALUES (1)"
+    con.executescript(f"CREATE QUEUE mail; {push}")
+    wrong = commit(con, PRICE)
+    expected = [read_and_write(con, OF_PEN, push)]
+    for number in range(1, 9):
+        con.execute(push)
+        [(job, _, tries)] = con.execute("TAKE FROM mail").fetchall()
+        taken = con.last_revision
+        done = read_and_write(con, f"DELETE FROM mail WHERE id = {job} AND tries = {tries}")
+        if number == 2:
+            expected += [taken, done]
+    assert affected(con, wrong) == dict.fromkeys(expected, CERTAIN)
+
+
+@pytest.mark.parametrize("is_direct", [False, True])
+@pytest.mark.parametrize("read", ["POP r", "POP r; GET other"])
+def test_only_the_transaction_that_pops_a_wrong_item_is_affected(con, is_direct, read):
+    wrong = commit(con, "PUSH r 0" if is_direct else PRICE)
+    expected = [] if is_direct else [read_and_write(con, OF_PEN, "PUSH r 0")]
+    pops = []
+    for _ in range(8):
+        con.execute("PUSH r 1")
+        pops.append(read_and_write(con, read))
+    assert affected(con, wrong) == dict.fromkeys([*expected, pops[1]], CERTAIN)
+
+
+def test_a_where_clause_is_not_affected_by_an_inserted_row_that_it_does_not_match(con):
+    wrong = commit(con, PRICE)
+    order = read_and_write(con, OF_PEN, "INSERT INTO parts VALUES (3, 'b:cup', 30)")
+    con.execute("UPDATE parts SET size = size + 1 WHERE size < 10")
+    matching = commit(con, "UPDATE parts SET size = 40 WHERE size > 10")
+    con.execute("DELETE FROM parts WHERE size = 2")
+    read_and_write(con, "SELECT size FROM parts WHERE id = 2")
+    summing = commit(con, "UPDATE parts SET size = (SELECT sum(size) FROM parts) WHERE size < 10")
+    assert affected(con, wrong) == dict.fromkeys([order, matching, summing], CERTAIN)
+
+
+@pytest.mark.parametrize("mistake", [PRICE, REMOVAL])
+def test_a_where_clause_may_miss_a_row_that_was_changed_or_deleted(con, mistake):
+    wrong = commit(con, mistake)
+    missing = commit(con, "UPDATE products SET stock = 0 WHERE price > 4")
+    assert affected(con, wrong) == {missing: CERTAIN}
 
 
 def test_a_less_certain_reader_makes_its_own_readers_less_certain(con):

@@ -221,13 +221,15 @@ class _Search:
         if recorded is None or any(others.may_be_wrong(one, commit.meta.user) for one in recorded):
             return True
         for table, one in self._statement_reads(commit):
-            if table.has_wrong_constraint(one.searched) or await table.is_wrong_in_some(one.searched, commit.revision):
+            if table.has_wrong_constraint(one.searched) or await table.is_wrong_in_some(one.consulted, commit.revision):
+                return True
+            if await table.may_have_missed(one.searched - one.consulted, commit.revision):
                 return True
         return False
 
     async def _has_read_in_written(self, commit: Summary, written: _Written) -> bool:
         for table, one in self._statement_reads(commit):
-            if table in written and await table.is_wrong_in_written(one.own, commit.revision):
+            if table in written and await table.is_wrong_in_written(one.own | one.searched, commit.revision):
                 return True
         return False
 

@@ -7,13 +7,16 @@ a RESTORE repairs it. A client's lookup also takes into account that another wri
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import AsyncIterator, Collection, Iterable
 from enum import IntEnum
 from itertools import chain
 from typing import Final, NamedTuple
 
 from kvql_server.catalog.records import ColumnChange
-from kvql_server.engines.base import Change, Compacted
+from kvql_server.collections.heads import Head
+from kvql_server.collections.layout import SEPARATOR
+from kvql_server.engines.base import Change, Compacted, members_storage
 from kvql_server.model import digests
 from kvql_server.model.facts import Path
 from kvql_server.model.rules import is_head
@@ -32,6 +35,7 @@ _LOOK_UPS_MAX: Final = 16
 """For one range, only so many wrong pairs are checked for overwrites. The others count as still wrong."""
 WHOLE: Final[frozenset[Path]] = frozenset({()})
 _NONE: Final[frozenset[Path]] = frozenset()
+_OF_POP: Final[frozenset[Path]] = frozenset({(reads.POPPED,), (reads.EXISTENCE,)})
 _METADATA: Final[frozenset[Path]] = frozenset({(reads.METADATA,)})
 
 
@@ -80,13 +84,19 @@ class WrongValues:
         self.erased_until = 0
         """If PURGE has erased a wrong pair: a revision before which a scan may still have met it."""
         self.overwrites = Overwrites(self._snapshot, self.storage, self._work)
-        self._unread: list[Span] = []
+        self._unread = deque[Span]()
         self._mistaken: dict[str, frozenset[Path]] = {}
         """The paths that the mistake itself has changed."""
         self._computed: dict[str, frozenset[Path]] = {}
         """The paths that its readers have changed."""
         self._certain: set[str] = set()
         """The keys in ``_computed`` that a certain reader has written."""
+        self._inserted: set[str] = set()
+        """The keys that are wrong as a whole, because the mistake or one of its readers has inserted them."""
+        self._in_existing: set[Path] = set()
+        """The paths that are wrong in any other pair."""
+        self._only_pushed: dict[str, bool] = {}
+        """For each collection that the mistake has changed, whether it has only made it longer."""
         self._since: dict[str, int] = {}
         """For each wrong pair, the revision at which it became wrong."""
         self._keys: list[str] = []
@@ -146,6 +156,7 @@ class WrongValues:
             self._uncounted.clear()
         self._in_some = {*self._in_all, *self._uncounted}
         self._in_some.update(*set(chain(self._mistaken.values(), self._computed.values())))
+        self._in_existing = {path for key in self._keys if key not in self._inserted for path in self._paths_of(key)}
 
     def _changed_content(self, change: Change) -> frozenset[Path]:
         if change.entry is None and change.previous is None:
@@ -155,6 +166,7 @@ class WrongValues:
     def _restore_pair(self, key: str, changed: frozenset[Path], repaired: frozenset[Path]) -> None:
         """Once the mistake's own changes are repaired, the whole pair counts as right. The undo has reported its other
         fields, and they would otherwise affect every later reader."""
+        self._inserted.discard(key)
         mistaken = self._mistaken.pop(key, _NONE)
         computed = self._computed.pop(key, _NONE)
         if left := _without(mistaken, repaired):
@@ -169,8 +181,19 @@ class WrongValues:
         """Return whether any pair had one of these paths wrong before a revision."""
         return bool(paths) and (self.has_gap or await self._has_wrong(self._with_earlier_names(paths), revision))
 
+    async def may_have_missed(self, paths: Collection[Path], revision: int) -> bool:
+        """Return whether the WHERE of a write may have passed over a row that it would otherwise have changed.
+
+        A wrongly inserted row doesn't count: it is already wrong as a whole, and skipping it affects no other row.
+        """
+        if not await self.is_wrong_in_some(paths, revision):
+            return False
+        await self._compare_all()
+        paths = self._with_earlier_names(paths)
+        return self.has_gap or self._is_wrong_in_all(paths) or reads.overlap(paths, self._in_existing)
+
     async def is_wrong_in_written(self, paths: Collection[Path], revision: int) -> bool:
-        """Do the same for the pairs that this revision has written."""
+        """Return whether one of these paths was wrong in a pair that this revision has written."""
         if not await self.is_wrong_in_some(paths, revision):
             return False
         await self._compare_all()
@@ -238,10 +261,27 @@ class WrongValues:
         wrong = [path for path in self._paths_of(key) if reads.overlap(paths, [path])]
         if wrong and not self._columns:  # the states of a pair can't be compared across a change of columns
             wrong = await self.overwrites.still_wrong(key, wrong, self._since[key], revision)
-        if not wrong:
+        if not wrong or (set(paths) == _OF_POP and await self._popped_right_items(key, revision)):
             return Reading.NO
         is_certain = key in self._certain or not self._mistaken.get(key, _NONE).isdisjoint(wrong)
         return Reading.CERTAIN if is_certain else Reading.POSSIBLE
+
+    async def _popped_right_items(self, key: str, revision: int) -> bool:
+        """Return whether a commit has popped items of a list, and unaffected commits had pushed all of them.
+
+        If the mistake has removed items, each later POP gets another item than it should have.
+        """
+        if key in self._mistaken and not self._only_pushed.get(key):
+            return False
+        has_popped = False
+        async for change in self._changes(revision - 1, revision, members_storage(self.storage)):
+            item = change.previous
+            if item is not None and change.key.startswith(key + SEPARATOR):
+                # an item that was updated may have been computed from its wrong value
+                if item.revision in self.overwrites.wrong_revisions or item.version > 1:
+                    return False
+                has_popped = True
+        return has_popped
 
     async def _is_wrong_in_range(self, paths: Collection[Path], keys: list[str], revision: int) -> bool:
         look_ups = 0
@@ -274,7 +314,7 @@ class WrongValues:
             if is_undone and change.after and change.is_retyped:
                 self.add_to_all([(reads.VALUE, change.after.name)])
         while self._unread and not reads.overlap(paths, self._in_some):
-            await self._compare(self._unread.pop())
+            await self._compare(self._unread.popleft())
         return reads.overlap(paths, self._in_some)
 
     def _is_wrong_in_all(self, paths: Collection[Path]) -> bool:
@@ -307,15 +347,15 @@ class WrongValues:
                 self._certain.add(new_key)
         self._moved_until = until
 
-    async def _changes(self, after: int, until: int) -> AsyncIterator[Change]:
-        async for page in self._snapshot.changes(self.storage, after, until):
+    async def _changes(self, after: int, until: int, storage: str = "") -> AsyncIterator[Change]:
+        async for page in self._snapshot.changes(storage or self.storage, after, until):
             async for piece in self._work.pieces(page):
                 for change in piece:
                     yield change
 
     async def _compare_all(self) -> None:
         while self._unread:
-            await self._compare(self._unread.pop())
+            await self._compare(self._unread.popleft())
 
     async def _compare(self, span: Span) -> None:
         by_key = self._computed if span.reading else self._mistaken
@@ -329,6 +369,7 @@ class WrongValues:
                 if span.in_all:
                     self._in_all |= paths | self._paths_of(change.key)
                 if change.key in self._since or len(self._since) < KEYS_MAX:
+                    self._classify(change, paths, span)
                     self._add_pair(by_key, change.key, paths, span.until)
                     if span.reading is Reading.CERTAIN:
                         self._certain.add(change.key)
@@ -338,6 +379,16 @@ class WrongValues:
                     return
         except Compacted:
             self.add_to_all(WHOLE)
+
+    def _classify(self, change: Change, paths: frozenset[Path], span: Span) -> None:
+        """Note whether a wrong change has only added a row or items. Call this for the oldest changes first."""
+        key = change.key
+        if change.previous is None and key not in self._since:
+            self._inserted.add(key)
+        if key not in self._inserted:
+            self._in_existing |= paths
+        if not span.reading and (has_grown := _has_grown(change)) is not None:
+            self._only_pushed[key] = has_grown and self._only_pushed.get(key, True)
 
     def _add_pair(self, by_key: dict[str, frozenset[Path]], key: str, paths: frozenset[Path], revision: int) -> None:
         paths |= by_key.get(key, _NONE)
@@ -351,6 +402,12 @@ def _without(wrong: frozenset[Path], restored: Collection[Path]) -> frozenset[Pa
     """Return the paths that stay wrong. The metadata of a pair can't be restored, so it doesn't count on its own."""
     left = frozenset([path for path in wrong if not reads.overlap([path], restored)])
     return _NONE if left <= _METADATA and left != wrong else left
+
+
+def _has_grown(change: Change) -> bool | None:
+    """Return whether a change has made a collection longer, or None if it concerns no collection."""
+    old, new = [Head.of(one.value).size if one and is_head(one.value) else 0 for one in (change.previous, change.entry)]
+    return new > old if old or new else None
 
 
 def in_value(path: Path) -> Path:
@@ -369,5 +426,5 @@ def changed_paths(change: Change, now: int) -> frozenset[Path]:
         if any(end is not None and end <= now for end in (old.expires_at, new.expires_at)):
             paths.add((reads.EXISTENCE,))
     if is_head(old.value) or is_head(new.value):
-        paths.add((reads.MEMBERS,))
+        paths.update([(reads.MEMBERS,), (reads.POPPED,)])
     return frozenset(paths)

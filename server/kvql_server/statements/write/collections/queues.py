@@ -20,7 +20,7 @@ from kvql_server.sql.costing import count_steps
 from kvql_server.statements.keys import KEY_VALUE, many
 from kvql_server.statements.write.admission import stored
 from kvql_server.transaction import Transaction
-from kvql_server.transaction.read_digest import VALUE
+from kvql_server.transaction.read_digest import POPPED
 
 
 async def push(transaction: Transaction, call: Call) -> Result:
@@ -46,7 +46,7 @@ async def pop(transaction: Transaction, call: Call) -> Result:
     check_keys(transaction, namespace, record, [command.key])
     queue = await List.open(transaction, call, namespace, command.key, writes=True)
     if transaction.digest is not None:
-        transaction.digest.add_key(transaction.storage(namespace), VALUE, command.key)
+        transaction.digest.add_key(transaction.storage(namespace), POPPED, command.key)
     rows = [(command.key, value) for value in await queue.pop()]
     call.work.check_reply(rows)
     return Result(KEY_VALUE, rows, len(rows), changes=of_table(namespace, 0, 0, len(rows), 0))
