@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import secrets
 import time
-from collections.abc import Coroutine
+from collections.abc import Awaitable, Callable, Coroutine
 from contextlib import suppress
 from functools import partial
 from itertools import compress
@@ -182,14 +182,21 @@ class Channel:
 
     async def better_place(self) -> Target | None:
         """If the server is cut off from its store, return another one that is not."""
+        return await self._alternative_if(health.is_cut_off)
+
+    async def better_first_place(self) -> Target | None:
+        """Like ``better_place``, but for a new connection. It has nothing to lose, so it leaves much sooner."""
+        return await self._alternative_if(health.is_stalled)
+
+    async def _alternative_if(self, is_unfit: Callable[[Any], Awaitable[bool]]) -> Target | None:
         channel = self._channel
-        if not self.is_ready or not await health.is_cut_off(channel):
+        if not self.is_ready or not await is_unfit(channel):
             return None
         others = [place for place in self._access.places if place != self.place]
         answers = await asyncio.gather(*map(self.is_serving, others))
         serving = list(compress(others, answers))
         # ask again, because the store may just have returned to all servers
-        return secrets.choice(serving) if serving and await health.is_cut_off(channel) else None
+        return secrets.choice(serving) if serving and await is_unfit(channel) else None
 
     async def is_serving(self, place: Target) -> bool:
         """Ask any of the servers, on a temporary channel, whether it carries out statements."""

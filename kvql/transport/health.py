@@ -22,6 +22,11 @@ async def is_serving(channel: Any) -> bool:
     return await _status(channel, "") == _SERVING
 
 
+async def is_stalled(channel: Any) -> bool:
+    """Return whether the server reports that it can't run statements now. That may just be a MongoDB election."""
+    return await _status(channel, "") == _NOT_SERVING
+
+
 async def is_cut_off(channel: Any) -> bool:
     """Return whether the server has missed its store for longer than an election takes."""
     return await _status(channel, STORE_HEALTH) == _NOT_SERVING

@@ -34,6 +34,7 @@ from kvql.transport.session import Conversation
 from kvql.transport.single_keys import Waiting
 from kvql.transport.status import connection_lost, error_of
 from kvql.transport.stream import HandOverExchange, OwnStream, StreamExchange, may_be_large
+from kvql.transport.target import Target
 from kvql.transport.watch import WatchExchange
 from kvql.v1 import kvql_pb2 as pb
 
@@ -46,6 +47,8 @@ SESSIONS_MAX: Final = 3
 _CLOSE_S: Final = 2.0
 _LOOK_S: Final = 2.0
 """The interval at which a waiting client with several addresses asks whether its server is cut off."""
+_LOGIN_LOOK_S: Final = 1.0
+"""The same interval for a new connection that is waiting for its login."""
 
 
 class WireTransport:
@@ -364,16 +367,43 @@ class WireTransport:
         try:
             await self._channel.connect(has_given_up=has_given_up)
             if self._login.due:
-                await self._login.renew(self._channel.stub)
+                if self._supervisor is None and self._access.replicated:
+                    await self._log_in_at_serving_place()
+                else:
+                    await self._login.renew(self._channel.stub)
                 if self._login.all_active and self._access.spread():
                     await self._channel.drop()
                     await self._channel.connect()
-                    if (place := await self._channel.better_place()) is not None:
+                    if (place := await self._channel.better_first_place()) is not None:
                         await self._channel.move_to(place)
                         await self._channel.connect()
         except Error as e:
             self._failure = began_s, copy.copy(e)
             raise
+
+    async def _log_in_at_serving_place(self) -> None:
+        """Log in for the first time. If the server is waiting for its store and another one isn't, log in there."""
+        login = start_task(self._login.renew(self._channel.stub))
+        lookout = start_task(self._await_better_first_place())
+        try:
+            await asyncio.wait([login, lookout], return_when=asyncio.FIRST_COMPLETED)
+        finally:
+            if not self._loop.is_closed():
+                login.cancel()
+                lookout.cancel()
+        await asyncio.wait([login, lookout])
+        if not login.cancelled():
+            login.result()
+            return
+        await self._channel.move_to(lookout.result())
+        await self._channel.connect()
+        await self._login.renew(self._channel.stub)
+
+    async def _await_better_first_place(self) -> Target:
+        while True:
+            await asyncio.sleep(_LOGIN_LOOK_S)
+            if (place := await self._channel.better_first_place()) is not None:
+                return place
 
     async def recover(self, decision: Decision, stub: Any) -> None:
         """Prepare the next call, after one of ``stub`` has failed. The caller makes the pause."""

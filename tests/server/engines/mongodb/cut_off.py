@@ -1,4 +1,8 @@
-"""Run a server that has lost MongoDB while a file exists, and notices it early: ``cut_off.py FILE kvql-server …``."""
+"""Run a server that has lost MongoDB while a file exists, and notices it early: ``cut_off.py FILE kvql-server …``.
+
+If the file's name ends in ``.stall``, the server stays in the state of the first seconds: it reports that it isn't
+serving, but not yet that it is cut off.
+"""
 
 import sys
 from pathlib import Path
@@ -16,5 +20,7 @@ if __name__ == "__main__":
 
     driver.Driver._translated = unless_cut
     log.SILENT_S, log.PROBES_MAX, database.PATIENCE_S = 1, 2, 600
+    if cut.suffix == ".stall":
+        log.PROBES_MAX = 600
     del sys.argv[:2]
     main()

@@ -2,20 +2,23 @@
 
 import sys
 from contextlib import ExitStack
+from pathlib import Path
 
 import pytest
+from kvql_server.frontends.grpc import remote
 
 import kvql
-from kvql.transport import login, reconnecting
+from kvql.transport import channel, login, reconnecting
 from tests.server.engines.mongodb import cut_off
-from tests.servers import PASSWORD, Server, wait_until
+from tests.servers import PASSWORD, WAIT_S, Server, wait_until
 
 pytestmark = pytest.mark.long
 
 
-def connect(*servers):
+def connect(*servers, **options):
     addresses = ",".join(f"localhost:{server.port}" for server in servers)
-    return kvql.connect(f"kvql://admin@{addresses}/main", password=PASSWORD, ca=servers[0].ca, autocommit=True)
+    url = f"kvql://admin@{addresses}/main"
+    return kvql.connect(url, password=PASSWORD, ca=servers[0].ca, autocommit=True, **options)
 
 
 def port_after_a_query(connection):
@@ -26,8 +29,8 @@ def port_after_a_query(connection):
 @pytest.fixture
 def servers(mongodb, tmp_path, monkeypatch, request):
     """Two servers. Every connection picks the second as its home, which loses MongoDB while the file "cut" exists."""
-    arguments = ("--engine", mongodb.url(request.node.name[:30]))
-    prefix = (sys.executable, "-P", cut_off.__file__, str(tmp_path / "cut"))
+    arguments = ("--engine", mongodb.url(request.node.originalname[:30]))
+    prefix = (sys.executable, "-P", cut_off.__file__, str(tmp_path / getattr(request, "param", "cut")))
     monkeypatch.setattr(login.secrets, "choice", lambda places: places[-1])
     with ExitStack() as stack:
         first = Server(tmp_path, arguments=arguments).start()
@@ -76,3 +79,19 @@ def test_a_new_connection_leaves_a_home_that_has_lost_mongodb(servers, tmp_path)
         assert port_after_a_query(connection) == first.port
         (tmp_path / "cut").unlink()
         wait_until(lambda: port_after_a_query(connection) == home.port)
+
+
+@pytest.mark.parametrize("servers", ["cut.stall"], indirect=True)
+def test_a_new_connection_avoids_a_stalled_server(servers, tmp_path, monkeypatch):
+    first, home = servers
+    timed_out = []
+    monkeypatch.setattr(login.silence, "note_login", lambda place, **_: timed_out.append(place))
+    monkeypatch.setattr(channel, "NEXT_ADDRESS_S", WAIT_S)
+    (tmp_path / "cut.stall").touch()
+    wait_until(lambda: remote.health(f"kvql://localhost:{home.port}", Path(home.ca).parent, WAIT_S) != "SERVING")
+    # it is picked as the home in the first order, and gets the login in the second
+    for order in ((first, home), (home, first)):
+        with connect(*order, timeout=WAIT_S) as connection:
+            assert connection._client._transport._channel.place.port == first.port
+            connection.execute("UPSERT n 0")
+    assert not timed_out
