@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Final
 from kvql import ast, errors
 from kvql.errors import Error
 from kvql.files.host import namespaces
+from kvql.language.names import listed
 from kvql_shell.scripts.undo import revision_now
 from kvql_shell.subcommands.key_sample import KeySample
 
@@ -34,8 +35,11 @@ def check_unchanged(target: Client, revision: int, names: Sequence[str], views: 
         message = f"the target has no revision {revision}: its newest revision is {newest}"
         raise errors.error(errors.NOT_READY, message, hint=_HINT)
     existing = set(namespaces(target))
-    changed = dict(_changed_definitions(target, revision, {*names, *views}, lacks_some=not existing.issuperset(names)))
-    lines = [f"{name} was {change}" for name, change in sorted(changed.items())]
+    missing = sorted(set(names) - existing)
+    changed = dict(_changed_definitions(target, revision, {*names, *views}, lacks_some=bool(missing)))
+    lines = []
+    for name, change in sorted(changed.items()):
+        lines.append(f"{listed(missing)} may have been erased" if change == "erased" else f"{name} was {change}")
     for name in names:
         # a namespace that came or went has no earlier state to compare with
         if name in existing and changed.get(name, "altered") == "altered":
@@ -54,8 +58,9 @@ def _changed_definitions(
     for _, _, _, changes, *_ in target.run("SHOW HISTORY WHERE revision > ?", (revision,)).rows:
         for name, counts in changes.to_python().items():
             change = counts.get("definition")
-            # the history lists a renamed table under its new name, so it may be the one that is missing now
-            if change is not None and (name in names or (lacks_some and change == "renamed")):
+            # A renamed table is listed under its new name, and an erased one without its name. Either may be the one
+            # that is missing now.
+            if change is not None and (name in names or (lacks_some and change in ("renamed", "erased"))):
                 yield name, change
 
 

@@ -72,6 +72,7 @@ def test_a_reviewed_copy_is_one_commit_and_ignores_other_namespaces(copy, prod):
         (["TRUNCATE main"], "changed keys in main: currency, pool, switch"),
         (["ALTER NAMESPACE main SET (max_keys = 9)"], "main was altered"),
         (["DROP NAMESPACE main"], "main was dropped"),
+        (["DROP NAMESPACE main PURGE"], "main may have been erased"),
         (["DROP NAMESPACE main", "PUT a 1"], "main was "),
         (["ALTER TABLE main RENAME TO other"], "other was renamed"),
     ],

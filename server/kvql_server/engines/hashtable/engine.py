@@ -11,6 +11,7 @@ from msgspec.structs import replace
 
 from kvql_server.engines import base
 from kvql_server.engines.base import CommitOutcome
+from kvql_server.engines.definitions import journal_name
 from kvql_server.engines.disk import manifest
 from kvql_server.engines.disk.files import MeasuredFiles
 from kvql_server.engines.hashtable.saving.room import WORTH_BYTES
@@ -147,7 +148,7 @@ class HashTableEngine:
 
     def history_room(self, namespace: str) -> int | None:
         store = self._store
-        journal = store.journals.get(namespace)
+        journal = store.journals.get(journal_name(namespace))
         if journal is None:
             return None
         if store.archive is None:

@@ -33,6 +33,8 @@ class Effect:
     """The namespace's name, if the commit writes its record."""
     dropped: Dropped | None = None
     """The record that the commit adds to the dropped namespaces, or changes there."""
+    was_dropped: Namespace | None = None
+    """The namespace's record before the commit, if it was among the dropped namespaces then."""
     is_cleared: bool = False
     pairs: dict[str, Put | Delete] = field(default_factory=dict)
     members: dict[str, Put | Delete] = field(default_factory=dict)
@@ -122,6 +124,12 @@ class CommitEffects:
                 effect.before = before.get(storage)
                 effect.after = after.get(storage)
                 effect.dropped = dropped.get(storage)
+                effect.was_dropped = await self._dropped_record(storage)
+
+    async def _dropped_record(self, storage: str) -> Namespace | None:
+        key = self.call.access.catalog.dropped_storages.get(storage)
+        entry = None if key is None else await self.newest.get(SYSTEM_NAMESPACE, key)
+        return None if entry is None else decode_entry(entry, Dropped).namespace
 
     async def old_entries(self, storage: str, keys: Iterable[str]) -> AsyncIterator[tuple[str, Entry | None]]:
         """Yield each key with the entry that it has before the commit, or with None."""

@@ -11,6 +11,7 @@ There are two checks. Both use lists of what is known to be reversible, so anyth
 
 from __future__ import annotations
 
+from collections.abc import Iterable, Mapping
 from typing import Any, Final
 
 from kvql import errors
@@ -19,6 +20,7 @@ from kvql.protocol.handled import Handled
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog import records
 from kvql_server.catalog.records import EVICT, Namespace
+from kvql_server.engines import definitions
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Clear, Put, members_storage
 from kvql_server.engines.journal_records import STATE_BYTES, STEP_BYTES, state_bytes
 from kvql_server.executor.limits.commit_effects import CommitEffects, Effect
@@ -133,9 +135,8 @@ def _objection_to(call: Call, effect: Effect) -> str:
     """Return what is irreversible about an effect, with ``{}`` in place of the namespace, or else an empty string."""
     before = effect.before
     after = effect.after or (effect.dropped and effect.dropped.namespace)
-    is_restored = before is None and effect.storage in call.access.catalog.dropped_storages
-    if after is not None and not is_restored:
-        old_options = before.options if before else {}
+    if after is not None:
+        old_options = _options_before(effect)
         for name in sorted({*old_options, *after.options} - _OPTIONS):
             if old_options.get(name) != after.options.get(name):
                 return f"change the option {name} of {{}}"
@@ -155,6 +156,14 @@ def _objection_to(call: Call, effect: Effect) -> str:
     return ""
 
 
+def _options_before(effect: Effect) -> Mapping[str, Any]:
+    """Return the options that a namespace has before a commit. For a dropped one, these are what a restore gives it."""
+    if effect.before is not None:
+        return effect.before.options
+    options = effect.was_dropped.options if effect.was_dropped else {}
+    return {name: value for name, value in options.items() if name not in records.NEVER_RESTORED}
+
+
 def _privileges(record: Namespace) -> tuple[object, ...]:
     return record.owner, record.owner_id, record.grants
 
@@ -167,21 +176,37 @@ async def check_history_room(effects: CommitEffects) -> None:
     engine = effects.call.engine
     if not engine.abilities.limits_history_size:
         return
+    defined = [
+        one.key for one in effects.system if not isinstance(one, Clear) and one.key.startswith(definitions.PREFIXES)
+    ]
+    room = engine.history_room(SYSTEM_NAMESPACE) if defined else None
+    if room is not None and await _history_bytes(effects, SYSTEM_NAMESPACE, defined) > room:
+        raise _history_full("definitions", "try again later, or ask an administrator to make this change")
     for effect in effects.namespaces.values():
         for storage, writes in (effect.storage, effect.pairs), (members_storage(effect.storage), effect.members):
             room = engine.history_room(storage) if writes or effect.is_cleared else None
             if room is None:
                 continue
-            needed = 0
+            needed = await _history_bytes(effects, storage, writes)
             if effect.is_cleared:
                 count, size = engine.size(storage)
-                needed = size + count * (STEP_BYTES + STATE_BYTES)
-            async for _, old in effects.old_entries(storage, writes):
-                needed += STEP_BYTES + (0 if old is None else state_bytes(old))
+                needed += size + count * (STEP_BYTES + STATE_BYTES)
             if needed > room:
-                raise errors.error(
-                    errors.LIMIT,
-                    f"the history of {await effects.title_of(effect)} is full, and a user with {MAX_CHANGED_ROWS} "
-                    "may not push earlier commits out of it",
-                    hint="nothing was changed; ask an administrator to raise the namespace's option history_bytes",
-                )
+                advice = "ask an administrator to raise the namespace's option history_bytes"
+                raise _history_full(await effects.title_of(effect), advice)
+
+
+async def _history_bytes(effects: CommitEffects, storage: str, keys: Iterable[str]) -> int:
+    """Return about how many bytes the history needs for a change of these keys."""
+    needed = 0
+    async for _, old in effects.old_entries(storage, keys):
+        needed += STEP_BYTES + (0 if old is None else state_bytes(old))
+    return needed
+
+
+def _history_full(title: str, advice: str) -> errors.Error:
+    return errors.error(
+        errors.LIMIT,
+        f"the history of {title} is full, and a user with {MAX_CHANGED_ROWS} may not push earlier commits out of it",
+        hint=f"nothing was changed; {advice}",
+    )

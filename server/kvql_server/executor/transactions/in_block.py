@@ -37,12 +37,12 @@ async def carry_out(
     mode = call.request.mode
     writes = command is not None and COMMANDS[command].writes
     try:
-        if command is not None and call.lane.account is not None and call.lane.account.rows_max is not None:
-            on_demand.reversibility.check_request(call, command)
         statement = statement_of(handlers.known(command), mode) if steps is None else steps.function
         if command is not None and mode:
             statement = on_demand.modes.applied(statement, mode, command)
         name_notices = await _prepare(block, call, writes=writes)
+        if command is not None and call.lane.account is not None and call.lane.account.rows_max is not None:
+            on_demand.reversibility.check_request(call, command)  # this needs the resolved names
         block.reads_comments |= HANDLERS.get(command, NO_NEEDS).shows_comments
         if not block.is_alone and _takes_locks(call.request, command, steps):
             result = await block.write(call, statement)  # ``lifecycle.run``, with the scope ``Attempts``

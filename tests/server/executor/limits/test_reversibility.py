@@ -8,7 +8,7 @@ from kvql_server.executor.limits import reversibility
 import kvql
 from kvql.v1 import kvql_pb2 as pb
 from tests.server.executor.limits.accounts import USER, Ports, administrator, newest, state
-from tests.servers import PASSWORDS
+from tests.servers import PASSWORDS, Server
 
 pytestmark = pytest.mark.xdist_group("reversibility")
 
@@ -84,6 +84,42 @@ def test_an_undo_cannot_shorten_the_history(admin, ports):
     admin.execute("ALTER NAMESPACE notes SET (history = '1s')")
     admin.execute("ALTER NAMESPACE notes SET (history = '1d')")
     assert "the option history" in ports.run("grpc", f"RESTORE REVISION {newest(admin)}")
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("ending", ["COMMIT", "DROP TABLE notes; COMMIT"])
+def test_a_restore_cannot_hide_a_change_of_options(admin, ports, ending):
+    admin.execute("ALTER NAMESPACE notes SET (history = '1h', public = TRUE)")
+    assert ports.run("grpc", "DROP TABLE notes") is None
+    shorten = f"BEGIN; RESTORE NAMESPACE notes; ALTER NAMESPACE notes SET (history = '1s'); {ending}"
+    assert "the option history" in (ports.run("grpc", shorten) or "")
+    assert ports.run("grpc", f"BEGIN; RESTORE NAMESPACE notes; {ending}") is None
+
+
+@pytest.mark.long
+def test_the_search_path_decides_whether_a_sequence_is_new(admin, ports):
+    restart = "SET LOCAL search_path = side; ALTER SEQUENCE s RESTART WITH 900; COMMIT"
+    assert ports.run("postgres", f"BEGIN; CREATE SCHEMA side; CREATE SEQUENCE side.s; {restart}") is None
+    assert "permission denied to" in (ports.run("postgres", f"BEGIN; CREATE SEQUENCE public.s; {restart}") or "")
+
+
+@pytest.mark.long
+def test_a_user_cannot_push_a_change_out_of_the_history_of_definitions(tmp_path):
+    server = Server(tmp_path, "memory").start()
+    try:
+        with administrator(server) as admin, server.connect("main", USER) as con:
+            before = state(admin)
+            first = newest(admin) + 1
+            con.execute("DROP VIEW rich")
+            con.execute(f"CREATE TABLE wide ({', '.join(f'c{n} int' for n in range(100))})")
+            with pytest.raises(kvql.Error, match="the history of definitions is full"):
+                for number in range(200):
+                    con.execute(f"COMMENT ON COLUMN wide.c{number % 100} IS '{number}{'x' * 9000}'")
+            con.execute("UPDATE people SET credit = 0 WHERE id = 1")
+            admin.execute(f"RESTORE REVISION {first} TO {newest(admin)} WHERE user = 'user'")
+            assert state(admin) == before
+    finally:
+        server.stop()
 
 
 @pytest.mark.long
