@@ -249,6 +249,15 @@ def test_a_where_clause_may_miss_a_row_that_was_changed_or_deleted(con, mistake)
     assert affected(con, wrong) == {missing: CERTAIN}
 
 
+def test_a_table_that_was_recreated_after_a_drop_affects_its_readers(con):
+    wrong = commit(con, "DROP TABLE parts")
+    con.execute("CREATE TABLE parts (id int PRIMARY KEY, size int)")
+    con.execute("CREATE TABLE tools (id int PRIMARY KEY, size int)")
+    reader = read_and_write(con, "SELECT size FROM parts WHERE id = 1")
+    read_and_write(con, "SELECT size FROM tools WHERE id = 1")
+    assert affected(con, wrong) == {reader: POSSIBLE}
+
+
 def test_a_less_certain_reader_makes_its_own_readers_less_certain(con):
     wrong = commit(con, PRICE)
     first = read_and_write(con, f"{OF} stock > 5", "PUT total 10")

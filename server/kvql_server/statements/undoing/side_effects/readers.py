@@ -42,6 +42,7 @@ _TABLES_MAX: Final = 5
 _COMMIT_BYTES: Final = 200
 _RUN_MIN: Final = 10
 """So many successive revisions are written as a range."""
+_LESS_CERTAIN: Final = "(less certain, because KVQL can't tell whether the values that were read were wrong)"
 _Written = dict[WrongValues, Summary]
 
 
@@ -82,7 +83,7 @@ async def notices(commits: Commits) -> list[Notice]:
         if some := [one for one in readers if one.reading is reading]:
             deed += f" what the undone commits had changed, and written {_writes(some)}"
             if reading is Reading.POSSIBLE:
-                deed += " (less certain, because only a range or a whole table is recorded as read)"
+                deed += f" {_LESS_CERTAIN}"
             message = _described(commits, [one.revision for one in some], deed)
             found.append(Notice(message, hint, errors.DOUBT))
     return found
@@ -101,8 +102,7 @@ async def affected_by(
     doubtful = [one.revision for one in readers if one.reading is Reading.POSSIBLE]
     found = []
     if doubtful:
-        deed = f"only possibly been affected by {commits.title} (less certain, because only a range or a whole table"
-        message = _described(commits, doubtful, f"{deed} is recorded as read)")
+        message = _described(commits, doubtful, f"possibly been affected by {commits.title} {_LESS_CERTAIN}")
         doubt = Notice(message, f"SHOW HISTORY WHERE {_condition(doubtful)}", errors.DOUBT)
         # an undo of these commits may remove correct work, whereas a report only lists them
         found.append(doubt if call.request.HasField("restore_revision") else Notice(doubt.message, doubt.hint))
@@ -269,6 +269,8 @@ async def _tables(commits: Commits, before: int, earliest: Definitions) -> list[
             if (changed is None or changed > before) and not await commits.is_kept(one):
                 found[-1].has_gap = True
             if (after := commits.catalogs.after.stored(one.id)) is None:
+                if one.name in earliest.named and one.name not in commits.catalogs.after.named:
+                    found[-1].add_to_all(WHOLE)  # it was created later, in place of a table that the mistake removed
                 continue
             if one.id in commits.catalogs.after.live and earliest.named.get(after.name, after).id != one.id:
                 found[-1].add_to_all(WHOLE)  # it has taken the place of another table
