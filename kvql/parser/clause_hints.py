@@ -67,6 +67,8 @@ def order_of_clauses(m: Mistake) -> str | None:
             return f"put it in parentheses: FROM (SHOW {report} …)"
     if m.word == "WHERE" and m.first() in ("SHOW", "EXPORT") and {"LIMIT", "FORMAT"} & set(m.can.keywords):
         return "WHERE comes before TO" if m.first() == "EXPORT" else "to filter, write SELECT * FROM … WHERE …"
+    if m.word in ("COUNTERS", "WHERE") and {"RESTORE", "CONFLICT"} <= set(m.own_keywords()):
+        return f"{m.word} comes before ON CONFLICT"
     if m.word == "AS" and re.match(r"AS\s+OF\b", m.text[m.start :], re.IGNORECASE):
         return None if "HISTORY" in m.own_keywords() else _earlier_state(m)
     if m.word not in _CLAUSES or m.verb() not in ("SELECT", "UPDATE", "DELETE"):
