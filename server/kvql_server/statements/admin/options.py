@@ -101,7 +101,8 @@ def duration_ms(name: str, least_ms: int, most_ms: int | None = None) -> Reader:
         if type(value) is str:
             value = parse_interval(value)
         if type(value) is not timedelta:
-            raise errors.error(errors.INVALID, f"option {name} must be a duration", hint=f"write {name} = '1h'")
+            example = "1h" if most_ms is None else "1s"
+            raise errors.error(errors.INVALID, f"option {name} must be a duration", hint=f"write {name} = '{example}'")
         ms = to_interval_micros(value) // 1000
         if most_ms is not None and value > timedelta(milliseconds=most_ms):
             raise errors.error(errors.INVALID, f"option {name} can be at most {display_option(name, most_ms)}")

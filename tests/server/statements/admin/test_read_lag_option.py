@@ -39,6 +39,8 @@ def test_its_range(con):
     for wrong in ("INTERVAL '-1 second'", "1", "TRUE"):
         assert refusal(con, f"ALTER NAMESPACE pages SET ({LAG} = {wrong})").sqlstate == "22023"
     assert lag_of(con, "pages") == "1 minute"
+    hint = refusal(con, f"ALTER NAMESPACE pages SET ({LAG} = 1)").hint
+    con.execute(f"ALTER NAMESPACE pages SET ({hint.removeprefix('write ')})")
     con.execute(f"ALTER NAMESPACE pages SET ({LAG} = NULL)")
     assert lag_of(con, "pages") is None
 
