@@ -50,11 +50,11 @@ class Shop:
     """The shop without HTTP. Threads can share it, and many processes can open the same target."""
 
     def __init__(self, target: str) -> None:
-        self.settings = kvql.open(target, replica=True)
+        self.settings = kvql.open(target)
         if not self.settings:  # only at the first start, because a restart must not release a changed file
             self.settings.update(tomllib.loads((HERE / "settings.toml").read_text(encoding="utf-8")))
 
-        self.orders = kvql.open(target, namespace="orders", type=Order)
+        self.orders = self.settings.open("orders", type=Order)  # one transaction can cover both dicts
         with self.orders.connection() as con:
             kvql.migrate(HERE / "migrations", con)
         # a job is only the id of an order, so the queue has no personal data
@@ -65,17 +65,17 @@ class Shop:
 
     def close(self) -> None:
         self.cache.close()
-        self.orders.close()
         self.settings.close()
 
     def price(self, item: str, quantity: int) -> int:
-        settings = dict(self.settings)  # all from one release
-        if item not in settings["cents"]:
+        """Return the price in cents. Inside a transaction, all the settings come from the same release."""
+        cents = self.settings["cents"]
+        if item not in cents:
             raise Refused(f"we do not sell {item!r}")
         if not 1 <= quantity <= QUANTITY_MAX:
             raise Refused(f"the quantity must be from 1 to {QUANTITY_MAX}")
         # the settings are arguments, so neither a release nor its undo leaves a stale price
-        return self._cached_price(settings["cents"][item], quantity, settings["discount_percent"])
+        return self._cached_price(cents[item], quantity, self.settings["discount_percent"])
 
     def place(self, order_id: str, customer: str, item: str, quantity: int) -> Order:
         """Commit an order together with its job. A client that got no answer can repeat the call."""
@@ -83,9 +83,10 @@ class Shop:
             raise Refused("the id must have 1 to 64 letters, digits or hyphens")
         if "@" not in customer:
             raise Refused("the customer must be a mail address")
-        new = Order(customer, item, quantity, self.price(item, quantity), datetime.now(UTC))
         for attempt in self.orders.transaction(retries=10):
             with attempt:
+                # the settings are read inside the transaction, so an undo can report the orders that used them
+                new = Order(customer, item, quantity, self.price(item, quantity), datetime.now(UTC))
                 if self.orders.add(order_id, new):
                     self.mail.push(order_id)
                 order = self.orders[order_id]
@@ -123,7 +124,8 @@ def create_app(shop: Shop | None = None) -> flask.Flask:
 
     @app.get("/prices/<item>/<int:quantity>")
     def price(item: str, quantity: int) -> dict[str, int]:
-        return {"cents": shop.price(item, quantity)}
+        with shop.settings.transaction(read_only=True):
+            return {"cents": shop.price(item, quantity)}
 
     @app.put("/orders/<order_id>")
     def place(order_id: str) -> dict[str, Any]:

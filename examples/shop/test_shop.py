@@ -5,6 +5,8 @@ from contextlib import closing
 import pytest
 from shop import Shop, create_app
 
+import kvql
+
 TEA = {"customer": "ann@example.com", "item": "tea", "quantity": 2}
 
 
@@ -63,6 +65,19 @@ def test_prices_follow_a_release_and_its_undo(shop):
     shop.settings.undo(shop.settings.history("discount_percent")[-1].revision)
     assert shop.price("tea", 2) == 900
     assert shop.cache.stats()["hits"] == 1
+
+
+def test_an_undo_reports_the_orders_that_used_a_wrong_discount(shop):
+    shop.place("before", **TEA)
+    shop.settings["discount_percent"] = 90
+    mistake = shop.settings.history("discount_percent")[-1].revision
+    shop.place("during", **TEA)
+    with pytest.warns(kvql.DoubtWarning, match="computed from the mistake"):
+        shop.settings.undo(mistake)
+    shop.place("after", **TEA)
+    with shop.orders.connection() as con:
+        changes = con.execute("SHOW DIFF REVISION WHERE affected_by(?)", [mistake]).fetchall()
+    assert [key for _, namespace, key, *_ in changes if namespace == "orders"] == ["during"]
 
 
 def test_an_erased_customer_has_no_history_and_gets_no_mail(shop, web):

@@ -52,9 +52,7 @@ class Run:
         self.customers = deque(f"customer{number}@example.com" for number in range(4))
         self.orders = {}
         """The model: the FIELDS of each confirmed order."""
-        self.discounts = [0]
-        """The current discount is the last. The others are those that a replica may still have."""
-        self.changed_at = 0
+        self.discount = 0
         self.repair = None
         self.may_fail = False
         self.copy_settings(0)
@@ -87,17 +85,15 @@ class Run:
             time.sleep(0.2)
 
     def choose_goods(self):
-        """Return an item, a quantity, and the prices that are right for them."""
-        if not self.site.server or time.monotonic() > self.changed_at + 30:
-            del self.discounts[:-1]
+        """Return an item, a quantity, and their price."""
         item = self.chance.choice(list(CENTS))
         quantity = self.chance.choice([1, 2, 5, 11])
-        return item, quantity, [CENTS[item] * quantity * (100 - off) // 100 for off in self.discounts]
+        return item, quantity, CENTS[item] * quantity * (100 - self.discount) // 100
 
     def ask_price(self):
         item, quantity, right = self.choose_goods()
         cents = self.request("GET", f"/prices/{item}/{quantity}")["cents"]
-        assert cents in right, f"{quantity} {item} cost {cents}, not one of {right}"
+        assert cents == right, f"{quantity} {item} cost {cents}, not {right}"
 
     def order(self, customer=None):
         self.counts["orders"] += 1
@@ -105,7 +101,7 @@ class Run:
         item, quantity, right = self.choose_goods()
         form = {"customer": customer or self.chance.choice(self.customers), "item": item, "quantity": quantity}
         cents = self.request("PUT", f"/orders/{key}", form)["cents"]
-        assert cents in right, f"{key} of {quantity} {item} cost {cents}, not one of {right}"
+        assert cents == right, f"{key} of {quantity} {item} cost {cents}, not {right}"
         self.orders[key] = (*form.values(), cents)
 
     def orders_of(self, customer):
@@ -144,21 +140,18 @@ class Run:
         file.write_text(SETTINGS.replace("percent = 0", f"percent = {discount}"), encoding="utf-8")
         return self.site.run("kvql", "copy", file, self.site.target, "--replace", "--strict", "--create")
 
-    def expect_discount(self, discount):
-        self.discounts.append(discount)
-        self.changed_at = time.monotonic()
-
     def release(self):
-        before = self.discounts[-1]
+        before = self.discount
         discount = (before + self.chance.randrange(1, 20)) % 20
         self.repair = re.search(r"RESTORE REVISION \d+", self.copy_settings(discount))[0], before
-        self.expect_discount(discount)
+        self.discount = discount
         self.counts["releases"] += 1
 
     def undo_release(self):
         statement, discount = self.repair
-        self.con.execute(statement)
-        self.expect_discount(discount)
+        with warnings.catch_warnings(action="ignore", category=DoubtWarning):  # it reports the orders since the release
+            self.con.execute(statement)
+        self.discount = discount
         self.counts["undone releases"] += 1
 
     def undo_mistake(self, statement):
@@ -210,7 +203,7 @@ class Run:
         """Each confirmed order is there, and its job has committed once."""
         found = {key: tuple(rest) for key, *rest in con.execute(ORDERS)}
         compare(found, {key: (*order, 1) for key, order in self.orders.items()})
-        settings = tomllib.loads(SETTINGS) | {"discount_percent": self.discounts[-1]}
+        settings = tomllib.loads(SETTINGS) | {"discount_percent": self.discount}
         compare(dict(con.execute("SELECT key, value FROM main").fetchall()), settings)
         compare(dict(con.execute("SELECT id, job FROM mail").fetchall()), {})
 
