@@ -31,6 +31,7 @@ VALUE: Final = "<m <v"
 VALUE_AND_EXPIRY: Final = "<e <m <v"
 POPPED: Final = "<p"
 """The items that the transaction has taken from a list."""
+_OMITTED: Final = "<o"
 PAIR: Final = "<"
 
 
@@ -112,12 +113,12 @@ class ReadDigest:
     def add_scan(self, returned: Returned, start: str, end: str | None, *, is_indexed: bool) -> bool:
         """Record that a query reads a range of keys, or searches an index. Return whether the caller must also add the
         keys that it finds; the range then only stands for the rows that it has missed."""
-        if is_indexed:
-            fields = returned.indexed
-        else:
-            fields = returned.fields if returned.is_filtered else EXISTENCE
+        if returned.is_filtered and not is_indexed:
+            self.add_range(returned.storage, returned.fields, start, end)
+            return False
+        fields = f"{_OMITTED} {returned.indexed}" if is_indexed and returned.indexed else _OMITTED
         self.add_range(returned.storage, fields, start, end)
-        return is_indexed or not returned.is_filtered
+        return True
 
     def scanned(
         self, returned: Returned, path: Any, is_indexed: bool, rows_max: int | None, pairs: Iterable[tuple[str, Any]]

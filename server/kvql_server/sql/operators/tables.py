@@ -142,7 +142,7 @@ class Table:
     def _note_search(self) -> None:
         """Record that the query searches an index, and so may miss a row that a mistake has removed from it."""
         if self.returned is not None and (digest := self._transaction.digest) is not None:
-            digest.add_scan(self.returned, "", None, is_indexed=True)
+            digest.add_range(self.returned.storage, self.returned.indexed)
 
     async def _with_misses_noted(self, pages: AsyncIterator[Page], rows_max: int) -> AsyncIterator[Page]:
         """Record a search of a unique index only if it hasn't found a row for each value. The first rows decide this,

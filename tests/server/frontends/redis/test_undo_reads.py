@@ -59,6 +59,7 @@ STORIES = [
     ["MSET a 1 b 1", "SET a 2", "!MULTI; " + copying("'incr', 'a'") + "; EXEC"],
     ["HSET h a 1 b 1", "HSET h a 2", copying("'hget', 'h', 'b'"), "!" + copying("'hget', 'h', 'a'")],
     ["RPUSH l a; RPUSH m a", "RPUSH l b", copying("'llen', 'm'"), "!" + copying("'lindex', 'l', -1")],
+    ["RPUSH l a", "RPUSH l b", "RPUSH l c", *[sign + copying("'lpop', 'l'") for sign in ("", "!", "")]],
     ["ZADD z 1 a; SADD s a", "ZADD z 9 a", copying("'scard', 's'"), "!" + copying("'zscore', 'z', 'a'")],
     ["SET a 1 EX 100", "EXPIRE a 900", copying("'get', 'a'"), "!" + copying("'ttl', 'a'")],
 ]

@@ -36,6 +36,7 @@ PUT k {"n": 1, "o": {"a": 1, "b": 2}}, other {"n": 1}, zero 0; PUSH q 1, 2, 3, 4
 """
 PRICE = "UPDATE products SET price = 1 WHERE id = 'a:pen'"
 REMOVAL = "DELETE FROM products WHERE id = 'a:pen'"
+SURPLUS = "INSERT INTO products VALUES ('a:new', 1, 1, 5)"
 FIELD = "UPDATE main SET o.a = 9 WHERE key = 'k'"
 OF = "SELECT price FROM products WHERE"
 OF_PEN = f"{OF} id = 'a:pen'"
@@ -87,6 +88,13 @@ READS = [
     (REMOVAL, f"{OF} key LIKE 'b%'", UNAFFECTED),
     (REMOVAL, f"{OF} key LIKE 'a%'", POSSIBLE),
     ("UPDATE products SET code = 0 WHERE id = 'a:pen'", f"{OF} code = 1", POSSIBLE),
+    (SURPLUS, f"{OF} code = 1", UNAFFECTED),
+    (SURPLUS, f"{OF} code < 5 ORDER BY code LIMIT 1", UNAFFECTED),
+    (SURPLUS, f"{OF} code = 5", CERTAIN),
+    (SURPLUS, "SELECT count(*) FROM products WHERE code = 5", CERTAIN),
+    (SURPLUS, f"{OF} code > 0 ORDER BY code LIMIT 1 OFFSET 9", CERTAIN),
+    (SURPLUS, f"{OF} id >= 'a:' AND id < 'a;'", CERTAIN),
+    (SURPLUS, "SELECT count(*) FROM products", POSSIBLE),
     ("TRUNCATE products", OF_PEN, CERTAIN),
     (FIELD, "GET k", CERTAIN),
     (FIELD, "GET other, k", CERTAIN),

@@ -95,6 +95,8 @@ class WrongValues:
         """The keys that are wrong as a whole, because the mistake or one of its readers has inserted them."""
         self._in_existing: set[Path] = set()
         """The paths that are wrong in any other pair."""
+        self._in_expected: set[Path] = set()
+        """The paths that are wrong in the pairs that should exist: all but those that the mistake itself inserted."""
         self._only_pushed: dict[str, bool] = {}
         """For each collection that the mistake has changed, whether it has only made it longer."""
         self._since: dict[str, int] = {}
@@ -157,6 +159,7 @@ class WrongValues:
         self._in_some = {*self._in_all, *self._uncounted}
         self._in_some.update(*set(chain(self._mistaken.values(), self._computed.values())))
         self._in_existing = {path for key in self._keys if key not in self._inserted for path in self._paths_of(key)}
+        self._in_expected = {path for key in self._keys if not self._is_surplus(key) for path in self._paths_of(key)}
 
     def _changed_content(self, change: Change) -> frozenset[Path]:
         if change.entry is None and change.previous is None:
@@ -232,6 +235,8 @@ class WrongValues:
         await self._follow_moves(revision - 1)
         if self._is_wrong_in_all(paths):
             found = Reading.POSSIBLE
+        if (reads.OMITTED,) in paths and not reads.overlap(paths, self._in_expected):
+            return found  # a query can't have missed a row that shouldn't exist
         for token in tokens:
             length = digests.prefix_length(token)
             if length is None:
@@ -371,6 +376,8 @@ class WrongValues:
                 if change.key in self._since or len(self._since) < KEYS_MAX:
                     self._classify(change, paths, span)
                     self._add_pair(by_key, change.key, paths, span.until)
+                    if not self._is_surplus(change.key):
+                        self._in_expected |= paths
                     if span.reading is Reading.CERTAIN:
                         self._certain.add(change.key)
                     continue
@@ -389,6 +396,10 @@ class WrongValues:
             self._in_existing |= paths
         if not span.reading and (has_grown := _has_grown(change)) is not None:
             self._only_pushed[key] = has_grown and self._only_pushed.get(key, True)
+
+    def _is_surplus(self, key: str) -> bool:
+        """Return whether a pair exists only because of the mistake. A reader would have inserted its rows anyway."""
+        return key in self._inserted and () in self._mistaken.get(key, _NONE)
 
     def _add_pair(self, by_key: dict[str, frozenset[Path]], key: str, paths: frozenset[Path], revision: int) -> None:
         paths |= by_key.get(key, _NONE)
