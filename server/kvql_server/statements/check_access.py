@@ -26,6 +26,7 @@ from kvql_server.statements.admin import roles, sequence_access
 from kvql_server.statements.admin.grants import written
 from kvql_server.statements.write.insert_rows import constant_keys
 from kvql_server.statements.write.runs import UPDATE
+from kvql_server.system.accounts import MAX_CHANGED_ROWS, limit_text
 from kvql_server.transaction import Transaction
 
 COLUMNS: Final = (
@@ -63,9 +64,10 @@ async def check(transaction: Transaction, call: Call) -> Result:
     """Carry out ``CHECK ACCESS [AS u] statement``."""
     command = call.request.check_access
     subject = await _subject(transaction, call, command.user)
+    limit = await _limit_of(transaction, call, subject)
     if command.statement.HasField("restore_revision"):
         undo_rows = await _rows_of_undo(transaction, call, subject, command.statement.restore_revision)
-        return Result(COLUMNS, undo_rows, len(undo_rows))
+        return Result(COLUMNS, undo_rows, len(undo_rows), notices=_limit_notices(limit, undo_rows))
     all_needs = needs_of(call, command.statement)
     sequences = await sequence_access.changed_by(call, command.statement)
     listed = {(needs.right, needs.namespace) for needs in all_needs}
@@ -80,10 +82,12 @@ async def check(transaction: Transaction, call: Call) -> Result:
         rules.check_known(needs.namespace)
         record = await call.access.catalog.namespace(transaction, needs.namespace)
         row = await _row(transaction, call, subject, needs, record)
+        is_purged = command.statement.HasField("purge_rows") and not needs.is_source
+        if is_purged and limit and row[0]:
+            row = (False, *row[1:3], f"{limit}, and PURGE can't be undone")
         rows.append(row)
         if record is None or not row[0]:  # the answer must not reveal the definition of a forbidden namespace
             continue
-        is_purged = command.statement.HasField("purge_rows") and not needs.is_source
         if is_purged and record.children and not subject.is_admin:
             notices.append(_PURGE_MAY_NEED_MORE)
         sequences += [one.sequence for one in record.fields if one.sequence and one.name.lower() in needs.defaults]
@@ -96,7 +100,24 @@ async def check(transaction: Transaction, call: Call) -> Result:
         allowed, because = await _decide_sequence(transaction, call, subject, name, WRITE)
         rows.append((allowed, NAMES[WRITE], name, because))
     rows = rows or [(True, None, None, "everybody may run it")]
-    return Result(COLUMNS, rows, len(rows), notices=notices)
+    return Result(COLUMNS, rows, len(rows), notices=notices + _limit_notices(limit, rows))
+
+
+async def _limit_of(transaction: Transaction, call: Call, subject: Subject) -> str:
+    """Describe the user's ``max_changed_rows``, or return an empty string if the user has none."""
+    if call.principal.local and not _is_about_another(call):
+        return ""
+    user = await call.access.catalog.user(transaction, subject.name)
+    rows_max = None if user is None else user.limits.get(MAX_CHANGED_ROWS)
+    return "" if rows_max is None else limit_text(subject.name, rows_max)
+
+
+def _limit_notices(limit: str, rows: Sequence[tuple[Any, ...]]) -> list[Notice]:
+    """Point out that a limited user's write can fail despite the privileges. Only running it shows whether it does."""
+    if not limit or not all(row[0] for row in rows) or all(row[1] in (None, NAMES[READ]) for row in rows):
+        return []
+    message = f"{limit}, so the statement still fails if it changes more rows or can't be undone"
+    return [Notice(message, "to check this, run the statement with DRY RUN as this user")]
 
 
 async def _rows_of_undo(

@@ -16,6 +16,7 @@ from kvql.errors import Error
 from kvql.migrations.scripts import ABOUT_RIGHTS
 from kvql.node import changed
 from kvql.result import Notice, Result
+from kvql.syntax.usages import usage
 from kvql.v1 import kvql_pb2 as pb
 from kvql_shell import exits
 from kvql_shell.exits import Misuse
@@ -32,6 +33,8 @@ _SCRIPT_TRANSACTION: Final = ast.Name("transaction in a preview")
 """The savepoint that stands in for a script's own BEGIN."""
 _CHECK: Final = ast.Name("constraints in a preview")
 _DIFF: Final = "SHOW DIFF VERBOSE TRANSACTION"
+_OVER_LIMIT: Final = "this would exceed the limit: "
+"""The start of the server's notice about a transaction that changes more than the user's ``max_changed_rows``."""
 _ONE_TRANSACTION: Final = "--preview runs everything in one transaction; remove this statement to preview the rest"
 
 
@@ -63,12 +66,25 @@ def start(client: Client) -> None:
         raise errors.error(errors.NOT_SUPPORTED, message, hint="upgrade the server") from None
 
 
-def print_changes(client: Client, output: Output, hidden: str | None = None) -> None:
-    """Print the changes of the open transaction, except those in the table ``hidden``."""
+def print_changes(client: Client, output: Output, hidden: str | None = None, *, commits: int = 1) -> None:
+    """Print the changes of the open transaction, except those in the table ``hidden``. ``commits`` is the number of
+    commits over which a real run would spread them."""
     statement = client.parse_one(_DIFF)
     result = client.run(statement)
     result.rows = (row for row in result.rows if hidden is None or row[1] != hidden)
+    if commits > 1:
+        result.notices = [_for_several_commits(notice) for notice in result.notices]
     output.result(statement, result)
+
+
+def _for_several_commits(notice: Notice) -> Notice:
+    """Reword the notice about ``max_changed_rows``, because the server has counted all the commits as one."""
+    if not notice.message.startswith(_OVER_LIMIT):
+        return notice
+    return Notice(
+        f"this may exceed the limit: in total, {notice.message.removeprefix(_OVER_LIMIT)}",
+        "the limit applies to each commit, and a real run makes several; preview them separately to check each one",
+    )
 
 
 class PreviewRunner(script.Runner):
@@ -104,18 +120,37 @@ class ScriptPreview(PreviewRunner):
 
     _is_in_transaction = False
     """Whether the script has run BEGIN, and no COMMIT or ROLLBACK since."""
+    _has_written = False
+    """Whether a statement has written since that BEGIN."""
+    _commits = 0
+    """The number of commits that a real run would have made so far."""
 
     def result(self, statement: ast.Statement, source: str | None) -> Result:
         if isinstance(statement, ast.Begin):
             return self._begin()
         if ends_transaction(statement):
             return self._finish(commits=isinstance(statement, ast.Commit))
+        self._count(statement)
         return super().result(statement, source)
+
+    def transfer(self, statement: ast.Statement, source: str) -> Result:
+        self._count(statement)
+        return super().transfer(statement, source)
+
+    def _count(self, statement: ast.Statement) -> None:
+        """Note whether a statement adds a commit to a real run. Once there are two, the exact number doesn't matter."""
+        if self._commits > 1 or isinstance(statement, ast.DryRun):
+            return
+        if self._is_in_transaction:
+            self._has_written = self._has_written or bool(usage(statement).writes)
+        elif usage(statement).writes:
+            self._commits += 1
 
     def _begin(self) -> Result:
         if self._is_in_transaction:
             raise errors.error(errors.ACTIVE_TRANSACTION, "there is already a transaction in progress")
         self._is_in_transaction = True
+        self._has_written = False
         return self.client.run(ast.Savepoint(_SCRIPT_TRANSACTION))
 
     def _finish(self, *, commits: bool) -> Result:
@@ -123,6 +158,7 @@ class ScriptPreview(PreviewRunner):
             return Result(notices=[Notice("there is no transaction in progress", sqlstate=errors.NO_TRANSACTION)])
         self._is_in_transaction = False
         if commits:
+            self._commits += self._has_written
             self._check_deferred_constraints()
         else:
             self.client.run(ast.Rollback(_SCRIPT_TRANSACTION))
@@ -155,4 +191,4 @@ class ScriptPreview(PreviewRunner):
             message = "the script ended inside a transaction, so a real run would keep nothing since BEGIN"
             raise errors.error(errors.ACTIVE_TRANSACTION, message, hint="write COMMIT at the end")
         self._check_deferred_constraints()
-        print_changes(self.client, self.output)
+        print_changes(self.client, self.output, commits=self._commits)

@@ -155,17 +155,18 @@ class Command:
         self._output.info(_UNCHANGED if pending else "nothing to apply")
 
     def _preview(self) -> None:
-        pending = self._migrator.dry_run(around=self._previewing)
+        commits = len(self._migrator.pending())
+        pending = self._migrator.dry_run(around=lambda: self._previewing(commits))
         for one in pending:
             self._output.info(f"would apply {one.name}")
         self._output.info(_UNCHANGED if pending else "nothing to apply")
 
     @contextmanager
-    def _previewing(self) -> Iterator[None]:
+    def _previewing(self, commits: int = 1) -> Iterator[None]:
         """Make the open transaction a preview, and print its changes, apart from the records of the migrations."""
         preview.start(self._client)
         yield
-        preview.print_changes(self._client, self._output, hidden=self._options.table)
+        preview.print_changes(self._client, self._output, hidden=self._options.table, commits=commits)
 
     def _baseline(self, version: int) -> None:
         recorded = self._migrator.baseline(version)

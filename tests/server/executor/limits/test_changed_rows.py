@@ -222,6 +222,65 @@ def test_copy_does_not_fall_back_to_smaller_commits(admin, server, tmp_path):
     assert not admin.execute("SHOW HISTORY WHERE user = 'user' AND inserted > 0").fetchall()
 
 
+FIRST = "UPDATE people SET credit = 0 WHERE id <= 8;"
+SECOND = "UPDATE people SET credit = 0 WHERE id > 22;"
+
+
+def run_kvql(server, *words):
+    environment = server.environment | {"KVQL_PASSWORD": PASSWORDS[USER]}
+    command = [BIN / "kvql", *words, f"kvql://user@localhost:{server.port}/main", *server.options]
+    return subprocess.run(command, env=environment, capture_output=True, text=True, check=False)
+
+
+@pytest.mark.parametrize(
+    ("script", "is_allowed"),
+    [
+        (FIRST + SECOND, True),
+        (f"BEGIN; {FIRST} COMMIT; BEGIN; {SECOND} COMMIT;", True),
+        (f"SELECT 1; BEGIN; {FIRST} ROLLBACK; BEGIN; {FIRST} {SECOND} COMMIT; BEGIN; SELECT 1; COMMIT;", False),
+        ("SELECT count(*) FROM people; UPDATE people SET credit = 0;", False),
+    ],
+)
+def test_a_preview_only_predicts_a_failure_for_a_single_commit(admin, server, script, is_allowed):
+    notices = run_kvql(server, "--preview", "-c", script).stderr
+    assert SHOWN in notices
+    assert ("would exceed the limit" in notices) != is_allowed
+    assert ("the limit applies to each commit" in notices) == is_allowed
+    assert (run_kvql(server, "-c", script).returncode == 0) == is_allowed
+
+
+@pytest.mark.parametrize(("before", "verdict"), [("", "would exceed"), (FIRST, "may exceed")])
+def test_a_preview_counts_an_import_as_one_commit(admin, server, tmp_path, before, verdict):
+    path = tmp_path / "notes.csv"
+    path.write_text("id,body\n" + "".join(f"{i},x\n" for i in range(10, 21)))
+    assert verdict in run_kvql(server, "--preview", "-c", f"{before} IMPORT FROM '{path}' INTO notes").stderr
+
+
+def test_a_preview_of_several_migrations_predicts_no_failure(admin, server, tmp_path):
+    (tmp_path / "1_first.kvql").write_text(FIRST)
+    (tmp_path / "2_second.kvql").write_text(SECOND)
+    notices = run_kvql(server, "migrate", "--preview", tmp_path).stderr
+    assert "would exceed the limit" not in notices
+    assert "the limit applies to each commit" in notices
+    assert run_kvql(server, "migrate", tmp_path).returncode == 0
+
+
+def test_check_access_knows_the_limit(admin, ports):
+    for connection, check in (admin, "CHECK ACCESS AS user"), (ports.grpc, "CHECK ACCESS"):
+        allowed, _, _, because = connection.execute(f"{check} PURGE FROM notes WHERE id = 1").fetchone()
+        assert not allowed
+        assert SHOWN in because
+        write = connection.execute(f"{check} UPDATE people SET credit = 0")
+        assert write.fetchone()[0]
+        assert [SHOWN in notice.message for notice in write.notices] == [True]
+        assert not connection.execute(f"{check} SELECT * FROM people").notices
+    assert admin.execute("CHECK ACCESS PURGE FROM notes WHERE id = 1").fetchone()[0]
+
+
+def test_adding_a_column_without_a_default_changes_no_rows(admin, ports):
+    assert ports.run("grpc", "ALTER TABLE people ADD COLUMN age int") is None
+
+
 @pytest.mark.parametrize("level", ["SERIALIZABLE", "READ COMMITTED"])
 def test_a_new_limit_reaches_an_open_transaction(admin, ports, level):
     admin.execute("ALTER USER user SET (max_changed_rows = NULL)")
