@@ -46,6 +46,8 @@ class Autocommit(Scope):
         self._hold = hold
         self._has_peers = has_peers
         self._scheduler = call.work.scheduler
+        self._taken = {**call.lane.taken}
+        """What ``currval`` and ``lastval`` return at the start of each attempt."""
         self._conflicts = 0
         self._restarts = 0
         """How often the statement has given up its locks to end a deadlock."""
@@ -192,6 +194,7 @@ class Autocommit(Scope):
 
     async def undo(self) -> None:
         self._close()
+        self.call.lane.taken = dict(self._taken)
 
     async def fail(self) -> None:
         if self._is_open:

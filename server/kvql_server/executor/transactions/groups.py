@@ -14,7 +14,7 @@ from __future__ import annotations
 
 import copy
 import time
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from itertools import chain, islice, takewhile
 from typing import Any, Final
 
@@ -115,6 +115,19 @@ def _needs_commit(message: Any) -> bool:
     )
 
 
+def _mark_session(lane: Lane) -> Callable[[], None]:
+    """Return a function that undoes what writes do to their session from now on, such as changing ``lastval``."""
+    taken = dict(lane.taken)
+    undo_effects = None if lane.mark_effects is None else lane.mark_effects()
+
+    def undo() -> None:
+        lane.taken = dict(taken)
+        if undo_effects is not None:
+            undo_effects()
+
+    return undo
+
+
 class _Spoilt(Exception):
     """Raised if a write that has failed has left commits in the group."""
 
@@ -125,6 +138,8 @@ class _Group:
         self._steps = steps
         self._results: list[Result] = []
         self._arrived_s = max([call.work.arrived_s for call in calls])
+        self._restore_session = _mark_session(calls[0].lane)
+        """A write that runs again must not see what its discarded attempt has left in the session."""
 
     async def unconfirmed(self) -> list[Result]:
         """Try to commit the first writes without a confirmation, and return their results."""
@@ -145,6 +160,7 @@ class _Group:
             unlocked.discard(self)
         if shift is not None:
             return self._committed(shift)
+        self._restore_session()
         for call in self._calls:
             call.work.misspelling = None
         return []
@@ -174,10 +190,12 @@ class _Group:
             return [engine_error(e)]
         except base.EngineError:
             pass
+        self._restore_session()
         return []
 
     async def _attempt(self) -> None:
         self._results, ends_s = [], time.monotonic() + LONG_S
+        self._restore_session()
         for number, call in enumerate(self._calls):
             steps = self._steps[number] if self._steps else None
             work, (commits, size) = call.work, self._engine.grouped
@@ -185,6 +203,7 @@ class _Group:
                 return
             work.request, work.is_done, seen = call.request, False, work.revision
             work.misspelling = None
+            undo_write = _mark_session(call.lane)
             try:
                 await work.turn()
                 # an attempt must not inherit the plans or the resolved names of one that saw another state
@@ -195,6 +214,7 @@ class _Group:
                     raise base.Unreachable(e.message) from e
                 if self._engine.grouped[0] != commits:
                     raise _Spoilt from e
+                undo_write()  # it runs again on its own
                 return
             finally:
                 work.revision, work.is_done = seen, False

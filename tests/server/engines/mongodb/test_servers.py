@@ -32,7 +32,7 @@ pytestmark = pytest.mark.long
 
 @pytest.fixture(scope="module")
 def servers(mongodb, tmp_path_factory):
-    arguments = "--engine", mongodb.url("servers"), "--redis", "localhost:0"
+    arguments = "--engine", mongodb.url("servers"), "--redis", "localhost:0", "--postgres", "localhost:0"
     both = TwoServers(tmp_path_factory.mktemp("servers"), arguments=arguments).start()
     yield [*both.servers]
     assert both.stop() == 0

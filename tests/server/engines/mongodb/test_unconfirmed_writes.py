@@ -2,11 +2,15 @@
 
 from __future__ import annotations
 
+from concurrent.futures import ThreadPoolExecutor
+
+import psycopg
 import pytest
 
 from tests.server.engines.mongodb import test_servers
 from tests.server.engines.mongodb.confirmations import counting
 from tests.server.engines.mongodb.test_servers import fails, rows
+from tests.servers import ADMIN, PASSWORD
 
 pytestmark = pytest.mark.long
 servers = test_servers.servers
@@ -98,3 +102,47 @@ def test_quotas_and_eviction(two):
         one.execute("PUT a 1, b 1, c 1")
         other.execute("PUT new ?", [number])
         assert rows(one, "COUNT") == [(3,)] and one.get("new") == number
+
+
+@pytest.mark.parametrize("options", ["", "WITH (max_keys = 1000)"], ids=["stale", "quota"])
+@pytest.mark.parametrize("count", [1, 3], ids=["alone", "grouped"])
+def test_a_discarded_attempt_does_not_change_lastval(two, options, count):
+    one, other, name = two
+    one.execute(f"CREATE TABLE {name}o (id serial PRIMARY KEY)")
+    one.execute(f"CREATE TABLE {name}l (id serial PRIMARY KEY, previous bigint) {options}")
+    for order in range(1, ROUNDS):
+        other.execute(f"INSERT INTO {name}o DEFAULT VALUES")
+        one.execute(f"INSERT INTO {name}l (previous) VALUES (NULL)")
+        other.executescript(f"INSERT INTO {name}l (previous) VALUES (lastval());" * count)
+        ids, previous = zip(*rows(one, f"SELECT id, previous FROM {name}l ORDER BY id")[-count:], strict=True)
+        assert previous == (order, *ids[:-1])
+
+
+def test_lastval_after_conflicts(two):
+    one, other, name = two
+    one.execute(f"CREATE TABLE {name}l (id serial PRIMARY KEY, previous bigint)")
+
+    def insert(connection):
+        [(last,)] = rows(connection, f"INSERT INTO {name}l (previous) VALUES (NULL) RETURNING id")
+        for _ in range(15):
+            statement = f"INSERT INTO {name}l (previous) VALUES (lastval()) RETURNING id, previous"
+            [(new, previous)] = rows(connection, statement)
+            assert previous == last
+            last = new
+
+    with ThreadPoolExecutor(2) as threads:
+        list(threads.map(insert, [one, other]))
+
+
+def test_a_discarded_attempt_does_not_change_settings(two, servers):
+    one, _, name = two
+    one.executescript(f"CREATE TABLE {name}t (id int PRIMARY KEY, v text); INSERT INTO {name}t VALUES (1, '')")
+    login = {"user": ADMIN, "password": PASSWORD, "dbname": "kvql", "autocommit": True}
+    with psycopg.connect(host="localhost", port=servers[1].postgres_port, **login) as client:
+        client.execute("SET app.trail = ''")
+        for number in range(1, ROUNDS):
+            one.execute(f"UPDATE {name}t SET v = ?", [str(number)])
+            client.execute(
+                f"UPDATE {name}t SET v = set_config('app.trail', current_setting('app.trail') || 'x', false)"
+            )
+            assert rows(one, f"SELECT v FROM {name}t") == [("x" * number,)]
