@@ -52,6 +52,8 @@ class Namespace:
         self.is_damaged = False
         """True from a failed attempt to open a damaged store until an attempt succeeds."""
         self._has_reported_damage = False
+        self.was_created = False
+        """True if ``open`` found the namespace absent, and created it."""
 
     def open(self, max_bytes: int | None) -> None:
         """Create the namespace if it is absent. Without ``max_bytes``, an existing one keeps its limit."""
@@ -62,12 +64,14 @@ class Namespace:
             kind = "TABLE" if "_" in self._plain_name else "NAMESPACE"  # only the name of a table may contain `_`
             options = f"keys = 'text', values = 'any', evict = TRUE, max_value_bytes = {LARGE_VALUE_BYTES_MAX}"
             run(self._backend, f"CREATE {kind} IF NOT EXISTS {self._name} WITH ({options}, max_bytes = {limit})")
+            self.was_created = True
             settings = self._settings()
         if "evict" not in settings:
+            example = "" if self._plain_name == "cache" else ', such as namespace="cache"'
             raise errors.error(
                 errors.INVALID,
                 f"namespace {self._plain_name} exists, and does not evict",
-                hint="pass another namespace, or allow the loss of its pairs: "
+                hint=f"pass another namespace{example}, or allow the loss of its pairs: "
                 f"ALTER NAMESPACE {self._name} SET (max_bytes = {limit}, evict = TRUE)",
             )
         if max_bytes is None:

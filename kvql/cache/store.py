@@ -21,6 +21,7 @@ from kvql.cache.statements import if_present
 from kvql.cache.traits import Traits
 from kvql.cache.waiting import limit_of
 from kvql.cache.wrappers import has_true_signature
+from kvql.client.doubts import advise
 from kvql.client.opening import options_of
 from kvql.client.rows import Row
 from kvql.dbapi import Attempts, Connection
@@ -40,8 +41,9 @@ class Cache(Store[V, K]):
     """A ``Store`` with a size limit, which evicts pairs when it is full.
 
     ``max_bytes`` is a number, or a string such as ``"100MB"``. If you omit it, a new cache gets 1 GiB and an existing
-    cache keeps its limit. The namespace defaults to ``cache``. If it already exists, it must have ``evict = TRUE``
-    (22023). The other arguments are the same as for ``kvql.open``, except that a cache can't have a replica.
+    cache keeps its limit. The namespace defaults to the one in the URL, or else to ``cache``. If it already exists, it
+    must have ``evict = TRUE`` (22023). The other arguments are the same as for ``kvql.open``, except that a cache can't
+    have a replica.
     """
 
     _first_page_rows = 8  # each value may have 16 MiB
@@ -105,7 +107,8 @@ class Cache(Store[V, K]):
         if "max_size" in options and max_bytes is None:
             warn_of_no_effect("max_size", "on the data: it limits the connections; pass max_bytes, too")
         warn_of_unused(parse_target(target), options)
-        namespace = namespace or parse_target(target).namespace or "cache"
+        url_namespace = None if namespace else parse_target(target).namespace
+        namespace = namespace or url_namespace or "cache"
         if os.fspath(target) == MEMORY:
             options.setdefault("max_size", 1)
         with options_of("kvql.Cache", options):
@@ -121,6 +124,8 @@ class Cache(Store[V, K]):
                 decoder=decoder,
                 floats=floats,
             )
+            if url_namespace and self._home.was_created:
+                _warn_of_takeover(url_namespace)
         except BaseException:
             pool.close()
             raise
@@ -304,3 +309,12 @@ def _checked_size(max_bytes: int | str | None) -> int | None:
         hint = 'pass a whole number above 0, or a text such as "100MB"'
         raise errors.error(errors.INVALID, f"invalid max_bytes={max_bytes!r}", hint=hint)
     return limit
+
+
+def _warn_of_takeover(namespace: str) -> None:
+    """Warn that the URL's namespace is now a cache, because applications often use one URL for all their data."""
+    if "cache" in namespace.lower():
+        return
+    message = f"namespace {namespace}, which the URL names, is now a cache, so anything stored in it can be evicted"
+    hint = f'if it is meant for other data, drop it and pass namespace="cache"; otherwise, pass namespace="{namespace}"'
+    advise(errors.DoubtWarning(f"{message}\nHINT: {hint}"))

@@ -9,6 +9,7 @@ import functools
 import json
 import pickle
 import threading
+import warnings
 from collections import OrderedDict
 from concurrent.futures import ThreadPoolExecutor
 from datetime import UTC, date, datetime, timedelta
@@ -59,6 +60,26 @@ def test_a_namespace_that_does_not_evict_is_refused(tmp_path):
         with pytest.raises(kvql.DataError, match="namespace cache exists, and does not evict"):
             kvql.Cache(tmp_path)
         assert dict(store) == {"order": 1}
+
+
+def test_a_new_cache_warns_if_it_takes_over_the_namespace_in_the_url(tmp_path):
+    url = f"kvql+file:{tmp_path}?ns=shop"
+    with pytest.warns(kvql.DoubtWarning, match='namespace shop, .* can be evicted.*\nHINT: .*namespace="cache"'):
+        kvql.Cache(url).close()
+
+
+def test_a_namespace_that_is_meant_as_a_cache_gets_no_warning(tmp_path):
+    url = f"kvql+file:{tmp_path}?ns="
+    with warnings.catch_warnings(action="error", category=kvql.DoubtWarning):
+        kvql.Cache(url + "sessions", namespace="sessions").close()
+        kvql.Cache(url + "sessions").close()  # it is already a cache
+        kvql.Cache(url + "pagecache").close()
+
+
+def test_the_hint_for_the_namespace_in_the_url_suggests_a_separate_one(tmp_path):
+    url = f"kvql+file:{tmp_path}?ns=shop"
+    with kvql.open(url), pytest.raises(kvql.DataError, match='HINT: pass another namespace, such as namespace="cache"'):
+        kvql.Cache(url)
 
 
 def test_equal_calls_have_one_key(cache):
