@@ -85,10 +85,16 @@ class NewFields:
             return f"no updated pair had the field {name}"
         return f"field {name} is new: no updated pair had it"
 
+    def _is_removed(self, path: Path) -> bool:
+        """Return whether the statement removes this field or its parent, as it does when it renames the field."""
+        return any(one.removes and one.pattern == path[: len(one.pattern)] for one in self._targets)
+
     def notices(self) -> list[Notice]:
         notices: list[Notice] = []
         for path in self.missing:
             if meant := self._dotted.get(path) or self._near.get(path):
+                if self._is_removed(meant) and not self._is_removed(path):
+                    continue
                 # a warning stops strict scripts, and released ones pass with a dotted name
                 kind = WarningNotice if path in self._near else Notice
                 notices.append(kind(self._message(path), f"did you mean {short(shown(meant))}?"))

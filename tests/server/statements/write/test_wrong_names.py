@@ -110,6 +110,27 @@ def test_one_pair_with_the_field_is_enough(wide: BusyStore, read: str) -> None:
     assert changed == wide.rows(f"SELECT count(*) FROM t WHERE {read} AND paid IS NULL")[0][0] > 0
 
 
+@pytest.mark.parametrize(
+    "change",
+    [
+        "SET tools = [(tool)] REMOVE tool",
+        "SET address.zipp = address.zip REMOVE address.zip",
+        "SET adress.zip = address.zip REMOVE address",
+    ],
+)
+def test_renaming_a_field_to_a_similar_name_gets_no_warning(change: str) -> None:
+    with kvql.connect(":memory:", autocommit=True) as connection:
+        connection.execute("PUT k ?", [{"tool": "saw", "address": {"zip": 1}}])
+        assert not connection.execute(f"UPDATE main {change}").notices
+
+
+def test_removing_another_field_keeps_the_warning_about_a_new_one() -> None:
+    with kvql.connect(":memory:", autocommit=True) as connection:
+        connection.execute("PUT k ?", [{"price": 1, "old": 2}])
+        with pytest.warns(kvql.ResultWarning, match="did you mean price"):
+            connection.execute("UPDATE main SET pirce = old REMOVE old")
+
+
 def test_few_names_are_compared_with_those_of_new_fields(monkeypatch: pytest.MonkeyPatch) -> None:
     compared: list[str] = []
     monkeypatch.setattr("kvql_server.statements.write.new_fields.is_slip", lambda name, known: compared.append(known))
