@@ -37,6 +37,15 @@ def parameter_after_in(m: Mistake) -> str | None:
     return f"for a list in a parameter, write {comparison} ({m.piece})"
 
 
+def percent_placeholder(m: Mistake) -> str | None:
+    """Explain how to write the placeholders ``%s`` and ``%(name)s`` of drivers such as psycopg."""
+    found = re.match(r"%(?:\((\w+)\))?s\b", m.text[m.start :])
+    if found is None:
+        return None
+    placeholder = f":{found[1]}" if found[1] else "?"
+    return f"for a parameter, write {placeholder} instead of {found[0]}"
+
+
 def nested_loop(m: Mistake) -> str | None:
     """Explain that an assignment has only one FOR."""
     if m.word != "FOR" or "END" not in m.can.keywords or "FOR" not in m.own_keywords():

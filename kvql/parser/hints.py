@@ -587,6 +587,7 @@ def _final_members(m: Mistake) -> str | None:
 
 _RULES: Final[tuple[Callable[[Mistake], str | None], ...]] = (
     _final_members,
+    clauses.percent_placeholder,
     _next_statement,
     _command,
     _clause_first,
