@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import re
 from collections import Counter
-from collections.abc import Mapping
+from collections.abc import Callable, Iterable, Mapping
 from functools import lru_cache, partial
 from typing import Final, NamedTuple
 
@@ -72,6 +72,15 @@ def _with_zeros(cell: str) -> str | None:
     return f"{found[1]}-{found[3]:0>2}-{found[4]:0>2}{clock}"
 
 
+def _first_date(cells: Iterable[str], is_wanted: Callable[[dict[str, str]], bool]) -> str:
+    """Return the first date whose parts satisfy ``is_wanted``, or an empty string if there is none."""
+    for cell in map(str.strip, cells):
+        parts = date_texts.parts_of(cell)
+        if parts and is_wanted(parts):
+            return cell
+    return ""
+
+
 class TimeSurvey:
     """Looks at the cells of one column, block by block."""
 
@@ -79,6 +88,8 @@ class TimeSurvey:
         self._nulls = nulls | NULL_MARKERS | {"", EMPTY_TEXT}
         self._sorts = Counter[str]()
         self._example = ""
+        self._year_last_example = ""
+        self._short_year_example = ""
         self._lengths: set[int] = set()
         self._orders = [DAY_FIRST, MONTH_FIRST]
         """The orders that fit all dates which end with the year."""
@@ -125,6 +136,11 @@ class TimeSurvey:
             self._add_offsets(block.joined(at))
         if self._sorts and self.is_possible and not self._example:
             self._example = next(filter(date_texts.parts_of, map(str.strip, block.column(at))), "")
+        # If a column mixes spellings, its first date may not be one of the ambiguous ones.
+        if self.is_possible and self._sorts[_YEAR_LAST] and not self._year_last_example:
+            self._year_last_example = _first_date(block.column(at), lambda parts: "first" in parts)
+        if self.is_possible and self._has_short_years and not self._short_year_example:
+            self._short_year_example = _first_date(block.column(at), lambda parts: len(parts.get("year", "")) == 2)
 
     def _is_as_before(self, block: Block, at: int) -> bool:
         """Return whether a block adds nothing. Cells of another spelling would have a new length."""
@@ -180,13 +196,9 @@ class TimeSurvey:
             return Times()
         if 2 * self._sorts[_CLOCK] > self._sorts.total():
             return self._of_clocks(name)
-        start = f"column {short(name)} has dates such as {shorten(self._example)}"
         if cause := self._ambiguity():
-            forms = date_texts.suggestions(self._example, self._orders)
-            options = " or ".join([f"WITH (date_format = {quote(form)})" for form in forms])
-            hint = f"to convert them, add {options}" if forms else "write all dates of the column in one order"
-            notice = f"{start}; they stay texts that do not sort by time, because {cause}"
-            return Times(notice=notice, hint=hint, is_doubtful=True)
+            return self._of_ambiguous_dates(name, cause)
+        start = f"column {short(name)} has dates such as {shorten(self._example)}"
         order = self._orders[0] if self._sorts[_YEAR_LAST] else ""
         spelling = f"{sorted(self._gaps)} {sorted(self._zones)} {self._has_seconds} {self._is_iso}"
         form = TimeForm(TIMESTAMP, order, spelling) if self._hours else TimeForm(DATE, order)
@@ -212,6 +224,24 @@ class TimeSurvey:
         if self._sorts[_YEAR_LAST] and len(self._orders) > 1:
             return "the day or the month may come first"
         return "their years have two digits" if self._has_short_years else ""
+
+    def _of_ambiguous_dates(self, name: str, cause: str) -> Times:
+        """Leave the cells as they are, and suggest the values of ``date_format`` that would convert them."""
+        is_order_known = not self._sorts[_YEAR_LAST] or len(self._orders) == 1
+        example = (self._short_year_example if is_order_known else self._year_last_example) or self._example
+        forms = [form for form in date_texts.suggestions(example, self._orders) if date_texts.converter(form)]
+        spellings = [sort for sort in (_YEAR_FIRST, _YEAR_LAST, _NAMED) if self._sorts[sort]]
+        if len(spellings) > 1:  # date_format only converts a column in which every date matches
+            hint = "the column mixes date formats; convert each format with to_date(text, template)"
+        elif forms:
+            hint = "to convert them, add " + " or ".join([f"WITH (date_format = {quote(form)})" for form in forms])
+        elif self._orders:
+            hint = "to convert them, set the date_format option to a pattern that matches them"
+        else:
+            hint = "write all dates of the column in one order"
+        start = f"column {short(name)} has dates such as {shorten(example)}"
+        notice = f"{start}; they stay texts that do not sort by time, because {cause}"
+        return Times(notice=notice, hint=hint, is_doubtful=True)
 
     def _of_clocks(self, name: str) -> Times:
         seconds = ":SS" if self._has_seconds else ""

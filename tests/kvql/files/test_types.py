@@ -119,6 +119,19 @@ def test_the_hint_for_dates_converts_them(load: Importer, cells: str) -> None:
     assert load(table(cells), option).column("c") == ["2024-05-31", "2024-06-01"]
 
 
+@pytest.mark.parametrize("ambiguous", ["05/02/2024", "31-May-24"])
+def test_the_notice_for_mixed_dates_shows_an_ambiguous_one(load: Importer, ambiguous: str) -> None:
+    notices = load(table(f"2024-01-05|{ambiguous}|2024-03-09")).notices
+    assert f"dates such as '{ambiguous}'" in notices
+    assert "mixes date formats" in notices and "date_format" not in notices
+
+
+@pytest.mark.parametrize("cell", ["31-May-24 10:30", "Fri 31 May 24"])
+def test_no_invalid_date_format_is_suggested(load: Importer, cell: str) -> None:
+    notices = load(table(cell)).notices
+    assert "years have two digits" in notices and "add WITH (date_format" not in notices
+
+
 def test_the_hint_for_a_second_marker_keeps_the_first(load: Importer) -> None:
     assert 'WITH (null = ["-", "?"])' in load(table("1|2|-|?"), "WITH (null = '-')").notices
 
