@@ -38,6 +38,14 @@ def connect(target: Target, tell: Callable[[str], None], *, may_mix: bool, limit
     return Client(LocalTransport(_Store(target.place, tell, may_mix, limits), target.namespace), step)
 
 
+def _reads_no_data(request: pb.Request) -> bool:
+    """Return whether a request only computes an expression, as ``SELECT 1 + 2`` and most LET statements do."""
+    if request.WhichOneof("command") != "select" or request.queries:
+        return False
+    select = request.select
+    return not (select.namespace or select.from_session or select.sources)
+
+
 class _Store:
     reopen = None
 
@@ -75,7 +83,7 @@ class _Store:
                 self._real = self._open(self._place)
                 if mixes:
                     self._tell(f"a new store is made among the other files of {self._place}")
-                elif is_new and command not in _FILLING:
+                elif is_new and (command not in _FILLING or self._has_told):
                     self._tell(f"{self._place} had no store, a new one is made there")
             return self._real.session()
 
@@ -132,7 +140,7 @@ class _Session:
             self._move(command)
             return
         self._begun.append(pb.Request.FromString(request.SerializeToString()))
-        if command not in _ASIDE:
+        if command not in _ASIDE and not _reads_no_data(request):
             self._store.tell_missing()
 
     def _move(self, command: str) -> None:

@@ -66,6 +66,23 @@ def test_the_first_write_creates_the_store_inside_its_transaction(tmp_path: Path
         assert (list(client.run("SHOW DATA FROM orders").rows), told) == ([("b", 2)], [])
 
 
+@pytest.mark.long
+def test_a_script_that_starts_with_let_creates_the_store_quietly(kvql: Kvql, tmp_path: Path) -> None:
+    done = kvql("./shop", "-c", "LET n DEFAULT 1 + 2; PUT a :n")
+    assert (done.returncode, done.stderr) == (0, "")
+    assert (tmp_path / "shop" / "MANIFEST").exists()
+
+
+@pytest.mark.parametrize("query", ["SELECT count(*)", "SELECT (SELECT count(*) FROM main)", "SELECT 1 FROM main"])
+def test_a_write_after_a_read_reports_the_new_store(tmp_path: Path, query: str) -> None:
+    told: list[str] = []
+    with deferred(tmp_path / "shop", told) as client:
+        list(client.run(query).rows)
+        client.run("PUT a 1")
+    missing, created = told
+    assert "is read as an empty one" in missing and "a new one is made there" in created
+
+
 def test_a_store_that_another_program_creates_meanwhile(tmp_path: Path) -> None:
     with deferred(tmp_path / "shop", []) as client:
         client.run("BEGIN")
