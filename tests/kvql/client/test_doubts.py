@@ -81,6 +81,13 @@ async def test_the_severity_is_on_the_wire(target: dict[str, Any]) -> None:
     assert (notice.severity, message, sqlstate) == ("WARNING", "1 row skipped: total is TEXT", "00000")
 
 
+def test_a_warning_names_a_field_that_needs_quotes() -> None:
+    with kvql.connect(":memory:") as con:
+        con.execute("""PUT a {"Fee Paid": "12,50"}, b {"Fee Paid": 30}""")
+        with pytest.warns(kvql.ResultWarning, match='1 row skipped: "Fee Paid" is TEXT'):
+            assert con.execute('SELECT key WHERE "Fee Paid" > 14').fetchall() == [("b",)]
+
+
 def test_a_large_result_warns_about_its_file_at_once(folder: Path) -> None:
     Path("large.csv").write_text(BAD + "5,50\n" * 5000)
     with kvql.connect(":memory:", files=folder) as con:

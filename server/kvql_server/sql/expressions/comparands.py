@@ -361,7 +361,7 @@ def path_to(operand: Item) -> tuple[str | int, ...]:
 def name_of(operand: Item) -> str:
     """Return the name of a column or field, as notices show it. It is empty for all other operands."""
     steps = operand.location[1] if operand.location is not None else operand.declared or ()
-    return shown(steps) if steps and all(isinstance(s, int) or s.isidentifier() for s in steps) else operand.column
+    return shown(steps) if steps else operand.column
 
 
 def mismatch(builder: Builder, subject: Item, others: Sequence[Item]) -> Error | None:

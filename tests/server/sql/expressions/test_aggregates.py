@@ -244,7 +244,10 @@ def test_refusals(name: str, values: list[Any], code: str, message: str) -> None
 def test_the_hint_names_the_filter() -> None:
     with pytest.raises(errors.ProgrammingError) as caught:
         aggregate("sum", ["a"])
-    assert caught.value.hint == "to leave other types out: sum(…) FILTER (WHERE key.type = 'INTEGER')"
+    assert caught.value.hint == (
+        "cast the argument, as in x::numeric, or leave out other types with "
+        "FILTER (WHERE typeof(x) IN ('INTEGER', 'DECIMAL', 'FLOAT'))"
+    )
 
 
 def test_intermediate_sums_can_exceed_the_limit() -> None:

@@ -50,10 +50,14 @@ class Accumulator(ABC):
         return 0
 
     def _no_function(self, *arguments: Any) -> Error:
-        wanted = {"string_agg": "TEXT", "bool_and": "BOOLEAN", "bool_or": "BOOLEAN", "every": "BOOLEAN"}.get(
-            self._name, "INTEGER"
-        )
-        hint = f"to leave other types out: {self._name}(…) FILTER (WHERE key.type = '{wanted}')"
+        if self._name == "string_agg":
+            cast, test = "x::text", "= 'TEXT'"
+        elif self._name in ("bool_and", "bool_or", "every"):
+            cast, test = "x::boolean", "= 'BOOLEAN'"
+        else:
+            cast, test = "x::numeric", "IN ('INTEGER', 'DECIMAL', 'FLOAT')"
+        # typeof works for fields and columns too, whereas key.type describes the whole value.
+        hint = f"cast the argument, as in {cast}, or leave out other types with FILTER (WHERE typeof(x) {test})"
         return no_function(self._name, arguments, hint)
 
 
