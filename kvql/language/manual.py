@@ -76,6 +76,7 @@ _MEANT: Final = {
     "undo": "restore", "follow": "watch", "live": "watch", "repeat": "watch", "save": "export", "load": "import",
     "search": "select", "find": "select", "filter": "select", "compare": "diff", "history": "restore",
     "queue": "create queue", "job": "take", "members": "select", "members of": "select",
+    "cast": "::",
 }  # fmt: skip
 """Words that people look for, and the topic that explains them."""
 

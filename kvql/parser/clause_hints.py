@@ -214,6 +214,34 @@ def unquoted_field(m: Mistake) -> str | None:
     return f'write a name with - in double quotes: "{name}{rest[0]}"'
 
 
+def field_with_spaces(m: Mistake) -> str | None:
+    """Explain that a name with spaces needs quotes, as in ``SET Full Name = 'Ann'``."""
+    if m.verb() != "UPDATE" or m.own_keywords()[-1:] != ["SET"] or m.last(2)[1].upper() not in ("SET", ","):
+        return None
+    rest = re.compile(r"(\w+(?: \w+){0,5}) *=").match(m.text, m.start)
+    if rest is None or not m.last()[1].isidentifier():
+        return None
+    name = f"{m.last()[1]} {rest[1]}"
+    return None if "WHERE" in name.upper().split() else f'write a name with spaces in double quotes: "{name}"'
+
+
+def lenient_cast(m: Mistake) -> str | None:
+    """Explain what to write instead of TRY_CAST or SAFE_CAST, which return NULL for an invalid value."""
+    if m.word != "AS":
+        return None
+    words = [m.text[token.start : token.end].upper() for token in m.seen.tokens]
+    open_calls: list[str] = []
+    for before, word in pairwise(["", *words]):
+        if word == "(":
+            open_calls.append(before)
+        elif word == ")" and open_calls:
+            open_calls.pop()
+    if not open_calls or open_calls[-1] not in ("TRY_CAST", "SAFE_CAST"):
+        return None
+    example = "CASE WHEN x ~ '^[0-9]+$' THEN x::integer END"
+    return f"there is no {open_calls[-1]}; check the value first, as in {example}"
+
+
 _KEYS_FIRST: Final = "write WHERE key IN (SELECT key FROM … ORDER BY … LIMIT …)"
 _MEMBERS_FIRST: Final = "write WHERE (key, member) IN (SELECT key, member FROM MEMBERS OF … ORDER BY … LIMIT …)"
 _WRITE_OF_MEMBERS: Final = r"(?i)\b(UPDATE|DELETE\s+FROM)\s+MEMBERS\s+OF\b"

@@ -64,6 +64,11 @@ def test_for_explains_the_loop_of_update() -> None:
     assert "FOR i IN items" in " ".join(manual.answer("for").split())
 
 
+def test_case_and_cast_have_help() -> None:
+    assert "CASE WHEN" in manual.answer("case")
+    assert "CAST(e AS type)" in manual.answer("CAST")
+
+
 def test_lists() -> None:
     for name in manual.LISTS:
         text = manual.listing(name, 60)
