@@ -12,6 +12,10 @@ class Suspended(RuntimeError):
     """The coroutine has tried to wait."""
 
 
+class _Abandoned(BaseException):
+    """Unwinds a coroutine that has tried to wait."""
+
+
 def step(work: Coroutine[Any, Any, T]) -> T:
     """Run a coroutine that never has to wait, and return its result. This works without an event loop."""
     try:
@@ -19,5 +23,10 @@ def step(work: Coroutine[Any, Any, T]) -> T:
     except StopIteration as done:
         result: T = done.value
         return result
-    work.close()
+    try:
+        work.throw(_Abandoned())  # close() alone would leave an asynchronous generator suspended, without its cleanup
+    except (_Abandoned, StopIteration):
+        pass
+    finally:
+        work.close()
     raise Suspended("a statement waited for an event loop, which a store in process does not have")

@@ -265,6 +265,9 @@ def _cancellable() -> Iterator[None]:
 
 async def patiently(call: Callable[P, Awaitable[T]], *arguments: P.args, **named: P.kwargs) -> T:
     """Repeat a call until it is answered. Raises ``Unreachable`` after ``PATIENCE_S``."""
+    # The fast path abandons a coroutine as soon as it waits (``stepping.step``). Let that happen here, and not in the
+    # middle of a PyMongo call.
+    await asyncio.sleep(0)
     ends_s, pause_s = time.monotonic() + PATIENCE_S, 0.001
     is_repeat = False
     while True:

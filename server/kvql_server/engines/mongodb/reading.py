@@ -138,8 +138,11 @@ class Reader:
 
     async def count(self, spans: Sequence[Span], limit: int, since: int | None = None) -> int:
         """Do the same as ``Database.count``. This is only an estimate, so it is 0 if MongoDB does not answer soon."""
+        if not spans:
+            return 0
+        await asyncio.sleep(0)  # for the same reason as in ``patiently``
         try:
-            return await self.database.count(spans, limit, since) if spans else 0
+            return await self.database.count(spans, limit, since)
         except Silent:
             return 0
 

@@ -298,3 +298,21 @@ def test_privileges_and_the_end_of_the_option(servers, confirmations):
             fails("3F000", user, "GET a")
         admin.executescript('DROP NAMESPACE brief; RESTORE NAMESPACE brief; GRANT READ ON NAMESPACE brief TO "user"')
         wait_until(lambda: confirmations(lambda: user.get("a")) == 1)
+
+
+def test_a_connection_still_works_after_many_refused_hits(servers):
+    """Preparing the refused GET looks for a similar name, which needs MongoDB. The fast path can't wait for that."""
+    with servers[0].connect() as admin:
+        admin.executescript(f"""
+            CREATE NAMESPACE closing WITH (max_read_lag = '1m'); USE closing; PUT a 1;
+            CREATE USER visitor PASSWORD '{PASSWORD}'; GRANT READ ON NAMESPACE closing TO visitor;
+        """)
+        address = f"kvql://visitor@localhost:{servers[0].port}/closing"
+        with kvql.connect(address, autocommit=True, **login(servers)) as visitor:
+            for _ in range(ROUNDS):
+                assert rows(visitor, "GET a") == [("a", 1)]
+            admin.execute("REVOKE READ ON NAMESPACE closing FROM visitor")
+            for _ in range(3 * ROUNDS):
+                with pytest.raises(kvql.Error) as refusal:
+                    visitor.execute("GET a", timeout=WAIT_S)
+                assert refusal.value.sqlstate == "3F000"
