@@ -155,7 +155,7 @@ def test_a_new_rule_for_keys_reaches_every_other_new_key(con, way, monkeypatch):
         con.execute(statement)
 
 
-SAMPLES = {"switch": "TRUE", "count": "7", "size": "4096", "duration": "'2 hours'", "content types": "'name'"}
+SAMPLES = {"switch": "TRUE", "count": "7", "size": "4096", "duration": "'30 seconds'", "content types": "'name'"}
 
 
 @pytest.mark.parametrize("option", OPTIONS.values(), ids=OPTIONS)
