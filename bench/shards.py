@@ -180,8 +180,15 @@ async def _one_client(mongodb: shards.MongoDB, ours: Server, on_disk: Server, re
             native = await stack.enter_async_context(kvql.aio.connect(url, password=PASSWORD, ca=str(server.ca)))
             await native.execute(f"CREATE NAMESPACE {namespace} {options}")
             await native.executemany("PUT ? ?", [(_key(n), "x" * 100) for n in range(_CACHED)])
-            login = {"username": ADMIN, "password": PASSWORD, "ssl": True, "ssl_ca_certs": str(server.ca)}
-            resp = redis.asyncio.Redis(host="localhost", port=server.redis_port, single_connection_client=True, **login)
+            resp: Any = redis.asyncio.Redis(
+                host="localhost",
+                port=server.redis_port,
+                single_connection_client=True,
+                username=ADMIN,
+                password=PASSWORD,
+                ssl=True,
+                ssl_ca_certs=str(server.ca),
+            )
             await (await stack.enter_async_context(resp)).execute_command("SELECT", namespace)
             return {
                 "gRPC": lambda n: native.execute("GET ?", [_key(n % _CACHED)]),
@@ -219,7 +226,8 @@ async def _one_client(mongodb: shards.MongoDB, ours: Server, on_disk: Server, re
 def _measure_one_client(mongodb: shards.MongoDB, folder: Path) -> list[Figure]:
     import uvloop
 
-    tree = releases.tree_of([*releases.commits().values()][-1])
+    *_, commit = releases.commits().values()  # type: ignore[no-untyped-call]  # test helpers have no annotations
+    tree = releases.tree_of(commit)  # type: ignore[no-untyped-call]  # test helpers have no annotations
     last_release = "env", f"PYTHONPATH={tree}:{tree / 'server'}:{tree / 'shell'}"
     with ExitStack() as stack:
 
