@@ -134,7 +134,9 @@ async def check_commit(effects: CommitEffects) -> None:
 def _objection_to(call: Call, effect: Effect) -> str:
     """Return what is irreversible about an effect, with ``{}`` in place of the namespace, or else an empty string."""
     before = effect.before
-    after = effect.after or (effect.dropped and effect.dropped.namespace)
+    after = effect.after
+    if after is None and effect.dropped is not None:
+        after = effect.dropped.namespace
     if after is not None:
         old_options = _options_before(effect)
         for name in sorted({*old_options, *after.options} - _OPTIONS):

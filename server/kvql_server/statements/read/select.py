@@ -122,7 +122,8 @@ def _read_later(
     for table in tables:
         table.freeze()
     context.users += 1
-    shared = [*[table.reader.share() for table in tables], *[report.share() for report in ready.reports]]
+    shared: list[SharedSnapshot | Report] = [table.reader.share() for table in tables]
+    shared += [report.share() for report in ready.reports]
     result.rows = rows = Pages(pages, partial(_release, context, shared))
     used = [(table.namespace, table.record) for table in tables] + ready.views
     rows.check = call.access.check_while_reading(transaction, call.principal, used)

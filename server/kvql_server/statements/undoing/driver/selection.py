@@ -157,8 +157,8 @@ class Selection:
                 for summary in page:
                     found.setdefault(summary.revision, {})[storage] = summary
         # the line that an erased table leaves in SHOW HISTORY has nothing to undo
-        async for page in sight.snapshot.history(SYSTEM_NAMESPACE, ERASED_KEY, ERASED_KEY + "\0", after):
-            for entry in page.entries:
+        async for erasures in sight.snapshot.history(SYSTEM_NAMESPACE, ERASED_KEY, ERASED_KEY + "\0", after):
+            for entry in erasures.entries:
                 found.pop(entry.revision, None)
         return {revision: found[revision] for revision in sorted(found, reverse=True)}
 

@@ -79,7 +79,7 @@ class Overwrites:
 
     async def _writes(self, key: str, since: int) -> deque[_Write]:
         snapshot = self._snapshot
-        texts = {}
+        texts: dict[int, str] = {}
         async for some in snapshot.facts(self._storage, since, snapshot.revision, key, key + "\0"):
             await self._work.turn()
             texts |= {one.revision: one.text for one in some}

@@ -129,6 +129,7 @@ async def _by_items(path: Path, sides: Sides[Any], later: Later) -> cells.Cell:
     # the single writes tell a removal and an insertion from the edit of a field, which the end states do not
     states = [sides.before, sides.after, *await later.values_at(path), sides.now]
     fields = await items.identifying(states, turn) or await items.identifying(sides, turn)
+    array: cells.Cell
     array, clashes = await _of_arrays(sides, fields, turn)
     if array is not None:
         later.findings.add(findings.matched_items(cells.name_of(path), keeps_changes=bool(clashes)))
