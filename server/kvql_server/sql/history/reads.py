@@ -17,7 +17,7 @@ from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog.records import Field, Index, formula_in
 from kvql_server.model import statement_lines
 from kvql_server.model.facts import Path
-from kvql_server.model.statement_lines import FILTERS, NOTHING, READS_OWN, SEARCHES, UNKNOWN
+from kvql_server.model.statement_lines import AS_OF, FILTERS, NOTHING, READS_OWN, SEARCHES, SELECTS, UNKNOWN
 from kvql_server.sql.expressions.decoding import nodes_with
 from kvql_server.sql.expressions.partial import decoded
 from kvql_server.sql.expressions.scope import Scope
@@ -47,10 +47,21 @@ class Read(NamedTuple):
     """The paths that a commit has read in one table, which is given by its storage or by its name."""
 
     table: str
-    own: frozenset[Path]
-    searched: frozenset[Path]
+    own: frozenset[Path] = frozenset()
+    searched: frozenset[Path] = frozenset()
+    """All paths that it may have read in any pair. The remaining fields say how it has searched them."""
     consulted: frozenset[Path] = frozenset()
-    """The searched paths that a query has read, as opposed to the WHERE of a write in its own table."""
+    """By a query that uses all rows."""
+    selected: frozenset[Path] = frozenset()
+    """By a query that uses only some rows, such as a lookup by key."""
+    filtered: frozenset[Path] = frozenset()
+    """By the WHERE of a write in its own table."""
+    cascaded: frozenset[Path] = frozenset()
+    """By the action of a foreign key, which writes each row that it finds."""
+    matched: frozenset[Path] = frozenset()
+    """By an INSERT that handles conflicts in a unique index."""
+    earlier: frozenset[tuple[int, Path]] = frozenset()
+    """By a query with AS OF. Each path comes with that revision."""
 
 
 class ClientRead(NamedTuple):
@@ -107,13 +118,13 @@ def _unescaped(name: str) -> str:
     return name
 
 
-def line_of(table: str, own: Collection[Path], searched: Collection[Path] = (), *, filters: bool = False) -> str:
-    """Return the line for the reads of one table. It is empty if there are none."""
+def line_of(table: str, own: Collection[Path], searched: Collection[Path] = (), *, how: str = "") -> str:
+    """Return the line for the reads of one table, or "" if there are none. ``how`` is a word for the kind of search."""
     if not (own or searched):
         return ""
     facts = [NOTHING, *words(READS_OWN, {*own} - {*searched}), *words(SEARCHES, searched)]
-    if filters:
-        facts.append(FILTERS)
+    if how:
+        facts.append(how)
     return statement_lines.line_of([table], "", " ".join(facts))
 
 
@@ -129,17 +140,35 @@ def of_commit(lines: str) -> tuple[Read, ...] | None:
     entries = statement_lines.entries(lines)
     if not entries or any(line.facts in ("", UNKNOWN) for line in entries):
         return None
+    signs = "".join([line.facts.partition(" ")[0] for line in entries])
+    may_insert = statement_lines.INSERTS in signs or statement_lines.OVERWRITES in signs
     found: dict[str, Read] = {}
     for line in entries:
         own = paths_in(line.facts, READS_OWN)
         searched = paths_in(line.facts, SEARCHES)
-        consulted = [] if FILTERS in line.facts.split(" ") else searched
         for table in line.names if own or searched else ():
-            known = found.get(table) or Read(table, frozenset(), frozenset())
-            found[table] = Read(
-                table, known.own.union(own), known.searched.union(searched), known.consulted.union(consulted)
-            )
+            known = found.get(table) or Read(table)
+            known = known._replace(own=known.own.union(own), searched=known.searched.union(searched))
+            found[table] = _with_search(known, searched, line.facts, may_insert=may_insert)
     return tuple(found.values())
+
+
+def _with_search(read: Read, paths: list[Path], facts: str, *, may_insert: bool) -> Read:
+    """Add the searched paths of one line to the field for its kind of search."""
+    line_words = facts.split(" ")
+    if all(path[:1] == (CONSTRAINED,) for path in paths):
+        # older commits don't mark their cascades, but only an INSERT searches a unique index
+        if FILTERS in line_words or not may_insert:
+            return read._replace(cascaded=read.cascaded.union(paths))
+        return read._replace(matched=read.matched.union(paths))
+    if FILTERS in line_words:
+        return read._replace(filtered=read.filtered.union(paths))
+    if SELECTS in line_words:
+        return read._replace(selected=read.selected.union(paths))
+    if line_words[-1].startswith(AS_OF):
+        revision = int(line_words[-1].removeprefix(AS_OF))
+        return read._replace(earlier=read.earlier.union([(revision, path) for path in paths]))
+    return read._replace(consulted=read.consulted.union(paths))
 
 
 @lru_cache(maxsize=512)

@@ -16,12 +16,12 @@ from kvql_server.model.facts import Path
 from kvql_server.sql.context import sql_context
 from kvql_server.sql.expressions.items import NEGATED
 from kvql_server.sql.expressions.trees import VOLATILE, Node, terms_of, walk
-from kvql_server.sql.history import reads
+from kvql_server.sql.history import as_of, reads
 from kvql_server.sql.history.actions import proposes_several
 from kvql_server.sql.history.effects import Write, inputs_of, needs_value
 from kvql_server.sql.planning.names import Pairs
 from kvql_server.sql.planning.opening import View
-from kvql_server.sql.planning.read_paths import existence_of, key_columns, names_in, paths_of, storage_of
+from kvql_server.sql.planning.read_paths import existence_of, key_columns, names_in, paths_of, selects_rows, storage_of
 
 if TYPE_CHECKING:
     from kvql_server.sql.planning.queries import Planner
@@ -34,23 +34,31 @@ def lines_of(planner: Planner) -> str:
     """Return the lines that the commit keeps for a plan of one of its writes, or of a query inside that."""
     write = planner.write
     names = names_in([*planner.binder.roots, *planner.binder.compared, *planner.passed_on])
-    searched: dict[str, set[Path]] = {}
+    searched: dict[tuple[str, str], set[Path]] = {}
     for source in planner.pairs:
         if source.table.lent is None and (write is None or source is not write.target):
-            searched.setdefault(storage_of(source), set()).update(paths_of(source, names), [existence_of(source)])
+            paths = searched.setdefault((storage_of(source), _kind_of_search(planner, source)), set())
+            paths.update(paths_of(source, names), [existence_of(source)])
     for query in planner.queries.values():
         for at, other in query.others.items():
             if isinstance(other, View) and other.record.view is not None:  # a REFRESH also plans its query as one
                 name = planner.context.call.namespace(query.sources[at].name)
-                searched.setdefault(name, set()).add((reads.DEFINITION,))
+                searched.setdefault((name, ""), set()).add((reads.DEFINITION,))
     if planner.context.call.request.update_rows.lease_ms:
         # TAKE accepts any job that is due, so its work doesn't depend on the jobs that it passes over
-        found = "".join([reads.line_of(storage, paths) for storage, paths in searched.items()])
+        found = "".join([reads.line_of(storage, paths) for (storage, _), paths in searched.items()])
     else:
-        found = "".join([reads.line_of(storage, (), paths) for storage, paths in searched.items()])
+        found = "".join([reads.line_of(storage, (), paths, how=how) for (storage, how), paths in searched.items()])
     if write is not None and isinstance(write.target, Pairs):
         found += _of_target(planner, write, write.target) + _of_assignments(write, write.target)
     return found
+
+
+def _kind_of_search(planner: Planner, source: Pairs) -> str:
+    """Return the word that says how a query reads a table, or "" if it uses all of its current rows."""
+    if isinstance(source.table.reader, as_of.AsOf):
+        return f"{lines.AS_OF}{source.table.reader.revision}"
+    return lines.SELECTS if selects_rows(planner, source) else ""
 
 
 def path_in(source: Pairs, node: Node) -> Path | None:
@@ -86,7 +94,8 @@ def _of_target(planner: Planner, write: BoundWrite, target: Pairs) -> str:
         own.add(())  # the whole row goes to another key
     if KEY not in fixed and not (key and key <= fixed):
         filters = not (isinstance(write.command, pb.MergeCommand) or write.command.sources or target.table.of_members)
-        return reads.line_of(storage_of(target), own, chosen_by | {existence_of(target)}, filters=filters)
+        how = lines.FILTERS if filters else ""
+        return reads.line_of(storage_of(target), own, chosen_by | {existence_of(target)}, how=how)
     # with one key, the statement has either written the pair that it has read, or nothing
     if target.table.of_members and MEMBER not in fixed:
         own.add((reads.MEMBERS,))

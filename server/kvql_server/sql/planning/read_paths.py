@@ -6,6 +6,7 @@ from collections.abc import Iterable
 from typing import TYPE_CHECKING
 
 from kvql.language.names import KEY, MEMBER, SCORE
+from kvql.v1 import kvql_pb2 as pb
 from kvql_server.model.digests import FIELD
 from kvql_server.model.facts import Path
 from kvql_server.sql.expressions.trees import Node, walk
@@ -54,17 +55,39 @@ def paths_of(source: Pairs, names: Iterable[Node], *, of_any_state: bool = False
     return paths
 
 
+def selects_rows(planner: Planner, source: Pairs) -> bool:
+    """Return whether a query uses only some rows of a current table: by a key, a condition, a join or a limit."""
+    table = source.table
+    if not table.is_current or table.lent is not None:
+        return False
+    if planner.context.call.request.update_rows.lease_ms:  # TAKE depends only on the jobs that it writes
+        return False
+    for scan in planner.context.scans:
+        if scan.entries is source.entries and (scan.conditions or scan.may_stop or not scan.is_whole):
+            return True
+    # a join or a correlated subquery compares a column with one of another table
+    compared = [*planner.binder.compared]
+    for node in walk(planner.binder.roots, bool):
+        compares_columns = node.op == pb.OP_EQ and all(child.slots for child in node.children)
+        if compares_columns and any(slot not in source.slots for slot in node.slots):
+            compared += node.children
+    return any(name.reference and name.reference.slot in source.slots for name in names_in(compared))
+
+
 def mark_returned(planner: Planner, *, is_write: bool) -> None:
     """Tell the tables of a plan which of their fields reach the client. They then report their reads to the digest.
 
-    Of a write, only the target with RETURNING counts. Its statement line has all other reads (``planning.facts``).
+    A write reports its target if it has RETURNING, and the tables of which it uses only some rows. Its statement
+    lines describe all other reads (``planning.facts``).
     """
     write = planner.write
     names = names_in([*planner.binder.roots, *planner.binder.compared, *planner.passed_on])
-    if write is None and not is_write:
-        for source in planner.pairs:
+    is_query = write is None and not is_write
+    for source in planner.pairs:
+        is_target = write is not None and source is write.target
+        if is_query or (not is_target and selects_rows(planner, source)):
             _mark(planner, source, paths_of(source, names))
-    elif write is not None and write.command.returning and isinstance(write.target, Pairs):
+    if write is not None and write.command.returning and isinstance(write.target, Pairs):
         _mark(planner, write.target, _returned_by(planner, write, write.target))
 
 

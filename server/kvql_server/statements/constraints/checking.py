@@ -25,6 +25,7 @@ from kvql_server.engines.base import SYSTEM_NAMESPACE, Delete, Put
 from kvql_server.model.facts import Kind, of_fields
 from kvql_server.model.key_ranges import denied
 from kvql_server.model.rules import value_error
+from kvql_server.model.statement_lines import FILTERS
 from kvql_server.request.key_rule import rule_of
 from kvql_server.request.lock_modes import OUTCOME
 from kvql_server.sql.expressions.library.assigning import assigned, of_member
@@ -299,7 +300,8 @@ class _Checker:
                 due = scratch.lightened(transaction.writes, due)
                 transaction.writing.widen_guards()
         if due:  # the foreign key has chosen these rows
-            transaction.writes.record(line_of(child.storage, (), [(CONSTRAINED, column) for column in key.columns]))
+            searched = [(CONSTRAINED, column) for column in key.columns]
+            transaction.writes.record(line_of(child.storage, (), searched, how=FILTERS))
             if parent.key is None or parent.key.columns != columns:
                 transaction.writes.record(line_of(parent.storage, [(CONSTRAINED, column) for column in columns]))
         self._vanished.append((child, key, vanished))

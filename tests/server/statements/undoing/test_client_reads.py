@@ -206,7 +206,7 @@ def test_the_chain_of_readers_is_followed(con):
     first = read_and_write(con, OF_PEN, "UPDATE parts SET size = 10 WHERE id = 1")
     read_and_write(con, "SELECT product FROM parts WHERE id = 1; SELECT size FROM parts WHERE id = 2")
     second = read_and_write(con, "SELECT size FROM parts WHERE id = 1", "PUT total 10")
-    third = commit(con, "INSERT INTO log SELECT 'copy', value FROM main WHERE key = 'total'")
+    third = read_and_write(con, "SELECT 1", "INSERT INTO log SELECT 'copy', value FROM main WHERE key = 'total'")
     con.execute(f"RESTORE REVISION {wrong}")
     fourth = read_and_write(con, "GET total")
     assert affected(con, wrong) == dict.fromkeys([first, second, third, fourth], CERTAIN)

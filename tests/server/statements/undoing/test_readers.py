@@ -92,8 +92,8 @@ STORIES = [
 
 def named(ask, notices):
     doubts = [one for one in notices if "read what the undone commits" in one.message]
-    assert [one.sqlstate for one in doubts] in ([], [errors.DOUBT])
-    return sorted(row[0] for one in doubts for row in ask(one.hint))
+    assert [one.sqlstate for one in doubts] in ([], [errors.DOUBT], [errors.DOUBT] * 2)  # certain and less certain
+    return sorted({row[0] for one in doubts for row in ask(one.hint)})
 
 
 @pytest.mark.parametrize("story", STORIES, ids=lambda story: story[-1][-50:])

@@ -31,7 +31,7 @@ class ClientReads:
         """Judge one commit. ``own`` is its part in this table, if it has written any."""
         revision = commit.revision
         table = self._table
-        if not await table.may_be_wrong(revision) or await self._has_expired(commit):
+        if not await table.may_be_wrong(revision) or await self.has_expired(commit):
             return Reading.NO
         try:
             found = await self._judge_digest(revision) if read.has_digest else Reading.NO
@@ -41,7 +41,7 @@ class ClientReads:
             return Reading.POSSIBLE
         return found
 
-    async def _has_expired(self, commit: Summary) -> bool:
+    async def has_expired(self, commit: Summary) -> bool:
         """Return whether a commit is older than the history of the table. Its reads of the table have then ended."""
         if self._oldest is None:
             self._oldest, _ = await self._commits.call.engine.find_oldest(self._table.storage)

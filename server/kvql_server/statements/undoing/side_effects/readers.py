@@ -200,13 +200,8 @@ class _Search:
         if undoes_mistake:
             self._undos.append(revision)
         reading = Reading.NO
-        has_searched = False
         if not any(one.undone is not None and self._last in one.undone for one in restores):
-            has_searched = await self._has_searched(others, commit)
-            is_certain = has_searched or await self._has_read_in_written(commit, written)
-            reading = Reading.CERTAIN if is_certain else await self._judge_client(commit, written)
-        if reading:
-            self._add_wrong(Span(revision - 1, revision, reading, in_all=has_searched), written)
+            reading = await self._visit_reads(others, commit, written)
         for table in written if restores and not reading else ():
             await table.restore(revision, self._before, undoes_mistake=undoes_mistake)
         return reading
@@ -215,23 +210,74 @@ class _Search:
         recorded = reads.of_commit(commit.meta.statements) or ()
         return [(table, one) for one in recorded for table in self._tables if one.table in table.names]
 
-    async def _has_searched(self, others: _OtherSources, commit: Summary) -> bool:
-        """Return whether a statement of the commit has searched a wrong path, in any pair of a table."""
+    async def _visit_reads(self, others: _OtherSources, commit: Summary, written: _Written) -> Reading:
+        """Judge all reads of a commit, and count the changes that depend on a wrong value as wrong."""
+        revision = commit.revision
+        searched = await self._judge_searches(others, commit, written)
+        found = searched
+        if found is not Reading.CERTAIN:
+            found = max(found, await self._judge_own(commit, written))
+        if found is not Reading.CERTAIN:
+            found = max(found, await self._judge_client(commit, written))
+        cascade = Reading.NO
+        may_have_missed = False
+        children = {table: one.cascaded for table, one in self._statement_reads(commit) if one.cascaded}
+        for table, paths in children.items():
+            may_have_missed |= await table.may_have_missed(paths, revision)
+            cascade = max(cascade, await table.judge_own(paths, revision))
+        if may_have_missed:
+            cascade = max(cascade, Reading.POSSIBLE)
+        if found:
+            self._add_wrong(Span(revision - 1, revision, found, in_all=bool(searched)), written)
+        if cascade:  # the change of the parent doesn't depend on its children
+            of_children = {table: part for table, part in written.items() if table in children}
+            self._add_wrong(Span(revision - 1, revision, cascade, in_all=may_have_missed), of_children)
+        return max(found, cascade)
+
+    async def _judge_own(self, commit: Summary, written: _Written) -> Reading:
+        """Judge what the statements of a commit have read in the pairs that it has written."""
+        found = Reading.NO
+        for table, one in self._statement_reads(commit):
+            if table in written:
+                found = max(found, await table.judge_own(one.own | one.filtered | one.matched, commit.revision))
+        return found
+
+    async def _judge_searches(self, others: _OtherSources, commit: Summary, written: _Written) -> Reading:
         recorded = reads.of_commit(commit.meta.statements)
         if recorded is None or any(others.may_be_wrong(one, commit.meta.user) for one in recorded):
-            return True
+            return Reading.CERTAIN
+        found = Reading.NO
         for table, one in self._statement_reads(commit):
-            if table.has_wrong_constraint(one.searched) or await table.is_wrong_in_some(one.consulted, commit.revision):
-                return True
-            if await table.may_have_missed(one.searched - one.consulted, commit.revision):
-                return True
-        return False
+            if found is not Reading.CERTAIN:
+                found = max(found, await self._judge_search(table, one, commit, written))
+        return found
 
-    async def _has_read_in_written(self, commit: Summary, written: _Written) -> bool:
-        for table, one in self._statement_reads(commit):
-            if table in written and await table.is_wrong_in_written(one.own | one.searched, commit.revision):
-                return True
-        return False
+    async def _judge_search(self, table: WrongValues, read: reads.Read, commit: Summary, written: _Written) -> Reading:
+        """Judge what the statements of a commit have searched in one table, except for cascades."""
+        revision = commit.revision
+        if table.has_wrong_constraint(read.searched):
+            return Reading.CERTAIN
+        found = await table.judge_search(read.consulted, revision)
+        if await table.may_have_missed(read.filtered, revision):
+            found = max(found, await table.judge_search(read.filtered, revision))
+        if await table.is_wrong_in_some(read.selected, revision):
+            found = max(found, await self._judge_selected(table, commit, written))
+            # a digest leaves out the pairs that the transaction has replaced, but a subquery sees their old values
+            if not found and table in written and await table.judge_own(read.selected, revision):
+                found = Reading.POSSIBLE
+        if await table.is_wrong_in_some(read.matched, revision):
+            found = max(found, Reading.POSSIBLE)
+        for as_of, path in read.earlier:
+            found = max(found, await table.judge_earlier(path, as_of, self._before, revision))
+        return found
+
+    async def _judge_selected(self, table: WrongValues, commit: Summary, written: _Written) -> Reading:
+        """Judge a query that has used some rows of a table with wrong values. Only a transaction records which."""
+        client_reads = self._client_reads[table.storage]
+        for read in reads.of_client(commit.meta.statements):
+            if read.storage == table.storage and not (table.has_gap or await client_reads.has_expired(commit)):
+                return await client_reads.judge(read, commit, written.get(table))
+        return Reading.POSSIBLE
 
     async def _judge_client(self, commit: Summary, written: _Written) -> Reading:
         parts = {table.storage: summary for table, summary in written.items()}

@@ -109,6 +109,10 @@ class WrongValues:
         self._uncounted: set[Path] = set()
         """The paths that the mistake has changed in more pairs than can be listed. They count as wrong in all."""
         self._in_some: set[Path] = set()
+        self._doubtful: set[Path] = set()
+        """The paths in ``_in_some`` that only less certain readers have changed."""
+        self._repaired: set[Path] = set()
+        """The paths that were wrong before a RESTORE. A query with AS OF can still read them."""
         self._shared: dict[frozenset[Path], frozenset[Path]] = {}
         self._moved_until = 0
 
@@ -124,6 +128,7 @@ class WrongValues:
 
     def add_to_all(self, paths: Collection[Path]) -> None:
         self._in_all.update(paths)
+        self._doubtful.difference_update(paths)
         self._in_some.update(paths)
 
     async def restore(self, revision: int, before: int, *, undoes_mistake: bool) -> None:
@@ -156,6 +161,7 @@ class WrongValues:
             return
         if undoes_mistake:
             self._uncounted.clear()
+        self._repaired |= self._in_some
         self._in_some = {*self._in_all, *self._uncounted}
         self._in_some.update(*set(chain(self._mistaken.values(), self._computed.values())))
         self._in_existing = {path for key in self._keys if key not in self._inserted for path in self._paths_of(key)}
@@ -195,22 +201,42 @@ class WrongValues:
         paths = self._with_earlier_names(paths)
         return self.has_gap or self._is_wrong_in_all(paths) or reads.overlap(paths, self._in_existing)
 
-    async def is_wrong_in_written(self, paths: Collection[Path], revision: int) -> bool:
-        """Return whether one of these paths was wrong in a pair that this revision has written."""
+    async def judge_search(self, paths: Collection[Path], revision: int) -> Reading:
+        """Judge a statement that has read these paths in all pairs."""
         if not await self.is_wrong_in_some(paths, revision):
-            return False
+            return Reading.NO
+        paths = self._with_earlier_names(paths)
+        if not reads.overlap(paths, self._in_some - self._doubtful):
+            await self._compare_all()
+        is_certain = self.has_gap or reads.overlap(paths, self._in_some - self._doubtful)
+        return Reading.CERTAIN if is_certain else Reading.POSSIBLE
+
+    async def judge_earlier(self, path: Path, as_of: int, before: int, revision: int) -> Reading:
+        """Judge a query that has read a path as of some revision. ``before`` is the last one before the mistake."""
+        if as_of <= before and not any(change.is_retyped for change in self._columns):
+            return Reading.NO
+        was_wrong = reads.overlap(self._with_earlier_names([path]), self._repaired)
+        return Reading.POSSIBLE if was_wrong or await self.is_wrong_in_some([path], revision) else Reading.NO
+
+    async def judge_own(self, paths: Collection[Path], revision: int) -> Reading:
+        """Judge a statement that has read these paths in the pairs that this revision has written."""
+        most = await self.judge_search(paths, revision)
+        if not most or self.has_gap:
+            return most
         await self._compare_all()
         paths = self._with_earlier_names(paths)
-        if self.has_gap or self._is_wrong_in_all(paths):
-            return True
+        found = Reading.POSSIBLE if self._is_wrong_in_all(paths) else Reading.NO
         try:
             await self._follow_moves(revision)
             async for change in self._changes(revision - 1, revision):
-                if reads.overlap(paths, self._paths_of(change.key)):
-                    return True
+                if not reads.overlap(paths, self._paths_of(change.key)):
+                    continue
+                if change.key in self._certain or reads.overlap(paths, self._mistaken.get(change.key, _NONE)):
+                    return Reading.CERTAIN
+                found = Reading.POSSIBLE
         except Compacted:
-            return True
-        return False
+            return most
+        return found
 
     def has_wrong_constraint(self, paths: Collection[Path]) -> bool:
         """Return whether a constraint of the undone commits may have read one of these paths."""
@@ -268,8 +294,17 @@ class WrongValues:
             wrong = await self.overwrites.still_wrong(key, wrong, self._since[key], revision)
         if not wrong or (set(paths) == _OF_POP and await self._popped_right_items(key, revision)):
             return Reading.NO
+        if () in wrong and await self._has_right_fields(paths, key, revision):
+            return Reading.POSSIBLE  # without the mistake, the row might not exist at all
         is_certain = key in self._certain or not self._mistaken.get(key, _NONE).isdisjoint(wrong)
         return Reading.CERTAIN if is_certain else Reading.POSSIBLE
+
+    async def _has_right_fields(self, paths: Collection[Path], key: str, revision: int) -> bool:
+        """Return whether a reader has inserted a row, and unaffected commits have since overwritten these paths."""
+        fields = [path for path in paths if path != (reads.EXISTENCE,)]
+        if not fields or self._columns or key in self._mistaken:
+            return False
+        return not await self.overwrites.still_wrong(key, fields, self._since[key], revision)
 
     async def _popped_right_items(self, key: str, revision: int) -> bool:
         """Return whether a commit has popped items of a list, and unaffected commits had pushed all of them.
@@ -370,6 +405,10 @@ class WrongValues:
                 paths = changed_paths(change, self._snapshot.time) | span.assigned
                 if len(self._in_some) + len(self._shared) + len(paths) > _PATHS_MAX:
                     paths = WHOLE
+                if span.reading is Reading.POSSIBLE:
+                    self._doubtful |= paths - self._in_some
+                else:
+                    self._doubtful -= paths
                 self._in_some |= paths
                 if span.in_all:
                     self._in_all |= paths | self._paths_of(change.key)
