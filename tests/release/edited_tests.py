@@ -21,10 +21,18 @@ _INTERNAL = (
 _ABOUT_THE_RELEASE = "tests/kvql/test_released.py::test_the_changelog_and_the_upgrade_notes_begin_with_this_version"
 _RETIRED_MARK = re.compile(rb"^ *@pytest\.mark\.(quick|sampled)\(\d+\).*\n", re.MULTILINE)
 """Release 0.7.0 chose the cases to run with these marks. Removing one is not an edit of the test."""
+_MOVED = {
+    b"from kvql_server.executor import taking": b"from kvql_server.executor.commands import taking",
+    b"kvql_server.request.context.time": b"kvql_server.request.work.time",
+}
+"""The private modules of the server that the release's tests patch, and where they are now."""
 
 
 def _released(path):
-    return _RETIRED_MARK.sub(b"", content(path))
+    source = _RETIRED_MARK.sub(b"", content(path))
+    for old, new in _MOVED.items():
+        source = source.replace(old, new)
+    return source
 
 
 def edited(released, today):
