@@ -289,9 +289,10 @@ def test_tokens_are_renewed_in_place(faulty: FaultyServer) -> None:
     with connect(faulty.url, password="secret", insecure=True) as client:
         client.run(put("a", 1))
         before = faulty.service.refreshes
+        faulty.service.token = "second"
         client.run(GET)
         assert faulty.service.refreshes > before and faulty.service.logins == 1
-        assert faulty.service.tokens_seen[-1] == "first"
+        assert faulty.service.tokens_seen[-1] == "second"
 
 
 def test_a_token_that_the_server_no_longer_knows(faulty: FaultyServer, client: Client) -> None:
