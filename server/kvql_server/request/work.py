@@ -254,6 +254,15 @@ class Work:
         """Give the request ``limit_s`` more seconds from now on, but not more than its client allows."""
         self._deadline_s = min(self._end_s, time.monotonic() + limit_s)
 
+    def check_client_waits_until(self, end_s: float) -> None:
+        """Raise error 57014 if the client's deadline is earlier than ``end_s``, a time of ``time.monotonic``.
+
+        Call this when a wait that should have lasted until then has timed out. ``check`` isn't enough, because a timer
+        can fire just before the deadline.
+        """
+        if self._end_s < end_s:
+            raise errors.overdue()
+
     def begin_again(self) -> None:
         """Restart the time limit of a huge statement, which runs again now that it has the lock on its table."""
         self.renew(self._deadline_s - self.begun_s)

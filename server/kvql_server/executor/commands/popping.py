@@ -6,6 +6,7 @@ because it must let others write meanwhile.
 
 from __future__ import annotations
 
+import time
 from collections.abc import Awaitable, Callable
 
 from kvql.result import Result
@@ -54,11 +55,14 @@ async def _attempts(
         return result
     if not call.is_served:
         return Result(KEY_VALUE, [], 0, revision=work.revision)
-    work.renew(max(command.wait_ms - work.waited_ms, 0) / 1000)  # the client's own deadline may come first
+    wait_s = max(command.wait_ms - work.waited_ms, 0) / 1000
+    end_s = time.monotonic() + wait_s
+    work.renew(wait_s)  # the client's own deadline may come first
     if (
         result := await watches_of(call).waiters.wait(call, call.namespace(), [command.key], attempt, work.left_s)
     ) is not None:
         return result
+    work.check_client_waits_until(end_s)
     # This attempt stores even an empty outcome. If the client has repeated its request after a broken connection, the
     # other copy may still wait on another server, and must not take an item that nobody gets.
     work.renew(work.limit_s)

@@ -5,6 +5,7 @@ An attempt that finds no job asks in the same snapshot when the next one is due,
 
 from __future__ import annotations
 
+import time
 from collections.abc import Awaitable, Callable
 from datetime import timedelta
 from functools import lru_cache
@@ -64,9 +65,12 @@ class _Take:
         if (result := await self.attempt()) is not None:
             return result
         wait_ms = self._call.request.update_rows.job_wait_ms
-        work.renew(max(wait_ms - work.waited_ms, 0) / 1000)  # the client's own deadline may come first
+        wait_s = max(wait_ms - work.waited_ms, 0) / 1000
+        end_s = time.monotonic() + wait_s
+        work.renew(wait_s)  # the client's own deadline may come first
         if (result := await watches_of(self._call).waiters.wait_for_job(self._call, self, work.left_s)) is not None:
             return result
+        work.check_client_waits_until(end_s)
         # this stores even an empty outcome, so that a copy of the request on another server takes nothing
         work.renew(work.limit_s)
         return await self.commit(self._update)
