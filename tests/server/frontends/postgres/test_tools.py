@@ -149,7 +149,7 @@ def test_the_figures_of_indexes(con):
     assert total == table + indexes
 
 
-def test_functions_about_the_server(con):
+def test_functions_about_the_server(con, port):
     for text in "abcdefgh":  # a plan that is used again must not keep the rows
         con.execute(f"SET application_name = {text}")
         assert firsts(con, "SELECT setting FROM pg_show_all_settings() WHERE name = 'application_name'") == [text]
@@ -157,7 +157,9 @@ def test_functions_about_the_server(con):
     query = """SELECT inet_server_addr(), inet_server_port(), (client_addr, client_port) = (inet_client_addr(),
         inet_client_port()), pg_postmaster_start_time() < backend_start, pg_stat_file(pg_current_logfile())
         FROM pg_stat_activity WHERE pid = pg_backend_pid()"""
-    assert con.execute(query).fetchall() == [(ip_address(con.info.hostaddr), con.info.port, True, True, None)]
+    # ``con`` is almost as old as the server, so a small adjustment of the clock since then could reverse their order
+    with connect(port) as new:
+        assert new.execute(query).fetchall() == [(ip_address(new.info.hostaddr), new.info.port, True, True, None)]
     with fails("0A000"):
         con.execute("SELECT pg_stat_file('users.json')")
     [commits] = firsts(con, "SELECT xact_commit FROM pg_stat_database")
