@@ -226,8 +226,8 @@ async def _one_client(mongodb: shards.MongoDB, ours: Server, on_disk: Server, re
 def _measure_one_client(mongodb: shards.MongoDB, folder: Path) -> list[Figure]:
     import uvloop
 
-    *_, commit = releases.commits().values()  # type: ignore[no-untyped-call]  # test helpers have no annotations
-    tree = releases.tree_of(commit)  # type: ignore[no-untyped-call]  # test helpers have no annotations
+    *_, commit = releases.commits().values()
+    tree = releases.tree_of(commit)
     last_release = "env", f"PYTHONPATH={tree}:{tree / 'server'}:{tree / 'shell'}"
     with ExitStack() as stack:
 

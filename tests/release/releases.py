@@ -12,7 +12,7 @@ ROOT = Path(__file__).parents[2]
 _INDEX = ROOT / "docs/reference/upgrading.md"
 
 
-def commits():
+def commits() -> dict[str, str]:
     """Return the commit of each version, oldest first."""
     return dict(re.findall(r"^\| ([^|]*), commit ([0-9a-f]{8}) \|", _INDEX.read_text("utf-8"), re.MULTILINE))
 
@@ -22,7 +22,7 @@ def newest_page():
     return _INDEX
 
 
-def tree_of(commit):
+def tree_of(commit: str) -> Path:
     """Return a folder with the files of a commit. It stays, so that Python compiles them only once."""
     tree = ROOT / "build/releases" / commit
     if not tree.exists():

@@ -103,7 +103,9 @@ class ReadDigest:
 
     def add_range(self, storage: str, fields: str, start: str = "", end: str | None = None) -> None:
         """Record a range of keys. Its ends are data, so only their common prefix is kept, which can be hashed."""
-        prefix = start if end == prefix_end(start) else commonprefix([start, end or ""])  # noqa: RUF071 - keys are no paths
+        prefix = start
+        if end != prefix_end(start):
+            prefix = commonprefix([start, end or ""])  # noqa: RUF071 - keys must be compared by character, not as paths
         places = self._places(storage, fields)
         if prefix and len(places.keys) + len(places.prefixes) < PLACES_MAX:
             places.prefixes.add(prefix)

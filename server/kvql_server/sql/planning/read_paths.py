@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, cast
 
 from kvql.language.names import KEY, MEMBER, SCORE
 from kvql.v1 import kvql_pb2 as pb
@@ -15,6 +15,7 @@ from kvql_server.sql.planning.names import Pairs
 from kvql_server.transaction.read_digest import Returned
 
 if TYPE_CHECKING:
+    from kvql_server.sql.operators.member_tables import MemberTable
     from kvql_server.sql.planning.queries import Planner
     from kvql_server.sql.planning.writes import BoundWrite
 
@@ -107,7 +108,7 @@ def _returned_by(planner: Planner, write: BoundWrite, target: Pairs) -> set[Path
 def _mark(planner: Planner, source: Pairs, paths: set[Path]) -> None:
     table = source.table
     if table.of_members:
-        table = table.heads  # type: ignore[attr-defined]  # it is a MemberTable
+        table = cast("MemberTable", table).heads  # only a MemberTable sets ``of_members``
         paths = {(reads.MEMBERS,)}
     if not table.is_current or table.lent is not None:
         return

@@ -140,7 +140,7 @@ def with_defaults(
     parameters = ", ".join([f"p{at}" for at in (*changing, *fixed)])
     _, _, body = source.partition("\n")
     variables = function.__globals__
-    exec(_compiled(f"def run(io, {parameters}):\n{body}"), variables)  # noqa: S102 - it comes from fixed templates
+    exec(_compiled(f"def run(io, {parameters}):\n{body}"), variables)  # noqa: S102 - generated from templates; values from the request are passed as variables
     twin: Callable[..., Result | None] = variables.pop("run")
     twin.__defaults__ = tuple([values[at] for at in fixed])
     return twin
@@ -285,7 +285,7 @@ class Code:
         for name in self._parameters.values():
             variables.pop(name, None)
         try:
-            exec(_compiled(source), variables)  # noqa: S102 - it comes from fixed templates
+            exec(_compiled(source), variables)  # noqa: S102 - generated from templates; values from the request are passed as variables
         except (SyntaxError, RecursionError):  # Python allows only twenty loops inside each other
             raise Unusual from None
         return variables.pop("run"), source

@@ -10,6 +10,7 @@ import ssl
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
+from functools import partial
 
 import psycopg
 import pytest
@@ -135,11 +136,12 @@ def test_the_redis_port(servers, confirmations):
 
 def test_the_postgres_port(servers, confirmations):
     with postgres_client(servers[1]) as client:
+
+        def count(text, *values, prepare):
+            return confirmations(lambda: client.execute(text, values or None, prepare=prepare))
+
         for prepare in (False, True):
-
-            def run(text, *values):
-                return confirmations(lambda: client.execute(text, values or None, prepare=prepare))  # noqa: B023 - it is called at once
-
+            run = partial(count, prepare=prepare)
             assert run("SELECT n FROM items WHERE id = %s", 1) == run("SELECT n FROM items WHERE id = 1") == 0
             assert run("SELECT value FROM exact WHERE key = %s", "a") == run("SELECT key FROM exact") == 1
         assert run("UPDATE items SET n = n + 1 WHERE id = %s", 1) == 0
@@ -154,13 +156,14 @@ def test_the_http_port(servers, confirmations):
 
         for authorization in (BASIC, bearer):
             assert query(authorization, "pages") == 200
-            assert confirmations(lambda: query(authorization, "pages")) == 0  # noqa: B023 - it is called at once
-            assert confirmations(lambda: query(authorization, "exact")) == 1  # noqa: B023 - it is called at once
+            assert confirmations(partial(query, authorization, "pages")) == 0
+            assert confirmations(partial(query, authorization, "exact")) == 1
         post(elsewhere, "/v1/logout", bearer)
         assert query(bearer, "exact") == 401
 
 
 def test_the_first_read_of_a_connection_is_exact(servers):
+    query = "SELECT value FROM pages WHERE key LIKE 'first'"
     with servers[0].connect("pages") as writer:
         for number in range(5):
             with (
@@ -171,13 +174,12 @@ def test_the_first_read_of_a_connection_is_exact(servers):
                 http_client(servers[1]) as web,
             ):
                 post(web, "/v1/query", query="SELECT 1")
-                query = "SELECT value FROM pages WHERE key LIKE 'first'"
                 reads = [
                     lambda: native.get("first"),
-                    lambda: rows(querying, query)[0][0],  # noqa: B023 - it is called at once
+                    lambda: rows(querying, query)[0][0],
                     lambda: resp.get("first").decode(),
-                    lambda: postgres.execute(query).fetchone()[0],  # noqa: B023 - it is called at once
-                    lambda: json.dumps(post(web, "/v1/query", query=query)),  # noqa: B023 - it is called at once
+                    lambda: postgres.execute(query).fetchone()[0],
+                    lambda: json.dumps(post(web, "/v1/query", query=query)),
                 ]
                 for at, read in enumerate(reads):
                     writer.execute("UPSERT first ?", [value := f"v{number}x{at}"])
