@@ -164,7 +164,9 @@ class Work:
     def share(self, scheduler: Scheduler, account: Account) -> None:
         """Let the request share the server with others: let them run in between, and count its memory. Then call
         ``free`` when the request has ended."""
-        self.scheduler, self.user, self.held = scheduler, account.user, Held(account)
+        self.scheduler = scheduler
+        self.user = account.user
+        self.held = Held(account)
 
     def lengthen(self) -> None:
         """Let other requests run from now on, because a request that looked short has met much data."""

@@ -34,7 +34,9 @@ def fields_of(command: str, arguments: Sequence[bytes], digest: ReadDigest) -> s
         return POPPED
     if command in _OF_EXPIRY:
         return reads.word(FIELD, (reads.EXPIRY,))
-    names = arguments[1:2] if command in _OF_ONE_FIELD else arguments[1:] if command in _OF_FIELDS else ()
+    if command not in _OF_ONE_FIELD and command not in _OF_FIELDS:
+        return VALUE
+    names = arguments[1:2] if command in _OF_ONE_FIELD else arguments[1:]
     if not 0 < len(names) <= _FIELDS_MAX or not all(map(bytes.isascii, names)):
         return VALUE
     digest.has_personal_fields = True

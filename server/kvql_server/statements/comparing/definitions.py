@@ -60,7 +60,12 @@ class Redefinition(NamedTuple):
             old = self.old[key].text if key in self.old else None
             new = self.new[key].text if key in self.new else None
             if old != new:
-                change = "CREATE" if old is None else "DROP" if new is None else "ALTER"
+                if old is None:
+                    change = "CREATE"
+                elif new is None:
+                    change = "DROP"
+                else:
+                    change = "ALTER"
                 yield change, self.name, None, last.path, old, new
 
     @property

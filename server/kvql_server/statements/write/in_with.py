@@ -33,7 +33,9 @@ Statement = Callable[[Transaction, Call], Awaitable[Result]]
 
 
 async def run(function_of: Callable[[str | None], Statement], transaction: Transaction, call: Call) -> Result:
-    request, written, notices = call.request, WritesInWith({}, {}), []
+    request = call.request
+    written = WritesInWith({}, {})
+    notices = []
     explains = request.mode in (pb.MODE_EXPLAIN, pb.MODE_EXPLAIN_ANALYZE)
     if explains or request.update_rows.HasField("batch_size") or request.delete_rows.HasField("batch_size"):
         raise errors.error(errors.NOT_SUPPORTED, "EXPLAIN and BATCHES are not supported with a write in WITH")

@@ -202,7 +202,9 @@ class _Merge:
         await self._applier.update(rows, assignments)
 
     def _insertion(self, clause: When, feed: Feed) -> _Action:
-        transaction, namespace, record = self._transaction, self._namespace, self._record
+        transaction = self._transaction
+        namespace = self._namespace
+        record = self._record
         command = pb.InsertCommand(columns=clause.written.columns, overriding=clause.written.overriding)
         call = self._call.part(pb.Request(insert=command, mode=self._call.request.mode))
         convert = Converter(transaction, call, namespace, record, len(clause.values))

@@ -153,7 +153,9 @@ async def _of_arrays(sides: Sides[Any], fields: dict[str, set[bytes]], turn: Pau
             return Part(None)
         agreed = array
         has_clash |= any(part.clashes for part in parts)
-    return Part(None if agreed is None else cells.of_json(agreed), _IN_ITEM if has_clash else ())
+    value = None if agreed is None else cells.of_json(agreed)
+    clashes = _IN_ITEM if has_clash else ()
+    return Part(value, clashes)
 
 
 async def _in_item(sides: Sides[Any], turn: Pause) -> Part:
