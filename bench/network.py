@@ -94,17 +94,19 @@ def lookups() -> list[Figure]:
             server.stop()
 
 
-def _lookup(server: Server, connection: Any, title: str, text: str) -> Figure:
-    def cpu_s() -> float:
-        assert server.process is not None
-        server_clock = ~server.process.pid << 3 | 2  # Linux's CPU clock of another process
-        return time.process_time() + time.clock_gettime(server_clock)
+def cpu_s_with(server: Server) -> float:
+    """Return the CPU time that this process and the server have used so far, in seconds."""
+    assert server.process is not None
+    server_clock = ~server.process.pid << 3 | 2  # Linux's CPU clock of another process
+    return time.process_time() + time.clock_gettime(server_clock)
 
+
+def _lookup(server: Server, connection: Any, title: str, text: str) -> Figure:
     def cost_us(query: str) -> float:
-        before = cpu_s()
+        before = cpu_s_with(server)
         for i in range(KEYS):
             connection.execute(query, [i]).fetchall()
-        return (cpu_s() - before) * 1e6 / KEYS
+        return (cpu_s_with(server) - before) * 1e6 / KEYS
 
     rounds = [{"kvql": cost_us(text), "with a LIMIT": cost_us(f"{text} LIMIT 50")} for _ in range(ROUNDS + 1)]
     return compare(title, "µs", rounds[1:], more_is_better=False)

@@ -9,6 +9,8 @@ import platform
 import re
 import shutil
 import subprocess
+import sys
+import sysconfig
 from dataclasses import asdict, dataclass
 from importlib.metadata import PackageNotFoundError, version
 from pathlib import Path
@@ -68,9 +70,19 @@ def steal(before: tuple[int, int]) -> float:
     return waited / computed if computed else 0.0
 
 
+def python_build() -> str:
+    """Describe the interpreter. Its build options affect KVQL's speed, but hardly that of the other databases."""
+    facts = re.findall(r"packaged by [^|]*[^| ]", sys.version)
+    facts.append(platform.python_compiler().strip())
+    if options := sysconfig.get_config_var("CONFIG_ARGS"):  # Windows doesn't record them
+        facts.append("with PGO" if "--enable-optimizations" in options else "without PGO")
+        facts.append("with LTO" if "--with-lto" in options else "without LTO")
+    return f"{platform.python_implementation()} {platform.python_version()} ({', '.join(facts)})"
+
+
 def versions() -> str:
     """Return the versions of Python, the packages and the other databases."""
-    parts = [f"Python {platform.python_version()}"]
+    parts = [python_build()]
     for package in ("grpcio", "protobuf", "lark", "redis", "sqlglot", "numpy", "apsw", "duckdb", "diskcache"):
         try:
             parts.append(f"{package} {version(package)}")

@@ -46,7 +46,7 @@ def servers() -> Iterator[dict[str, Options]]:
         )
         try:
             with peers.redis(None, *options):
-                found = {"kvql": _options(server), "redis-server": {**_tls(server), "port": port}}
+                found = {"kvql": options_for(server), "redis-server": {**_tls(server), "port": port}}
                 for one in found.values():
                     with client(one) as filling:
                         filling.mset({f"k{i}": f"value-{i}" for i in range(KEYS)})
@@ -59,7 +59,7 @@ def _tls(server: Server) -> Options:
     return {"host": "localhost", "ssl": True, "ssl_ca_certs": str(server.ca), "socket_timeout": 60}
 
 
-def _options(server: Server) -> Options:
+def options_for(server: Server) -> Options:
     return {**_tls(server), "port": server.redis_port, "username": ADMIN, "password": PASSWORD}
 
 
@@ -161,7 +161,7 @@ def commands() -> list[Figure]:
     with tempfile.TemporaryDirectory() as name:
         server = Server(Path(name), arguments=("--redis", "localhost:0")).start()
         try:
-            with client(_options(server)) as one:
+            with client(options_for(server)) as one:
                 rounds = [_costs(server, one) for _ in range(3)]
         finally:
             server.stop()

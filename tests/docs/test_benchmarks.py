@@ -8,6 +8,7 @@ import shutil
 import subprocess
 from dataclasses import replace
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
@@ -55,6 +56,21 @@ def test_one_commit_is_claimed_only_if_all_figures_have_it() -> None:
     mixed = page.origin({"a": RESULT, "b": replace(RESULT, run=replace(RUN, commit="def5678"))})
     assert "- at commit abc1234: `a`\n- at commit def5678: `b`" in mixed
     assert mixed.count(RUN.machine) == 1
+
+
+@pytest.mark.parametrize(
+    ("packager", "options", "expected"),
+    [
+        ("| packaged by us | ", "'--enable-optimizations' '--with-lto'", "packaged by us, GCC 12, with PGO, with LTO"),
+        ("", "'--enable-shared'", "GCC 12, without PGO, without LTO"),
+        ("", None, "GCC 12"),
+    ],
+)
+def test_the_python_build_is_named(monkeypatch, packager, options, expected):
+    monkeypatch.setattr(record, "sys", SimpleNamespace(version=f"3.11.7 {packager}(main) [GCC 12]"))
+    monkeypatch.setattr("platform.python_compiler", lambda: "GCC 12")
+    monkeypatch.setattr("sysconfig.get_config_var", {"CONFIG_ARGS": options}.get)
+    assert record.python_build().endswith(f" ({expected})")
 
 
 def test_half_and_double_the_speed_have_equally_long_bars() -> None:
