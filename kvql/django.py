@@ -44,7 +44,8 @@ class Cache(BaseCache):  # type: ignore[misc]  # Django has no annotations
             raise ImproperlyConfigured("the LOCATION of kvql.django.Cache must be one folder, one URL or :memory:")
         self._location = location
         self._options: dict[str, Any] = dict(params.get("OPTIONS", {}))
-        self._options.setdefault("namespace", parse_target(location).namespace or "django")
+        if not parse_target(location).namespace:  # otherwise kvql.Cache uses that one, and warns if it creates it
+            self._options.setdefault("namespace", "django")
         for name in ("MAX_ENTRIES", "CULL_FREQUENCY"):
             if self._options.pop(name, None) is not None:
                 warn_of_no_effect(name, "in kvql.django.Cache; set max_bytes")

@@ -51,6 +51,18 @@ def test_values_come_back_with_their_types(backend):
     assert not backend.get_many(values)
 
 
+def test_taking_over_the_namespace_in_the_location_warns(tmp_path):
+    url = f"kvql+file:{tmp_path}?ns=shop"
+    backend = kvql.django.Cache(url, {})
+    try:
+        with pytest.warns(kvql.DoubtWarning, match="namespace shop, .* can be evicted"):
+            backend.set("a", 1)
+    finally:
+        kvql.django._close(backend._settings)
+    with kvql.open(url) as store:
+        assert list(store.values()) == [1]
+
+
 def test_timeouts(backend):
     backend.set_many({"a": 1, "b": 1})
     assert timedelta(minutes=30) < ttl(backend, "a") <= timedelta(hours=1)
