@@ -22,7 +22,7 @@ Name: TypeAlias = str | int
 class Leaf:
     """A value without fields. ``kind`` is ``any``, ``float``, ``bytes``, ``timedelta``, ``datetime`` or empty.
 
-    A datetime that must have a time zone has the empty kind."""
+    A datetime that must not have a time zone has the kind ``naive``."""
 
     kind: str = ""
 
@@ -97,6 +97,12 @@ def parts_of(layout: Layout) -> Iterator[Layout]:
         seen.update(inner)
 
 
+def leaf_kinds(layout: Layout) -> set[str]:
+    """Return the kinds of all the leaves in a layout. A union of naive and other datetimes counts as ``datetime``."""
+    kinds = {part.kind for part in parts_of(layout) if isinstance(part, Leaf)}
+    return kinds - {"naive"} if "datetime" in kinds else kinds
+
+
 def alternatives(layout: Layout) -> list[Layout]:
     """Return the members of a union, including those of nested unions. Any other layout is its only member."""
     if isinstance(layout, Choice):
@@ -143,8 +149,8 @@ class FromMsgspec:
                 return self._records.get(id(shape)) or self._record(shape)
             case shapes.CustomType():
                 return self._custom(shape.cls)
-            case shapes.DateTimeType() if not shape.tz:
-                return Leaf("datetime")
+            case shapes.DateTimeType():
+                return Leaf("naive" if shape.tz is False else "datetime")
         return Leaf(_LEAVES.get(type(shape), ""))
 
     def _record(self, shape: Any) -> Record:
@@ -221,7 +227,7 @@ class FromPydantic:
             case "json-or-python":
                 return self.layout(schema["json_schema"])
             case "datetime":
-                return Leaf("datetime" if schema.get("tz_constraint", "naive") == "naive" else "")
+                return Leaf("naive" if schema.get("tz_constraint") == "naive" else "datetime")
             case "float" | "bytes" | "timedelta":
                 return Leaf(kind)
         if kind == "function-after" and schema["function"]["type"] != "no-info":

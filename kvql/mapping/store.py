@@ -114,9 +114,10 @@ def open(
       ``exclude``, ``UNSET`` or ``NotRequired``.
     - If a stored document has other fields than the class, unknown fields are ignored and missing ones get their
       defaults. You get one ``DoubtWarning`` for each such difference, with a statement that migrates the data.
-    - If the namespace is a table, each field is stored in the column of the same name. A ``timestamp`` column returns
-      naive datetimes and a ``timestamptz`` column aware ones, and storing the other kind gives a ``DoubtWarning``. If
-      the field requires a time zone, or its default has one, a ``timestamp`` column returns aware datetimes too.
+    - If the namespace is a table, each field is stored in the column of the same name. Times come back from a
+      ``timestamp`` or ``timestamptz`` column in UTC, so storing a naive datetime gives a ``DoubtWarning``. To get naive
+      datetimes back, declare the field as ``Annotated[datetime, msgspec.Meta(tz=False)]``, or as ``NaiveDatetime`` in
+      a pydantic model.
     - Reading a value that doesn't fit the class raises an error (22P02), and leaves the value in the store. ``history``
       returns such values unconverted.
 

@@ -3,9 +3,12 @@ r"""Adapt the documents of ``type=`` to a table, whose columns convert the value
 | column      | the row has              | the class needs        |
 |-------------|--------------------------|------------------------|
 | `interval`  | `"1 day 2 hours"`        | `"P1DT7200S"`          |
-| `timestamp` | `"2026-01-02T12:00:00Z"` | no time zone           |
+| `timestamp` | `"2026-01-02T12:00:00Z"` | no `Z`, if it is naive |
 | `bytea`     | `"\\x6162"`              | `"x'6162'"`            |
 | any         | no field, for NULL       | `null`                 |
+
+A row doesn't record whether a time had a time zone. Times therefore come back in UTC, as they do from SQL, unless the
+type of the field only allows naive datetimes.
 """
 
 from __future__ import annotations
@@ -20,7 +23,7 @@ import msgspec
 
 from kvql.language.names import in_quotes
 from kvql.mapping.coding import GENERATED
-from kvql.mapping.layouts import Field, Layout, Leaf, Record, Values, alternatives, parts_of
+from kvql.mapping.layouts import Field, Layout, Record, Values, alternatives, leaf_kinds
 from kvql.mapping.libraries import sql_bytes
 from kvql.values import Json
 from kvql.values.intervals import spelt_interval
@@ -32,6 +35,10 @@ _members: Final = msgspec.json.Decoder(dict[str, msgspec.Raw]).decode
 def _duration(text: str) -> str:
     interval = spelt_interval(text)
     return str(msgspec.to_builtins(timedelta(interval.days, interval.seconds, interval.microseconds)))
+
+
+def _without_zone(text: str) -> str:
+    return text.removesuffix("Z")
 
 
 def _bytes_literal(text: str) -> str:
@@ -49,7 +56,8 @@ def _encoded_bytes(text: str) -> str:
 
 _READERS: Final[dict[tuple[str, str], Callable[[str], str]]] = {
     ("interval", "timedelta"): _duration,
-    ("timestamp", "datetime"): lambda text: text.removesuffix("Z"),
+    ("timestamp", "naive"): _without_zone,
+    ("timestamptz", "naive"): _without_zone,
     ("bytea", "bytes"): _bytes_literal,
 }
 """The conversions, by the type of the column and the kind of the field."""
@@ -66,16 +74,16 @@ def is_stored_as_row(layout: Layout, columns: Mapping[str, str]) -> bool:
 class TableRows:
     """Converts between rows and documents. ``columns`` gives the type of each column, such as ``timestamp``.
 
-    ``encodes_bytes`` says that the class converts bytes to strings and back by itself, as pydantic models do."""
+    ``is_pydantic`` is true if pydantic converts the class, in which case it also converts bytes to strings and back.
+    """
 
-    def __init__(self, layout: Layout, columns: Mapping[str, str], *, encodes_bytes: bool) -> None:
-        self._encodes_bytes = encodes_bytes
+    def __init__(self, layout: Layout, columns: Mapping[str, str], *, is_pydantic: bool) -> None:
+        self._is_pydantic = is_pydantic
         members = alternatives(layout)
         records = [one for one in members if isinstance(one, Record)]
         self._readers: dict[str, Callable[[Any], Any]] = {}
-        self._column_types = columns
-        self._zones: dict[str, bool] = {}
-        """For each column of times, whether they come back with a time zone."""
+        self._aware: list[str] = []
+        """The columns whose times come back with a time zone."""
         self._binary: list[str] = []
         self._attributes: dict[str, str] = {}
         self._nulls: dict[str, msgspec.Raw] = {}
@@ -94,19 +102,16 @@ class TableRows:
                 self._unused.append(name)
 
     def _add_column(self, name: str, column_type: str, field: Field, *, is_shared: bool) -> None:
-        kinds = {part.kind for part in parts_of(field.layout) if isinstance(part, Leaf)}
+        kinds = leaf_kinds(field.layout)
         self._attributes[name] = str(field.attribute)
-        if column_type == "timestamp" and "datetime" in kinds and _has_aware_default(field):
-            kinds.remove("datetime")  # a row doesn't show whether its time had a zone, but this class does
-            self._zones[name] = True
         for kind in kinds:
             if reader := _READERS.get((column_type, kind)):
                 self._readers[name] = partial(_each_text, reader)
         if column_type in ("timestamp", "timestamptz") and "datetime" in kinds:
-            self._zones[name] = column_type == "timestamptz"
+            self._aware.append(name)
         if column_type == "bytea" and "bytes" in kinds:
             self._binary.append(name)
-            if self._encodes_bytes:
+            if self._is_pydantic:
                 self._readers[name] = partial(_each_text, _encoded_bytes)
         if is_shared and not field.is_omitted and (field.is_required or field.default is None):
             self._nulls[name] = _NULL
@@ -135,31 +140,21 @@ class TableRows:
         return Json.dump(members)
 
     def zone_changes(self, value: Any) -> Iterator[str]:
-        """Describe the times in an object that would gain or lose their time zone."""
-        for name, has_zone in self._zones.items():
+        """Describe the naive times in an object that would come back with a time zone."""
+        for name in self._aware:
             field = self._field(value, name)
             for moment in field if isinstance(field, list | tuple | set | frozenset) else [field]:
-                if isinstance(moment, datetime) and (moment.utcoffset() is not None) != has_zone:
-                    change = "in UTC, although it has no time zone" if has_zone else "in UTC, without its time zone"
-                    yield f"the time in {in_quotes(name)} will come back {change}; {self._zone_remedy(name)}"
+                if isinstance(moment, datetime) and moment.utcoffset() is None:
+                    yield self._zone_warning(name)
 
-    def _zone_remedy(self, name: str) -> str:
-        if self._column_types[name] == "timestamptz":
-            return "declare the column as timestamp"
-        if self._zones[name]:
-            return "give it a time zone, because the field's default has one"
-        return "declare the column as timestamptz"
+    def _zone_warning(self, name: str) -> str:
+        naive_type = "pydantic.NaiveDatetime" if self._is_pydantic else "Annotated[datetime, msgspec.Meta(tz=False)]"
+        message = f"the time in {in_quotes(name)} has no time zone, but will come back in UTC"
+        return f"{message}\nHINT: give it a time zone, or declare its type as {naive_type}"
 
     def _field(self, value: Any, name: str) -> Any:
         attribute = self._attributes[name]
         return value.get(attribute) if isinstance(value, Mapping) else getattr(value, attribute, None)
-
-
-def _has_aware_default(field: Field) -> bool:
-    with suppress(Exception):  # the factory is the user's code, and may need arguments
-        default = field.default if field.factory is None else field.factory()
-        return isinstance(default, datetime) and default.utcoffset() is not None
-    return False
 
 
 def _each_text(convert: Callable[[str], str], stored: Any) -> Any:

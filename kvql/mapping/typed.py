@@ -48,7 +48,7 @@ class Converter:
         self._rows: TableRows | None = None
         if place.columns:
             is_pydantic = isinstance(self._library, Pydantic)
-            self._rows = TableRows(self._library.layout, dict(place.columns), encodes_bytes=is_pydantic)
+            self._rows = TableRows(self._library.layout, dict(place.columns), is_pydantic=is_pydantic)
         self._drift: DriftMonitor | None = None
         self._others: dict[Place, Converter] = {}
         self._doubts: set[str] = set()

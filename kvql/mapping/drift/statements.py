@@ -18,7 +18,7 @@ from kvql.language.names import in_quotes
 from kvql.mapping.coding import Holder, Place
 from kvql.mapping.drift.changes import Change, Fill
 from kvql.mapping.drift.detection import Mismatch, Step
-from kvql.mapping.layouts import Items, Leaf, Name, Record, Values, alternatives
+from kvql.mapping.layouts import Items, Leaf, Name, Record, Values, alternatives, leaf_kinds
 from kvql.values import Json
 from kvql.values.literals import literal
 from kvql.values.texts import quote
@@ -59,10 +59,14 @@ def alter_table(changes: Iterable[Change], place: Place) -> str:
 
 def _column_type(change: Change) -> str:
     value = change.default
-    if isinstance(value, datetime):
-        return "timestamp" if value.utcoffset() is None else "timestamptz"
     assert change.new is not None
-    members = alternatives(change.mismatch.record.fields[change.new].layout)
+    layout = change.mismatch.record.fields[change.new].layout
+    if isinstance(value, datetime):
+        if value.utcoffset() is not None:
+            return "timestamptz"
+        # a timestamp column would add UTC to this default, unless the field is declared as naive
+        return "timestamp" if "naive" in leaf_kinds(layout) else "any"
+    members = alternatives(layout)
     if not any(isinstance(one, Leaf) for one in members) and isinstance(members[0], Items | Values | Record):
         return "jsonb"
     # the default of a union, such as None, doesn't show what else the field can hold

@@ -3,7 +3,9 @@
 import pickle
 from datetime import UTC, date, datetime, timedelta
 from decimal import Decimal
+from typing import Annotated
 
+import msgspec
 import pydantic
 import pytest
 
@@ -11,13 +13,15 @@ import kvql
 from tests.kvql.mapping.test_changed_classes import LIBRARIES, doubts_of, make, run_advice
 
 NAIVE = datetime(2026, 1, 2, 12, 0, 0, 5)
+AWARE = NAIVE.replace(tzinfo=UTC)
+NaiveDatetime = Annotated[datetime, msgspec.Meta(tz=False)]
 COLUMNS = {
     "key": ("text", str, "own"),
     "value": ("int", int, 5),
     "term": ("interval", timedelta, timedelta(400, 3, 5)),
     "terms": ("interval[]", list[timedelta], [timedelta(-1, 7, 1), timedelta(), timedelta(hours=1)]),
-    "naive": ("timestamp", datetime, NAIVE),
-    "aware": ("timestamptz", datetime, NAIVE.replace(tzinfo=UTC)),
+    "naive": ("timestamp", NaiveDatetime, NAIVE),
+    "aware": ("timestamptz", datetime, AWARE),
     "day": ("date", date, NAIVE.date()),
     "data": ("bytea", bytes, b"a\\b"),
     "total": ("numeric", Decimal, Decimal("1.50")),
@@ -30,9 +34,14 @@ def create(target, columns):
         con.execute(f"CREATE TABLE things ({columns}) WITH (keys = 'text')")
 
 
+def naive_type(library):
+    return pydantic.NaiveDatetime if library == "pydantic" else NaiveDatetime
+
+
 def thing(target, library):
     create(target, ", ".join(f"{name} {column[0]}" for name, column in COLUMNS.items()))
-    cls = make(library, **{name: column[1] for name, column in COLUMNS.items()})
+    fields = {name: column[1] for name, column in COLUMNS.items()}
+    cls = make(library, **fields | {"naive": naive_type(library)})
     return cls, cls(**{name: column[2] for name, column in COLUMNS.items()})
 
 
@@ -66,11 +75,11 @@ def test_every_operation_works_on_a_table(target, library):
 
 
 def test_a_pickled_dict_still_knows_its_table(tmp_path):
-    create({"target": tmp_path}, "key timestamp")
-    with kvql.open(tmp_path, namespace="things", type=dict[str, datetime]) as store:
-        store["a"] = {"key": NAIVE}
+    create({"target": tmp_path}, "key interval")
+    with kvql.open(tmp_path, namespace="things", type=dict[str, timedelta]) as store:
+        store["a"] = {"key": timedelta(1, 2)}
         with pickle.loads(pickle.dumps(store)) as copy:  # noqa: S301 - our own bytes
-            assert dict(copy) == {"a": {"key": NAIVE}}
+            assert dict(copy) == {"a": {"key": timedelta(1, 2)}}
 
 
 async def test_asyncio(target):
@@ -80,36 +89,51 @@ async def test_asyncio(target):
         assert [pair async for pair in store.find(order_by="term", limit=1)] == [("a", value)]
 
 
-@pytest.mark.parametrize(("column", "moment"), [("timestamp", NAIVE.replace(tzinfo=UTC)), ("timestamptz", NAIVE)])
-def test_a_column_that_changes_the_time_zone_warns(tmp_path, column, moment):
-    create({"target": tmp_path}, f"at {column}")
-    with kvql.open(tmp_path, namespace="things", type=(cls := make("dataclass", at=datetime))) as store:
-        [message] = doubts_of(lambda: store.update(a=cls(moment), b=cls(moment)))
-        assert "time zone" in message
-
-
+@pytest.mark.parametrize("column", ["timestamp", "timestamptz"])
 @pytest.mark.parametrize("library", LIBRARIES)
-def test_a_field_with_an_aware_default_stays_aware_in_a_timestamp_column(library):
-    cls = make(library, at=(datetime, lambda: datetime.now(UTC)))
-    value = cls(at=NAIVE.replace(tzinfo=UTC))
-    with kvql.open(":memory:") as first:
-        with first.connection() as con:
-            con.execute("CREATE TABLE things (at timestamp)")
-        store = first.open("things", type=cls)
-        assert not doubts_of(lambda: store.set("a", value))
-        assert store["a"] == value
-        [message] = doubts_of(lambda: store.set("b", cls(at=NAIVE)))
-        assert "give it a time zone" in message
+def test_aware_times_come_back_aware(library, column):
+    cls = make(library, at=datetime, times=list[datetime], seen=(datetime | None, NAIVE))
+    value = cls(at=AWARE, times=[AWARE], seen=AWARE)
+    with kvql.open(":memory:") as first, first.connection() as con:
+        con.execute(f"CREATE TABLE things (at {column}, times {column}[], seen {column})")
+        assert not doubts_of(lambda: first.open("things", type=cls).set("a", value))
+        assert first.open("things", type=cls)["a"] == value
 
 
-def test_changing_the_column_to_timestamptz_restores_aware_times():
-    cls = make("dataclass", at=datetime)
-    value = cls(NAIVE.replace(tzinfo=UTC))
+@pytest.mark.parametrize("column", ["timestamp", "timestamptz"])
+@pytest.mark.parametrize("library", LIBRARIES)
+def test_a_naive_time_warns_until_its_field_is_declared_naive(library, column):
+    cls = make(library, at=datetime)
+    with kvql.open(":memory:") as first, first.connection() as con:
+        con.execute(f"CREATE TABLE things (at {column})")
+        [message] = doubts_of(lambda: first.open("things", type=cls).update(a=cls(at=NAIVE), b=cls(at=NAIVE)))
+        assert "has no time zone" in message
+        suggested = eval(message.partition("declare its type as ")[2])  # noqa: S307 - the hint must work as printed
+        declared = make(library, at=suggested | None)
+        store = first.open("things", type=declared)
+        assert not doubts_of(lambda: store.set("c", declared(at=NAIVE)))
+        assert list(store.values()) == 3 * [declared(at=NAIVE)]
+
+
+def test_a_union_that_allows_aware_times_keeps_them():
+    cls = make("pydantic", at=pydantic.NaiveDatetime | pydantic.AwareDatetime)
     with kvql.open(":memory:") as first, first.connection() as con:
         con.execute("CREATE TABLE things (at timestamp)")
-        assert doubts_of(lambda: first.open("things", type=cls).set("a", value))
-        con.execute("ALTER TABLE things ALTER COLUMN at TYPE timestamptz")
-        assert first.open("things", type=cls)["a"] == value
+        store = first.open("things", type=cls)
+        store["a"] = cls(at=AWARE)
+        assert store["a"].at == AWARE
+
+
+@pytest.mark.parametrize("field", [(datetime, AWARE), (datetime, NAIVE), (NaiveDatetime, NAIVE)])
+def test_the_column_for_a_new_time_field_keeps_its_default(field):
+    cls = make("dataclass", n=int, at=field)
+    with kvql.open(":memory:") as first:
+        with first.connection() as con:
+            con.execute("CREATE TABLE things (n int)")
+        first.open("things")["a"] = {"n": 1}
+        [message] = doubts_of(lambda: first.open("things", type=cls)["a"])
+        run_advice(first, message)
+        assert first.open("things", type=cls)["a"] == cls(1)
 
 
 def test_a_generated_column_that_the_class_lacks_is_not_a_difference():
@@ -144,7 +168,7 @@ def test_objects_in_a_column_called_value_are_still_read(tmp_path, field):
 
 
 def test_a_table_can_replace_the_namespace_of_an_open_dict():
-    with kvql.open(":memory:", namespace="things", type=(cls := make("dataclass", key=datetime))) as store:
+    with kvql.open(":memory:", namespace="things", type=(cls := make("dataclass", key=NaiveDatetime))) as store:
         with store.connection() as con:
             con.execute("DROP NAMESPACE things")
             con.execute("CREATE TABLE things (key timestamp)")
