@@ -103,6 +103,10 @@ class Cache(BaseCache):  # type: ignore[misc]  # Django has no annotations
         with suppress(errors.Error):  # the next operation tries again
             self._run(self._stale.delete)
 
+    def _overrides(self, name: str) -> bool:
+        """Return whether a subclass replaces a method, for example to encrypt values. A batch must not bypass it."""
+        return getattr(type(self), name) is not getattr(Cache, name)
+
     def _ttl(self, timeout: Any) -> timedelta | None:
         """Return None for a pair that never expires, and zero for one that expires at once."""
         seconds = self.default_timeout if timeout is DEFAULT_TIMEOUT else timeout
@@ -130,6 +134,8 @@ class Cache(BaseCache):  # type: ignore[misc]  # Django has no annotations
         self, data: Mapping[Any, Any], timeout: Any = DEFAULT_TIMEOUT, version: int | None = None
     ) -> list[Any]:
         """Store many values with few commits. Return the keys that weren't stored because the cache is damaged."""
+        if self._overrides("set"):
+            return list(super().set_many(data, timeout, version))
         values = {self.make_and_validate_key(key, version): value for key, value in data.items()}
         ttl = self._ttl(timeout)
         if not values or ttl == timedelta():
@@ -163,7 +169,10 @@ class Cache(BaseCache):  # type: ignore[misc]  # Django has no annotations
         return bool(self._replace([text], lambda pairs: pairs.delete(text)))
 
     def delete_many(self, keys: Iterable[Any], version: int | None = None) -> None:
-        self._delete_many([self.make_and_validate_key(key, version) for key in keys])
+        if self._overrides("delete"):
+            super().delete_many(keys, version)
+        else:
+            self._delete_many([self.make_and_validate_key(key, version) for key in keys])
 
     def _delete_many(self, texts: list[str]) -> None:
         if texts:
@@ -194,10 +203,18 @@ class Cache(BaseCache):  # type: ignore[misc]  # Django has no annotations
     async def aset_many(
         self, data: Mapping[Any, Any], timeout: Any = DEFAULT_TIMEOUT, version: int | None = None
     ) -> list[Any]:
+        if self._overrides("aset"):
+            for key, value in data.items():
+                await self.aset(key, value, timeout=timeout, version=version)
+            return []
         return await sync_to_async(self.set_many)(data, timeout, version)
 
     async def adelete_many(self, keys: Iterable[Any], version: int | None = None) -> None:
-        await sync_to_async(self.delete_many)(keys, version)
+        if self._overrides("adelete"):
+            for key in keys:
+                await self.adelete(key, version=version)
+        else:
+            await sync_to_async(self.delete_many)(keys, version)
 
 
 def _retry_after_loss(pairs: Pairs[Any, Any], work: Callable[[Pairs[Any, Any]], T]) -> T:

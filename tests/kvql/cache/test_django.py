@@ -63,6 +63,24 @@ def test_taking_over_the_namespace_in_the_location_warns(tmp_path):
         assert list(store.values()) == [1]
 
 
+@pytest.mark.parametrize(("overridden", "called"), [("", ""), ("", "a"), ("a", "a")])
+@pytest.mark.parametrize("name", ["set", "delete"])
+def test_batches_call_the_single_key_methods_of_a_subclass(backend, name, overridden, called):
+    seen = []
+
+    def override(self, key, *arguments, **options):
+        seen.append(key)
+        return getattr(kvql.django.Cache, overridden + name)(self, key, *arguments, **options)
+
+    backend.set_many({"a": 0, "b": 0})
+    backend.__class__ = type("Logged", (kvql.django.Cache,), {overridden + name: override})
+    result = getattr(backend, f"{called}{name}_many")({"a": 1, "b": 2})
+    if called:
+        asyncio.run(result)
+    assert seen == ["a", "b"]
+    assert backend.get_many("ab") == ({"a": 1, "b": 2} if name == "set" else {})
+
+
 def test_timeouts(backend):
     backend.set_many({"a": 1, "b": 1})
     assert timedelta(minutes=30) < ttl(backend, "a") <= timedelta(hours=1)
