@@ -64,7 +64,7 @@ def _is_identical(given: Any, read: Any) -> bool:
         attributes = getattr(read, "__dict__", None)
         for name in names:
             if attributes is not None and name not in attributes and name != _EXTRA:
-                return False  # see ``fill_defaults``
+                return False  # an inherited default, which needs ``dump_with_defaults``
             if not _is_identical(getattr(given, name, _ABSENT), getattr(read, name, _ABSENT)):
                 return False
         return True
@@ -80,19 +80,13 @@ def _is_identical(given: Any, read: Any) -> bool:
     return (given == read) is True
 
 
-def fill_defaults(value: Any) -> None:
-    """Copy the defaults that an object only inherits from its class into the object, at every level.
-
-    msgspec leaves the default of a missing dataclass field on the class, and then doesn't write that field."""
+def objects_in(value: Any) -> Iterator[Any]:
+    """Yield an object and all the objects and containers inside it, once each."""
     waiting = [value]
     seen = {id(value)}  # an excluded field can refer back to its parent
     for part in waiting:  # the list grows
-        fields = _fields(part)
-        if dataclasses.is_dataclass(part) and not isinstance(part, type) and hasattr(part, "__dict__"):
-            for step, item in fields.items():
-                if item is not _ABSENT:
-                    vars(part).setdefault(step[1:], item)
-        for item in fields.values():
+        yield part
+        for item in _fields(part).values():
             if type(item) not in _SCALARS and id(item) not in seen:
                 seen.add(id(item))
                 waiting.append(item)

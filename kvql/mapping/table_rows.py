@@ -118,15 +118,22 @@ class TableRows:
 
     def document(self, row: Json) -> Json:
         """Return the document for a row. Its text is only good for parsing, because its spacing differs."""
-        members: dict[str, Any] = self._nulls | _members(row.text)
+        if not self._readers:
+            return row
+        members: dict[str, Any] = _members(row.text)
+        for name, reader in self._readers.items():
+            if name in members:
+                members[name] = reader(msgspec.json.decode(members[name]))
+        return Json(msgspec.json.encode(members).decode())
+
+    def normalize(self, document: Json) -> Json:
+        """Remove the harmless differences between the columns and the fields, which are NULLs and generated values."""
+        members = self._nulls | _members(document.text)
         for name in self._derived:
             members.pop(name, None)
         for name in self._unused:
             if members.get(name) == _NULL:  # there is nothing to lose
                 del members[name]
-        for name, reader in self._readers.items():
-            if name in members:
-                members[name] = reader(msgspec.json.decode(members[name]))
         return Json(msgspec.json.encode(members).decode())
 
     def row(self, document: Json) -> Json:

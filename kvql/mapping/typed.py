@@ -21,7 +21,8 @@ import msgspec
 from kvql import errors
 from kvql.language.names import resembles_summary
 from kvql.mapping.coding import Holder, Place
-from kvql.mapping.comparison import field_differences, fill_defaults, inequalities, is_identical
+from kvql.mapping.comparison import field_differences, inequalities, is_identical
+from kvql.mapping.defaults import dump_with_defaults
 from kvql.mapping.drift.monitor import DriftMonitor
 from kvql.mapping.libraries import MISFITS, Msgspec, Pydantic, library_for, reason_of
 from kvql.mapping.table_rows import TableRows, is_stored_as_row
@@ -88,13 +89,12 @@ class Converter:
         return self._rows.row(stored)
 
     def _dump_copy(self, value: Any, read: Any) -> Any:
-        """Check a copy that isn't identical, and return its document. That has the declared types and all defaults."""
+        """Check a copy that isn't identical, and return its document. That has the declared types and the defaults."""
         # a cache hit must return the same as the call, so a result can't do without its excluded fields
         allows_excluded = self.place.holder is not Holder.RESULT
         if reason := next(inequalities(value, read, allows_excluded=allows_excluded), ""):
             raise ValueError(reason)
-        fill_defaults(read)
-        stored = self._dump(read)
+        stored = dump_with_defaults(read, self._dump, self._load, dict(self.place.columns))
         with suppress(*MISFITS):  # the fields that == leaves out may be impossible to compare
             reason = next(field_differences(value, read), "")
         if reason:
@@ -118,10 +118,14 @@ class Converter:
                 if type(stored) not in (dict, list):
                     return self._library.convert(stored)
                 stored = Json.dump(stored)
-            if self._rows is not None:
-                stored = self._rows.document(stored)
-            text = stored.text
-            value = self._library.parse(text)
+            if self._rows is None:
+                text = stored.text
+                value = self._library.parse(text)
+            else:
+                document = self._rows.document(stored)
+                stored = self._rows.normalize(document)
+                text = stored.text
+                value = self._parse_row(document, stored)
             if text[2:3] == "c" and text.startswith('{"collection": '):  # the first test is faster
                 self._refuse_summary(stored, value)
         except MISFITS as e:
@@ -137,6 +141,13 @@ class Converter:
             return value
         drift.check(stored, value, key)
         return value
+
+    def _parse_row(self, document: Json, normalized: Json) -> Any:
+        """Prefer the columns that the row really has, because aliases and validators can depend on any of them."""
+        try:
+            return self._library.parse(document.text)
+        except MISFITS:
+            return self._library.parse(normalized.text)
 
     def _refuse_summary(self, stored: Json, value: Any) -> None:
         """A class whose fields all have defaults would accept the summary of a collection."""

@@ -11,7 +11,7 @@ from typing import Any, Final
 from kvql import errors
 from kvql.language.names import in_quotes, listed
 from kvql.mapping.coding import Holder, Outdated, Place, is_reading_result
-from kvql.mapping.comparison import fill_defaults
+from kvql.mapping.defaults import dump_with_defaults
 from kvql.mapping.drift import statements
 from kvql.mapping.drift.changes import Change, changes_in, confirmed, renames_in
 from kvql.mapping.drift.detection import Difference, Mismatch, Step, fast_check, has_classes, mismatches
@@ -62,8 +62,7 @@ class DriftMonitor:
         if all(one.differences <= ignored for one in found):
             return
         try:
-            fill_defaults(value)
-            saved = self._dump(value).load()
+            saved = dump_with_defaults(value, self._dump, self._load).load()
             found = self._confirm(found, saved)
             if all(one.differences <= ignored | self._harmless for one in found):
                 return
@@ -107,8 +106,7 @@ class DriftMonitor:
             for name in reversed(one.extra):  # in an array, the names are positions
                 del _part(document, one.path)[name]
         value = self._load(document)
-        fill_defaults(value)
-        saved = self._dump(value).load()
+        saved = dump_with_defaults(value, self._dump, self._load).load()
         changes = []
         for one in found:
             real = confirmed(one, saved)
