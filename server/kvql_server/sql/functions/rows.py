@@ -418,6 +418,18 @@ def _options(value: Any) -> Iterable[tuple[str, str | None]]:
     return [(name, setting if sign else None) for name, sign, setting in options]
 
 
+def _rejecting_null_options(rows: Rows, given: Sequence[OperandType], rules: Rules) -> Rows:
+    """Raise PostgreSQL's error for a NULL item, which KVQL's own rules skip."""
+
+    def options(value: Any) -> Iterable[Any] | None:
+        array = arrays.array_in(value)
+        if array and None in map(arrays.text_of, arrays.leaves(array)):
+            raise errors.error("22004", "null array element not allowed in this context")
+        return rows.call(value)
+
+    return rows._replace(call=options)
+
+
 define_rows(
     "_pg_expandarray",
     _of_document(_numbered, _ANY_ARRAY),
@@ -438,6 +450,7 @@ define_rows(
         ["pg_options_to_table(ARRAY['a=1'])"],
     ),
     columns={"option_name": _TEXT, "option_value": _TEXT},
+    postgres=_rejecting_null_options,
 )
 define_rows(
     "pg_partition_ancestors",

@@ -86,3 +86,5 @@ SELECT to_number('1.5-', '99.S'), to_number('12-', '99S'), to_number('1-', '99MI
 SELECT array_append(ARRAY[0.1::real], 16777217::float8)::text, to_jsonb(ARRAY[1::real] || 2147483647)::text -- {0.10000000149011612,16777217}|[1, 2147483600]
 SELECT scale(ln(exp(100.0))), scale(ln(22026.9)), scale(ln(22027.0)), scale(log(22026.9, 2.0)) -- 15|16|15|16
 SELECT scale(round(0, 20) ^ 0.5), scale(round(0, 20) ^ 2) -- 16|20
+SELECT * FROM pg_options_to_table('{a=1,"NULL"}'::text[]) -- a|1;NULL|
+SELECT * FROM pg_options_to_table('{a=1,NULL}'::text[]) -- 22004
