@@ -2,7 +2,8 @@
 
 The first meaning of a name has the short keys, which earlier releases also use. So its record must outlive its results:
 records are in the namespace ``NAME_memoized``, which does not evict. A copy of the cache alone lacks them; if its keys
-show that a function has had several meanings, none gets the short keys.
+show that a function has had several meanings, none gets the short keys. The same applies if the namespace doesn't exist
+yet, and the user can't create it because they may only write a prefix of the cache.
 """
 
 from __future__ import annotations
@@ -40,8 +41,9 @@ class Records:
         self._cache_name = in_quotes(namespace)
         self.table: Final = in_quotes(f"{namespace}_memoized")
         self.known: Final[dict[str, str]] = {}
-        self.is_refused = False
+        self._is_refused = False
         """Whether the user lacks the rights, so that only this process knows some records."""
+        self._cannot_create = False
 
     def first(self, name: str, text: str, prefix: str = "") -> str:
         """Return the first meaning of a name. If it has none, it gets the meaning ``text``.
@@ -52,14 +54,20 @@ class Records:
             if prefix and self._has_suffixed_key(prefix):
                 text = _LOST
             found = self._run(partial(self._add, name, text))
+            if self._cannot_create:
+                text = _LOST
         if (
             found is not None and self._backend.holds_connection
         ):  # the transaction may have written it, and may roll back
             return found
-        if self._backend.holds_connection and not self.is_refused:  # it only reads, so it stores no result
+        if self._backend.holds_connection and not self._is_refused:  # it only reads, so it stores no result
             return text
         self._make_room()
         return self.known.setdefault(name, found or text)
+
+    def may_be_stale(self, name: str) -> bool:
+        """Return whether a name has the short keys without a record, so that an edit would go unnoticed."""
+        return self._is_refused and self.known.get(name) != _LOST
 
     def replace(self, name: str, text: str) -> str:
         """Give a name the meaning ``text``, and return its last one."""
@@ -76,7 +84,7 @@ class Records:
         """Record the data that a function has captured. Return whether the same code has only run with other data."""
         if self._backend.holds_connection:  # a warning is not worth a conflict
             return False
-        was_refused = self.is_refused
+        was_refused = self._is_refused
         code, *earlier = (self._run(partial(self._read, capture.record)) or "").split(" ")
         if code != capture.code:
             earlier = []
@@ -84,7 +92,7 @@ class Records:
         if not is_known:
             text = " ".join([capture.code, capture.data, *earlier[:_CAPTURES_KEPT]])
             self._run(partial(self._set, capture.record, text))
-        self.is_refused = was_refused  # no result depends on this record
+        self._is_refused = was_refused  # no result depends on this record
         return bool(earlier) and not is_known
 
     def _has_suffixed_key(self, prefix: str) -> bool:
@@ -116,7 +124,8 @@ class Records:
                 return None
             if not isinstance(e, errors.ProgrammingError | errors.DataError | errors.NotSupportedError):
                 raise
-            self.is_refused = True
+            self._is_refused = True
+            self._cannot_create |= e.sqlstate == errors.RESERVED_NAME
             return None
 
     def _read(self, name: str, connection: Connection) -> str | None:

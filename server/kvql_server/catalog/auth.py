@@ -257,11 +257,15 @@ class Access:
 
     async def give_to_cache(self, transaction: Transaction, principal: Principal, name: str) -> None:
         """If a new namespace is a helper of a cache, give it the cache's owner and grants. Raises error 42501 unless
-        the user may write all keys of the cache."""
+        the user may write all keys of the cache, or 42939 if the user may write only some of them."""
         record = await self.catalog.namespace(transaction, name)
         if record is None or (cache := await cache_helpers.cache_of(self.catalog, transaction, name, record)) is None:
             return
-        if rights_on(await self.subject(transaction, principal), cache).reach is not None:
+        rights = rights_on(await self.subject(transaction, principal), cache)
+        if rights.reach is not None and rights.right > READ:  # this code tells memoize that no records exist yet
+            hint = "only a user who can write to the whole cache can create it"
+            raise errors.error(errors.RESERVED_NAME, f"the name {name} is reserved for a cache", hint=hint)
+        if rights.reach is not None:
             raise refused(name, "the name is taken; ask its owner for a GRANT, or choose another name", "table")
         transaction.put(SYSTEM_NAMESPACE, NAMESPACE + name, encode(cache_helpers.following(record, cache)), None)
 

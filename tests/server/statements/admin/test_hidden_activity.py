@@ -151,3 +151,19 @@ def test_a_cache_is_not_the_helper_of_another_cache(server, admin):
     admin.execute("CREATE TABLE cache_claims WITH (keys = 'text', history = '0s', max_keys = 10, evict = TRUE)")
     admin.execute("GRANT READ ON NAMESPACE cache TO ann")
     assert helpers_seen_by(server, "ann") == [False, False]
+
+
+def test_an_edited_function_is_computed_again_for_a_user_with_a_prefix(server, admin):
+    cache_of(server, "admin").close()
+    admin.execute("GRANT WRITE ON NAMESPACE cache WHERE KEY LIKE 'price%' TO ann")
+
+    def call(factor):
+        module = {"__name__": "prices"}
+        exec(f"def price(n): return {factor} * n", module)  # noqa: S102 - two releases of one function
+        with cache_of(server, "ann") as cache, warnings.catch_warnings(action="error", category=kvql.CacheWarning):
+            return cache.memoize()(module["price"])(10), len(cache)
+
+    assert [call(2), call(3), call(2)] == [(20, 1), (30, 2), (20, 2)]
+    assert helpers_seen_by(server, "ann") == [False, False]
+    memoize_as(server, "admin", 1)  # this creates the helpers, which ann can't read
+    assert [call(4), call(5), call(3)] == [(40, 3), (50, 4), (30, 4)]
