@@ -18,8 +18,6 @@ if TYPE_CHECKING:
     from kvql.mapping.typed import Converter
 
 PICKLE: Final = "pickle"
-GENERATED: Final = "generated "
-"""Precedes the type of a generated column in ``Place.columns``."""
 _PROTOCOL: Final = 5
 """Fixed, so that programs on all supported Pythons can share a store."""
 _ANY_KEYS: Final = "open the store with any_keys=True"
@@ -48,14 +46,22 @@ class Holder(Enum):
     """The value can't be migrated, so its fields aren't compared with those of its class."""
 
 
+class TableColumn(NamedTuple):
+    """What a typed dict needs to know about a column of its table."""
+
+    type_name: str
+    is_generated: bool
+    has_default: bool
+
+
 class Place(NamedTuple):
     """Where the values of a type are stored. This decides how they are migrated when their class changes."""
 
     holder: Holder
     name: str
     """The name of the namespace or queue."""
-    columns: tuple[tuple[str, str], ...] = ()
-    """If the namespace is a table, the name and type of each column."""
+    columns: tuple[tuple[str, TableColumn], ...] = ()
+    """If the namespace is a table, its columns with their names."""
 
     def subject(self, key: str) -> str:
         """Name a value in a message. In a queue, ``key`` is the ID of the job."""

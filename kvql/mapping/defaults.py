@@ -13,7 +13,8 @@ from contextlib import contextmanager, suppress
 from itertools import chain
 from typing import Any, NamedTuple
 
-from kvql.mapping.comparison import inequalities, objects_in
+from kvql.mapping.coding import TableColumn
+from kvql.mapping.comparison import field_differences, objects_in
 from kvql.mapping.libraries import MISFITS
 
 
@@ -23,7 +24,7 @@ class _Default(NamedTuple):
 
 
 def dump_with_defaults(
-    value: Any, dump: Callable[[Any], Any], load: Callable[[Any], Any], columns: Mapping[str, str] | None = None
+    value: Any, dump: Callable[[Any], Any], load: Callable[[Any], Any], columns: Mapping[str, TableColumn] | None = None
 ) -> Any:
     """Return the document for an object, including each inherited default that can be read back unchanged.
 
@@ -32,8 +33,10 @@ def dump_with_defaults(
     def checked_dump(defaults: Sequence[_Default]) -> Any:
         with _assigned(defaults):
             document = dump(value)
-        if reason := next(inequalities(value, load(document)), ""):
-            raise ValueError(reason)
+        differences = set(field_differences(value, load(document)))
+        # a field such as a timestamp from ``__post_init__`` differs in every copy, whichever defaults are stored
+        if differences and not differences.issubset(field_differences(value, load(dump(value)))):
+            raise ValueError("a default would come back changed")
         return document
 
     groups = _inherited_defaults(value, columns)
@@ -50,7 +53,7 @@ def dump_with_defaults(
     return stored
 
 
-def _inherited_defaults(value: Any, columns: Mapping[str, str] | None) -> list[list[_Default]]:
+def _inherited_defaults(value: Any, columns: Mapping[str, TableColumn] | None) -> list[list[_Default]]:
     """Find the inherited defaults at every level of an object, and group them by field."""
     groups = defaultdict(list)
     for part in objects_in(value):
@@ -59,11 +62,15 @@ def _inherited_defaults(value: Any, columns: Mapping[str, str] | None) -> list[l
         for field in dataclasses.fields(part):
             if field.name in vars(part) or not hasattr(part, field.name):
                 continue
-            # a table rejects unknown fields, and ``init=False`` is how a class leaves a value to the column default
-            if columns and part is value and (field.name not in columns or not field.init):
+            if columns and part is value and not _belongs_in_row(field, columns.get(field.name)):
                 continue
             groups[field].append(_Default(part, field.name))
     return list(groups.values())
+
+
+def _belongs_in_row(field: dataclasses.Field[Any], column: TableColumn | None) -> bool:
+    """Return False if the table has no such column, or if the class leaves the value to it with ``init=False``."""
+    return column is not None and (field.init or not (column.has_default or column.is_generated))
 
 
 @contextmanager

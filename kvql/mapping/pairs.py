@@ -21,7 +21,7 @@ from kvql.client.rows import Row
 from kvql.client.texts import GET, GET_TEXT
 from kvql.compiler import Given
 from kvql.language.names import ABSENT_FIELD, RESERVED, resembles_summary
-from kvql.mapping.coding import GENERATED, PICKLE, Coding, Holder, Place, coding_for, explain
+from kvql.mapping.coding import PICKLE, Coding, Holder, Place, TableColumn, coding_for, explain
 from kvql.mapping.values import (
     MISSING,
     HistoryEntry,
@@ -135,7 +135,7 @@ class Pairs(ABC, OfTypes[V, K]):
         limit = f", max_value_bytes = {LARGE_VALUE_BYTES_MAX}" if self._value_encoding == PICKLE else ""
         return f"CREATE {kind} IF NOT EXISTS {self._name} WITH (keys = 'text'{limit})"
 
-    def _adapt_to(self, columns: tuple[tuple[str, str], ...], holder: Holder = Holder.PAIR) -> None:
+    def _adapt_to(self, columns: tuple[tuple[str, TableColumn], ...], holder: Holder = Holder.PAIR) -> None:
         """Tell the converter of ``type=`` where its values are. ``columns`` is empty unless that is a table."""
         coding = self._coding_for(None).at(Place(holder, self._namespace, columns))
         self._encode = coding.encode
@@ -655,7 +655,7 @@ def _is_plain_namespace(connection: Connection, name: str) -> bool:
     return connection._client.is_plain_namespace(name)
 
 
-def _declared_columns(connection: Connection, quoted_name: str) -> tuple[tuple[str, str], ...]:
+def _declared_columns(connection: Connection, quoted_name: str) -> tuple[tuple[str, TableColumn], ...]:
     """Return the name and type of each column of a table. Return none for a namespace or a view."""
     from kvql.syntax.parsing import parse_statement
     from kvql.values.sql_types import SQL_TYPES
@@ -680,7 +680,8 @@ def _declared_columns(connection: Connection, quoted_name: str) -> tuple[tuple[s
         type_name = field.type.name.rstrip("[]")  # the items of an array are converted in the same way
         if type_name in SQL_TYPES:
             type_name = SQL_TYPES[type_name].name
-        columns.append((field.name.text, type_name if field.generated is None else GENERATED + type_name))
+        column = TableColumn(type_name, is_generated=field.generated is not None, has_default=field.default is not None)
+        columns.append((field.name.text, column))
     return tuple(columns)
 
 

@@ -112,7 +112,8 @@ def open(
     - If an object compares equal but one of its declared fields would change, it is stored with a ``DoubtWarning``.
     - All fields are stored, including defaults, except those that the class omits on purpose with ``omit_defaults``,
       ``exclude``, ``UNSET`` or ``NotRequired``. If a dataclass field has never been assigned, its default is left out
-      when it couldn't be read back. In a table, it is also left out if the field has ``init=False`` or no column.
+      when it couldn't be read back. In a table, it is also left out if the field has no column, or if the field has
+      ``init=False`` and its column has a default.
     - If a stored document has other fields than the class, unknown fields are ignored and missing ones get their
       defaults. You get one ``DoubtWarning`` for each such difference, with a statement that migrates the data.
     - If the namespace is a table, each field is stored in the column of the same name. Times come back from a

@@ -22,7 +22,7 @@ from typing import Any, Final
 import msgspec
 
 from kvql.language.names import in_quotes
-from kvql.mapping.coding import GENERATED
+from kvql.mapping.coding import TableColumn
 from kvql.mapping.layouts import Field, Layout, Record, Values, alternatives, leaf_kinds
 from kvql.mapping.libraries import sql_bytes
 from kvql.values import Json
@@ -63,21 +63,22 @@ _READERS: Final[dict[tuple[str, str], Callable[[str], str]]] = {
 """The conversions, by the type of the column and the kind of the field."""
 
 
-def is_stored_as_row(layout: Layout, columns: Mapping[str, str]) -> bool:
+def is_stored_as_row(layout: Layout, columns: Mapping[str, TableColumn]) -> bool:
     """Return whether the fields of an object are the columns. Otherwise the object is in a column called ``value``."""
     names = [name for one in alternatives(layout) if isinstance(one, Record) for name in one.fields]
-    if "key" in columns and columns.get("value") in ("json", "jsonb"):  # the usual table of pairs
+    value = columns.get("value")
+    if "key" in columns and value and value.type_name in ("json", "jsonb"):  # the usual table of pairs
         return "key" in names and "value" in names
     return "value" not in columns or any(name in columns for name in names)
 
 
 class TableRows:
-    """Converts between rows and documents. ``columns`` gives the type of each column, such as ``timestamp``.
+    """Converts between rows and documents.
 
     ``is_pydantic`` is true if pydantic converts the class, in which case it also converts bytes to strings and back.
     """
 
-    def __init__(self, layout: Layout, columns: Mapping[str, str], *, is_pydantic: bool) -> None:
+    def __init__(self, layout: Layout, columns: Mapping[str, TableColumn], *, is_pydantic: bool) -> None:
         self._is_pydantic = is_pydantic
         members = alternatives(layout)
         records = [one for one in members if isinstance(one, Record)]
@@ -87,16 +88,16 @@ class TableRows:
         self._binary: list[str] = []
         self._attributes: dict[str, str] = {}
         self._nulls: dict[str, msgspec.Raw] = {}
+        self._required_nulls: dict[str, msgspec.Raw] = {}
         self._unused: list[str] = []
         self._derived: list[str] = []
         """The generated columns that the class doesn't declare. Saving an object can't lose them."""
-        for name, declared_type in columns.items():
-            column_type = declared_type.removeprefix(GENERATED)
+        for name, column in columns.items():
             fields = [one.fields[name] for one in records if name in one.fields]
             fields += [Field(name, one.item, is_omitted=True) for one in members if isinstance(one, Values)]
             if fields:
-                self._add_column(name, column_type, fields[0], is_shared=len(fields) == len(records))
-            elif column_type != declared_type and not any(one.is_open for one in records):
+                self._add_column(name, column.type_name, fields[0], is_shared=len(fields) == len(records))
+            elif column.is_generated and not any(one.is_open for one in records):
                 self._derived.append(name)
             if len(fields) < len(records):
                 self._unused.append(name)
@@ -115,6 +116,8 @@ class TableRows:
                 self._readers[name] = partial(_each_text, _encoded_bytes)
         if is_shared and not field.is_omitted and (field.is_required or field.default is None):
             self._nulls[name] = _NULL
+            if field.is_required:
+                self._required_nulls[name] = _NULL
 
     def document(self, row: Json) -> Json:
         """Return the document for a row. Its text is only good for parsing, because its spacing differs."""
@@ -125,6 +128,10 @@ class TableRows:
             if name in members:
                 members[name] = reader(msgspec.json.decode(members[name]))
         return Json(msgspec.json.encode(members).decode())
+
+    def with_required_fields(self, document: Json) -> Json:
+        """Add a ``null`` for each required field that the row omits."""
+        return Json(msgspec.json.encode(self._required_nulls | _members(document.text)).decode())
 
     def normalize(self, document: Json) -> Json:
         """Remove the harmless differences between the columns and the fields, which are NULLs and generated values."""

@@ -125,7 +125,7 @@ class Converter:
                 document = self._rows.document(stored)
                 stored = self._rows.normalize(document)
                 text = stored.text
-                value = self._parse_row(document, stored)
+                value = self._parse_row(self._rows, document)
             if text[2:3] == "c" and text.startswith('{"collection": '):  # the first test is faster
                 self._refuse_summary(stored, value)
         except MISFITS as e:
@@ -142,12 +142,13 @@ class Converter:
         drift.check(stored, value, key)
         return value
 
-    def _parse_row(self, document: Json, normalized: Json) -> Any:
-        """Prefer the columns that the row really has, because aliases and validators can depend on any of them."""
-        try:
+    def _parse_row(self, rows: TableRows, document: Json) -> Any:
+        """Parse a row with as few changes as possible, because aliases and validators can depend on any column."""
+        with suppress(*MISFITS):
             return self._library.parse(document.text)
-        except MISFITS:
-            return self._library.parse(normalized.text)
+        with suppress(*MISFITS):
+            return self._library.parse(rows.with_required_fields(document).text)
+        return self._library.parse(rows.normalize(document).text)  # for a class that forbids unknown fields
 
     def _refuse_summary(self, stored: Json, value: Any) -> None:
         """A class whose fields all have defaults would accept the summary of a collection."""

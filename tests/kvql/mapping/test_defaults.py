@@ -28,8 +28,9 @@ def table(plain, columns, cls):
 
 
 @pytest.mark.parametrize(("kind", "default"), [(int, None), (object, logging.getLogger("shop")), (Any, (1, 2))])
-def test_only_defaults_that_can_be_read_back_are_stored(plain, kind, default):
-    odd = ("odd", kind, field(default=default, init=False))
+@pytest.mark.parametrize("compare", [True, False])
+def test_only_defaults_that_can_be_read_back_are_stored(plain, kind, default, compare):
+    odd = ("odd", kind, field(default=default, init=False, compare=compare))
     cls = make_dataclass("Line", [odd, ("state", str, field(default="new", init=False))])
     store = plain.open("main", type=list[cls])
     store["a"] = [cls(), cls()]
@@ -55,6 +56,12 @@ def test_a_table_fills_a_field_that_the_constructor_does_not_set(plain, default)
     assert store["b"].id == 2
 
 
+def test_a_column_without_a_default_gets_that_of_the_class(plain):
+    cls = make_dataclass("Order", [("n", int), ("state", str, field(default="new", init=False))])
+    table(plain, "state text", cls)["b"] = cls(1)
+    assert plain.open("things")["b"] == {"n": 1, "state": "new"}
+
+
 @pytest.mark.parametrize("init", [True, False])
 def test_an_inherited_default_needs_no_column(plain, init):
     cls = make_dataclass("Order", [("n", int), ("state", str, "new"), ("dirty", bool, field(default=False, init=init))])
@@ -71,6 +78,11 @@ def test_an_omitted_column_is_none(plain, library, count):
     assert store["a"].count is None
 
 
+def test_only_required_fields_get_an_explicit_null(plain):
+    cls = make("dataclass", n=int, note=str | None, count=(int, None))
+    assert table(plain, "note text, count int", cls)["a"] == cls(1, None)
+
+
 def test_an_omitted_column_is_unset_in_pydantic(plain):
     store = table(plain, "count int", make("pydantic", n=int, count=(int | None, None)))
     assert store["a"].model_fields_set == {"n"}
@@ -80,7 +92,7 @@ def test_a_generated_column_is_read_without_a_class(plain):
     assert table(plain, GENERATED, Any)["a"] == {"n": 1, "twice": 2}
 
 
-@pytest.mark.filterwarnings("ignore::kvql.DoubtWarning")
+@pytest.mark.filterwarnings("ignore::kvql.DoubtWarning")  # the field itself has no column
 def test_a_generated_column_is_read_through_an_alias(plain):
     cls = make("pydantic", n=int, double=(int, pydantic.Field(0, validation_alias="twice")))
     assert table(plain, GENERATED, cls)["a"].double == 2
