@@ -133,7 +133,9 @@ class Cache(BaseCache):  # type: ignore[misc]  # Django has no annotations
     def set_many(
         self, data: Mapping[Any, Any], timeout: Any = DEFAULT_TIMEOUT, version: int | None = None
     ) -> list[Any]:
-        """Store many values with few commits. Return the keys that weren't stored because the cache is damaged."""
+        """Store many values with few commits. Return the keys that weren't stored because the cache is damaged.
+
+        If a subclass overrides ``set``, use Django's loop instead, which never reports such keys."""
         if self._overrides("set"):
             return list(super().set_many(data, timeout, version))
         values = {self.make_and_validate_key(key, version): value for key, value in data.items()}

@@ -44,6 +44,7 @@ class Records:
         self._is_refused = False
         """Whether the user lacks the rights, so that only this process knows some records."""
         self._cannot_create = False
+        """Whether the server has said that the namespace is absent, and reserved for other users (42939)."""
 
     def first(self, name: str, text: str, prefix: str = "") -> str:
         """Return the first meaning of a name. If it has none, it gets the meaning ``text``.

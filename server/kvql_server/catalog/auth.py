@@ -263,7 +263,7 @@ class Access:
             return
         rights = rights_on(await self.subject(transaction, principal), cache)
         if rights.reach is not None and rights.right > READ:  # this code tells memoize that no records exist yet
-            hint = "only a user who can write to the whole cache can create it"
+            hint = "choose another name, or ask for WRITE on the whole cache"
             raise errors.error(errors.RESERVED_NAME, f"the name {name} is reserved for a cache", hint=hint)
         if rights.reach is not None:
             raise refused(name, "the name is taken; ask its owner for a GRANT, or choose another name", "table")

@@ -167,3 +167,8 @@ def test_an_edited_function_is_computed_again_for_a_user_with_a_prefix(server, a
     assert helpers_seen_by(server, "ann") == [False, False]
     memoize_as(server, "admin", 1)  # this creates the helpers, which ann can't read
     assert [call(4), call(5), call(3)] == [(40, 3), (50, 4), (30, 4)]
+    admin.execute("DELETE FROM cache")
+    with pytest.raises(kvql.CacheWarning, match="cannot record the code"):
+        call(6)
+    admin.executescript("DELETE FROM cache; GRANT WRITE ON NAMESPACE cache_memoized TO ann")
+    assert [call(7), call(8)] == [(70, 1), (80, 2)]
