@@ -99,6 +99,9 @@ def inequalities(given: Any, read: Any, path: str = "$", *, allows_excluded: boo
     if type(given) is not type(read):
         yield _other_type(given, read, path)
         return
+    if isinstance(given, datetime) and given.tzinfo is not None and read.tzinfo is None:
+        yield f"the datetime would lose its time zone - at `{path}`"
+        return
     before = _state(given)
     after = _state(read)
     if not before:

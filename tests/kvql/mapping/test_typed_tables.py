@@ -115,6 +115,12 @@ def test_a_naive_time_warns_until_its_field_is_declared_naive(library, column):
         assert list(store.values()) == 3 * [declared(at=NAIVE)]
 
 
+def test_a_naive_field_rejects_an_aware_time():
+    cls = make("dataclass", at=NaiveDatetime)
+    with kvql.open(":memory:", type=cls) as store, pytest.raises(kvql.DataError, match="would lose its time zone"):
+        store["a"] = cls(AWARE)
+
+
 def test_a_union_that_allows_aware_times_keeps_them():
     cls = make("pydantic", at=pydantic.NaiveDatetime | pydantic.AwareDatetime)
     with kvql.open(":memory:") as first, first.connection() as con:
