@@ -24,6 +24,8 @@ if TYPE_CHECKING:
     from kvql.transport.wire import WireTransport
 
 MAX_BYTES: Final = 1 << 30
+SEPARATE_NAMESPACE: Final = 'namespace="cache" (in Django, add "namespace": "django" to OPTIONS)'
+"""What the hints suggest. Django needs a different name, because its ``clear`` deletes the whole namespace."""
 PAUSE_S = 1.0
 """After a failure that lasts, memoized functions leave the store alone for so long."""
 _OUTAGE_S: Final = 600.0
@@ -67,7 +69,7 @@ class Namespace:
             self.was_created = True
             settings = self._settings()
         if "evict" not in settings:
-            example = "" if self._plain_name == "cache" else ', such as namespace="cache"'
+            example = "" if self._plain_name in ("cache", "django") else f", such as {SEPARATE_NAMESPACE}"
             raise errors.error(
                 errors.INVALID,
                 f"namespace {self._plain_name} exists, and does not evict",

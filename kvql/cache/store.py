@@ -14,7 +14,7 @@ from kvql.cache.claims import Claims
 from kvql.cache.function import Function
 from kvql.cache.keys import SPELLING, CallKeys, SpeltKey
 from kvql.cache.memoizing import Decorator, wrap
-from kvql.cache.namespace import Namespace
+from kvql.cache.namespace import SEPARATE_NAMESPACE, Namespace
 from kvql.cache.naming import FunctionNames, named
 from kvql.cache.quick_claims import QuickClaims
 from kvql.cache.statements import if_present
@@ -25,6 +25,7 @@ from kvql.client.doubts import advise
 from kvql.client.opening import options_of
 from kvql.client.rows import Row
 from kvql.dbapi import Attempts, Connection
+from kvql.language.names import in_quotes
 from kvql.mapping.backend import Backend
 from kvql.mapping.coding import PICKLE, Coding, Holder, Place, coding_for
 from kvql.mapping.options import CacheOptions, warn_of_no_effect, warn_of_unused
@@ -316,5 +317,8 @@ def _warn_of_takeover(namespace: str) -> None:
     if "cache" in namespace.lower():
         return
     message = f"namespace {namespace}, which the URL names, is now a cache, so anything stored in it can be evicted"
-    hint = f'if it is meant for other data, drop it and pass namespace="cache"; otherwise, pass namespace="{namespace}"'
+    hint = (
+        f'if you intended this, pass namespace="{namespace}"; otherwise, pass {SEPARATE_NAMESPACE}, '
+        f"and stop the eviction with: ALTER NAMESPACE {in_quotes(namespace)} SET (evict = FALSE)"
+    )
     advise(errors.DoubtWarning(f"{message}\nHINT: {hint}"))

@@ -68,6 +68,19 @@ def test_a_new_cache_warns_if_it_takes_over_the_namespace_in_the_url(tmp_path):
         kvql.Cache(url).close()
 
 
+def test_following_the_hint_about_a_takeover_keeps_the_data(tmp_path):
+    url = f"kvql+file:{tmp_path}?ns=order"
+    with pytest.warns(kvql.DoubtWarning) as caught:
+        kvql.Cache(url).close()
+    with kvql.open(url) as store:
+        store["o1"] = 5
+        with store.connection() as con:
+            con.execute(str(caught[0].message).partition(" with: ")[2])
+        assert dict(store) == {"o1": 5}
+    with pytest.raises(kvql.DataError, match="does not evict"):
+        kvql.Cache(url)
+
+
 def test_a_namespace_that_is_meant_as_a_cache_gets_no_warning(tmp_path):
     url = f"kvql+file:{tmp_path}?ns="
     with warnings.catch_warnings(action="error", category=kvql.DoubtWarning):
