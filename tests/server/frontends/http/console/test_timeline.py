@@ -10,13 +10,15 @@ TOTALS = "SELECT total FROM orders WHERE key <= 'o1003'"
 
 def test_a_commit_is_found_and_undone(console, admin):
     before = admin.query(TOTALS).rows
+    # the fixture has created the orders, and each namespace that it erased before that has left a line too
+    earlier = len(admin.query("SHOW HISTORY").rows)
     admin.run(MISTAKE)
     admin.run(";".join(f"PUT k{number} 1" for number in range(60)), namespace="other")
     console.press("Alt+t")
     console.click("Show older")
-    expect(console[".commits li"]).to_have_count(62)
+    expect(console[".commits li"]).to_have_count(earlier + 61)
     console["[aria-label='Kind of change']"].select_option("Definitions")
-    expect(console[".commits li"]).to_have_count(2)
+    expect(console[".commits li"]).to_have_count(earlier + 1)
     console["[aria-label='Kind of change']"].select_option("All changes")
     console["[aria-label=Day]"].fill("2001-01-01")
     expect(console[".commits"]).to_have_text("No commits were found.")
