@@ -304,7 +304,7 @@ class Runner:
         if difference.expected.message == "integer out of range" and self._agrees_after(case, rewrites.with_wide_index):
             return intended.WIDE_IN_INDEX
         if difference.verdict is Verdict.FORBIDDEN:
-            return self._entry_in_view(case, difference)
+            return self._entry_in_definition(case, difference)
         if difference.verdict is Verdict.SILENT and self._is_exact_sum(case):
             return intended.EXACT_SUM
         if difference.verdict is Verdict.SILENT and self._reads_inside_item(case):
@@ -317,10 +317,10 @@ class Runner:
             return next((entry for entry, rewrite in self.meanings.items() if self._agrees_after(case, rewrite)), None)
         return None
 
-    def _entry_in_view(self, case: Case, difference: Difference) -> intended.Entry | None:
-        """Do the same as ``_harmless_entry`` for a write that PostgreSQL refuses while it computes a view."""
-        views = [one for one in self._history if one.sql.label == "CREATE VIEW"]
-        if not views:
+    def _entry_in_definition(self, case: Case, difference: Difference) -> intended.Entry | None:
+        """Do the same as ``_harmless_entry`` for a write that PostgreSQL refuses in a view or a CHECK."""
+        sources = [one for one in self._history if {"CREATE VIEW", "CHECK", "ADD CHECK"} & tree.labels(one.sql)]
+        if not sources:
             return None
         self._refresh()
         case = replace(case, is_undone=True)
@@ -328,14 +328,14 @@ class Runner:
         if compare.difference(case, self.theirs.run(case), found) is None:
             return None  # it differs only at its commit
 
-        def agrees(view: Case, definition: tree.Sql) -> bool:
+        def agrees(source: Case, definition: tree.Sql) -> bool:
             self._is_stale = True
-            _fill([self.theirs], [replace(one, sql=definition) if one is view else one for one in self._history])
+            _fill([self.theirs], [replace(one, sql=definition) if one is source else one for one in self._history])
             return compare.difference(case, self.theirs.run(case), found) is None
 
-        for view in views:
-            for entry, definitions in rewrites.readings(view.sql, difference.expected):
-                if all(agrees(view, one) for one in definitions):
+        for source in sources:
+            for entry, definitions in rewrites.readings(source.sql, difference.expected):
+                if all(agrees(source, one) for one in definitions):
                     return entry
         return None
 

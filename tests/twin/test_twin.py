@@ -142,6 +142,20 @@ def test_a_forbidden_write_is_excused_only_for_its_one_meaning(postgres, monkeyp
     assert bool(runner.results.of(Verdict.FORBIDDEN)) == (entry is None)
 
 
+@pytest.mark.parametrize(("value", "is_excused"), [(1, True), (9, False)])
+def test_an_error_in_a_check_is_excused_only_if_the_row_passes_anyway(postgres, monkeypatch, value, is_excused):
+    theirs, other = postgres
+    ask = other.ask
+    monkeypatch.setattr(other, "ask", lambda text, *more: ask(text.replace("1 / 0 = 1", "true"), *more))
+    check = sql("CHECK (n < 8 OR ", sql("1 / 0 = 1", type="bool"), ")", label="CHECK")
+    setup = Case(sql("CREATE TABLE t (n int, ", check, ")"), "setup", changes=True)
+    insert = Case(sql(f"INSERT INTO t VALUES ({value})"), "writes", probes=("SELECT * FROM t",), changes=True)
+    runner = Runner(theirs, other, shrinks_scripts=False)
+    runner.play([setup, insert])
+    assert [*runner.results.intended] == ([intended.UNNEEDED] if is_excused else [])
+    assert bool(runner.results.of(Verdict.FORBIDDEN)) != is_excused
+
+
 def test_each_case_has_one_right_answer(postgres, words):
     results = Runner(*postgres).run(words, SEED, COUNT)
     assert_no_difference(results)
