@@ -19,6 +19,8 @@ _SUBTRACTION: Final = (
     "CASE WHEN jsonb_typeof({0}) IN ('number', 'null') THEN to_jsonb(({0} #>> '{}')::numeric - {1}) ELSE {0} - {1} END"
 )
 _PRODUCT: Final = "CASE WHEN abs({0}::numeric * {1}::numeric) < 2e-324 THEN 0::float8 * {0} * {1} ELSE {0} * {1} END"
+_RECORDS: Final = (None, '{"a": 1, "b": 2}', '{"a": 3, "b": 0}')
+"""Stand-ins for the argument of ``json_to_record``, which rejects most of the usual documents."""
 
 
 def readings(statement: Sql, refusal: Answer) -> Iterator[tuple[intended.Entry, list[Sql]]]:
@@ -50,6 +52,9 @@ def readings(statement: Sql, refusal: Answer) -> Iterator[tuple[intended.Entry, 
         for node in dict.fromkeys(tree.walk(statement)):
             if others := _stand_ins(node.type):
                 yield intended.UNNEEDED, [tree.rewritten(statement, {node: other}) for other in others]
+            if node.type in ("json", "jsonb") and "_to_record" in " ".join(tree.labels(statement)):
+                records = [Constant(type=node.type, values=(text,)) for text in _RECORDS]
+                yield intended.UNNEEDED, [tree.rewritten(statement, {node: other}) for other in records]
 
 
 def spelt_out(statement: Sql, label: str, template: str) -> Sql:
