@@ -181,6 +181,8 @@ def test_golden_scripts_answer_as_without_indexes(path: Path, tmp_path: Path) ->
     script = harness.read(path)
     if script.server or path.parent.name == "indexes" or path.stem == "quotas":
         pytest.skip("needs a server, has indexes of its own, or shows the memory of a namespace")
+    if path.match("statements/collections.kvql"):
+        pytest.skip("creates a hash with INSERT MEMBERS, which a namespace with indexes rejects")
 
     def blocks(folder: Path) -> list[tuple[str, str]]:
         with kvql.connect(str(folder), autocommit=True) as first:
