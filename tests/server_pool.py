@@ -23,7 +23,7 @@ def state_of(server):
         users = con.execute("SHOW USERS").fetchall()
         grants = [con.execute(f'SHOW GRANTS FOR "{name}"').fetchall() for name in PASSWORDS]
         sessions = len(con.execute("SHOW SESSIONS").fetchall())
-        commits = con.execute("SHOW HISTORY LIMIT 1").fetchall()  # those of dropped views and types stay
+        commits = con.execute("SHOW HISTORY LIMIT 1").fetchall()  # erased namespaces, views and types leave lines
     return users, grants, sessions, commits, [_LASTING.findall(log.read_text()) for log in server.logs]
 
 
