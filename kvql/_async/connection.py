@@ -460,7 +460,7 @@ class AsyncConnection:
         """Roll back the open transaction, if there is one."""
         self._check_open()
         if self.transaction_state == "none" and self._isolation_level is None:
-            from kvql.client.doubts import emit
+            from kvql.support.warning import emit
 
             emit(errors.TransactionWarning(_NOTHING_TO_UNDO))
         await self._roll_back_open(timeout)

@@ -232,7 +232,7 @@ class AsyncAttempts(Generic[C]):
 
 
 def _warn_not_repeated() -> None:
-    from kvql.client.doubts import advise
+    from kvql.support.warning import advise
 
     advise(errors.TransactionWarning(_NOT_REPEATED))
 

@@ -16,10 +16,10 @@ from kvql.cache.keys import CallKeys
 from kvql.cache.naming import Identity, Rule
 from kvql.cache.texts import Shape, Shows
 from kvql.cache.traits import may_have_data
-from kvql.client.doubts import advise, emit
 from kvql.mapping.coding import Coding, Outdated, is_reading_result
 from kvql.mapping.store import Store
 from kvql.mapping.values import MISSING, unchanged
+from kvql.support.warning import advise, emit
 from kvql.values import Json
 
 if TYPE_CHECKING:

@@ -11,12 +11,12 @@ import kvql
 from kvql import ast, errors
 from kvql.cache.records import Records
 from kvql.cache.statements import run
-from kvql.client.doubts import advise
 from kvql.dbapi import Connection
 from kvql.language.names import in_quotes
 from kvql.mapping.backend import Backend
 from kvql.mapping.values import MISSING
 from kvql.support.imports import load
+from kvql.support.warning import advise
 from kvql.values import literal
 from kvql.values.limits import LARGE_VALUE_BYTES_MAX
 

@@ -21,7 +21,6 @@ from kvql.cache.statements import if_present
 from kvql.cache.traits import Traits
 from kvql.cache.waiting import limit_of
 from kvql.cache.wrappers import has_true_signature
-from kvql.client.doubts import advise
 from kvql.client.opening import options_of
 from kvql.client.rows import Row
 from kvql.dbapi import Attempts, Connection
@@ -32,6 +31,7 @@ from kvql.mapping.options import CacheOptions, warn_of_no_effect, warn_of_unused
 from kvql.mapping.store import Store
 from kvql.mapping.values import Coder, K, V, duration, pattern_of
 from kvql.pool import ConnectionPool
+from kvql.support.warning import advise
 from kvql.transport.target import MEMORY, parse_target
 from kvql.values.sizes import parse_size
 

@@ -12,8 +12,8 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final
 
 from kvql import errors
-from kvql.client.doubts import emit
 from kvql.result import Result
+from kvql.support.warning import emit
 from kvql.transport.failures import GRACE_S, outcome_unknown
 from kvql.transport.reconnecting import Remedy, Wait, remedy_for
 from kvql.transport.repeats import fence

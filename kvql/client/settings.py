@@ -8,8 +8,8 @@ from contextlib import closing
 from functools import lru_cache, partial
 from typing import Any, Final
 
-from kvql.client.doubts import emit
 from kvql.language.names import is_slip
+from kvql.support.warning import emit
 
 SQLITE_LEVELS: Final = ("", "DEFERRED", "IMMEDIATE", "EXCLUSIVE")
 _SETTINGS: Final = ("autocommit", "isolation_level", "row_factory")

@@ -11,9 +11,9 @@ import weakref
 from typing import Final, NamedTuple
 
 from kvql import ast
-from kvql.client.doubts import caller
 from kvql.errors import TransactionWarning
 from kvql.hosts import process
+from kvql.support.warning import caller
 
 _NO_WRITES: Final = (
     ast.Query, ast.Describe, ast.ShowCreate, ast.ShowHistory, ast.ShowDiff, ast.ShowUsers, ast.ShowRoles,

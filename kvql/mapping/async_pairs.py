@@ -325,7 +325,7 @@ class AsyncPairs(ABC, OfTypes[V, K]):
         text = self._stored_key(key)
         rows = await self._remove_pair(key, self._value_column)
         if rows and resembles_summary(to_python(rows[0][0])):
-            from kvql.client.doubts import emit
+            from kvql.support.warning import emit
 
             emit(
                 errors.ResultWarning(f"pop() has deleted the whole collection {shorten(text)}; pull() takes one value")
@@ -553,7 +553,7 @@ class AsyncPairs(ABC, OfTypes[V, K]):
         except errors.DataError as e:
             if not self._value_encoding:
                 raise
-            from kvql.client.doubts import advise
+            from kvql.support.warning import advise
 
             advise(errors.DoubtWarning(f"{e.message}; history() returns it as it is stored"))
             return to_python(stored)
@@ -693,13 +693,13 @@ async def _declared_columns(connection: AsyncConnection, quoted_name: str) -> tu
 def _warn_of_loss(key: str, value: object, encoder: object) -> None:
     """Warn of a tuple, and of the summary of a collection, because a copy of it has no members."""
     if encoder is unchanged and isinstance(value, tuple):
-        from kvql.client.doubts import advise
+        from kvql.support.warning import advise
 
         advise(
             errors.DoubtWarning("a tuple comes back as a list; to keep it, open the store with type= or pickle=True")
         )
     elif resembles_summary(value):
-        from kvql.client.doubts import emit
+        from kvql.support.warning import emit
 
         message = f"{shorten(key)} now has only the summary of a collection"
         emit(errors.ResultWarning(f"{message}; to copy the members, use INSERT INTO MEMBERS OF or `kvql copy`"))

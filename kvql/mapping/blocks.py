@@ -172,7 +172,7 @@ class Held:
 
 
 def warn(message: str, category: type[Warning] = errors.TransactionWarning) -> None:
-    from kvql.client.doubts import advise
+    from kvql.support.warning import advise
 
     advise(category(message))
 

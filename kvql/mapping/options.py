@@ -37,7 +37,7 @@ class OpenOptions(CacheOptions, total=False):
 
 
 def warn_of_no_effect(option: str, reason: str) -> None:
-    from kvql.client.doubts import advise
+    from kvql.support.warning import advise
 
     advise(errors.DoubtWarning(f"{option} has no effect {reason}"))
 

@@ -104,7 +104,7 @@ class Converter:
 
     def _doubt(self, message: str) -> None:
         """Warn once about each field, however many items of a list have it."""
-        from kvql.client.doubts import advise
+        from kvql.support.warning import advise
 
         subject = _INDEX.sub("", message)
         if subject not in self._doubts:

@@ -16,7 +16,6 @@ from time import monotonic
 from typing import Any, Final, TypeVar
 
 from kvql import errors
-from kvql.client.doubts import emit
 from kvql.client.event_loop import Loop
 from kvql.errors import Error, ReplicaWarning
 from kvql.hosts import process
@@ -27,6 +26,7 @@ from kvql.replica.feed import Feed
 from kvql.replica.listeners import LOG, Listeners
 from kvql.replica.options import Options
 from kvql.replica.pairs import Pair, different_keys, pair_of
+from kvql.support.warning import emit
 from kvql.transport import forks, reconnecting, repeats
 from kvql.transport.following import PairEvent
 from kvql.transport.wire import Access, WireTransport

@@ -137,7 +137,7 @@ class DriftMonitor:
         return [one for one in changes if statements.changes_columns(one, self._place)] or changes
 
     def _warn(self, changes: list[Change], key: str) -> None:
-        from kvql.client.doubts import advise
+        from kvql.support.warning import advise
 
         changes = self._first_step(changes)
         subject = self._place.subject(key)
