@@ -98,9 +98,68 @@ _SHOWN_MAX: Final = 160
 """How many characters of a line with a mistake an error message shows, if the width of the terminal is unknown."""
 
 
-class Facts(TypedDict, total=False):
-    """The facts of an error that code must not read from its wording. They are not sent over gRPC."""
+class Reason:
+    """The values of ``Error.reason`` and ``Notice.reason``, which distinguish situations that share a SQLSTATE.
 
+    Unlike a message, a reason never changes. A newer server may send reasons that aren't listed here.
+    """
+
+    ABSENT_FIELD: Final = "absent_field"
+    """No row has the field that the statement reads. The subject is the field."""
+    HISTORY_FULL: Final = "history_full"
+    """A limited user's commit would push earlier commits out of the history."""
+    INVALID_TIME: Final = "invalid_time"
+    """A value isn't a valid date or timestamp."""
+    JSON_OPERAND: Final = "json_operand"
+    """A function or operator doesn't accept its arguments, one of which is JSON."""
+    KEY_EXISTS: Final = "key_exists"
+    """A pair with this key already exists. The subject is the key."""
+    KEY_NOT_FOUND: Final = "key_not_found"
+    """There is no pair with this key. The subject is the key."""
+    LIMITED_USER: Final = "limited_user"
+    """The user has a ``max_changed_rows`` limit. The subject is the limit, in digits."""
+    LOGIN_THROTTLED: Final = "login_throttled"
+    """The password wasn't checked, because too many logins have failed."""
+    NAMESPACE_DROPPED: Final = "namespace_dropped"
+    """The namespace was dropped, but can be restored. The subject is its name."""
+    NAMESPACE_QUOTA: Final = "namespace_quota"
+    """A write would exceed a namespace's ``max_keys`` or ``max_bytes``. The subject is its name."""
+    NO_DECLARED_FIELDS: Final = "no_declared_fields"
+    """The statement needs a table, but names a namespace without columns."""
+    NOT_A_DOCUMENT: Final = "not_a_document"
+    """An UPDATE sets a field of a value that has no fields."""
+    NOT_YET_CREATED: Final = "not_yet_created"
+    """AS OF refers to a time before the namespace was created."""
+    ROW_LIMIT: Final = "row_limit"
+    """A commit would exceed the user's ``max_changed_rows``."""
+    ROWS_REJECTED: Final = "rows_rejected"
+    """Some rows of a file were rejected. The subject is the file that lists them, if there is one."""
+    SKIPPED: Final = "skipped"
+    """A statement or clause did nothing, because of IF EXISTS or IF NOT EXISTS."""
+    STORE_FULL: Final = "store_full"
+    """A write would exceed the store's ``max_bytes``."""
+    UNDO_CONFLICT: Final = "undo_conflict"
+    """An undo conflicts with later commits. The suggestion, if any, is the SQL to run instead."""
+
+
+class SentFacts(TypedDict, total=False):
+    """The facts that errors and notices carry over gRPC. They must not reveal more than the message and the hint."""
+
+    reason: str | None
+    """A constant from ``Reason``."""
+    subject: str | None
+    """The key, field or namespace that the message is about."""
+    suggestion: str | None
+    """The name or statement that the hint suggests instead."""
+
+
+class Facts(SentFacts, total=False):
+    """The facts of an error that code must not read from its wording. Only the inherited ones are sent over gRPC."""
+
+    cause: str
+    """The part of the message that says what went wrong, for use in another message."""
+    file_line: int
+    """The line of the data file that has the offending row."""
     specific_sqlstate: str
     """The SQLSTATE on the PostgreSQL port, if PostgreSQL has a more specific one than KVQL."""
     table: str
@@ -182,10 +241,26 @@ class ReplicaWarning(Warning, RuntimeWarning):
     """A replica can't reach its server, has switched to a restored store, or can't copy its table."""
 
 
+class _ReasonAttribute:
+    """Provides ``Error.reason``, unless a subclass has its own attribute of that name.
+
+    A property would reject or intercept the subclass's assignments. This descriptor has no ``__set__``, so an instance
+    attribute takes precedence over it.
+    """
+
+    def __get__(self, error: Error | None, owner: type) -> str | None:
+        if error is None:  # otherwise, a dataclass would use this descriptor as the default of its field
+            raise AttributeError("reason")
+        # a mixin may come after Error among the base classes
+        return getattr(super(Error, error), "reason", error.facts.get("reason"))
+
+
 class Error(Exception):
     """The base class of all KVQL errors. ``str(error)`` returns the same text that the shell prints.
 
     - ``sqlstate``, ``message``, ``hint``: the error code, what went wrong, and what to do about it.
+    - ``reason``: a constant from ``Reason`` that is more specific than the code, or None. Compare the code or the
+      reason instead of searching the message, whose wording may change.
     - ``source``, ``span``: the text of the statement or script, and the location of the mistake in it, if known.
     - ``statement``: the zero-based index of the row that failed in ``executemany``, or of the statement that failed in
       a batch or script.
@@ -197,6 +272,8 @@ class Error(Exception):
     - ``unsent``: the statement never reached the server.
     - ``rolled_back``: the server didn't respond in time, so the client is rolling back the transaction.
     """
+
+    reason = _ReasonAttribute()
 
     def __init__(
         self,
@@ -230,12 +307,22 @@ class Error(Exception):
     @property
     def line(self) -> int | None:
         place = self._position()
-        return None if place is None else place.line
+        line: int | None = vars(self).get("line", None if place is None else place.line)
+        return line
+
+    @line.setter
+    def line(self, line: int | None) -> None:
+        vars(self)["line"] = line
 
     @property
     def column(self) -> int | None:
         place = self._position()
-        return None if place is None else place.column
+        column: int | None = vars(self).get("column", None if place is None else place.column)
+        return column
+
+    @column.setter
+    def column(self, column: int | None) -> None:
+        vars(self)["column"] = column  # a subclass may use this name for its own purposes
 
     def _position(self) -> Position | None:
         """Return the position of the mistake in the whole text, or else that of its statement in a script."""

@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
-from typing import Any, Literal, NamedTuple
+from typing import Any, Literal, NamedTuple, Self, Unpack
 
 from msgspec import Struct
 
 from kvql.changes import Changes
-from kvql.errors import Error
+from kvql.errors import Error, SentFacts
 from kvql.values import Type
 
 
@@ -45,12 +45,38 @@ def column_of(name: str, kind: Type | None, declared: str) -> ResultColumn:
     return column
 
 
-class Notice(NamedTuple):
-    """A message to the user that is not an error. ``sqlstate`` is 00000, or the code of a warning."""
-
+class _NoticeTuple(NamedTuple):
     message: str
     hint: str | None = None
     sqlstate: str = "00000"
+
+
+class Notice(_NoticeTuple):
+    """A message to the user that is not an error. ``sqlstate`` is 00000, or the code of a warning.
+
+    A notice unpacks into ``message``, ``hint`` and ``sqlstate``. Its other attributes aren't part of the tuple.
+    """
+
+    reason: str | None = None
+    """A constant from ``kvql.errors.Reason``, or None. Compare this instead of searching the message."""
+    subject: str | None = None
+    """The field or other name that the notice is about, if its reason has one."""
+    suggestion: str | None = None
+    """The name that the hint suggests instead of the subject."""
+
+    def about(self, **facts: Unpack[SentFacts]) -> Self:
+        """Return a copy of the notice with these facts added."""
+        notice = self._replace()
+        vars(notice).update(facts)
+        return notice
+
+    def _replace(self, /, **changes: Any) -> Self:
+        """Return a copy with some fields changed. The inherited method would drop the facts."""
+        notice = super()._replace(**changes)
+        vars(notice).update(vars(self))
+        return notice
+
+    __replace__ = _replace
 
     @property
     def severity(self) -> Literal["NOTICE", "WARNING"]:

@@ -319,6 +319,9 @@ def encode_error(error: Error, into: pb.Error | None = None) -> pb.Error:
     out.statement = error.statement or 0
     out.item = error.item
     out.part = pb.Part.ValueType(error.part)
+    out.reason = error.facts.get("reason") or ""
+    out.subject = error.facts.get("subject") or ""
+    out.suggestion = error.facts.get("suggestion") or ""
     return out
 
 
@@ -336,7 +339,18 @@ def decode_error(message: pb.Error) -> Error:
     made.item, made.part = message.item, message.part
     made.skipped = message.skipped
     made.statement = message.statement
-    return made
+    return made.about(**_decode_facts(message))
+
+
+def _decode_facts(sent: pb.Error | pb.Notice) -> errors.SentFacts:
+    facts: errors.SentFacts = {}
+    if sent.reason:
+        facts["reason"] = sent.reason
+    if sent.subject:
+        facts["subject"] = sent.subject
+    if sent.suggestion:
+        facts["suggestion"] = sent.suggestion
+    return facts
 
 
 STATUS_DETAILS: Final = "grpc-status-details-bin"
@@ -356,7 +370,15 @@ def error_in_status(metadata: Any) -> errors.Error | None:
 def encode_notices(notices: Iterable[Notice], into: Any) -> None:
     """Encode notices (messages to the user that are not errors), and append them to a list of a protobuf message."""
     for notice in notices:
-        into.add(sqlstate=notice.sqlstate, message=notice.message, hint=notice.hint or "", severity=notice.severity)
+        into.add(
+            sqlstate=notice.sqlstate,
+            message=notice.message,
+            hint=notice.hint or "",
+            severity=notice.severity,
+            reason=notice.reason or "",
+            subject=notice.subject,
+            suggestion=notice.suggestion,
+        )
 
 
 @lru_cache(maxsize=1024)
@@ -380,4 +402,4 @@ def decode_notices(messages: Iterable[pb.Notice]) -> list[Notice]:
 def _decode_notice(one: pb.Notice) -> Notice:
     # a summary is a warning only for clients that do not know collections, and could take it for the value
     kind = WarningNotice if one.severity == pb.Notice.WARNING and one.sqlstate != errors.SUMMARY else Notice
-    return kind(one.message, one.hint or None, one.sqlstate or "00000")
+    return kind(one.message, one.hint or None, one.sqlstate or "00000").about(**_decode_facts(one))

@@ -5066,10 +5066,17 @@ class Notice(_message.Message):
     MESSAGE_FIELD_NUMBER: _builtins.int
     HINT_FIELD_NUMBER: _builtins.int
     SEVERITY_FIELD_NUMBER: _builtins.int
+    REASON_FIELD_NUMBER: _builtins.int
+    SUBJECT_FIELD_NUMBER: _builtins.int
+    SUGGESTION_FIELD_NUMBER: _builtins.int
     sqlstate: _builtins.str
     message: _builtins.str
     hint: _builtins.str
     severity: Global___Notice.Severity.ValueType
+    reason: _builtins.str
+    """These three fields have the same meaning as in Error."""
+    subject: _builtins.str
+    suggestion: _builtins.str
     def __init__(
         self,
         *,
@@ -5077,12 +5084,17 @@ class Notice(_message.Message):
         message: _builtins.str = ...,
         hint: _builtins.str = ...,
         severity: Global___Notice.Severity.ValueType = ...,
+        reason: _builtins.str | None = ...,
+        subject: _builtins.str = ...,
+        suggestion: _builtins.str = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_reason", b"_reason", "reason", b"reason"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["hint", b"hint", "message", b"message", "severity", b"severity", "sqlstate", b"sqlstate"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_reason", b"_reason", "hint", b"hint", "message", b"message", "reason", b"reason", "severity", b"severity", "sqlstate", b"sqlstate", "subject", b"subject", "suggestion", b"suggestion"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    def WhichOneof(self, oneof_group: _Never) -> None: ...
+    _WhichOneofReturnType__reason: _TypeAlias = _typing.Literal["reason"]  # noqa: Y015
+    _WhichOneofArgType__reason: _TypeAlias = _typing.Literal["_reason", b"_reason"]  # noqa: Y015
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__reason) -> _WhichOneofReturnType__reason | None: ...
 
 Global___Notice: _TypeAlias = Notice  # noqa: Y015
 
@@ -5101,6 +5113,9 @@ class Error(_message.Message):
     ITEM_FIELD_NUMBER: _builtins.int
     PART_FIELD_NUMBER: _builtins.int
     SKIPPED_FIELD_NUMBER: _builtins.int
+    REASON_FIELD_NUMBER: _builtins.int
+    SUBJECT_FIELD_NUMBER: _builtins.int
+    SUGGESTION_FIELD_NUMBER: _builtins.int
     sqlstate: _builtins.str
     message: _builtins.str
     hint: _builtins.str
@@ -5121,6 +5136,14 @@ class Error(_message.Message):
     part: Global___Part.ValueType
     skipped: _builtins.bool
     """The request was not executed, because an earlier request of the lane failed."""
+    reason: _builtins.str
+    """A stable name, such as "row_limit", that distinguishes errors with the same sqlstate. Use it instead of searching
+    the message. It is empty if the error has no specific reason, and absent if the server is older than 0.9.0.
+    """
+    subject: _builtins.str
+    """The key, field or namespace that the error is about. May be empty."""
+    suggestion: _builtins.str
+    """The name or statement that the hint suggests instead. May be empty."""
     def __init__(
         self,
         *,
@@ -5133,12 +5156,17 @@ class Error(_message.Message):
         item: _builtins.int = ...,
         part: Global___Part.ValueType = ...,
         skipped: _builtins.bool = ...,
+        reason: _builtins.str | None = ...,
+        subject: _builtins.str = ...,
+        suggestion: _builtins.str = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_reason", b"_reason", "reason", b"reason"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["hint", b"hint", "item", b"item", "message", b"message", "part", b"part", "skipped", b"skipped", "span_end", b"span_end", "span_start", b"span_start", "sqlstate", b"sqlstate", "statement", b"statement"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_reason", b"_reason", "hint", b"hint", "item", b"item", "message", b"message", "part", b"part", "reason", b"reason", "skipped", b"skipped", "span_end", b"span_end", "span_start", b"span_start", "sqlstate", b"sqlstate", "statement", b"statement", "subject", b"subject", "suggestion", b"suggestion"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    def WhichOneof(self, oneof_group: _Never) -> None: ...
+    _WhichOneofReturnType__reason: _TypeAlias = _typing.Literal["reason"]  # noqa: Y015
+    _WhichOneofArgType__reason: _TypeAlias = _typing.Literal["_reason", b"_reason"]  # noqa: Y015
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__reason) -> _WhichOneofReturnType__reason | None: ...
 
 Global___Error: _TypeAlias = Error  # noqa: Y015
 

@@ -17,6 +17,7 @@ _SQLSTATE: Final = "kvql-sqlstate"
 _MESSAGE_MAX: Final = 600
 """The maximum length, in characters, of an error's message. The message is sent twice in the metadata of the call, and
 clients may refuse metadata of more than 8 KiB."""
+_FACT_BYTES_MAX: Final = 200
 
 _BY_STATE: Final = {
     errors.KEY_EXISTS: grpc.StatusCode.ALREADY_EXISTS,
@@ -65,7 +66,11 @@ def status_of(error: Error) -> Status:
         statement=error.statement,
         item=error.item,
         part=error.part,
-    )
+    ).about(reason=error.facts.get("reason"))
+    for name in ("subject", "suggestion"):
+        value = error.facts.get(name)
+        if value and len(value.encode()) <= _FACT_BYTES_MAX:  # a shortened name would refer to something else
+            small.facts[name] = value
     status = status_pb2.Status(code=code.value[0], message=message)
     for detail in (error_details_pb2.ErrorInfo(reason=error.sqlstate, domain="kvql"), encode_error(small)):
         packed = any_pb2.Any()

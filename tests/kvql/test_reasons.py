@@ -1,0 +1,65 @@
+"""Errors and notices carry a reason, without changing how existing programs can use them."""
+
+import copy
+import pickle
+from dataclasses import dataclass
+
+import pytest
+from kvql_server.frontends.grpc.status import status_of
+
+import kvql
+from kvql import errors
+from kvql.errors import Reason
+from kvql.protocol import codec
+from kvql.result import WarningNotice
+from kvql.v1 import kvql_pb2 as pb
+
+
+def pickled(value):
+    return pickle.loads(pickle.dumps(value))  # noqa: S301 - pickled in this line
+
+
+def test_a_notice_keeps_its_reason_and_is_still_a_triple():
+    plain = WarningNotice("message", "hint")
+    notice = plain.about(reason=Reason.ABSENT_FIELD, subject="a", suggestion="b")
+    done = pb.Done()
+    codec.encode_notices([notice], done.notices)
+    for kept in (pickled(notice), copy.copy(notice), notice._replace(hint="hint"), *codec.decode_notices(done.notices)):
+        assert tuple(kept) == ("message", "hint", "00000")
+        assert (kept.reason, kept.subject, kept.suggestion, kept.severity) == ("absent_field", "a", "b", "WARNING")
+    assert plain.reason is None
+
+
+def test_an_error_keeps_even_an_unknown_reason():
+    error = errors.error(errors.LIMIT, "message").about(reason="from_a_newer_server", subject="a")
+    in_status = codec.error_in_status(status_of(error).metadata)
+    for kept in (pickled(error), codec.decode_error(codec.encode_error(error)), in_status):
+        assert (kept.reason, kept.facts["subject"]) == ("from_a_newer_server", "a")
+
+
+@pytest.mark.parametrize("name", ["reason", "column", "line"])
+def test_a_subclass_can_set_its_own_attribute(name):
+    class Mine(kvql.DataError):
+        def __init__(self, message):
+            setattr(self, name, ["mine"])
+            super().__init__(message)
+
+    error = Mine("bad cell")
+    assert getattr(error, name) == getattr(copy.copy(error), name) == ["mine"]
+    assert str(error) == "ERROR XX000: bad cell"
+    assert codec.encode_error(error).reason == ""
+
+
+def test_a_subclass_can_get_its_reason_from_a_mixin_or_a_field():
+    class Explained:
+        reason = property(lambda _: "mine")
+
+    class Mixed(kvql.Error, Explained):
+        pass
+
+    @dataclass
+    class WithFields(kvql.Error):
+        reason: str
+        status: int
+
+    assert Mixed("message").reason == WithFields("mine", 404).reason == "mine"
