@@ -25,8 +25,8 @@ many of them.
 
 Some other work cannot be cut, such as parsing a long text or computing one costly row. It runs in a thread. Each user
 has one thread (``request.threads``), so nobody waits for another user's work. Such a thread releases Python's lock
-every half millisecond (``SWITCH_S`` in ``kvql_server.main``). In process there is no event loop, and requests are not
-cut.
+every half millisecond (``SWITCH_S`` in ``kvql_server.main``). An embedded store has no event loop, so it gives
+the time between slices to other threads (``frontends.local.local_work``).
 """
 
 from __future__ import annotations

@@ -217,6 +217,10 @@ class Work:
             return function(*arguments)
         return self.scheduler.threads.in_loop(partial(function, *arguments))
 
+    def sleep(self, seconds: float) -> None:
+        """Wait inside an expression. On a server, only a thread may do this."""
+        time.sleep(seconds)
+
     async def pause(self) -> None:
         """Let other requests run if this one has computed for a millisecond. Does not check whether it was
         cancelled."""

@@ -1,6 +1,7 @@
 """Carry out statements on a store in this process. The code is the same as on a server, but without an event loop.
 
-A lock lets one statement run at a time. A statement that commits also keeps other programs from writing.
+A lock lets one statement run at a time, but a long query shares it with other threads (``local_work``).
+A statement that commits also keeps other programs from writing.
 Results are returned only when all commits that they show are durable.
 """
 
@@ -32,6 +33,7 @@ from kvql_server.executor import Lane, Pages, Work, engine_error, step
 from kvql_server.executor.handlers import handler_of
 from kvql_server.executor.prepared.embedded import InProcess
 from kvql_server.executor.prepared.fast_path import NO_SHIELD
+from kvql_server.frontends.local.local_work import LocalWork
 from kvql_server.frontends.local.shared import START_NAMESPACE, Shared
 from kvql_server.request.errors import memory_error
 from kvql_server.request.origin import Origin
@@ -61,6 +63,7 @@ _PURGED: Final = "the rows were purged, but their values"
 POLL_S: Final = 0.02
 """The interval, in seconds, at which a WATCH or a waiting POP looks for commits of other programs."""
 _WRITES: Final = frozenset(name for name, command in COMMANDS.items() if command.writes)
+_QUERIES: Final = frozenset(name for name, command in COMMANDS.items() if command.query) | {"assertion"}
 _WRITE_NOTHING: Final = (pb.MODE_EXPLAIN, pb.MODE_DRY_RUN)
 _ENDS: Final = (pb.TransactionCommand.COMMIT, pb.TransactionCommand.ROLLBACK)
 
@@ -86,20 +89,6 @@ class Later(Exception):
 def _give_way(work: Work, seconds: float) -> None:
     work.check()
     raise Later(seconds)
-
-
-class _InTurn(Work):
-    """A request of a transaction. It keeps the write turn while it computes."""
-
-    __slots__ = ("keep_turn",)
-    keep_turn: Callable[[], object]
-
-    async def turn(self) -> None:
-        self.keep_turn()
-        self.check()
-
-    async def pause(self) -> None:
-        self.keep_turn()
 
 
 class _Wait:
@@ -146,18 +135,18 @@ class LocalSession:
         """A function that is called after each commit of a statement with BATCHES. Its arguments are the number of
         changed pairs, the number of commits, and how much of the namespace was read, in percent (0: unknown)."""
 
-    def work(self, request: pb.Request) -> Work:
+    def work(self, request: pb.Request) -> LocalWork:
         """Return the object with which a request can be cancelled, also before ``execute`` is called."""
         if deadline_ms := request.deadline_ms:
             load_all()  # the time of imports must not count for the timeout
-        limit_s = self._executor.settings.statement_timeout_s
-        if self._lane.transaction is None:
-            return Work(limit_s, deadline_ms)
-        work = _InTurn(limit_s, deadline_ms)
-        work.keep_turn = partial(self._shared.turn.renew, self._lane)
+        work = LocalWork(self._executor.settings.statement_timeout_s, deadline_ms)
+        work.lock = self._shared.lock
+        work.session = self._lane
+        if self._lane.transaction is not None:
+            work.keep_turn = partial(self._shared.turn.renew, self._lane)
         return work
 
-    def attempt(self, request: pb.Request, work: Work) -> list[Result] | float:
+    def attempt(self, request: pb.Request, work: LocalWork) -> list[Result] | float:
         """Do the same as ``execute``, unless the request must wait for another program. Then return the number of
         seconds after which to call this again, with the same ``work``."""
         try:
@@ -166,14 +155,14 @@ class LocalSession:
             self._waiting = work
             return later.seconds
 
-    def execute(self, request: pb.Request, work: Work | None = None, *, waits: bool = True) -> list[Result]:
+    def execute(self, request: pb.Request, work: LocalWork | None = None, *, waits: bool = True) -> list[Result]:
         """Carry out a request and return a list of results. A request with the text of several statements has one
         result for each; other requests have one. All changes are durable when this returns."""
         shared = self._shared
         work = self._work = work or self.work(request)
         work.on_commit = self._between
         command = request.WhichOneof("command")
-        shared.lock.take(work)
+        shared.lock.take(work, self._lane)
         try:
             if command in ("pop", "update_rows") and wait_ms_of(request):
                 return [self._pop(request, work, waits)]
@@ -182,6 +171,8 @@ class LocalSession:
             try:
                 if command == "text":
                     return self._settle(self._text(request, work, was_purging), work)
+                if command in _QUERIES:
+                    self._allow_pauses(request, work)
                 return self._settle([step(self._executor.execute(request, self._lane, self._principal, work))], work)
             finally:
                 if work.revision:
@@ -199,6 +190,11 @@ class LocalSession:
             raise _advised(e) from None
         finally:
             self._leave()
+
+    def _allow_pauses(self, query: pb.Request, work: LocalWork) -> None:
+        """Let other threads run during a query, unless it locks rows or reads a foreign store, which has no MVCC."""
+        work.may_pause = not query.locks_rows and self._shared.foreign is None
+        work.lock.note_thread()
 
     def _pop(self, request: pb.Request, work: Work, waits: bool) -> Result:
         """Repeat a POP or TAKE until it gets a row, or its WAIT ends. Between two attempts, others can write."""
@@ -301,9 +297,14 @@ class LocalSession:
             is_alone = shared.turn.renew(self._lane) and self._lane.open_block.is_alone
             self._alone_until_s = begun_s + _RENEW_S if is_alone else 0.0
             is_quick = is_alone or not template.writes
-        if is_quick and not shared.lock.takers:
-            with shared.lock.plain:
-                result = self._prepared.run_at_once(namespace, template, values, shield, begun_s)
+        lock = shared.lock
+        if is_quick and not lock.takers and self._lane not in lock.paused:
+            lock.short_reads += 1  # a long query may still get the lock first, and must know that this read waits
+            try:
+                with lock.plain:
+                    result = self._prepared.run_at_once(namespace, template, values, shield, begun_s)
+            finally:
+                lock.short_reads -= 1
             if result is not None:
                 return result
         if transaction is None:
@@ -325,7 +326,7 @@ class LocalSession:
         """Take the same steps around a prepared function as ``execute`` takes around a request."""
         shared = self._shared
         work = self._work = self.work(template.request)
-        shared.lock.take(work)
+        shared.lock.take(work, self._lane)
         try:
             if work.begun_s >= self._tick_at_s and not template.writes:
                 self._tick_at_s = work.begun_s + TICK_S
@@ -366,7 +367,7 @@ class LocalSession:
         shared, outcomes = self._shared, list[Result | errors.Error]()
         work = self._work = self.work(requests[0])
         try:
-            shared.lock.take(work)
+            shared.lock.take(work, self._lane)
             try:
                 self._enter(requests[0], requests[0].WhichOneof("command"), work, waits)
                 self._write_some(requests, work, outcomes)
@@ -623,18 +624,22 @@ class LocalSession:
         work.begun_s = time.monotonic()  # each batch waits anew for the write turn
         self._enter(work.request, work.request.WhichOneof("command"), work)
 
-    def _text(self, request: pb.Request, work: Work, was_purging: bool) -> list[Result]:
+    def _text(self, request: pb.Request, work: LocalWork, was_purging: bool) -> list[Result]:
         from kvql_server.frontends.shared import text
 
         results: list[Result] = []
         for single in text.requests(request):
+            work.may_pause = False
             if self._shared.has_due(0):
                 self._finish_purge(was_purging)
             self._shared.release()
             if wait_ms_of(single.request):
                 results.append(self._pop(single.request, work, waits=True))
                 continue
-            self._enter(single.request, single.request.WhichOneof("command"), work)
+            command = single.request.WhichOneof("command")
+            self._enter(single.request, command, work)
+            if command in _QUERIES:
+                self._allow_pauses(single.request, work)
             results.append(step(text.carry_out(self._executor, single, self._lane, self._principal, work)))
             if single.request.HasField("purge_rows"):
                 self._shared.erase(_PURGED)
@@ -657,7 +662,7 @@ class LocalSession:
         use it in between."""
         try:
             while not self._shared.is_inherited:
-                self._shared.lock.take(work)
+                self._shared.lock.take(work, self._lane)
                 try:
                     page = pages.next_page()
                 except base.EngineError as e:
@@ -699,7 +704,8 @@ class LocalSession:
 
     def close(self) -> None:
         """Close the session: roll back its open transaction. Further calls do nothing."""
-        with self._shared.lock:
+        self._shared.lock.take(session=self._lane)
+        try:
             self._lane.rollback()
             if self._shared.has_turn and self._lane in (self._shared.repeating, self._shared.turn.lane):
                 self._shared.release()
@@ -707,6 +713,8 @@ class LocalSession:
                 self._executor.sessions.temporary.end(self._lane.path)
                 with suppress(base.EngineError):  # the next program drops the tables
                     self._shared.tick()
+        finally:
+            self._shared.lock.release()
 
 
 def _engine_error(error: base.EngineError) -> errors.Error:

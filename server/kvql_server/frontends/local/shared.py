@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import math
 import os
-import threading
-import time
 from collections.abc import Mapping
 from contextlib import nullcontext, suppress
 from functools import partial
@@ -16,6 +14,7 @@ from kvql import errors
 from kvql.support.stepping import step
 from kvql_server.engines import base, management, opening
 from kvql_server.engines.management import ManagedEngine
+from kvql_server.frontends.local.store_lock import StoreLock
 from kvql_server.request.errors import engine_error
 from kvql_server.system import budget
 from kvql_server.system.cached import cached
@@ -23,68 +22,15 @@ from kvql_server.system.clock import SystemClock
 from kvql_server.system.settings import MEBIBYTE, Settings
 
 if TYPE_CHECKING:
-    from kvql_server.executor import Executor, Lane, Work
+    from kvql_server.executor import Executor, Lane
     from kvql_server.executor.prepared.deferred_counters import Postponed
     from kvql_server.frontends.local.write_turn import WriteTurn
 
 START_NAMESPACE: Final = "main"
 _QUERY_BYTES_MAX: Final = 1024 * MEBIBYTE
 """The highest default. A query that grows without end must fail soon, also on a large machine."""
-_BETWEEN_S: Final = 0.0001
-"""The time, in seconds, for which a thread leaves the store to others that wait for it."""
-_LOOK_S: Final = 0.1
-"""The interval, in seconds, at which a request that waits for the store checks whether it was cancelled."""
 _SWEEP_S: Final = 0.1
 """For so long, one statement removes the members of expired collections. Other programs cannot write meanwhile."""
-
-
-class StoreLock:
-    """A lock like ``threading.RLock``, but a thread that wants it again and again lets others have it in between."""
-
-    def __init__(self) -> None:
-        self.plain = self._lock = threading.RLock()
-        """Short reads take this lock in a ``with`` statement, which no signal handler can interrupt half-way."""
-        self.takers: list[None] = []
-        """An item for each call of ``take`` that has the lock or waits for it."""
-        self.waiting: set[int] = set()
-        """The threads that wait for the lock."""
-
-    def take(self, work: Work | None = None) -> None:
-        """Wait for the lock, and take it. If ``work`` is cancelled meanwhile, raise its error."""
-        if self.waiting:
-            time.sleep(_BETWEEN_S)
-        self.takers.append(None)
-        if self._lock.acquire(False):
-            return
-        thread = threading.get_ident()
-        self.waiting.add(thread)
-        try:
-            while not self._lock.acquire(timeout=_LOOK_S):
-                if work is not None:
-                    work.check()
-        except BaseException:
-            self.takers.pop()
-            raise
-        finally:
-            self.waiting.discard(thread)
-
-    def release(self) -> None:
-        self._lock.release()
-        self.takers.pop()
-
-    def rest(self, seconds: float) -> None:
-        """Let other threads use the store for this time."""
-        self.release()
-        try:
-            time.sleep(seconds)
-        finally:  # ``gevent.Timeout`` is raised in a sleep
-            self.take()
-
-    def __enter__(self) -> None:
-        self.take()
-
-    def __exit__(self, *exc: object) -> None:
-        self.release()
 
 
 class Shared:
@@ -208,6 +154,7 @@ class Shared:
 
     def tick(self) -> None:
         """Run the store's maintenance, such as the removal of expired pairs. The caller must hold the lock."""
+        self.lock.note_thread()
         self.engine.tick()
         self._remove_due()
         self._remove_members(_SWEEP_S)

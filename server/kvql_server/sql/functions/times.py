@@ -9,7 +9,7 @@ from datetime import UTC, datetime, timedelta
 from decimal import Decimal
 from fractions import Fraction
 from functools import partial
-from time import monotonic, sleep, time_ns
+from time import monotonic, time_ns
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from kvql import errors
@@ -805,12 +805,12 @@ define(
 
 def wait(call: Any, seconds: float) -> str:
     """Wait, until the statement is cancelled at the latest. A server does this in the thread of the user."""
-    if call.work.yields and threading.current_thread() is threading.main_thread():
+    if call.work.scheduler is not None and threading.current_thread() is threading.main_thread():
         raise errors.error(errors.NOT_SUPPORTED, "pg_sleep is not supported here", hint="write SELECT pg_sleep(1)")
     end = monotonic() + seconds
     while (left := end - monotonic()) > 0:
         call.work.check()
-        sleep(min(left, 0.02))
+        call.work.sleep(min(left, 0.02))
     return ""
 
 

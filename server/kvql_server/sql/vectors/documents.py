@@ -160,11 +160,12 @@ class Source(ABC):
     async def extend(self, path: Path, size: int, wishes: Sequence[Path], work: Work) -> Column:
         """Return a column with at least ``size`` rows. Extend the columns in ``wishes`` too where they end in the same
         row, because then each document is read only once."""
-        column, step = self.column(path), self.step(work)
+        column = self.column(path)
         has_pieces = self.value_of(path) is not None
         wished = [one for one in wishes if has_pieces and one != path and one[0] == path[0] and self.value_of(one)]
         others = {one: self.column(one) for one in wished if self.reads_documents}
         while (start := column.states.size) < size:
+            step = self.step(work)
             due = {path: column} | {one: other for one, other in others.items() if other.states.size == start}
             rows = range(start, min(len(self), start + (step // (1 + len(due) // 4) if start else 1)))
             await self.fetch(list(due), rows, work, wishes)
@@ -503,7 +504,8 @@ async def gathered(parts: Sequence[Sequence[Any]], work: Work) -> Plain | Docume
     growing = GrowingVector(sum(map(len, vectors)), leader(vectors))
     for vector in vectors:
         step = 64 * STEP if isinstance(vector, type(growing.vector())) else 2 * STEP
-        for start in range(0, len(vector), step if work.yields else len(vector) or 1):
+        is_split = work.yields  # this can change in a turn
+        for start in range(0, len(vector), step if is_split else len(vector) or 1):
             await work.turn()
-            growing.add(vector.take(slice(start, start + step)) if work.yields else vector)
+            growing.add(vector.take(slice(start, start + step)) if is_split else vector)
     return growing.vector()
