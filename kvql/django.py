@@ -50,9 +50,9 @@ class Cache(BaseCache):  # type: ignore[misc]  # Django has no annotations
             if self._options.pop(name, None) is not None:
                 warn_of_no_effect(name, "in kvql.django.Cache; set max_bytes")
         self._settings = repr((location, sorted(self._options.items())))
-        self._stale = _stale_keys.setdefault(self._settings, StaleKeys())
+        self.__stale = _stale_keys.setdefault(self._settings, StaleKeys())
 
-    def _open(self) -> Pairs[Any, Any]:
+    def __open(self) -> Pairs[Any, Any]:
         pairs = _opened.get(self._settings)
         if pairs is None:
             made: Pairs[Any, Any] = Pairs(
@@ -67,11 +67,11 @@ class Cache(BaseCache):  # type: ignore[misc]  # Django has no annotations
 
     def _run(self, work: Callable[[Pairs[Any, Any]], T], if_damaged: Any = None) -> T:
         """Return ``work(pairs)``. If the cache is damaged, warn once and return ``if_damaged`` instead."""
-        pairs = self._open()
+        pairs = self.__open()
         if not (pairs._home.is_damaged and pairs._home.absence()):
             try:
-                if self._stale:
-                    _retry_after_loss(pairs, self._stale.delete)
+                if self.__stale:
+                    _retry_after_loss(pairs, self.__stale.delete)
                 return _retry_after_loss(pairs, work)
             except errors.DatabaseError as e:
                 if e.sqlstate != errors.CORRUPTED:
@@ -79,7 +79,7 @@ class Cache(BaseCache):  # type: ignore[misc]  # Django has no annotations
                 pairs._home.warn(e.message)
         return cast("T", if_damaged)
 
-    def _replace(self, keys: Collection[str], work: Callable[[Pairs[Any, Any]], T]) -> T | None:
+    def __replace(self, keys: Collection[str], work: Callable[[Pairs[Any, Any]], T]) -> T | None:
         """Run ``work``, which overwrites or deletes ``keys``. If it fails, don't let their old values survive.
 
         Django's memcached backend does the same, because callers such as ``cached_db`` sessions only log the error.
@@ -88,22 +88,22 @@ class Cache(BaseCache):  # type: ignore[misc]  # Django has no annotations
         try:
             result = self._run(work, _DAMAGED)
         except Exception as e:
-            self._stale.add(keys)
+            self.__stale.add(keys)
             # a second attempt to reach a lost server would double the caller's wait
             if not (isinstance(e, errors.Error) and is_loss(e)):
-                self._delete_stale()
+                self.__delete_stale()
             raise
         if result is not _DAMAGED:
             return result
-        self._stale.add(keys)
-        self._delete_stale()
+        self.__stale.add(keys)
+        self.__delete_stale()
         return None
 
-    def _delete_stale(self) -> None:
+    def __delete_stale(self) -> None:
         with suppress(errors.Error):  # the next operation tries again
-            self._run(self._stale.delete)
+            self._run(self.__stale.delete)
 
-    def _overrides(self, name: str) -> bool:
+    def __overrides(self, name: str) -> bool:
         """Return whether a subclass replaces a method, for example to encrypt values. A batch must not bypass it."""
         return getattr(type(self), name) is not getattr(Cache, name)
 
@@ -126,9 +126,9 @@ class Cache(BaseCache):  # type: ignore[misc]  # Django has no annotations
         text = self.make_and_validate_key(key, version)
         ttl = self._ttl(timeout)
         if ttl == timedelta():
-            self._replace([text], lambda pairs: pairs.delete(text))
+            self.__replace([text], lambda pairs: pairs.delete(text))
         else:
-            self._replace([text], lambda pairs: pairs.set(text, value, ttl))
+            self.__replace([text], lambda pairs: pairs.set(text, value, ttl))
 
     def set_many(
         self, data: Mapping[Any, Any], timeout: Any = DEFAULT_TIMEOUT, version: int | None = None
@@ -136,15 +136,15 @@ class Cache(BaseCache):  # type: ignore[misc]  # Django has no annotations
         """Store many values with few commits. Return the keys that weren't stored because the cache is damaged.
 
         If a subclass overrides ``set``, use Django's loop instead, which never reports such keys."""
-        if self._overrides("set"):
+        if self.__overrides("set"):
             return list(super().set_many(data, timeout, version))
         values = {self.make_and_validate_key(key, version): value for key, value in data.items()}
         ttl = self._ttl(timeout)
         if not values or ttl == timedelta():
-            self._delete_many(list(values))
+            self.__delete_many(list(values))
             return []
         try:
-            is_stored = self._replace(values, lambda pairs: _set_many(pairs, values, ttl))
+            is_stored = self.__replace(values, lambda pairs: _set_many(pairs, values, ttl))
         except Exception as e:
             if isinstance(e, errors.Error) and is_loss(e):
                 raise
@@ -163,22 +163,22 @@ class Cache(BaseCache):  # type: ignore[misc]  # Django has no annotations
         text = self.make_and_validate_key(key, version)
         ttl = self._ttl(timeout)
         if ttl == timedelta():
-            return bool(self._replace([text], lambda pairs: pairs.delete(text)))
+            return bool(self.__replace([text], lambda pairs: pairs.delete(text)))
         return self._run(lambda pairs: pairs.touch(text, ttl), False)
 
     def delete(self, key: Any, version: int | None = None) -> bool:
         text = self.make_and_validate_key(key, version)
-        return bool(self._replace([text], lambda pairs: pairs.delete(text)))
+        return bool(self.__replace([text], lambda pairs: pairs.delete(text)))
 
     def delete_many(self, keys: Iterable[Any], version: int | None = None) -> None:
-        if self._overrides("delete"):
+        if self.__overrides("delete"):
             super().delete_many(keys, version)
         else:
-            self._delete_many([self.make_and_validate_key(key, version) for key in keys])
+            self.__delete_many([self.make_and_validate_key(key, version) for key in keys])
 
-    def _delete_many(self, texts: list[str]) -> None:
+    def __delete_many(self, texts: list[str]) -> None:
         if texts:
-            self._replace(texts, lambda pairs: delete_keys(pairs, texts))
+            self.__replace(texts, lambda pairs: delete_keys(pairs, texts))
 
     def incr(self, key: Any, delta: Any = 1, version: int | None = None) -> Any:
         text = self.make_and_validate_key(key, version)
@@ -205,14 +205,14 @@ class Cache(BaseCache):  # type: ignore[misc]  # Django has no annotations
     async def aset_many(
         self, data: Mapping[Any, Any], timeout: Any = DEFAULT_TIMEOUT, version: int | None = None
     ) -> list[Any]:
-        if self._overrides("aset"):
+        if self.__overrides("aset"):
             for key, value in data.items():
                 await self.aset(key, value, timeout=timeout, version=version)
             return []
         return await sync_to_async(self.set_many)(data, timeout, version)
 
     async def adelete_many(self, keys: Iterable[Any], version: int | None = None) -> None:
-        if self._overrides("adelete"):
+        if self.__overrides("adelete"):
             for key in keys:
                 await self.adelete(key, version=version)
         else:

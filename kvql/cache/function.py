@@ -62,7 +62,7 @@ class Function:
 
     def _attach(self, cache: Cache[Any, Any]) -> None:
         self.cache = cache
-        self.backend, self.home, self.claims = cache._parts()
+        self.backend, self.home, self.claims = cache._kvql_parts()
 
     def __getstate__(self) -> dict[str, Any]:
         """Leave out the parts of the cache. Its copy creates new ones."""

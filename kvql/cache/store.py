@@ -142,17 +142,17 @@ class Cache(Store[V, K]):
 
     def _set_up(self, *arguments: Any, **more: Any) -> None:
         super()._set_up(*arguments, **more)
-        backend = self._backend
+        backend = self._kvql_backend
         self._home = Namespace(backend, self._namespace)
         self._claims = (QuickClaims if backend.syncs_lazily else Claims)(backend, self._namespace)
         self._names = FunctionNames(None if backend.target.kind == "memory" else (backend.location, self._namespace))
 
-    def _parts(self) -> tuple[Backend, Namespace, Claims]:
+    def _kvql_parts(self) -> tuple[Backend, Namespace, Claims]:
         """Return the objects with which a memoized function works."""
-        return self._backend, self._home, self._claims
+        return self._kvql_backend, self._home, self._claims
 
     def _create_namespace(self) -> None:
-        self._adapt_to((), Holder.CACHE)
+        self._kvql_adapt_to((), Holder.CACHE)
         self._home.open_unless_damaged(self._max_bytes)
 
     # ── the dict: it raises the error of a lost cache, and creates the cache again for the next operation ─────────
@@ -161,26 +161,26 @@ class Cache(Store[V, K]):
         try:
             return Store._stored(self, key)
         except errors.DatabaseError as e:
-            if not self._backend.holds_connection:
+            if not self._kvql_backend.holds_connection:
                 self._home.recover(e)
             raise
 
     def _call(self, work: Callable[..., T], *arguments: Any, writes: bool = True) -> T:
-        if self._backend.holds_connection:
-            return self._backend.run(work, *arguments, writes=writes)
+        if self._kvql_backend.holds_connection:
+            return self._kvql_backend.run(work, *arguments, writes=writes)
         try:
             if not writes:
-                return self._backend.run(work, *arguments, writes=False)
-            result: T = self._backend.run(lambda connection: if_present(connection, work, *arguments))
+                return self._kvql_backend.run(work, *arguments, writes=False)
+            result: T = self._kvql_backend.run(lambda connection: if_present(connection, work, *arguments))
         except errors.DatabaseError as e:
             self._home.recover(e)
             if not writes or e.sqlstate != errors.NO_SUCH_NAMESPACE:
                 raise
-            return self._backend.run(work, *arguments)
+            return self._kvql_backend.run(work, *arguments)
         return result
 
     def transaction(self, *, read_only: bool = False, retries: int = 0) -> Attempts[Connection]:
-        if not (read_only or self._backend.is_in_block):
+        if not (read_only or self._kvql_backend.is_in_block):
             with suppress(errors.Error):  # this creates a dropped namespace; the transaction reports other errors
                 self._rows("HAS ?", ["any"], writes=False)
         return super().transaction(read_only=read_only, retries=retries)
@@ -280,7 +280,7 @@ class Cache(Store[V, K]):
         # the dict could not read such results
         if kind is not None and self._has_decoder and self._value_encoding in ("", PICKLE):
             raise TypeError("memoize(type=…) needs a cache without pickle=True, encoder= and decoder=")
-        return self._coding_for(kind).at(Place(Holder.RESULT, self._namespace))
+        return self._kvql_coding_for(kind).at(Place(Holder.RESULT, self._namespace))
 
     def close(self) -> None:
         self._claims.close()

@@ -40,10 +40,10 @@ class Store(AsyncPairs[V, K]):
     """
 
     def __init__(self, connection: Connection, place: Target | str, encoder: Coder, decoder: Coder) -> None:
-        self._backend = AsyncBackend(connection, Target("folder", place) if isinstance(place, str) else place)
-        self._set_up(connection.namespace, encoder, decoder)
+        self._kvql_backend = AsyncBackend(connection, Target("folder", place) if isinstance(place, str) else place)
+        self.__set_up(connection.namespace, encoder, decoder)
 
-    def _set_up(self, namespace: str, encoder: Coder, decoder: Coder) -> None:
+    def __set_up(self, namespace: str, encoder: Coder, decoder: Coder) -> None:
         self._namespace = namespace
         self._name = in_quotes(self._namespace)
         self._encode = encoder
@@ -54,18 +54,18 @@ class Store(AsyncPairs[V, K]):
         overrides.track(cls, AsyncPairs.get)
 
     def __repr__(self) -> str:
-        state = ", closed" if self._backend.is_closed else ""
-        return f"<kvql.aio.Store {self._namespace!r} in {self._backend.target.address}{state}>"
+        state = ", closed" if self._kvql_backend.is_closed else ""
+        return f"<kvql.aio.Store {self._namespace!r} in {self._kvql_backend.target.address}{state}>"
 
     def connection(self) -> AbstractAsyncContextManager[AsyncConnection]:
         """Lend the connection for statements. Inside ``transaction``, it is that of the transaction."""
-        return self._backend.connection()
+        return self._kvql_backend.connection()
 
     def transaction(self, *, read_only: bool = False, retries: int = 0) -> AsyncAttempts[AsyncConnection]:
         """Run the operations of this task in a transaction. Use it like ``Connection.transaction``.
 
         It also covers the tasks that start inside the block, until the block ends."""
-        return self._backend.transaction(read_only=read_only, retries=retries)
+        return self._kvql_backend.transaction(read_only=read_only, retries=retries)
 
     @overload
     def open(
@@ -99,13 +99,13 @@ class Store(AsyncPairs[V, K]):
         You don't need to await this method. The namespace is created on first use, or when you await the result.
         """
         coding = coding_for(type, encoder, decoder, pickle=pickle, floats=floats)
-        self._backend.check_open()
+        self._kvql_backend.check_open()
         cls = _Opened if coding.converter is None else _OpenedWithType
         other: Store[Any, Any] = cls.__new__(cls)
         other._set_coding(coding.encoding, any_keys)
-        other._set_up(checked_namespace(namespace), coding.encode, coding.decode)
-        other._adapt_to(())
-        other._backend = AsyncBorrowedBackend(self._backend, namespace, other._prepare_on)
+        other.__set_up(checked_namespace(namespace), coding.encode, coding.decode)
+        other._kvql_adapt_to(())
+        other._kvql_backend = AsyncBorrowedBackend(self._kvql_backend, namespace, other._kvql_prepare_on)
         return other
 
     @overload
@@ -119,11 +119,11 @@ class Store(AsyncPairs[V, K]):
         return Queue(self, name, type, lease)
 
     def _call(self, work: Callable[..., Awaitable[T]], *arguments: Any, writes: bool = True) -> Coroutine[Any, Any, T]:
-        return self._backend.run(work, *arguments, writes=writes)
+        return self._kvql_backend.run(work, *arguments, writes=writes)
 
     async def _waiting_rows(self, statement: str, parameters: Given) -> list[Row]:
         keeps_json = bool(self._value_encoding)
-        return await self._backend.run_waiting(lambda con: self._fetch_own(con, statement, parameters, keeps_json))
+        return await self._kvql_backend.run_waiting(lambda con: self._fetch_own(con, statement, parameters, keeps_json))
 
     async def __getitem__(self, key: K) -> V:
         cls = type(self)
@@ -173,7 +173,7 @@ class Store(AsyncPairs[V, K]):
 
     async def close(self) -> None:
         """Roll back open transactions and close the connection. A second call does nothing."""
-        await self._backend.close()
+        await self._kvql_backend.close()
 
     async def __aenter__(self) -> Self:
         return self
@@ -187,10 +187,10 @@ class Store(AsyncPairs[V, K]):
 class _Opened(Store[Any, Any]):
     """The result of ``Store.open``. Like a queue, it can be awaited, but doesn't have to be."""
 
-    _backend: AsyncBorrowedBackend
+    _kvql_backend: AsyncBorrowedBackend
 
     def __await__(self) -> Generator[Any, None, Self]:
-        yield from self._backend.prepare().__await__()
+        yield from self._kvql_backend.prepare().__await__()
         return self
 
 
@@ -226,7 +226,7 @@ class _OpenedWithType(_Opened):
 
     async def _read_columns(self) -> None:
         if not self._knows_columns:
-            await self._backend.prepare()
+            await self._kvql_backend.prepare()
             self._knows_columns = True
 
     add = _prepared(Store.add)

@@ -1,6 +1,9 @@
 """The operations of a namespace as a dict. The subclasses decide on which connection they run.
 
 The statements report a missing key by an empty result, because an error would abort an open transaction.
+
+Applications subclass these classes and choose their own private names. Every new attribute must therefore be
+name-mangled, or begin with ``_kvql_`` if another class uses it.
 """
 
 from __future__ import annotations
@@ -77,11 +80,11 @@ class AsyncPairs(ABC, OfTypes[V, K]):
     _listed_key: Callable[[str], K] = staticmethod(unchanged)
     _is_plain = True
     """False if the namespace may be a view or a table, in which ``key`` and ``value`` can be declared columns."""
-    _was_plain = False
+    __was_plain = False
     """Whether the namespace had no columns when the dict was opened. Only a store in this process tells."""
     _first_page_rows = PAGE_ROWS
-    _key_column = "key"
-    _value_column = "value"
+    __key_column = "key"
+    __value_column = "value"
     """How statements name the key and the value of a pair. A table can have its own columns with these names."""
 
     @abstractmethod
@@ -113,41 +116,41 @@ class AsyncPairs(ABC, OfTypes[V, K]):
         """Do the same as ``_value_rows``, for a write that may wait for another caller."""
 
     async def _create_namespace(self) -> None:
-        self._adapt_to(())
+        self._kvql_adapt_to(())
         # opening a dict doesn't count as a write, which would get a warning inside the transaction of another dict
-        await self._call(self._prepare_on, writes=False)
+        await self._call(self._kvql_prepare_on, writes=False)
 
-    async def _prepare_on(self, connection: AsyncConnection) -> bool:
+    async def _kvql_prepare_on(self, connection: AsyncConnection) -> bool:
         """Create the namespace if the user may do so, and adapt ``type=`` to it. Return False to be called again."""
-        self._was_plain = await _is_plain_namespace(connection, self._namespace)
-        if self._was_plain:
+        self.__was_plain = await _is_plain_namespace(connection, self._namespace)
+        if self.__was_plain:
             return True
-        is_settled = await _create(connection, self._creation())
-        if self._coding_for(None).converter is not None:
-            self._was_plain = await _is_plain_namespace(connection, self._namespace)
-            if not self._was_plain:
-                self._adapt_to(await _declared_columns(connection, self._name))
+        is_settled = await _create(connection, self.__creation())
+        if self._kvql_coding_for(None).converter is not None:
+            self.__was_plain = await _is_plain_namespace(connection, self._namespace)
+            if not self.__was_plain:
+                self._kvql_adapt_to(await _declared_columns(connection, self._name))
         return is_settled
 
-    def _creation(self) -> str:
+    def __creation(self) -> str:
         """Return the statement that creates the namespace."""
         # a table without columns is a namespace, too, and its name may contain `_`
         kind = "TABLE" if "_" in self._namespace else "NAMESPACE"
         limit = f", max_value_bytes = {LARGE_VALUE_BYTES_MAX}" if self._value_encoding == PICKLE else ""
         return f"CREATE {kind} IF NOT EXISTS {self._name} WITH (keys = 'text'{limit})"
 
-    def _adapt_to(self, columns: tuple[tuple[str, TableColumn], ...], holder: Holder = Holder.PAIR) -> None:
+    def _kvql_adapt_to(self, columns: tuple[tuple[str, TableColumn], ...], holder: Holder = Holder.PAIR) -> None:
         """Tell the converter of ``type=`` where its values are. ``columns`` is empty unless that is a table."""
-        coding = self._coding_for(None).at(Place(holder, self._namespace, columns))
+        coding = self._kvql_coding_for(None).at(Place(holder, self._namespace, columns))
         self._encode = coding.encode
         self._decode = coding.decode
-        self._name_columns()
+        self._kvql_name_columns()
 
-    def _name_columns(self) -> None:
-        converter = self._coding_for(None).converter
+    def _kvql_name_columns(self) -> None:
+        converter = self._kvql_coding_for(None).converter
         if converter is not None and any(name.lower() in RESERVED for name, _ in converter.place.columns):
-            self._key_column = "key.key"
-            self._value_column = "key.value"
+            self.__key_column = "key.key"
+            self.__value_column = "key.value"
 
     def _set_coding(self, encoding: str, any_keys: bool) -> None:
         self._value_encoding = encoding
@@ -159,7 +162,7 @@ class AsyncPairs(ABC, OfTypes[V, K]):
             self._stored_key = escapes.stored_key
             self._listed_key = escapes.listed_key
 
-    def _coding_for(self, kind: object) -> Coding:
+    def _kvql_coding_for(self, kind: object) -> Coding:
         """Return the coding for the argument ``type`` of a queue or a function. It defaults to that of the dict."""
         if kind is None:
             return Coding(self._encode, self._decode, self._value_encoding)
@@ -170,7 +173,7 @@ class AsyncPairs(ABC, OfTypes[V, K]):
         if not self._value_encoding:
             return self._decode(stored)
         decode = self._decode
-        if holder is not None and (converter := self._coding_for(None).converter) is not None:
+        if holder is not None and (converter := self._kvql_coding_for(None).converter) is not None:
             decode = converter.at(converter.place._replace(holder=holder)).decode
         try:
             return decode(stored, key)
@@ -181,8 +184,8 @@ class AsyncPairs(ABC, OfTypes[V, K]):
             raise
 
     @property
-    def _pair_columns(self) -> str:
-        return f"{self._key_column}, {self._value_column}"
+    def __pair_columns(self) -> str:
+        return f"{self.__key_column}, {self.__value_column}"
 
     @property
     def _has_decoder(self) -> bool:
@@ -214,7 +217,7 @@ class AsyncPairs(ABC, OfTypes[V, K]):
             done = client.repeat(GET_TEXT, (key,)) if client.is_ready else None
             rows = done.rows if done is not None and not done.of_tables else await self._try_get(connection, key)
         if rows is None:
-            select = f"SELECT {self._value_column} WHERE {self._key_column} = ?"
+            select = f"SELECT {self.__value_column} WHERE {self.__key_column} = ?"
             rows = await self._fetch_own(connection, select, [key], bool(self._value_encoding))
         value = rows[0][-1] if rows else MISSING
         return value.to_python() if type(value) is Json and not self._value_encoding else value
@@ -222,8 +225,8 @@ class AsyncPairs(ABC, OfTypes[V, K]):
     async def _try_get(self, connection: AsyncConnection, key: str) -> list[Row] | None:
         """Return the rows of a GET, or None if SELECT could answer differently."""
         self._is_plain = await _is_plain_namespace(connection, connection.namespace)
-        if self._was_plain and not self._is_plain and self._coding_for(None).converter is not None:
-            self._adapt_to(await _declared_columns(connection, self._name))  # a table has replaced the namespace
+        if self.__was_plain and not self._is_plain and self._kvql_coding_for(None).converter is not None:
+            self._kvql_adapt_to(await _declared_columns(connection, self._name))  # a table has replaced the namespace
         try:
             return await _fetch(connection, GET, [key], bool(self._value_encoding)) if self._is_plain else None
         except errors.KeyNotFound:
@@ -233,7 +236,7 @@ class AsyncPairs(ABC, OfTypes[V, K]):
 
     async def contains(self, key: K) -> bool:
         """Return whether the key exists."""
-        select = f"SELECT {self._key_column} WHERE {self._key_column} = ?"
+        select = f"SELECT {self.__key_column} WHERE {self.__key_column} = ?"
         return bool(await self._rows(select, [self._stored_key(key)], writes=False))
 
     async def set(self, key: K, value: V, ttl: float | timedelta | None = None) -> None:
@@ -252,28 +255,28 @@ class AsyncPairs(ABC, OfTypes[V, K]):
         """Store a pair unless the key exists, and return whether it was stored. Only one caller can get True."""
         pair = [self._stored_key(key), self._encode(value)]
         if ttl is None:  # a NULL would override the default_ttl of the namespace
-            return bool(await self._rows(_ADD.format(self._key_column, self._value_column, self._key_column), pair))
+            return bool(await self._rows(_ADD.format(self.__key_column, self.__value_column, self.__key_column), pair))
         return bool(
-            await self._rows(_ADD_WITH_TTL.format(self._key_column, self._value_column), [*pair, duration(ttl)])
+            await self._rows(_ADD_WITH_TTL.format(self.__key_column, self.__value_column), [*pair, duration(ttl)])
         )
 
     async def delete(self, key: K) -> bool:
         """Remove a pair, and return whether it existed."""
-        return bool(await self._remove_pair(key, self._key_column))
+        return bool(await self._remove_pair(key, self.__key_column))
 
     async def _remove_pair(self, key: K, returned: str) -> list[Row]:
-        statement = f"DELETE FROM {self._name} WHERE {self._key_column} = ? RETURNING {returned}"
+        statement = f"DELETE FROM {self._name} WHERE {self.__key_column} = ? RETURNING {returned}"
         return await self._value_rows(statement, [self._stored_key(key)])
 
     async def ttl(self, key: K) -> timedelta | None:
         """Return the time until a pair expires as a ``timedelta``, or None if it has no TTL or doesn't exist."""
-        rows = await self._rows(f"SELECT key.ttl WHERE {self._key_column} = ?", [self._stored_key(key)], writes=False)
+        rows = await self._rows(f"SELECT key.ttl WHERE {self.__key_column} = ?", [self._stored_key(key)], writes=False)
         left: timedelta | None = rows[0][0] if rows else None
         return left
 
     async def touch(self, key: K, ttl: float | timedelta | None = None) -> bool:
         """Make a pair expire ``ttl`` seconds from now, or never if ``ttl`` is None. Return whether the key exists."""
-        statement = f"UPDATE {self._name} SET key.ttl = ?2 WHERE {self._key_column} = ?1 RETURNING {self._key_column}"
+        statement = f"UPDATE {self._name} SET key.ttl = ?2 WHERE {self.__key_column} = ?1 RETURNING {self.__key_column}"
         return bool(await self._rows(statement, [self._stored_key(key), duration(ttl)]))
 
     async def incr(self, key: K, by: float | Decimal = 1, ttl: float | timedelta | None = None) -> Any:
@@ -323,7 +326,7 @@ class AsyncPairs(ABC, OfTypes[V, K]):
 
     async def _take(self, key: K) -> list[V]:
         text = self._stored_key(key)
-        rows = await self._remove_pair(key, self._value_column)
+        rows = await self._remove_pair(key, self.__value_column)
         if rows and resembles_summary(to_python(rows[0][0])):
             from kvql.support.warning import emit
 
@@ -343,7 +346,7 @@ class AsyncPairs(ABC, OfTypes[V, K]):
 
     async def setdefault(self, key: K, default: Any = None) -> V:
         """Store ``default`` unless the key exists, and return the stored value. Concurrent callers get the same one."""
-        insert = _ADD.format(self._key_column, self._value_column, self._value_column)
+        insert = _ADD.format(self.__key_column, self.__value_column, self.__value_column)
         text = self._stored_key(key)
         # not ``_stored``: a replica may have a key that no longer exists
         while (stored := await self._call(self._read, text, writes=False)) is MISSING:
@@ -398,7 +401,7 @@ class AsyncPairs(ABC, OfTypes[V, K]):
         return {key: self._value_for(text, found[text]) for key, text in wanted.items() if text in found}
 
     async def _stored_many(self, keys: list[str]) -> dict[str, Any]:
-        select = f"SELECT {self._pair_columns} WHERE {self._key_column} = ANY(?)"
+        select = f"SELECT {self.__pair_columns} WHERE {self.__key_column} = ANY(?)"
         rows = await self._value_rows(select, [keys], writes=False)
         return {row[0]: row[1] for row in rows}
 
@@ -436,19 +439,19 @@ class AsyncPairs(ABC, OfTypes[V, K]):
             parameters = load("kvql.mapping.typed").as_in_fields(parameters)
         where = f"({condition}\n)"  # the condition may end with a comment
         if order_by is None:
-            rows = self._scan(self._pair_columns, where, parameters, limit)
+            rows = self._scan(self.__pair_columns, where, parameters, limit)
         elif isinstance(order_by, str):
             check_order(order_by)
-            rows = self._sorted(where, parameters, order_by, limit)
+            rows = self.__sorted(where, parameters, order_by, limit)
         else:
             raise TypeError(f'order_by must be str, such as "total DESC", not {type(order_by).__name__}')
         return ((self._listed_key(key), self._value_for(key, value)) async for key, value in rows)
 
-    async def _sorted(self, condition: str, parameters: Given, order: str, limit: int | None) -> AsyncIterator[Row]:
+    async def __sorted(self, condition: str, parameters: Given, order: str, limit: int | None) -> AsyncIterator[Row]:
         """Read with one statement. With pages, a write between two of them could repeat or skip a pair."""
         # without the aliases, ORDER BY would take a table's own column ``value`` for the output column
-        columns = f"{self._key_column} AS kvql_key, {self._value_column} AS kvql_value"
-        statement = f"SELECT {columns} WHERE {condition} ORDER BY {order}\n, {self._key_column}"
+        columns = f"{self.__key_column} AS kvql_key, {self.__value_column} AS kvql_value"
+        statement = f"SELECT {columns} WHERE {condition} ORDER BY {order}\n, {self.__key_column}"
         if limit is not None:
             statement += f" LIMIT {min(limit, INTEGER_MAX)}"
         rows = await self._call(_fetch_sorted, statement, parameters, bool(self._value_encoding), writes=False)
@@ -456,22 +459,22 @@ class AsyncPairs(ABC, OfTypes[V, K]):
             yield row
 
     def _keys(self, prefix: str = "") -> AsyncIterator[K]:
-        return (self._listed_key(key) async for (key,) in self._scan_prefix(self._key_column, prefix))
+        return (self._listed_key(key) async for (key,) in self._scan_prefix(self.__key_column, prefix))
 
     def _items(self, prefix: str = "") -> AsyncIterator[tuple[K, V]]:
         return (
             (self._listed_key(key), self._value_for(key, value))
-            async for key, value in self._scan_prefix(self._pair_columns, prefix)
+            async for key, value in self._scan_prefix(self.__pair_columns, prefix)
         )
 
     def _scan_prefix(self, columns: str, prefix: str) -> AsyncIterator[Row]:
         if not checked_prefix(prefix):
-            return self._scan(columns, f"{self._key_column} > ''", None)
+            return self._scan(columns, f"{self.__key_column} > ''", None)
         if not self._any_keys:
-            return self._scan(columns, f"{self._key_column} LIKE ?", [pattern_of(prefix)])
+            return self._scan(columns, f"{self.__key_column} LIKE ?", [pattern_of(prefix)])
         from kvql.mapping.any_keys import stored_prefix
 
-        rows = self._scan(columns, f"{self._key_column} LIKE ?", [pattern_of(stored_prefix(prefix))])
+        rows = self._scan(columns, f"{self.__key_column} LIKE ?", [pattern_of(stored_prefix(prefix))])
         return (row async for row in rows if self._is_below(row[0], prefix))
 
     def _is_below(self, stored_key: str, prefix: str) -> bool:
@@ -490,7 +493,7 @@ class AsyncPairs(ABC, OfTypes[V, K]):
         while left:
             limit = min(limit, left)
             left -= limit
-            statement = f"SELECT {columns} WHERE {condition}{after} ORDER BY {self._key_column} LIMIT {limit}"
+            statement = f"SELECT {columns} WHERE {condition}{after} ORDER BY {self.__key_column} LIMIT {limit}"
             rows = await self._call(_fetch, statement, given, bool(self._value_encoding), writes=False)
             for row in rows:  # noqa: RUF100, UP028 - the version for tasks cannot use ``yield from``
                 yield row
@@ -500,10 +503,10 @@ class AsyncPairs(ABC, OfTypes[V, K]):
             limit = min(1 + limit * _PAGE_BYTES // (size + 1), 4 * limit, PAGE_ROWS)
             if isinstance(parameters, Mapping):
                 given = {**parameters, "kvql_last_key": rows[-1][0]}
-                after = f" AND {self._key_column} > :kvql_last_key"
+                after = f" AND {self.__key_column} > :kvql_last_key"
             else:
                 given = [*(parameters or ()), rows[-1][0]]
-                after = f" AND {self._key_column} > ?{len(given)}"
+                after = f" AND {self.__key_column} > ?{len(given)}"
 
     async def update(self, other: Any = (), /, **more: V) -> None:
         """Store many pairs, committing up to 1,000 at a time.
@@ -536,8 +539,8 @@ class AsyncPairs(ABC, OfTypes[V, K]):
     async def history(self, key: K) -> list[HistoryEntry]:
         """Return the committed changes to a pair that are still in the history, oldest first."""
         statement = (
-            f"SELECT key.revision, key.updated_at, key.updated_by, key.event, {self._value_column} "
-            f"FROM HISTORY OF {self._name} WHERE {self._key_column} = ? ORDER BY key.revision"
+            f"SELECT key.revision, key.updated_at, key.updated_by, key.event, {self.__value_column} "
+            f"FROM HISTORY OF {self._name} WHERE {self.__key_column} = ? ORDER BY key.revision"
         )
         text = self._stored_key(key)
         rows = await self._value_rows(statement, [text], writes=False)

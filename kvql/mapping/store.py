@@ -196,7 +196,8 @@ class Store(Pairs[V, K], MutableMapping[K, V]):
     To open your own subclass, pass it a pool and repeat the pool's namespace:
     ``Mine(kvql.ConnectionPool(target, namespace="shop", autocommit=True), "shop")``. If you override ``get`` or
     ``delete``, then ``store[key]``, ``setdefault`` and ``del`` call your version, except when you use them inside that
-    method. If you also override ``__getitem__``, it doesn't call your ``get`` automatically.
+    method. If you also override ``__getitem__``, it doesn't call your ``get`` automatically. Attribute names that begin
+    with ``_kvql_`` are reserved.
     """
 
     def __init__(
@@ -222,11 +223,11 @@ class Store(Pairs[V, K], MutableMapping[K, V]):
         overrides.track(cls, Pairs.delete)
 
     def __repr__(self) -> str:
-        state = ", closed" if self._backend.is_closed else ""
-        return f"<kvql.{type(self).__name__} {self._namespace!r} in {self._backend.target.address}{state}>"
+        state = ", closed" if self._kvql_backend.is_closed else ""
+        return f"<kvql.{type(self).__name__} {self._namespace!r} in {self._kvql_backend.target.address}{state}>"
 
     def __getstate__(self) -> tuple[Any, ...]:
-        state = self._backend.pool_for_copy(), self._namespace, self._encode, self._decode
+        state = self._kvql_backend.pool_for_copy(), self._namespace, self._encode, self._decode
         limits = None if self._replica is None else self._replica.options
         if self._value_encoding or self._any_keys:
             return *state, limits, self._value_encoding, self._any_keys
@@ -236,7 +237,7 @@ class Store(Pairs[V, K], MutableMapping[K, V]):
         if state[5:]:
             self._set_coding(*state[5:])
         self._set_up(*state[:4])  # the pickles of earlier releases have no encoder and decoder
-        self._name_columns()
+        self._kvql_name_columns()
         if state[4:] and state[4] is not None:
             self._add_replica(state[4])  # the first read loads it
 
@@ -247,25 +248,27 @@ class Store(Pairs[V, K], MutableMapping[K, V]):
         self._namespace = namespace
         self._encode = encoder
         self._decode = decoder
-        self._backend = Backend(pool)
-        self._listing = greenlets.per_thread(Listing)
+        self._kvql_backend = Backend(pool)
+        self._kvql_listing = greenlets.per_thread(Listing)
         self._registering = threading.Lock()
         self._local = threading.local
         self._name = in_quotes(self._namespace)
         self._functions: Functions | None = None
         self._threads: list[Owner] = []
-        self._first: Store[Any, Any] | None = None
+        self.__first: Store[Any, Any] | None = None
         """For a dict from ``open``, the dict that owns the connections."""
 
     if TYPE_CHECKING:
         _replica: Replica | None
     else:
-        _replica = property(attrgetter("_backend.replica"), lambda self, new: setattr(self._backend, "replica", new))
+        _replica = property(
+            attrgetter("_kvql_backend.replica"), lambda self, new: setattr(self._kvql_backend, "replica", new)
+        )
 
     def _add_replica(self, limits: Options) -> Replica:
         from kvql.replica.local_reads import Replica  # it needs gRPC
 
-        self._replica = Replica(self._backend.access(), self._namespace, limits)
+        self._replica = Replica(self._kvql_backend.access(), self._namespace, limits)
         self._own(self._replica)
         return self._replica
 
@@ -274,8 +277,8 @@ class Store(Pairs[V, K], MutableMapping[K, V]):
         if not self._threads:
             weakref.finalize(self, _stop_all, self._threads)
         self._threads.append(owner)
-        if self._first is not None:
-            self._first._own(owner)
+        if self.__first is not None:
+            self.__first._own(owner)
 
     @contextmanager
     def connection(self) -> Iterator[Connection]:
@@ -283,11 +286,11 @@ class Store(Pairs[V, K], MutableMapping[K, V]):
 
         Until the block ends, this thread reads from the server instead of from the replica.
         """
-        with self._backend.connection(commits_last=False) as connection:
+        with self._kvql_backend.connection(commits_last=False) as connection:
             earlier = connection.last_revision
             yield connection
             if connection.last_revision != earlier:
-                self._backend.check_write()
+                self._kvql_backend.check_write()
 
     def transaction(self, *, read_only: bool = False, retries: int = 0) -> Attempts[Connection]:
         """Run this thread's or task's operations in a transaction, in the same way as ``Connection.transaction``.
@@ -308,7 +311,7 @@ class Store(Pairs[V, K], MutableMapping[K, V]):
         - If a task starts a transaction inside another task's transaction, it becomes a savepoint. If the outer
           transaction continues or ends first, the inner one is rolled back with a serialization error (40001).
         """
-        return self._backend.transaction(read_only=read_only, retries=retries)
+        return self._kvql_backend.transaction(read_only=read_only, retries=retries)
 
     @overload
     def open(
@@ -349,14 +352,14 @@ class Store(Pairs[V, K], MutableMapping[K, V]):
         from kvql.mapping.borrowed_backend import BorrowedBackend
 
         coding = coding_for(type, encoder, decoder, pickle=pickle, floats=floats)
-        self._backend.check_open()
+        self._kvql_backend.check_open()
         other: Store[Any, Any] = Store.__new__(Store)
         other._set_coding(coding.encoding, any_keys)
         other._set_up(self._pool, checked_namespace(namespace), coding.encode, coding.decode)
-        other._first = self if self._first is None else self._first
-        other._adapt_to(())
-        other._backend = BorrowedBackend(self._backend, namespace, other._prepare_on)
-        other._backend.run(lambda _: None, writes=False)  # the first operation creates the namespace
+        other.__first = self if self.__first is None else self.__first
+        other._kvql_adapt_to(())
+        other._kvql_backend = BorrowedBackend(self._kvql_backend, namespace, other._kvql_prepare_on)
+        other._kvql_backend.run(lambda _: None, writes=False)  # the first operation creates the namespace
         return other
 
     @overload
@@ -379,21 +382,21 @@ class Store(Pairs[V, K], MutableMapping[K, V]):
         def _call(self, work: Callable[..., T], *arguments: Any, writes: bool = True) -> T: ...
 
     else:
-        _call = property(attrgetter("_backend.run"))  # a method would add a Python call to every operation
+        _call = property(attrgetter("_kvql_backend.run"))  # a method would add a Python call to every operation
 
     def _waiting_rows(self, statement: str, parameters: Given) -> list[Row]:
-        self._backend.check_write()
-        with self._backend.connection(writes=True) as connection, self._backend.waiting(connection):
+        self._kvql_backend.check_write()
+        with self._kvql_backend.connection(writes=True) as connection, self._kvql_backend.waiting(connection):
             return self._fetch_own(connection, statement, parameters, bool(self._value_encoding))
 
     # ── one pair ──────────────────────────────────────────────────────────────────────────────────────────────────
 
     def __getitem__(self, key: K) -> V:
-        if self._backend.replica is not None and (listed := self._listing.listed) is not None:
+        if self._kvql_backend.replica is not None and (listed := self._kvql_listing.listed) is not None:
             text = self._stored_key(key)
             pair = listed.pairs.pop(text, None) if listed.place == calling_place() else None
             if pair is None or not listed.pairs:
-                self._listing.listed = None
+                self._kvql_listing.listed = None
             if pair is not None:
                 return self._value_for(text, self._stored_in(pair))
         cls = type(self)
@@ -415,23 +418,25 @@ class Store(Pairs[V, K], MutableMapping[K, V]):
         cls = type(self)
         if cls.get is not Pairs.get and cls.setdefault is Store.setdefault and overrides.applies(self, Pairs.get):
             # with a connection, ``get`` does not read the replica, which may have a key that no longer exists
-            with self._backend.connection(writes=False), suppress(KeyError):
+            with self._kvql_backend.connection(writes=False), suppress(KeyError):
                 if (value := self._get_by_override(key)) is not None:  # None may be the override's own default
                     return value
         return super().setdefault(key, default)
 
     def _stored(self, key: str) -> Any:
-        replica = self._backend.replica  # the property ``_replica`` is slower
-        if replica is not None and not self._backend.holds_connection and (found := replica.find(key)) is not None:
+        replica = self._kvql_backend.replica  # the property ``_replica`` is slower
+        if replica is not None and not self._kvql_backend.holds_connection and (found := replica.find(key)) is not None:
             return self._stored_in(found[0]) if found else MISSING
-        return self._backend.read(self._read, key)
+        return self._kvql_backend.read(self._read, key)
 
     def _stored_in(self, pair: Pair) -> Any:
         return Json(pair.value) if self._value_encoding and pair.is_json else pair.load()
 
     def _stored_many(self, keys: list[str]) -> dict[str, Any]:
         pairs = (
-            self._replica.find_many(keys) if self._replica is not None and not self._backend.holds_connection else None
+            self._replica.find_many(keys)
+            if self._replica is not None and not self._kvql_backend.holds_connection
+            else None
         )
         if pairs is None:
             return super()._stored_many(keys)
@@ -440,7 +445,11 @@ class Store(Pairs[V, K], MutableMapping[K, V]):
     def __contains__(self, key: Any) -> bool:
         text = self._stored_key(key)
         replica = self._replica
-        if replica is not None and not self._backend.holds_connection and (found := replica.find(text)) is not None:
+        if (
+            replica is not None
+            and not self._kvql_backend.holds_connection
+            and (found := replica.find(text)) is not None
+        ):
             return bool(found)
         return super().contains(key)
 
@@ -473,7 +482,7 @@ class Store(Pairs[V, K], MutableMapping[K, V]):
     # ── many pairs ────────────────────────────────────────────────────────────────────────────────────────────────
 
     def __len__(self) -> int:
-        count = self._replica.count() if self._replica is not None and not self._backend.holds_connection else None
+        count = self._replica.count() if self._replica is not None and not self._kvql_backend.holds_connection else None
         return super().count() if count is None else count
 
     def count(self, *, prefix: str = "") -> int:
@@ -509,7 +518,9 @@ class Store(Pairs[V, K], MutableMapping[K, V]):
 
     def _copied(self, prefix: str = "") -> list[tuple[str, Pair]] | None:
         """Return the pairs of the replica in their order, or None if the server must be asked."""
-        pairs = self._replica.in_order() if self._replica is not None and not self._backend.holds_connection else None
+        pairs = (
+            self._replica.in_order() if self._replica is not None and not self._kvql_backend.holds_connection else None
+        )
         if pairs and prefix and self._any_keys:
             return [pair for pair in pairs if self._is_below(pair[0], prefix)]
         if pairs and prefix:
@@ -555,7 +566,7 @@ class Store(Pairs[V, K], MutableMapping[K, V]):
             raise TypeError(f"on_change needs a function, not {type(function).__name__}")
         if inspect.iscoroutinefunction(function):
             raise TypeError("on_change cannot await a function: pass one that calls loop.call_soon_threadsafe")
-        self._backend.check_open()
+        self._kvql_backend.check_open()
         if self._local is not threading.local:  # gevent has replaced threads by greenlets, which need another lock
             self._local = threading.local
             self._registering = threading.Lock()
@@ -574,7 +585,7 @@ class Store(Pairs[V, K], MutableMapping[K, V]):
         listeners = Listeners(functions, self._listed_key)
         try:
             if self._replica is None:
-                with self._backend.connection(writes=False) as connection:
+                with self._kvql_backend.connection(writes=False) as connection:
                     client = connection._client.sibling()
                 self._own(Notices(self._pool, client, listeners))
         except BaseException:
@@ -598,7 +609,7 @@ class Store(Pairs[V, K], MutableMapping[K, V]):
             _stop_all(self._threads)
             for owner in self._threads:
                 threads.join(owner)
-        self._backend.close()
+        self._kvql_backend.close()
 
     def __enter__(self) -> Self:
         return self
@@ -618,7 +629,7 @@ class _CopiedKeys(KeysView[Any]):
         store = self._mapping
         if self._place is None or self._place != calling_place() or (pairs := store._copied()) is None:
             return iter(store)
-        store._listing.listed = Listed(self._place, dict(pairs)) if pairs else None
+        store._kvql_listing.listed = Listed(self._place, dict(pairs)) if pairs else None
         return (store._listed_key(key) for key, _ in pairs)
 
 

@@ -13,9 +13,9 @@ B = TypeVar("B")
 class Host(Protocol[B]):
     """The dict that a queue belongs to."""
 
-    _backend: B
+    _kvql_backend: B
 
-    def _coding_for(self, kind: object) -> Coding: ...
+    def _kvql_coding_for(self, kind: object) -> Coding: ...
 
 
 class JobTable(Generic[B]):
@@ -25,7 +25,7 @@ class JobTable(Generic[B]):
         if not isinstance(name, str):
             raise TypeError(f"the name of a queue must be str, not {type(name).__name__}")
         self.store = store
-        self.backend = store._backend
+        self.backend = store._kvql_backend
         self.name = name
         self.quoted_name = in_quotes(name)
         self.coding = coding.at(Place(Holder.QUEUE, name))
@@ -35,7 +35,7 @@ class JobTable(Generic[B]):
     @classmethod
     def of_type(cls, store: Host[B], name: str, kind: object) -> JobTable[B]:
         """``kind`` is the argument ``type`` of ``store.queue``."""
-        return cls(store, name, store._coding_for(kind))
+        return cls(store, name, store._kvql_coding_for(kind))
 
     def __reduce__(self) -> tuple[Any, ...]:
         """Let queues and jobs be sent to other processes, where the copy of the store has its own backend."""

@@ -147,12 +147,12 @@ def test_a_value_that_was_replaced_during_an_outage_does_not_return(server, monk
 @pytest.mark.parametrize("is_async", [False, True])
 def test_many_keys_take_one_commit(backend, is_async):
     def commits(name, *arguments):
-        before = backend._open().revision
+        before = backend._run(lambda pairs: pairs.revision)
         if is_async:
             asyncio.run(getattr(backend, f"a{name}")(*arguments))
         else:
             getattr(backend, name)(*arguments)
-        return backend._open().revision - before
+        return backend._run(lambda pairs: pairs.revision) - before
 
     values = {f"key{number}": [number] for number in range(200)}
     assert commits("set_many", values, 600) == 1

@@ -225,7 +225,7 @@ def test_asyncio(place):
             async with stock.connection() as con:
                 assert await con.get("a b.") == {"left": 1}
             pull = asyncio.create_task(stock.pull("list", timeout=None))
-            await until(lambda: stock._backend._closing.waiting_threads)
+            await until(lambda: stock._kvql_backend._closing.waiting_threads)
             await stock.close()
             with pytest.raises(kvql.InterfaceError, match="closed"):
                 await pull

@@ -264,7 +264,7 @@ async def test_the_waiters_of_a_process_share_one_look_after_a_commit(tmp_path, 
         mail = await own.queue("mail")
         other = await own.queue("other")
         take = f"TAKE FROM mail FOR 1h WAIT {WAIT_S:.0f}s"
-        waiters = [asyncio.ensure_future(own._backend.shared.execute(take)) for _ in range(8)]
+        waiters = [asyncio.ensure_future(own._kvql_backend.shared.execute(take)) for _ in range(8)]
         await other.push("other", delay=0.1)
         assert (await other.take(timeout=WAIT_S)).value == "other"
         looks.clear()
