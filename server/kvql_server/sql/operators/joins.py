@@ -23,7 +23,7 @@ from kvql.values import Type, type_of
 from kvql.values.limits import KEY_BYTES_MAX
 from kvql_server.catalog.records import Index
 from kvql_server.request.memory import Memory, Overflow
-from kvql_server.request.work import PIECE_ROWS
+from kvql_server.request.work import PIECE_ROWS, Work
 from kvql_server.sql.expressions import text as sql
 from kvql_server.sql.expressions.library import functions
 from kvql_server.sql.expressions.library.readings import time_in
@@ -66,6 +66,14 @@ class Test(NamedTuple):
     given: Given
     last: Operator
     number: Slot
+
+    async def passing(self, batch: Batch, *, as_array: bool) -> Any:
+        """Return the numbers of the rows that pass, as a list or as a numpy array."""
+        if as_array:
+            self.given.rows = [batch.beside({self.number: columnar().joining.numbered(batch.size)})]
+            return await columnar().joining.passed(self.last.batches(), self.number, self.last.work)
+        self.given.rows = [batch.beside({self.number: range(batch.size)})]
+        return [at async for some in self.last.batches() for at in some[self.number]]
 
 
 class Join(Operator):
@@ -118,10 +126,8 @@ class Join(Operator):
             if not len(rows):
                 continue
             await self.matched(partners)
-            if self.is_outer and type(rows) is list:
-                rows, partners = _with_unmatched(rows, partners, done)
-            elif self.is_outer:
-                rows, partners = await columnar().joining.with_unmatched(rows, partners, done, self.work)
+            if self.is_outer:
+                rows, partners = await with_unmatched(rows, partners, done, self.work)
             done = int(rows[-1]) + 1
             yield batch.take(rows, self.wanted).beside(partners.columns)
         if self.is_outer and done < batch.size:
@@ -130,13 +136,9 @@ class Join(Operator):
     async def _passed(self, test: Test, batch: Batch, rows: Any, partners: Batch) -> tuple[Any, Batch]:
         """Return the rows and partners that pass the test."""
         both = batch.take(rows, self.carried).beside(partners.columns)
-        if type(rows) is list:
-            test.given.rows = [both.beside({test.number: range(both.size)})]
-            passed = [at async for batch in test.last.batches() for at in batch[test.number]]
-            return [rows[at] for at in passed], partners.take(passed, partners.columns)
-        test.given.rows = [both.beside({test.number: columnar().joining.numbered(both.size)})]
-        passed = await columnar().joining.passed(test.last.batches(), test.number, self.work)
-        return rows[passed], partners.take(passed, partners.columns)
+        passed = await test.passing(both, as_array=type(rows) is not list)
+        rows = [rows[at] for at in passed] if type(rows) is list else rows[passed]
+        return rows, partners.take(passed, partners.columns)
 
     def _listed(self, found: Iterable[Sequence[int]], source: Batch) -> Iterator[tuple[list[int], Batch]]:
         """Yield partners in batches. ``found`` has for each row the numbers of its partners in ``source``."""
@@ -157,8 +159,10 @@ class Join(Operator):
         yield rows, source.take(picked, kept)
 
 
-def _with_unmatched(rows: list[int], partners: Batch, done: int) -> tuple[list[int], Batch]:
+async def with_unmatched(rows: Any, partners: Batch, done: int, work: Work) -> tuple[Any, Batch]:
     """Insert the rows from ``done`` on that lie between those with partners, with NULL for a partner."""
+    if type(rows) is not list:
+        return cast("tuple[Any, Batch]", await columnar().joining.with_unmatched(rows, partners, done, work))
     filled: list[int] = []
     picked: list[int] = []
     for at, row in enumerate(rows):

@@ -29,6 +29,7 @@ from kvql_server.sql.expressions.library import casts
 from kvql_server.sql.expressions.library.types import class_of
 from kvql_server.sql.expressions.trees import SUBQUERY, VOLATILE, Node, Slot, terms_of, walk
 from kvql_server.sql.operators.base import Context, Operator
+from kvql_server.sql.operators.join_keys import GuardedKeys
 from kvql_server.sql.operators.joined_dates import JoinedDates
 from kvql_server.sql.operators.joins import Equality, HashJoin, Join, KeyJoin, Probe, Test
 from kvql_server.sql.operators.rows import Compute
@@ -287,12 +288,13 @@ class Joiner:
         """Add a source to a plan that has about ``before`` rows."""
         conditions = self._factored(conditions)
         links, scan = _links(conditions, unit.slots), unit.source
+        guards = [] if unit.on is None else [one for one in conditions if one.slots.isdisjoint(unit.slots)]
         join: Join
         if unit.attach is not None:
             join, rest = unit.attach(flow), conditions
         elif isinstance(scan, Scan) and (link := _by_key(links, unit)) is not None:
             self._check(link.condition)
-            [keys] = flow.slots([link.known])
+            [keys] = self._keys(flow, [link.known], guards)
             join = KeyJoin(flow.last, scan, unit.name, keys, link.known)
             join.detail = f"by the key of namespace {scan.table.shown}: {self._context.text([link.condition])}"
             rest = [*[one for one in conditions if one is not link.condition], *unit.filters]
@@ -309,7 +311,8 @@ class Joiner:
                 narrowing.join_listed(join, unit.listed)
             if len(unit.sides) == 1:
                 narrowing.join_nested(join)
-            narrowing.join_unions(join, is_outer=unit.on is not None)
+            if not guards or all(link.known.reference for link in links):  # it would compute keys without their guard
+                narrowing.join_unions(join, is_outer=unit.on is not None)
             if (start := unit.start) is not None and start.scan.path.keys is None and start.scan.chosen is None:
                 found = [(unit.index_for(link.own), one) for link, one in zip(links, join.on, strict=True)]
                 stored = right.slots([link.own for link in links])  # an index has the values before any cast
@@ -332,7 +335,11 @@ class Joiner:
     ) -> tuple[HashJoin, list[Node]]:
         """Return a join by a hash table, and the conditions that it does not check."""
         links = _links(conditions, slots)
-        known, own = left.slots([one.known for one in links]), right.slots([one.own for one in links])
+        guards = conditions if is_outer else ()  # an inner join has filtered its sides already
+        known = self._keys(left, [one.known for one in links], [one for one in guards if one.slots.isdisjoint(slots)])
+        own = self._keys(right, [one.own for one in links], [one for one in guards if one.slots <= slots])
+        # the second input ends at this join, so nothing else can mistake its keys for the expressions' values
+        right.known.update(zip([one.own.identity for one in links], own, strict=True))
         both = zip(left.comparable(known, own), right.comparable(own, known), strict=True)
         on = [Equality(a, b, _mixes_times(a, b) or _mixes_times(b, a)) for a, b in both]
         checked = [link.condition for link, one in zip(links, on, strict=True) if not one.reads_times]
@@ -348,6 +355,17 @@ class Joiner:
         shown = self._context.text([link.condition for link in links], " AND ")
         join.detail = f"by a hash table: {shown}" if links else "each row with each"
         return join, [one for one in conditions if one not in checked]
+
+    def _keys(self, flow: Flow, keys: Sequence[Node], guards: Sequence[Node]) -> list[Slot]:
+        """Return a slot for each key of one side of a join. A key raises no error for a row that ``guards`` reject."""
+        computed = [key for key in keys if key.reference is None]
+        guard = self._test([one for one in guards if not one.contains & VOLATILE]) if computed else None
+        if guard is None:
+            return flow.slots(keys)
+        lowered = [flow.lowered(key) for key in computed]
+        flow.last = guarded = GuardedKeys(flow.last, lowered, guard)
+        slots = dict(zip(computed, guarded.added, strict=True))
+        return [slots.get(key) or flow.slots([key])[0] for key in keys]
 
     def _check(self, condition: Node) -> dict[Node, Item]:
         """Translate a condition that a join replaces, for its errors and notices. Return the code of its nodes."""
