@@ -202,7 +202,10 @@ class Cursor:
         self._changes = tally.changes
         if tally.error is not None:
             raise tally.first_error()
-        warn(list(dict.fromkeys(tally.notices)), statement)
+        if tally.notices:
+            notices = list(dict.fromkeys(tally.notices))
+            self._result = Result(row_count=tally.row_count, changes=tally.changes, notices=notices)
+            warn(notices, statement)
         return self
 
     def executescript(

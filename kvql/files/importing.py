@@ -192,6 +192,7 @@ class _Import:
         if not writer.accepted:
             rejected.check_any_left(self._findings)
         self._note_outcome(writer.generated)
+        self._findings.notices += writer.notices
         message = f"{counted(writer.count, self._target.noun)} imported in {time.monotonic() - self._start:.1f} s"
         if self._statement.on_conflict is not None and writer.accepted > writer.count:
             message += f", {counted(writer.accepted - writer.count, 'row')} skipped by ON CONFLICT"

@@ -22,6 +22,7 @@ from kvql.files.pages import ROWS_MAX, BuiltObjects, Origin, Reject
 from kvql.files.splitting import write_in_parts
 from kvql.files.target import GENERATED_DIGITS, Target
 from kvql.node import changed
+from kvql.result import Notice, Result
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import KEY_BYTES_MAX, VALUE_BYTES_MAX, Json, encoded_size
 from kvql.values.limits import check_text
@@ -55,6 +56,8 @@ class Writer:
         self._next: int | None = None
         self.generated: list[str] = []
         """The first and the last key that were generated and written."""
+        self.notices: list[Notice] = []
+        """The server's notices about the stored values."""
         self.count = 0
         """The number of pairs that were written."""
         self.accepted = 0
@@ -159,7 +162,7 @@ class Writer:
                 if not is_again:
                     waiting.popleft()
                 return False
-            self._done(batch, result.row_count, is_generated=waiting.popleft() is not batch)
+            self._done(batch, result, is_generated=waiting.popleft() is not batch)
         return True
 
     def _run(self, statements: Sequence[tuple[ast.Statement, None]], *, carry_on: bool = False) -> list[Any]:
@@ -215,9 +218,12 @@ class Writer:
             return ast.Put((ast.Pair(*rows[0]),), ttl, comment)
         return ast.Insert(None, columns, rows, ttl, conflict, comment=comment)
 
-    def _done(self, batch: Pairs | Statement, count: int, *, is_generated: bool) -> None:
+    def _done(self, batch: Pairs | Statement, result: Result, *, is_generated: bool) -> None:
+        for notice in result.notices:
+            if notice.sqlstate == errors.WIDE_INTEGER and notice not in self.notices:
+                self.notices.append(notice)
         rows = len(batch.values) if isinstance(batch, Pairs) else len(batch.parts) or 1
-        self.count, self.accepted, self._last = self.count + max(0, count), self.accepted + rows, batch
+        self.count, self.accepted, self._last = self.count + max(0, result.row_count), self.accepted + rows, batch
         if is_generated and batch.keys:
             self.generated = [*(self.generated or batch.keys)[:1], batch.keys[-1]]
         self._host.progress(rows, self.share())
@@ -250,7 +256,7 @@ class Writer:
         statements = [(self.statement_of(part), None)]
         [(_, result)] = self._run(statements)
         if not isinstance(result, Error):
-            self._done(part, result.row_count, is_generated=is_generated)
+            self._done(part, result, is_generated=is_generated)
             return None
         if not self.is_of_row(result) and result.sqlstate != errors.MORE_THAN_ONE_ROW:
             raise result
@@ -264,7 +270,7 @@ class Writer:
         results = self._run(statements, carry_on=True)
         for single, (_, result) in zip(singles, results, strict=True):
             if not isinstance(result, Error):
-                self._done(single, result.row_count, is_generated=is_generated)
+                self._done(single, result, is_generated=is_generated)
             elif self.is_of_row(result):
                 self._advise(result)
                 self._reject(single.origin(0), result)

@@ -23,8 +23,9 @@ from kvql_server.engines.sizes import PAIR_BYTES, pair_bytes
 from kvql_server.model import rules
 from kvql_server.model.key_ranges import denied
 from kvql_server.model.statement_lines import OWN_MEMBERS, read_line
-from kvql_server.request.context import Call, value_limit
+from kvql_server.request.context import Call
 from kvql_server.request.key_rule import rule_of
+from kvql_server.request.value_rule import value_rule
 from kvql_server.transaction import Transaction
 from kvql_server.transaction.key_pages import FEW_KEYS
 
@@ -321,10 +322,9 @@ class Collection:
         if not self.exists:
             await self._create()
         assert self._record is not None
-        limit = value_limit(self.call, self._record)
+        rule = value_rule(self._record, self.call, of_members=True)
         for item, value in enumerate(values, 1):
-            if (error := rules.value_error(value, False, item, (), limit)) is not None:
-                raise error
+            rule.check((value,), item)
 
     async def _create(self) -> None:
         transaction = self.transaction

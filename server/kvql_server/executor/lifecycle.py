@@ -104,7 +104,8 @@ async def finish_write(transaction: Transaction, call: Call, result: Result, *, 
         await on_demand.agreement.finish(transaction, call.work)
     if checks_unique:  # not needed if the commit follows at once, because it checks the unique indexes, too
         await transaction.check_unique(call.work.turn)
-    if transaction.statement_writes:
+    if writes := transaction.statement_writes:
+        result.notices += writes.notices
         changes = await on_demand.counting.changes_of(transaction, call)
         # with BATCHES, the result has the changes of the earlier commits
         result.changes = changes if transaction.is_block else summed(result.changes, changes)

@@ -66,6 +66,8 @@ _TABLE: Final = lazy_pattern(TABLE_NAME)
 _SPACE: Final = lazy_pattern(r"\s")
 _PART: Final = 4_096
 """The number of keys or values that are checked at a time. Between two parts, other threads can run."""
+_FEW: Final = 8
+"""Up to this many values are faster to check one by one."""
 _BIDI: Final = frozenset("\u061c\u200e\u200f\u202a\u202b\u202c\u202d\u202e\u2066\u2067\u2068\u2069")
 
 
@@ -292,29 +294,43 @@ LARGEST_LIMIT: Final = ValueLimit(LARGE_VALUE_BYTES_MAX, hint="split it over sev
 _JSON_LIMIT: Final = ValueLimit(hint=LARGEST_LIMIT.hint)
 
 
-def values_are_valid(values: Sequence[Any], words_only: bool, limit: ValueLimit = USUAL_LIMIT) -> bool:
-    """Return whether all values can be stored. This is fast, but does not find out which value is invalid.
+class ValueRule(NamedTuple):
+    """The rules for the values of a namespace. Every write passes its values to ``check``."""
 
-    ``words_only`` forbids texts with white space. The types of the values are not checked here, but when the request is
-    decoded.
-    """
+    words_only: bool = False
+    """Whether strings must not contain white space."""
+    limit: ValueLimit = USUAL_LIMIT
+    fields: Sequence[_Column] = ()
+    """The declared columns, if the values are rows."""
+
+    def check(self, values: Sequence[Any], item: int = 0) -> None:
+        """Raise an error for the first value that can't be stored. A new rule for values belongs here.
+
+        ``item`` is the position in the statement that the error points to, counted from 1."""
+        are_valid = len(values) > _FEW and _are_clearly_valid(values, self.words_only, self.limit)
+        for value in () if are_valid else values:
+            error = _value_error(value, self.words_only, item, self.fields, self.limit)
+            if error is not None:
+                raise error
+
+
+def _are_clearly_valid(values: Sequence[Any], words_only: bool, limit: ValueLimit) -> bool:
+    """Return whether a quick look at the whole batch proves that ``_value_error`` would find nothing."""
     if len(values) > _PART:
-        return all(values_are_valid(values[at : at + _PART], words_only, limit) for at in range(0, len(values), _PART))
-    if len(values) > 8:
-        kinds = set(map(type, values))
-        if kinds <= {int, bool, float, type(None)}:
-            return True
-        if kinds == {Json}:
-            texts = [value.text for value in values]
-            if any(map(str.startswith, texts, repeat(HEAD_MARK))) and any(map(is_head, values)):
-                return False
-            if max(map(len, texts)) * 4 <= VALUE_BYTES_MAX and JSON_NULL.text not in texts:
-                return True
-        if kinds == {str}:
-            joined = "".join(values)
-            if len(joined) * 4 <= limit.size or len(max(values, key=len)) * 4 <= limit.size:
-                return not words_only or _SPACE.search(joined) is None
-    return all(value_error(value, words_only, 0, (), limit) is None for value in values)
+        return all(
+            _are_clearly_valid(values[at : at + _PART], words_only, limit) for at in range(0, len(values), _PART)
+        )
+    kinds = set(map(type, values))
+    if kinds == {Json}:
+        texts = [value.text for value in values]
+        if any(map(str.startswith, texts, repeat(HEAD_MARK))) and any(map(is_head, values)):
+            return False
+        return max(map(len, texts)) * 4 <= VALUE_BYTES_MAX and JSON_NULL.text not in texts
+    if kinds == {str}:
+        joined = "".join(values)
+        are_short = len(joined) * 4 <= limit.size or len(max(values, key=len)) * 4 <= limit.size
+        return are_short and (not words_only or _SPACE.search(joined) is None)
+    return kinds <= {int, bool, float, type(None)}
 
 
 def _spelling_bytes(row: Json, fields: Sequence[_Column]) -> int:
@@ -339,9 +355,7 @@ class _Column(Protocol):
     def type(self) -> str: ...
 
 
-def value_error(
-    value: Any, words_only: bool, item: int, fields: Sequence[_Column] = (), limit: ValueLimit = USUAL_LIMIT
-) -> Error | None:
+def _value_error(value: Any, words_only: bool, item: int, fields: Sequence[_Column], limit: ValueLimit) -> Error | None:
     """Return the error that says why a value cannot be stored, or None. ``item`` is the value's position in the
     statement, from 1. ``fields`` are the columns, if it is a row."""
     kind = type(value)
@@ -349,7 +363,7 @@ def value_error(
         return None
     if kind is Json and value.text == JSON_NULL.text:
         return errors.error(errors.INVALID, "the value of a pair cannot be JSON's null", hint="store NULL")
-    if kind is Json and is_head(value):
+    if kind is Json and value.text.startswith(HEAD_MARK) and is_head(value):
         return head_error(item=item)
     if words_only and kind is str and _SPACE.search(value) is not None:
         return _invalid(

@@ -85,9 +85,3 @@ async def change_rule(transaction: Transaction, call: Call, namespace: str, reco
             hint=None if text else f"to list such keys: {listing}",
             part=pb.PART_OPTION_VALUE,
         )
-
-
-def words_only(call: Call, record: Namespace) -> bool:
-    """Return whether the namespace refuses texts with white space. If it has no option for this, the server's setting
-    decides."""
-    return bool(record.options.get("values", call.settings.values) == "word")

@@ -7,6 +7,7 @@ from itertools import islice
 from typing import Any, Final
 
 from kvql.changes import Changes, of_table, summed
+from kvql.result import Notice
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Pause
 from kvql_server.model.key_ranges import Reach
 
@@ -20,7 +21,7 @@ OBSTACLES_MAX = 50_000
 class StatementWrites:
     """The net effect of one statement on each key, by the name of the table."""
 
-    __slots__ = ("_effects", "_unlisted", "altered", "has_cascades", "obstacles")
+    __slots__ = ("_effects", "_unlisted", "altered", "has_cascades", "notices", "obstacles")
 
     def __init__(self) -> None:
         self.clear()
@@ -33,6 +34,8 @@ class StatementWrites:
         """The number of rows in each table whose columns were changed without writing them. They count as updated."""
         self.has_cascades = False
         """Whether a foreign key has changed rows. The user may have no right to read them."""
+        self.notices: list[Notice] = []
+        """The notices about the written values."""
         self.obstacles: dict[tuple[str, int], dict[str, None] | None] = {}
         """The keys of the rows that were in the way of a new row, by storage and mode of their lock. None stands for
         too many to list."""
@@ -60,6 +63,10 @@ class StatementWrites:
             effects[key] = _UNDONE if earlier in (INSERTED, _UNDONE) else DELETED
         else:
             effects[key] = _AFTER_PUT.get(earlier, earlier)
+
+    def add_notice(self, notice: Notice) -> None:
+        if notice not in self.notices:
+            self.notices.append(notice)
 
     def add_obstacle(self, storage: str, key: str, mode: int) -> None:
         keys = self.obstacles.setdefault((storage, mode), {})

@@ -6,6 +6,7 @@ from kvql_server.model import rules
 import kvql
 from kvql import errors
 from kvql.language.namespace_options import OPTIONS
+from tests.server.statements import row_writes
 
 MANY = 40
 """Enough rows for the code that checks a whole batch at once."""
@@ -152,6 +153,60 @@ def test_a_new_rule_for_keys_reaches_every_other_new_key(con, way, monkeypatch):
     con.executescript(preparation)
     add_a_rule_for_keys(monkeypatch)
     with pytest.raises(kvql.Error, match="a bad key"):
+        con.execute(statement)
+
+
+def add_a_rule_for_values(monkeypatch):
+    """Refuse values that contain 666, in the one place that the recipe for a new option names. Like a real option,
+    the rule only applies if it was built from the namespace's record."""
+    check = rules.ValueRule.check
+
+    def new_check(rule, values, item=0):
+        if rule.limit is not rules.LARGEST_LIMIT and any("666" in str(value) for value in values):
+            raise errors.error(errors.INVALID, "a bad value")
+        check(rule, values, item)
+
+    monkeypatch.setattr(rules.ValueRule, "check", new_check)
+
+
+@pytest.mark.parametrize("way", WAYS)
+def test_a_new_rule_for_values_reaches_each_way_of_writing(con, way, monkeypatch):
+    add_a_rule_for_values(monkeypatch)
+    with pytest.raises(kvql.Error, match="a bad value"):
+        WAYS[way](con, "a", "x666")
+
+
+@pytest.mark.parametrize("way", row_writes.WAYS)
+def test_a_new_rule_for_values_reaches_each_way_of_writing_rows(con, way, monkeypatch):
+    con.executescript(row_writes.SETUP)
+    add_a_rule_for_values(monkeypatch)
+    if way == "cascade":  # only the child's row may break the rule
+        check = rules.ValueRule.check
+        monkeypatch.setattr(rules.ValueRule, "check", lambda rule, *rest: len(rule.fields) > 1 and check(rule, *rest))
+    with pytest.raises(kvql.Error, match="cannot change a row" if way == "cascade" else "a bad value"):
+        row_writes.WAYS[way](con, 666)
+
+
+DOCUMENTS = """INSERT INTO t SELECT 'k' || n, '{"n": 1, "tags": [1]}'::jsonb FROM generate_series(1, 300) n"""
+OTHER_VALUES = {
+    # the statements that prepare, and the one that stores 666
+    "UPDATE of a key": ("PUT a 1", "UPDATE a 666"),
+    "many documents": (DOCUMENTS, "UPDATE t SET n = CASE key WHEN 'k99' THEN 666 ELSE 2 END"),
+    "many arrays": (DOCUMENTS, "UPDATE t SET x = CASE key WHEN 'k99' THEN 666 ELSE 2 END FOR x IN tags END"),
+    "PUSH": ("PUT a 1", "PUSH b 666"),
+    "a member": ("PUSH b 1", "UPDATE MEMBERS OF t SET value = 666"),
+    "CREATE TABLE AS": ("PUT a 1", "CREATE TABLE c AS SELECT n FROM generate_series(600, 700) n"),
+    "RESTORE FROM": ("PUT a 666; DELETE a", "RESTORE FROM t AS OF REVISION 2"),
+    "RESTORE REVISION": ("PUT a 666; DELETE a; ALTER NAMESPACE t SET (max_keys = 9)", "RESTORE REVISION 3"),
+}
+
+
+@pytest.mark.parametrize("way", OTHER_VALUES)
+def test_a_new_rule_for_values_reaches_every_other_value(con, way, monkeypatch):
+    preparation, statement = OTHER_VALUES[way]
+    con.executescript(preparation)
+    add_a_rule_for_values(monkeypatch)
+    with pytest.raises(kvql.Error, match="a bad value"):
         con.execute(statement)
 
 

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING
 
 from kvql import errors
 from kvql.errors import Error
-from kvql.result import Result
+from kvql.result import Notice, Result
 from kvql_server.engines import base, peers
 from kvql_server.request import idempotency
 from kvql_server.request.context import Call
@@ -59,6 +59,7 @@ async def _commits(
     executor: Executor, call: Call, statement: Statement, batches: Batches, key: Key | None, index: int
 ) -> Result:
     committed = 0
+    wide_integers: dict[Notice, None] = {}
     while True:
         call.work.renew(call.work.limit_s)
         step = None if key is None else BatchStep(key, index, batches)
@@ -70,7 +71,9 @@ async def _commits(
             raise
         batches.committed(result)
         result.committed = committed = result.committed or committed  # the last batch may be empty
+        wide_integers |= dict.fromkeys(one for one in result.notices if one.sqlstate == errors.WIDE_INTEGER)
         if batches.ended:
+            result.notices += [one for one in wide_integers if one not in result.notices]
             return result
         index += 1
         if call.work.on_commit is not None:

@@ -153,7 +153,7 @@ async def dry_run(statement: Statement, transaction: Transaction, call: Call) ->
         transaction.read_only = read_only
         transaction.statement_writes = None
         transaction.writes.forget()
-    notices = [*result.notices, *over_limit]
+    notices = [*result.notices, *totals.notices, *over_limit]
     if any(one.table != namespace for one in tables):
         noun = "rows" if await are_tables(transaction, call, tables) else "pairs"
         notices.append(Notice(f"{noun} that would change: {counts.described(tables)}"))

@@ -18,7 +18,7 @@ from itertools import islice
 from typing import Final
 
 from kvql.changes import of_table, summed
-from kvql.errors import DOUBT, SLIP, Error
+from kvql.errors import DOUBT, SLIP, WIDE_INTEGER, Error
 from kvql.protocol.handled import ENVELOPE, SETTINGS, Handled
 from kvql.result import Result
 from kvql_server.executor import on_demand
@@ -122,6 +122,7 @@ async def _one_of_run(
     total.completed += 1
     if len(total.notices) < _SLIPS_MAX:
         total.notices += [one for one in result.notices if one.sqlstate in (SLIP, DOUBT)]
+        total.notices += [one for one in result.notices if one.sqlstate == WIDE_INTEGER and one not in total.notices]
     total.changes = summed(total.changes, result.changes)
     total.revision = result.revision
     total.committed = result.committed

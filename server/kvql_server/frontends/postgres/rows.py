@@ -7,8 +7,9 @@ from collections.abc import Callable, Sequence
 from operator import itemgetter
 from typing import Any, Final
 
+from kvql import errors
 from kvql.result import Result
-from kvql.values import Json, Type, type_of
+from kvql.values import Json, Type, display, type_of
 from kvql.values.sql_types import OF_STORED, SqlType
 from kvql_server.frontends.postgres import wire
 from kvql_server.frontends.postgres.values import encoder
@@ -20,6 +21,9 @@ from kvql_server.sql.expressions.library.types.base import NULL, sized
 Row = tuple[Any, ...]
 TEXT: Final = OF_STORED[Type.TEXT]
 _FEW: Final = 8
+_UNNAMED: Final = "?column?"
+_SHOWN_MAX: Final = 64
+"""The number of characters of each value that an error shows."""
 _HEAD: Final = struct.Struct("!ciH").pack
 
 
@@ -53,7 +57,24 @@ class Shape:
 
     def cells(self, rows: Sequence[Row]) -> list[Sequence[Any]]:
         """Return the encoded values of each column."""
-        return [self._column(at, values) for at, values in enumerate(zip(*rows, strict=True))]
+        try:
+            return [self._column(at, values) for at, values in enumerate(zip(*rows, strict=True))]
+        except errors.Error:
+            self._locate_overflow(rows)
+            raise
+
+    def _locate_overflow(self, rows: Sequence[Row]) -> None:
+        """Raise an error that names the column and the row, if an integer is too large for the type of its column.
+        KVQL's own dialect can store such numbers."""
+        for at, column in enumerate(self.columns):
+            if (column.type.element or column.type).stored is not Type.INTEGER or column.name == _UNNAMED:
+                continue
+            for row in rows:
+                try:
+                    self._column(at, [row[at]])
+                except errors.Error as e:
+                    if e.sqlstate == errors.OVERFLOW:
+                        raise _overflow(column, row) from None
 
     def _column(self, at: int, values: Sequence[Any]) -> Sequence[bytes | None]:
         kinds = set(map(type, values))
@@ -70,7 +91,11 @@ class Shape:
             out = b""
             for row in rows:
                 pairs = zip(self._encoders, row, strict=True)
-                body = b"".join([NULL if value is None else sized(encode(value)) for encode, value in pairs])
+                try:
+                    body = b"".join([NULL if value is None else sized(encode(value)) for encode, value in pairs])
+                except errors.Error:
+                    self._locate_overflow([row])
+                    raise
                 out += _HEAD(kind, len(body) + 6, width) + body
             return out
         step, lengths = 2 * width + 1, list[list[int]]()
@@ -86,6 +111,17 @@ class Shape:
         sizes = list(map(sum, zip(*lengths, strict=True)))
         parts[::step] = _each(lambda size: _HEAD(kind, size + 4 * width + 6, width), sizes)
         return b"".join(parts)
+
+
+def _overflow(column: Column, row: Row) -> errors.Error:
+    message = f"{(column.type.element or column.type).title} out of range"
+    if column.table:  # a calculation can overflow in PostgreSQL too, so its error keeps PostgreSQL's wording
+        message += f' in column "{column.name}"'
+    wider = "bigint" if column.type.element is None else "bigint[]"
+    hint = f'use the type {wider} for column "{column.name}", with a cast or with ALTER TABLE'
+    values = ", ".join(["null" if value is None else display(value)[:_SHOWN_MAX] for value in row])
+    detail = f"Failing row contains ({values})"
+    return errors.error(errors.OVERFLOW, message, hint=hint).about(column=column.name, detail=detail)
 
 
 def _each(function: Callable[[int], bytes], sizes: list[int]) -> Sequence[bytes]:

@@ -24,10 +24,10 @@ from kvql_server.catalog.records import CASCADE, NAMESPACE, NO_ACTION, RESTRICT,
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Delete, Put
 from kvql_server.model.facts import Kind, of_fields
 from kvql_server.model.key_ranges import denied
-from kvql_server.model.rules import value_error
 from kvql_server.model.statement_lines import FILTERS
 from kvql_server.request.key_rule import rule_of
 from kvql_server.request.lock_modes import OUTCOME
+from kvql_server.request.value_rule import value_rule
 from kvql_server.sql.expressions.library.assigning import assigned, of_member
 from kvql_server.sql.expressions.library.environment import OWN, Rules, rules_of
 from kvql_server.sql.expressions.library.ordering import json_python
@@ -36,6 +36,7 @@ from kvql_server.statements.constraints import declared, violations
 from kvql_server.statements.constraints.rows import Row, Table, Turn, Values, table_of, values_of
 from kvql_server.statements.constraints.rules import check as check_row
 from kvql_server.statements.constraints.rules import completer
+from kvql_server.statements.constraints.wide_integers import narrow_columns
 from kvql_server.transaction import Transaction, scratch
 from kvql_server.transaction.index_use import pages_of
 
@@ -334,8 +335,10 @@ class _Checker:
         value = declared.dump_row(fields, row)
         if (complete := completer(child.name, child.record, self._rules.zone)) is not None:
             value = complete(value, row.keys() - key.columns, entry.value)
-        if (error := value_error(value, False, 0, fields)) is not None:
-            raise error
+        value_rule(child.record).check((value,))
+        narrow = narrow_columns(child.name, fields, self._rules.dialect)
+        if narrow is not None and transaction.statement_writes is not None:
+            narrow.report((value,), row.keys() - key.columns, transaction.statement_writes.add_notice)
         transaction.put(child.name, name, value, entry.expires_at, facts=of_fields(Kind.SET, key.columns))
 
     # ── checks ────────────────────────────────────────────────────────────────────────────────────────────────

@@ -182,7 +182,9 @@ class ByKeys:
         need(0 < len(values) == len(command.keys) <= KEYS_MAX)
         namespace, record = self._open()
         need(not record.keyed)
-        admit = code.bind(Admission(self._transaction, self._call, namespace, record).pair)
+        admission = Admission(self._transaction, self._call, namespace, record)
+        admission.use_on_fast_path()
+        admit = code.bind(admission.pair)
         ends = (
             "e.expires_at"
             if mode == UPDATE

@@ -2,22 +2,27 @@
 
 from __future__ import annotations
 
-from collections.abc import Container, Sequence
+from collections.abc import Callable, Container, Sequence
 from datetime import timedelta
 from typing import TYPE_CHECKING, Any
 
 from kvql import errors
-from kvql.values.json_text import is_json_null
+from kvql.result import Notice
+from kvql.values import Json
+from kvql.values.json_text import JSON_NULL, is_json_null
 from kvql_server.catalog.records import Namespace
 from kvql_server.engines.base import Engine
+from kvql_server.engines.errors import Unusual
 from kvql_server.model import rules
 from kvql_server.model.key_ranges import denied
-from kvql_server.request.context import Call, value_limit
-from kvql_server.request.key_rule import rule_of, words_only
+from kvql_server.request.context import Call
+from kvql_server.request.key_rule import rule_of
+from kvql_server.request.value_rule import value_rule
 from kvql_server.transaction import Transaction
 
 if TYPE_CHECKING:
     from kvql_server.statements.constraints.rules import Completer
+    from kvql_server.statements.constraints.wide_integers import NarrowColumns
 
 
 def stored(value: Any) -> Any:
@@ -27,26 +32,36 @@ def stored(value: Any) -> Any:
     return None if is_json_null(value) else value
 
 
+def _leave_fast_path(notice: Notice) -> None:
+    raise Unusual
+
+
 class Admission:
     """The rules of a namespace for keys and values, its declared fields, and the keys that the user may write. Unique
     indexes and quotas depend on other pairs, so the commit checks them."""
 
     complete: Completer | None = None
     """Adds the generated columns to a row, and applies the CHECKs of its table."""
-    limit = rules.LARGEST_LIMIT
+    _value_rule = rules.ValueRule(limit=rules.LARGEST_LIMIT)
+    _narrow_columns: NarrowColumns | None = None
 
     def __init__(self, transaction: Transaction, call: Call, namespace: str, record: Namespace) -> None:
         self.namespace, self.fields = namespace, record.fields
-        self.rule, self.words = rule_of(transaction, namespace, record), words_only(call, record)
-        self.limit = value_limit(call, record)
+        self.rule = rule_of(transaction, namespace, record)
+        self._value_rule = value_rule(record, call)
+        self._notify: Callable[[Notice], None] | None = None
         self.reach = transaction.reach(namespace)
         self._is_constrained = record.constrained
         self.has_collections = record.has_collections
         self._zone = ""
         if record.fields:  # the expressions take long to import, and plain pairs do not need them
             from kvql_server.sql.expressions.library.environment import rules_of
+            from kvql_server.statements.constraints.wide_integers import narrow_columns
 
             self._zone = rules_of(call.statement).zone
+            self._narrow_columns = narrow_columns(namespace, record.fields, call.dialect)
+            if (writes := transaction.statement_writes) is not None:
+                self._notify = writes.add_notice
         if record.constrained:
             from kvql_server.statements.constraints.rules import completer
 
@@ -65,8 +80,27 @@ class Admission:
     def anywhere(cls) -> Admission:
         """Return the rules that all namespaces have."""
         made = cls.__new__(cls)
-        made.namespace, made.fields, made.rule, made.words, made.reach = "", (), rules.KeyRule(text=True), False, None
+        made.namespace, made.fields, made.rule, made.reach = "", (), rules.KeyRule(text=True), None
         return made
+
+    def use_on_fast_path(self) -> None:
+        """Raise ``Unusual`` from now on for a value that needs a notice, because only the general path can give one."""
+        self._notify = _leave_fast_path
+
+    def check_values(self, values: Sequence[Any], item: int = 0, kept: Container[str] = ()) -> None:
+        """Check values that are in their final form, and report those that need a notice. Raise an error for the first
+        one that can't be stored. ``kept`` names the fields that the statement hasn't assigned."""
+        self._value_rule.check(values, item)
+        if self._narrow_columns is not None and self._notify is not None:
+            self._narrow_columns.report(values, kept, self._notify)
+
+    def admits_values(self, values: Sequence[Any], kept: Container[str] = ()) -> bool:
+        """Return whether ``check_values`` accepts a batch. If not, go through its rows to locate the error."""
+        try:
+            self.check_values(values, kept=kept)
+        except errors.Error:
+            return False
+        return True
 
     def key(self, key: str, item: int = 0, is_new: bool = True) -> None:
         """Raise 22023 for a key that is not allowed. ``item`` is its position in the statement."""
@@ -84,10 +118,9 @@ class Admission:
             value = declared.conform(self.fields, value, now, self._zone, takes_scalars=self._is_constrained, kept=kept)
         if self.complete is not None:
             value = self.complete(value, kept, old)
-        value = stored(value)
-        error = rules.value_error(value, self.words, item, self.fields, self.limit)
-        if error is not None:
-            raise error
+        if isinstance(value, timedelta) or (type(value) is Json and value.text == JSON_NULL.text):
+            value = stored(value)  # the test saves two calls in every other write
+        self.check_values((value,), item, kept)
         return value
 
     def pair(
@@ -104,4 +137,4 @@ class Admission:
     def takes_all(self, keys: Sequence[str], values: Sequence[Any], is_new: bool) -> bool:
         """Return whether many pairs can be stored as they are. This is fast, but finds no error."""
         is_free = not self.fields and self.reach is None
-        return is_free and self.rule.admits(keys, is_new) and rules.values_are_valid(values, self.words, self.limit)
+        return is_free and self.rule.admits(keys, is_new) and self.admits_values(values)

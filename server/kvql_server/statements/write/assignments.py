@@ -108,6 +108,9 @@ class Assignments:
 
         return self._sets_declared and keeps_keys(record, self._kept)
 
+    def use_on_fast_path(self) -> None:
+        self._admission.use_on_fast_path()
+
     def begin(self, now: int) -> None:
         """Begin an execution of the statement."""
         self._now, self.new_fields = now, NewFields(self.targets)
@@ -171,7 +174,7 @@ class Assignments:
                 values = [complete(value, self._kept) for value in values]
         except Error:
             return []
-        if not values or not rules.values_are_valid(values, False):
+        if not values or not self._admission.admits_values(values, self._kept):
             return []
         if self._is_suspect or any(
             one.holds_json and NoneType in map(type, new) for one, new in zip(targets, columns, strict=True)
@@ -188,7 +191,7 @@ class Assignments:
         from kvql_server.statements.write.members import with_items
 
         values = with_items([entry.value for entry in entries], self.targets, rows)
-        if not values or set(map(type, values)) != {Json} or not rules.values_are_valid(values, False):
+        if not values or set(map(type, values)) != {Json} or not self._admission.admits_values(values):
             return []
         self._count_slips(entries, rows)
         self._check_times(entries, rows, values)

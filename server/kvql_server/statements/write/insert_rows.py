@@ -20,7 +20,6 @@ from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json, literal, type_of
 from kvql_server.catalog.records import ALWAYS, ON_NULL, Field, Namespace
 from kvql_server.engines.sizes import run_bytes
-from kvql_server.model.rules import values_are_valid
 from kvql_server.request.context import Call
 from kvql_server.request.memory import Memory, Unwritten, weight
 from kvql_server.request.pages import Pages, pages_of
@@ -307,7 +306,7 @@ class Converter:
             if not all(parts):  # a generated column
                 return []
             keys = keys_of([part.decoded() if type(part) is Members else part for part in parts])
-        return list(zip(keys, values, repeat(None), repeat(False))) if values_are_valid(values, False) else []
+        return list(zip(keys, values, repeat(None), repeat(False))) if admission.admits_values(values) else []
 
     def _plain_rows(self, rows: Sequence[Sequence[Any]]) -> list[Proposed]:
         """Return what ``row`` returns for many rows, but faster. Return nothing unless all is usual and well."""

@@ -29,6 +29,7 @@ from kvql_server.statements.write import committing
 from kvql_server.statements.write.runs import PUT, UPDATE, Run, check, granted, invalid_everywhere, note_replaced
 from kvql_server.transaction import Transaction
 from kvql_server.transaction.conflicts import duplicate_error
+from kvql_server.transaction.statement_writes import StatementWrites
 
 
 class Constrained(Exception):
@@ -56,7 +57,9 @@ async def checked(call: Call, run: Run) -> Batch:
             raise Constrained
         batch.storage, batch.reach = snapshot.storage(namespace), snapshot.reach(namespace)
         batch.creates = record if new else None
+        snapshot.statement_writes = writes = StatementWrites()
         batch.failures = check(snapshot, call, run, namespace, record)
+        batch.notices = writes.notices
         if record.has_collections and run.mode != PUT:
             guards = await committing.without_heads(snapshot, batch.storage, run.keys)
             batch.meets_head = guards is None
@@ -90,6 +93,7 @@ class Batch:
         """Whether a statement replaces a collection, and so needs a transaction."""
         self.head_guards: list[base.Guard] = []
         self.failures: dict[int, Error] = {}
+        self.notices: list[Notice] = []
         self.replaced: dict[int, tuple[str, Json, Any]] = {}
         """For each UPDATE that replaces a document by a scalar: the key, the document and the new value."""
         self.completed = 0
@@ -209,7 +213,7 @@ class Batch:
         for index, error in self.failures.items():
             error.statement = index
         shown = [self.failures[index] for index in sorted(self.failures)[:ERRORS_MAX]]
-        notices: list[Notice] = []
+        notices = list(self.notices)
         for index, change in self.replaced.items():
             if index not in self.failures:
                 note_replaced(notices, self.call, *change)

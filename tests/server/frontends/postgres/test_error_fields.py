@@ -38,3 +38,29 @@ def test_an_error_in_a_described_write_has_its_position(con, marked):
     with pytest.raises(psycopg.Error) as caught:
         con.execute(marked.replace("^", ""))
     assert caught.value.diag.statement_position == str(marked.index("^") + 1)
+
+
+@pytest.mark.parametrize("count", [1, 20])
+@pytest.mark.parametrize(
+    ("type", "value", "binary"), [("integer", 2**40, False), ("smallint", 40000, True), ("integer[]", [2**40], True)]
+)
+def test_a_wide_integer_is_reported_with_its_column_and_row(ports, type, value, count, binary):
+    ports["kvql"].execute(f"CREATE TABLE t (id integer, n {type})")
+    ports["kvql"].execute("INSERT INTO t (id) SELECT generate_series(1, ?)", [count])
+    ports["kvql"].execute("UPDATE t SET n = ? WHERE id = ?", [value, count])
+    with pytest.raises(psycopg.errors.NumericValueOutOfRange, match='out of range in column "n"') as caught:
+        ports["postgres"].execute("SELECT * FROM t", binary=binary)
+    assert caught.value.diag.column_name == "n"
+    assert caught.value.diag.message_detail == f"Failing row contains ({count}, {value})."
+    wider = "bigint[]" if type.endswith("[]") else "bigint"
+    assert ports["postgres"].execute(f"SELECT n::{wider} FROM t WHERE n IS NOT NULL").fetchall() == [(value,)]
+
+
+@pytest.mark.parametrize("source", ["t", "(SELECT * FROM v)", "(SELECT n FROM (SELECT * FROM t) s ORDER BY n)"])
+def test_copy_names_the_column_of_a_wide_integer(ports, source):
+    ports["kvql"].executescript("CREATE TABLE t (n int); INSERT INTO t VALUES (3000000000); CREATE VIEW v AS FROM t")
+    with (
+        pytest.raises(psycopg.errors.NumericValueOutOfRange, match='column "n"'),
+        ports["postgres"].cursor().copy(f"COPY {source} TO STDOUT") as copy,
+    ):
+        list(copy)

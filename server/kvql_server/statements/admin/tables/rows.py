@@ -98,7 +98,8 @@ async def rewrite(
     transaction, record = schema.transaction, await schema.get(table)
     has_changed = False
     moved: MutableMapping[str, tuple[str, Json, int | None, int, str]] = {}
-    async for piece, values in _changed_pieces(schema, table, steps, partial(_new_values, schema, record, change)):
+    compute = partial(_new_values, schema, Admission(transaction, schema.call, table, record), change)
+    async for piece, values in _changed_pieces(schema, table, steps, compute):
         changed = []
         for (key, entry), value in zip(piece, values, strict=True):
             if moves and (new_key := _key_of(record, value)) != key:
@@ -144,10 +145,9 @@ async def _pieces(schema: Schema, table: str, steps: int) -> AsyncIterator[tuple
 
 
 def _new_values(
-    schema: Schema, record: Namespace, change: Callable[[str, Entry, Members], Members], rows: list[tuple[str, Any]]
+    schema: Schema, admission: Admission, change: Callable[[str, Entry, Members], Members], rows: list[tuple[str, Any]]
 ) -> list[Json]:
-    names = [field.name for field in record.fields]
-    admission = Admission.anywhere()
+    names = [field.name for field in admission.fields]
     texts, values = [], []
     size = 0
     try:
@@ -159,7 +159,9 @@ def _new_values(
                 break
         parsed = Json.parse_many(texts)
         for key, _ in rows[: len(texts)]:  # noqa: B007 - an error names the key
-            values.append(admission.value(formats.check_row(schema.call.engine, record.fields, next(parsed)), 0))
+            value = formats.check_row(schema.call.engine, admission.fields, next(parsed))
+            admission.check_values((value,))
+            values.append(value)
     except Error as e:
         e.message, e.item, e.part = f"key {key}: {e.message}", 0, pb.PART_UNSPECIFIED
         raise

@@ -18,8 +18,8 @@ from kvql_server.engines.base import Change, Entry
 from kvql_server.model import rules
 from kvql_server.model.facts import Kind
 from kvql_server.model.sameness import is_same_value
-from kvql_server.request.context import value_limit
-from kvql_server.request.key_rule import rule_of, words_only
+from kvql_server.request.key_rule import rule_of
+from kvql_server.request.value_rule import value_rule
 from kvql_server.statements.admin.tables.schema import Schema
 from kvql_server.statements.jobs import RevivedJobs
 from kvql_server.statements.undoing import findings
@@ -86,8 +86,7 @@ class PairUndo:
         """The numbers of the deleted rows that are back, by the revisions since which they were absent."""
         self._trails = Trails(commits, self.id[0])
         self._key_rule = rule_of(schema.transaction, name, target)
-        self._value_limit = value_limit(schema.call, target)
-        self._words_only = words_only(schema.call, target)
+        self._value_rule = value_rule(target, schema.call)
         self._is_verbatim = False
         self._is_unwritten = False
         self._read_count = 0
@@ -468,9 +467,7 @@ class PairUndo:
         """Apply today's rules for keys and values."""
         if is_new:  # an old key may contain invisible characters, which a new one must not
             self._key_rule.admit((key,), is_new=False)
-        error = rules.value_error(value, self._words_only, 0, self.target.fields, self._value_limit)
-        if error is not None:
-            raise error
+        self._value_rule.check((value,))
 
     # ── writing ───────────────────────────────────────────────────────────────────────────────────────────────
 
