@@ -8,76 +8,199 @@ relies on). So each table stays where it is, and its filter goes wherever it has
 - otherwise (FULL JOIN, USING and NATURAL), into an extra inner join with a single row, which ``*`` then excludes::
 
       a LEFT JOIN (b JOIN (SELECT 1 AS _filter1) AS _filter1 ON b.tenant = 7) USING (id)
+
+The filter lists the nodes that it understands, and reports every other node. A new kind of statement therefore can't
+get past it unnoticed.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from typing import Any, TypeVar
+from collections.abc import Callable, Iterator
+from functools import partial
+from typing import Any, Final, TypeVar
 
-from kvql import ast
-from kvql.language.names import CLOCKS, part
-from kvql.node import Node, changed, replaced
+from kvql import ast, errors
+from kvql.language.full_names import BesideWith, InPublic
+from kvql.node import Node, changed
+from kvql.printer import unparse
+from kvql.support.warning import advise
+from kvql.syntax import filter_names, filter_writes
 from kvql.syntax.tables import Replacer, Scope, reads_namespace_in_use, shortened
+from kvql.syntax.usages import usage
 
 _N = TypeVar("_N", bound=Node)
 _Filters = list[ast.Expression]
+_Function = Callable[[ast.Source], ast.Expression | None]
+
+_UNDERSTOOD: Final = (
+    # expressions and clauses
+    ast.Expression | ast.Name | ast.TypeName | ast.EachMember | ast.Window | ast.Frame | ast.FrameEnd | ast.Item
+    | ast.Order | ast.NamedWindow | ast.RowLock | ast.SetStep | ast.AsOf | ast.Option | ast.FieldDef | ast.Pair
+    | ast.Assignment | ast.Removal | ast.ForEach | ast.OnConflict | ast.MergeClause
+    # statements that are filtered, or that only use tables through the statements inside them
+    | ast.Select | ast.RowWrite | ast.Explain | ast.ExplainAs | ast.DryRun | ast.Assert | ast.Prepare | ast.Declare
+    | ast.Begin | ast.Commit | ast.Rollback | ast.Savepoint | ast.Release
+)  # fmt: skip
+_UNDERSTOOD_SOURCES: Final = (
+    ast.Source | ast.Joined | ast.Sampled | ast.Derived | ast.TableFunction | ast.File | ast.Values | ast.Combined
+    | ast.Summary | ast.Report
+)  # fmt: skip
+_ON_ONE_TABLE: Final = ast.Get | ast.Has | ast.Count | ast.ShowKeys | ast.ShowData | ast.ShortWrite | ast.Export
+"""These can't be filtered, but they don't need to be if all tenants share their table."""
 
 
-def filter_tables(tree: _N, function: Callable[[ast.Source], ast.Expression | None], *, namespace: str = "main") -> _N:
+def filter_tables(tree: _N, function: _Function, *, namespace: str = "main", strict: bool = False) -> _N:
     """Return a copy of the tree that only reads the rows that match a condition, from each table, view or namespace.
 
     The function receives a ``Source`` and returns the condition for it, or None to read all of its rows. Write the
-    condition's columns without a table name. KVQL adds the table's name or alias, except inside a subquery.
+    condition's columns without a table name. Inside a subquery, put the table's name before them.
 
-    The function is called for the same tables as in ``replace_tables``, so the targets of writes and short forms such
-    as GET aren't filtered.
+    By default, the function is called for the same tables as in ``replace_tables``. Anything that remains unfiltered,
+    such as GET, SHOW DIFF or the target of a write, causes a ``DoubtWarning``.
+
+    With ``strict=True``, the targets of UPDATE and DELETE are filtered too. Anything that can't be confined to the
+    matching rows, such as an assignment to a column in the condition, raises ``NotSupportedError`` (0A000).
     """
-    made: _N = _Filterer(function, namespace).part(tree, Scope())
+    filterer = _Filterer(tree, function, namespace, strict=strict)
+    if not isinstance(tree, Node | tuple):
+        filterer.report(f"a {type(tree).__name__}", "pass one statement at a time, as kvql.parse_statement returns it")
+    made: _N = filterer.part(tree, Scope())
+    for warning in filterer.warnings:
+        advise(errors.DoubtWarning(warning))
     return made
 
 
 class _Filterer(Replacer):
     """Reuses the traversal of ``replace_tables``, which knows the names that WITH defines, but keeps every table."""
 
-    def __init__(self, function: Callable[[ast.Source], ast.Expression | None], namespace: str) -> None:
+    def __init__(self, tree: Any, function: _Function, namespace: str, *, strict: bool) -> None:
         super().__init__(lambda table: table, namespace)
+        self._tree = tree
         self._condition_of = function
+        self._is_strict = strict
+        self._is_inside_reported = False
+        self.warnings: list[str] = []
+
+    def report(self, what: str, hint: str) -> None:
+        """Record that something stays unfiltered. In strict mode, raise an error instead."""
+        message = f"filter_tables cannot confine {what}"
+        if self._is_strict:
+            raise errors.error(errors.NOT_SUPPORTED, message, hint=hint)
+        warning = f"{message}, so it may read or change rows that don't match the condition\nHINT: {hint}"
+        if not self._is_inside_reported and warning not in self.warnings:
+            self.warnings.append(warning)
+
+    def part(self, part: Any, scope: Scope) -> Any:
+        if not isinstance(part, Node) or self._is_inside_reported or self._is_understood(part, scope):
+            return super().part(part, scope)
+        self._report_node(part)
+        self._is_inside_reported = True  # its queries are still filtered, but its clauses need no further warnings
+        made = super().part(part, scope)
+        self._is_inside_reported = False
+        return made
+
+    def _is_understood(self, node: Node, scope: Scope) -> bool:
+        if isinstance(node, ast.Export | ast.CopyStream) and node.query is not None:
+            return True
+        if isinstance(node, ast.Let):  # which is computed as a SELECT without FROM
+            return not reads_namespace_in_use(ast.Select((ast.Item(node.value),)), scope)
+        if self._is_strict and isinstance(node, _ON_ONE_TABLE):
+            return self._condition_of(self._target(node)) is None
+        return isinstance(node, _UNDERSTOOD)
+
+    def _report_node(self, node: Node) -> None:
+        hint = "use SELECT instead, or INSERT, UPDATE or DELETE with strict=True"
+        self.report(f"this statement (ast.{type(node).__name__})", hint)
+
+    def _source(self, node: Any, scope: Scope, as_of: ast.AsOf | None, *, is_first: bool = True) -> Any:
+        if not isinstance(node, _UNDERSTOOD_SOURCES):
+            self._report_node(node)
+        return super()._source(node, scope, as_of, is_first=is_first)
 
     def _statement(self, node: ast.Select | ast.RowWrite, scope: Scope) -> Any:
         statement = super()._statement(node, scope)  # subqueries first, so that no filter is itself filtered
-        if isinstance(node, ast.Insert):
-            return statement
-        if node.source is None:
-            if isinstance(node, ast.Select) and not scope.has_row and reads_namespace_in_use(node):
-                return changed(statement, where=_all_of([self._condition(self._in_use), statement.where]))
-            return statement
         if node.with_ is not None:
             scope = scope.with_names(*[query.name for query in node.with_.queries])
-        clause = _FromClause(self._condition, scope)
+        if not isinstance(node, ast.Insert) and node.source is not None:
+            statement = self._filter_from_clause(statement, scope)
+        if not isinstance(node, ast.Select):
+            return self._confine_write(statement, scope)
+        if reads_namespace_in_use(node, scope) and (condition := self._condition(self._in_use, scope)):
+            if scope.has_row:  # without FROM, the condition's columns would belong to the outer row
+                statement = changed(statement, source=self._in_use)
+            condition = filter_names.for_query_without_from(condition, node)
+            return changed(statement, where=_all_of([condition, statement.where]))
+        return statement
+
+    def _filter_from_clause(self, statement: Any, scope: Scope) -> Any:
+        clause = _FromClause(partial(self._condition, scope=scope), scope, filter_names.unused_names(self._tree))
         source, filters = clause.filtered(statement.source)
-        if isinstance(node, ast.Merge):  # which has no WHERE
-            statement = changed(statement, source=clause.joined_with(source, filters))
-        else:
-            statement = changed(statement, source=source, where=_all_of([*filters, statement.where]))
-        if isinstance(node, ast.Select):  # RETURNING * only has the columns of the target
+        if isinstance(statement, ast.Merge):  # which has no WHERE
+            return changed(statement, source=clause.joined_with(source, filters))
+        statement = changed(statement, source=source, where=_all_of([*filters, statement.where]))
+        if isinstance(statement, ast.Select):  # RETURNING * only has the columns of the target
             statement = changed(statement, items=tuple(map(clause.without_extra_columns, statement.items)))
         return statement
 
-    def _condition(self, table: ast.Source) -> ast.Expression | None:
+    def _target(self, statement: Node) -> ast.Source:
+        """Return the table that a write or a short form uses."""
+        name = getattr(statement, "namespace", None) or self._in_use.namespace
+        return ast.Source(name, alias=getattr(statement, "alias", None), members=getattr(statement, "members", False))
+
+    def _confine_write(self, write: ast.RowWrite, scope: Scope) -> Any:
+        table = self._target(write)
+        what = f'this {type(write).__name__.upper()} on "{table.namespace.text}"'
+        if not self._is_strict:
+            self.report(what, "pass strict=True, which also checks the targets of writes")
+            return write
+        condition = self._condition(table, scope)
+        if condition is None:
+            return write
+        if isinstance(write, ast.Update) and (column := filter_writes.assigned_filter_column(write, condition, table)):
+            self.report(f"{what}, because it changes {unparse(column)}", "don't change columns that the condition uses")
+        if isinstance(write, ast.Update | ast.Delete):
+            return changed(write, where=_all_of([filter_names.for_table(condition, table), write.where]))
+        if isinstance(write, ast.Merge) or _overwrites(write):
+            self.report(f"{what}, because it can change any existing row", "use separate INSERT and UPDATE statements")
+        elif not filter_writes.inserts_only_matching_rows(write, condition, table):
+            hint = "use a condition such as tenant = 7, list that column, and give it the same constant in VALUES"
+            self.report(f"{what}, because the new rows may not match the condition", hint)
+        return write
+
+    def _condition(self, table: ast.Source, scope: Scope) -> ast.Expression | None:
         condition = self._condition_of(table)
         if not isinstance(condition, ast.Expression | None):
             message = f"the function must return an expression or None, not {type(condition).__name__}"
             raise TypeError(f"{message}; write kvql.parse_expression(text)")
+        if scope.named:
+            replacer = Replacer(partial(self._bypass_with, scope=scope), self._in_use.namespace.text)
+            condition = replacer.part(condition, Scope(has_row=True))
         return condition
+
+    def _bypass_with(self, table: ast.Source, scope: Scope) -> ast.Source:
+        """Keep the statement's WITH clause from hiding a table that the condition reads."""
+        if table.history or table.members or not scope.hides(table.namespace):
+            return table
+        name = table.namespace.text
+        # Without strict, a condition may read a WITH query on purpose. So we need proof that such a table exists.
+        if self._is_strict or isinstance(name, InPublic) or name in usage(self._tree).reads:
+            return table.replace(namespace=ast.Name(BesideWith(name)))
+        hint = f'if the condition should read a table called "{name}", pass strict=True'
+        self.report(f'a statement that defines the condition\'s "{name}" in WITH', hint)
+        return table
+
+
+def _overwrites(insert: ast.Insert) -> bool:
+    return insert.resolution.upper() == "REPLACE" or bool(insert.on_conflict and insert.on_conflict.assignments)
 
 
 class _FromClause:
     """Places the filters for the tables of one FROM clause."""
 
-    def __init__(self, condition_of: Callable[[ast.Source], ast.Expression | None], scope: Scope) -> None:
+    def __init__(self, condition_of: _Function, scope: Scope, new_names: Iterator[ast.Name]) -> None:
         self._condition_of = condition_of
         self._scope = scope
+        self._new_names = new_names
         self._extra_columns: list[ast.Name] = []
 
     def filtered(self, source: Any) -> tuple[Any, _Filters]:
@@ -88,7 +211,7 @@ class _FromClause:
                 return shortened(joined, source), filters
             case ast.Source() if source.history or source.members or not self._scope.hides(source.namespace):
                 condition = self._condition_of(source)
-                return source, [] if condition is None else [_qualified(condition, source)]
+                return source, [] if condition is None else [filter_names.for_table(condition, source)]
             case ast.Sampled():
                 return source, self.filtered(source.table)[1]
             case ast.Joined():
@@ -127,7 +250,7 @@ class _FromClause:
         return ast.Joined(inner, (self._extra_join(filters),), as_of)
 
     def _extra_join(self, filters: _Filters) -> ast.JoinStep:
-        name = ast.Name(f"_filter{len(self._extra_columns) + 1}")
+        name = next(self._new_names)
         self._extra_columns.append(name)
         one_row = ast.Derived(ast.Select((ast.Item(ast.Literal(1), name),)), name)
         return ast.JoinStep("INNER", one_row, _all_of(filters))
@@ -137,20 +260,6 @@ class _FromClause:
         if not self._extra_columns or not isinstance(star, ast.Star) or star.qualifier is not None:
             return item
         return item.replace(expression=star.replace(excluded=(*star.excluded, *self._extra_columns)))
-
-
-def _qualified(condition: ast.Expression, table: ast.Source) -> Any:
-    """Put the table's alias or name before each column of a condition, except for those in subqueries."""
-    names = [table.alias.text] if table.alias else table.namespace.text.split(".")
-    qualifier = [part(str(name)) for name in names]
-
-    def qualify(node: Any) -> Any:
-        if isinstance(node, ast.Select) or (len(node.parts) == 1 and node.parts[0].lower() in CLOCKS):
-            return node
-        return ast.Column((*qualifier, *node.parts))
-
-    kinds: Any = ast.Column | ast.Select
-    return replaced(condition, kinds, qualify)
 
 
 def _all_of(conditions: list[Any]) -> ast.Expression | None:

@@ -11,9 +11,11 @@ from typing import Any, Final, NamedTuple, TypeVar
 
 from kvql import ast
 from kvql.compiler import reads
+from kvql.compiler.operands import AGGREGATES
 from kvql.compiler.parameters import Parameters
 from kvql.language.full_names import BesideWith
-from kvql.node import Node, changed, replaced
+from kvql.language.names import CLOCKS
+from kvql.node import Node, changed, found, replaced
 
 _N = TypeVar("_N", bound=Node)
 _ONE: Final = ast.Literal(1)
@@ -38,6 +40,10 @@ class Scope(NamedTuple):
     """The names of WITH, in lower case."""
     has_row: bool = False
     """Whether there is an outer row, which a subquery without FROM uses."""
+    is_nested: bool = False
+    """Whether this is inside another query or write."""
+    in_conflict_clause: bool = False
+    """Whether the nearest outer row is that of ON CONFLICT."""
 
     def hides(self, table: ast.Name) -> bool:
         return table.text.lower() in self.named and not isinstance(table.text, BesideWith)
@@ -60,6 +66,8 @@ class Replacer:
             return part
         if isinstance(part, _WITH_QUERIES):
             return self._statement(part, scope)
+        if isinstance(part, ast.OnConflict):
+            scope = scope._replace(in_conflict_clause=True)
         return self._fields(part, scope._replace(has_row=scope.has_row or isinstance(part, _WITH_ROWS)))
 
     def _fields(self, node: Node, scope: Scope, **done: Any) -> Any:
@@ -68,18 +76,24 @@ class Replacer:
         return changed(node, **others, **done)
 
     def _statement(self, node: ast.Select | ast.RowWrite, scope: Scope) -> Any:
-        with_, scope = self._with(node.with_, scope)
-        with_row = scope._replace(has_row=True)
+        reads_in_use = isinstance(node, ast.Select) and reads_namespace_in_use(node, scope)
+        with_, scope = self._with(node.with_, scope._replace(is_nested=True))
+        with_row = scope._replace(has_row=True, in_conflict_clause=False)
+        done: dict[str, Any] = {"with_": with_}
         if isinstance(node, ast.Insert):
-            return self._fields(node, scope, with_=with_, returning=self.part(node.returning, with_row))
+            return self._fields(node, scope, returning=self.part(node.returning, with_row), **done)
         if node.source is not None:
-            return self._fields(node, with_row, with_=with_, source=self._source(node.source, scope, None))
-        if not isinstance(node, ast.Select):
-            return self._fields(node, with_row, with_=with_)
-        if scope.has_row or not reads_namespace_in_use(node):
-            return self._fields(node, scope, with_=with_)
-        source = self._call(self._in_use)
-        return self._fields(node, with_row, with_=with_, source=None if source == self._in_use else source)
+            follows_target = isinstance(node, ast.Update | ast.Delete)
+            done["source"] = self._source(node.source, scope, None, is_first=not follows_target)
+        elif reads_in_use:
+            source = self._call(self._in_use)
+            done["source"] = None if source == self._in_use else source
+        elif isinstance(node, ast.Select):
+            return self._fields(node, scope._replace(in_conflict_clause=False), **done)
+        if isinstance(node, ast.Select):  # these clauses are computed before the query has any row
+            done["limit"] = self.part(node.limit, scope)
+            done["offset"] = self.part(node.offset, scope)
+        return self._fields(node, with_row, **done)
 
     def _with(self, clause: ast.With | None, scope: Scope) -> tuple[ast.With | None, Scope]:
         """Return the new clause, and the scope after it."""
@@ -93,17 +107,19 @@ class Replacer:
             scope = scope.with_names(query.name)
         return changed(clause, queries=tuple(queries)), scope
 
-    def _source(self, node: Any, scope: Scope, as_of: ast.AsOf | None) -> Any:
-        """Replace the tables after FROM. ``as_of`` is the clause of the join of which the node is a part."""
+    def _source(self, node: Any, scope: Scope, as_of: ast.AsOf | None, *, is_first: bool = True) -> Any:
+        """Replace the tables after FROM. ``as_of`` is the clause of the join of which the node is a part, and
+        ``is_first`` says that no other source precedes the node."""
         if isinstance(node, ast.Source) and node.joins:
             return shortened(self._joined(node.in_full(), scope, as_of), node)
         if isinstance(node, ast.Source):
             return self._table(node, scope, as_of)
         if isinstance(node, ast.Joined):
-            return self._joined(node, scope, as_of)
+            return self._joined(node, scope, as_of, is_first=is_first)
         if isinstance(node, ast.Sampled):
             return self._fields(node, scope, table=self._source(node.table, scope, as_of))
-        sees_row = isinstance(node, ast.TableFunction) or (isinstance(node, ast.Derived) and node.lateral)
+        is_lateral = isinstance(node, ast.TableFunction) or (isinstance(node, ast.Derived) and node.lateral)
+        sees_row = is_lateral and not is_first
         return self._fields(node, scope._replace(has_row=scope.has_row or sees_row))
 
     def _table(self, node: ast.Source, scope: Scope, as_of: ast.AsOf | None) -> ast.FromItem:
@@ -114,11 +130,12 @@ class Replacer:
         made = self._call(changed(node, as_of=as_of))
         return made.replace(as_of=None) if isinstance(made, ast.Source) else made
 
-    def _joined(self, node: ast.Joined, scope: Scope, outer: ast.AsOf | None) -> ast.Joined:
+    def _joined(self, node: ast.Joined, scope: Scope, outer: ast.AsOf | None, *, is_first: bool = True) -> ast.Joined:
         as_of = node.as_of or outer
-        first = self._source(node.first, scope, as_of)
+        first = self._source(node.first, scope, as_of, is_first=is_first)
+        with_row = scope._replace(has_row=True, in_conflict_clause=False)
         steps = [
-            self._fields(step, scope._replace(has_row=True), source=self._source(step.source, scope, as_of))
+            self._fields(step, with_row, source=self._source(step.source, scope, as_of, is_first=False))
             for step in node.steps
         ]
         made = node.replace(first=first, steps=steps)
@@ -156,9 +173,27 @@ def _has_table(node: ast.FromItem, scope: Scope) -> bool:
     return isinstance(node, ast.Source) and (node.members or not scope.hides(node.namespace))
 
 
-def reads_namespace_in_use(query: ast.Select) -> bool:
-    """Ask the compiler about a SELECT without FROM. Its subqueries and the values of its parameters do not matter."""
+def reads_namespace_in_use(query: ast.Select, scope: Scope) -> bool:
+    """Return whether a SELECT has no FROM clause and reads the current namespace. These are the planner's rules."""
+    if query.source is not None or (scope.has_row and not scope.in_conflict_clause):
+        return False
+    # its subqueries and the values of its parameters do not matter
     trivial = ast.Select((ast.Item(_ONE),))
     clauses = {name: replaced(getattr(query, name), ast.Select, lambda _: trivial) for name in query._fields}
     alone = replaced(changed(query, **clauses | {"with_": None}), ast.Param, lambda _: _ONE)
+    if scope.has_row and found(alone, ast.Column):
+        return False
+    is_whole_statement = not scope.is_nested and len(found(query, ast.Select)) == 1
+    if not is_whole_statement and not _needs_rows(alone):  # as in INSERT … SELECT 1 WHERE NOT EXISTS (…)
+        return False
     return reads.select(alone, Parameters.of(None)).from_session
+
+
+def _needs_rows(query: ast.Select) -> bool:
+    """Return whether a query has a column, a star or an aggregate."""
+    constants = CLOCKS | {item.alias.text.lower() for item in query.items if item.alias and not found(item, ast.Column)}
+    return (
+        any(len(column.parts) > 1 or column.parts[0].lower() not in constants for column in found(query, ast.Column))
+        or any(call.name in AGGREGATES for call in found(query, ast.Call))
+        or bool(found(query, ast.Star))
+    )

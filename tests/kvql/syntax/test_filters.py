@@ -8,6 +8,7 @@ import pytest
 
 import kvql
 from kvql import ast
+from kvql.node import Node, node
 
 PAGE = Path(__file__).parents[3] / "docs/reference/syntax-trees.md"
 SCHEMA = """
@@ -61,6 +62,13 @@ QUERIES = [
     "SELECT tenant, count(*) FROM orders GROUP BY ALL",
     "SUMMARIZE orders",
     "FROM customers",
+    "SELECT key, 7 AS tenant",
+    "SELECT * FROM unnest(ARRAY[(SELECT sum(id))])",
+    "SELECT * FROM LATERAL (SELECT sum(id)) x",
+    "SELECT * FROM generate_series(1, 9) LIMIT (SELECT count(*))",
+    "SELECT (SELECT sum(id)) WHERE true",
+    "SELECT id FROM customers UNION ALL SELECT 0 WHERE true",
+    "SELECT * FROM customers _filter1 FULL JOIN orders USING (id)",
 ]
 
 
@@ -134,7 +142,8 @@ def test_each_pair_of_joins(for_tenant, stores):
     ],
 )
 def test_the_tables_that_a_write_reads(stores, text):
-    filtered = kvql.filter_tables(kvql.parse_statement(text), lambda _: kvql.parse_expression("tenant = 7"))
+    with pytest.warns(kvql.DoubtWarning, match='on "seen"'):
+        filtered = kvql.filter_tables(kvql.parse_statement(text), lambda _: kvql.parse_expression("tenant = 7"))
     answers = []
     for con, statement in ((stores[0], kvql.unparse(filtered)), (stores[1], text)):
         con.executescript("BEGIN; CREATE TABLE seen (nr int, n int); INSERT INTO seen (nr) VALUES (1), (2), (3), (4)")
@@ -159,3 +168,106 @@ def test_only_the_tables_own_columns_are_qualified():
 def test_the_condition_must_be_a_tree():
     with pytest.raises(TypeError, match="parse_expression"):
         kvql.filter_tables(ast.Select((ast.Item(ast.Star()),)), lambda _: "tenant = 7")
+
+
+def confined(text, condition="tenant = 7", *, strict=True):
+    tree = kvql.parse_statement(text) if isinstance(text, str) else text
+    expression = kvql.parse_expression(condition)
+    return kvql.filter_tables(
+        tree, lambda table: None if table.namespace.text == "shared" else expression, strict=strict
+    )
+
+
+@pytest.mark.parametrize("strict", [False, True])
+@pytest.mark.parametrize(
+    "condition",
+    [
+        "EXISTS (SELECT 1 FROM customers c WHERE c.id = orders.id AND c.tenant = 7)",
+        "EXISTS (SELECT 1 FROM customers WHERE customers.id = public.orders.id AND customers.tenant = 7)",
+        "nr IN (SELECT orders.nr FROM orders JOIN customers c ON c.id = orders.id AND c.tenant = 7)",
+    ],
+)
+def test_the_statement_does_not_capture_the_names_of_the_condition(stores, condition, strict):
+    def by_customer(table):
+        return kvql.parse_expression(condition) if table.namespace.text == "orders" else None
+
+    for text in (
+        "SELECT DISTINCT (SELECT sum(total) FROM orders o) FROM orders",
+        "SELECT sum(total) FROM orders c",
+        "SELECT sum(total) FROM orders customers",
+        "SELECT sum(total) FROM orders o, (SELECT 1 AS id) orders",
+        "WITH customers AS (SELECT id, 7 AS tenant FROM customers) SELECT sum(total) FROM orders",
+    ):
+        filtered = kvql.filter_tables(kvql.parse_statement(text), by_customer, strict=strict)
+        assert answer(stores[0], filtered)[1] == [(60,)], text
+        assert answer(stores[0], kvql.unparse(filtered))[1] == [(60,)], text
+
+
+def test_a_condition_can_only_read_a_with_query_without_strict(stores):
+    text = "WITH customers AS (SELECT 4 AS id, 7 AS tenant) SELECT count(*) FROM orders"
+    condition = "id IN (SELECT id FROM customers WHERE tenant = 7)"
+    assert answer(stores[0], confined(text, condition))[1] == [(3,)]
+    with pytest.warns(kvql.DoubtWarning, match="in WITH"):
+        assert answer(stores[0], confined(text, condition, strict=False))[1] == [(1,)]
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "DELETE FROM orders WHERE id NOT IN (SELECT id FROM customers)",
+        "DELETE FROM orders o USING customers c WHERE c.id = o.id",
+        "UPDATE orders o SET total = (SELECT count(*) FROM customers) WHERE nr = 2 OR true",
+        "WITH gone AS (DELETE FROM orders RETURNING nr) SELECT * FROM gone",
+        "INSERT INTO orders (nr, tenant) VALUES (10, 7), (11, 7) ON CONFLICT DO NOTHING",
+    ],
+)
+def test_a_strict_write_changes_only_the_tenants_rows(stores, text):
+    shared, own, _ = stores
+    others = answer(shared, "FROM orders WHERE tenant = 8")
+    try:
+        for con, statement in ((shared, confined(text)), (own, text)):
+            con.execute("BEGIN")
+            con.execute(statement)
+        assert answer(shared, "FROM orders WHERE tenant = 7") == answer(own, "FROM orders")
+        assert answer(shared, "FROM orders WHERE tenant = 8") == others
+    finally:
+        shared.rollback()
+        own.rollback()
+
+
+@node
+class FutureStatement(Node):
+    table: ast.Name
+
+
+UNCONFINED = """
+    GET a; PUT a 1; COUNT; SHOW DATA; EXPORT t TO 't.csv'; IMPORT FROM 't.csv'; TRUNCATE t; DROP TABLE t; WATCH t;
+    DESCRIBE t; SHOW HISTORY; FROM (SHOW DIFF REVISION 1); RESTORE REVISION 1; PURGE FROM t WHERE true; USE t;
+    TAKE FROM t; LET n = max(id); CREATE TABLE u AS FROM t; EXPLAIN ANALYZE GET a; SOURCE 'a.kvql';
+    UPDATE t SET tenant = 8; UPDATE t AS x SET x.Tenant = 8; UPDATE t SET value = {}; UPDATE t SET value['tenant'] = 8;
+    UPDATE t SET value[name] = 8; UPDATE t SET key.value.tenant = 8; UPDATE t REMOVE tenant;
+    DRY RUN UPDATE t SET (n, tenant) = (1, 8); WITH w AS (UPDATE t SET tenant = 8 RETURNING 1) SELECT 1;
+    INSERT INTO t VALUES (1, 7); INSERT INTO t (tenant) VALUES (7), (8); INSERT INTO t (tenant) SELECT 8;
+    INSERT INTO t (id) VALUES (7); INSERT OR REPLACE INTO t (tenant) VALUES (7);
+    INSERT INTO t (tenant) VALUES (7) ON CONFLICT DO UPDATE SET n = 1;
+    MERGE INTO t USING u ON true WHEN MATCHED THEN DELETE
+"""
+
+
+def test_whatever_stays_unfiltered_is_reported():
+    for tree in (*kvql.parse(UNCONFINED), FutureStatement(ast.Name("t")), list(kvql.parse("FROM t"))):
+        with pytest.raises(kvql.NotSupportedError, match="cannot confine"):
+            confined(tree)
+        with pytest.warns(kvql.DoubtWarning, match="cannot confine") as seen:
+            confined(tree, strict=False)
+        assert len(seen) == 1, tree
+
+
+def test_statements_that_need_no_filter_are_unchanged():
+    script = """
+        FROM unnest([1, 2]); VALUES (1); FROM 'a.csv' WITH (skip = 1); FROM json_to_record('{}') AS r (a int);
+        BEGIN; COMMIT; LET n = 1; COUNT FROM shared; UPDATE shared SET tenant = 8; EXPORT (FROM shared) TO 'a.csv';
+        INSERT INTO shared SELECT 1 WHERE NOT EXISTS (SELECT 1 FROM shared)
+    """
+    for tree in kvql.parse(script):
+        assert confined(tree) == tree
