@@ -39,7 +39,8 @@ _EPILOG: Final = "\n".join(
 _SHELL: Final = """\
 Open the KVQL shell. TARGET can be a folder, :memory:, a server such as
 kvql://user@host:7443/namespace, a Redis server such as redis://localhost:6379/0,
-or a name from the configuration file, such as @prod.
+or a name from the configuration file, such as @prod. If you give --username but
+no TARGET, kvql connects to localhost:7443.
 
 TARGET can also be a data file. You can then query it without modifying it:
   kvql orders.csv -c 'SELECT city, count(*) GROUP BY city'

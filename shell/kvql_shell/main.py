@@ -176,6 +176,15 @@ def _access(options: Arguments, settings: Config, output: Output) -> Access:
 
     chosen = config.target(options.target, os.environ, settings)
     unused = ", ".join(options.for_server)
+    ca = options.ca or os.environ.get("KVQL_CA") or settings.ca
+    # an empty target is more likely an unset shell variable than a request for the local server
+    is_default_server = not chosen.named and options.target is None and bool(options.user)
+    if is_default_server:
+        from kvql_shell import default_server
+
+        chosen = config.Target(default_server.URL)
+        if not options.plain_text:
+            ca = ca or default_server.certificate()
     if not chosen.named:
         if unused:
             raise Misuse(f"a login needs a server, but no target is given ({unused}); {SERVER_HINT}")
@@ -204,7 +213,8 @@ def _access(options: Arguments, settings: Config, output: Output) -> Access:
         chosen,
         user=options.user,
         password=config.password(options.password_file, options.password, *defaults),
-        ca=options.ca or os.environ.get("KVQL_CA") or settings.ca,
+        ca=ca,
+        is_default_server=is_default_server,
         plain_text=options.plain_text,
         read_only=options.read_only,
         limits={name: value for name, _, value in (one.partition("=") for one in options.limit)},

@@ -42,6 +42,8 @@ class Access:
     may_mix: bool = True
     """Whether that write may create the store among other files."""
     claims: Claims = NO_CLAIMS
+    is_default_server: bool = False
+    """Whether the user has given a login without a target. The shell then chooses the first namespace."""
 
     def connect(self) -> Client:
         """Open a connection. Ask for the password if a server needs one and none was given."""
@@ -56,7 +58,7 @@ class Access:
             return client
         if target.remote and self.password is None and target.password is None:
             self.password = config.ask_password(self.user or target.user, self.side)
-        return connect(
+        client = connect(
             self.target.text,
             user=self.user,
             password=self.password,
@@ -67,6 +69,11 @@ class Access:
             application_name=self.claims.application,
             comment=self.claims.comment,
         )
+        if self.is_default_server:
+            from kvql_shell.default_server import start_namespace
+
+            client.namespace = start_namespace(client)
+        return client
 
 
 def _signal_again(number: int, handled: threading.Event) -> None:

@@ -76,8 +76,7 @@ def test_the_source_of_a_copy_is_not_created(kvql: Kvql, tmp_path: Path) -> None
 
 @pytest.mark.long
 @pytest.mark.parametrize(
-    "login",
-    [("--username", "nobody", "--password", "wrong"), ("--password-file", "a.kvql"), ("--ca", "ca"), ("--plain-text",)],
+    "login", [("--password", "wrong"), ("--password-file", "a.kvql"), ("--ca", "ca"), ("--plain-text",)]
 )
 def test_a_login_needs_a_server(kvql: Kvql, tmp_path: Path, login: tuple[str, ...]) -> None:
     (tmp_path / "a.kvql").write_text("PUT a 1;")
