@@ -484,6 +484,12 @@ def _quoted_name(m: Mistake) -> str | None:
 
 
 def _unquoted_text(m: Mistake) -> str | None:
+    if "text" in m.can.notions and m.first() in ("COPY", "EXPORT", "IMPORT"):
+        # in quotes, these words would be the names of files
+        if m.piece.upper() == "STDOUT":
+            return "to print the rows, run a SELECT with kvql --format csv"
+        if m.piece.upper() == "STDIN":
+            return "to read standard input, write FROM '-'"
     if m.can.notions == ["text"] or ("text" in m.can.notions and m.word):
         return "put text in single quotes"
     if m.piece[0] == ":" and m.last(2)[1] == "=" and m.seen.tokens[-1].end == m.start:
