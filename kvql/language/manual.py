@@ -25,6 +25,7 @@ COMMANDS: Final = (
     ("\\e", "open the last entry in your editor (Ctrl-X Ctrl-E opens the current one)"),
     ("\\edit KEY", "edit a pair's value in your editor"),
     ("\\i FILE", "run the statements in a file"),
+    ("\\save FILE", "save this session's successful statements as a script"),
     ("\\o [FILE]", "send results to a file; omit FILE to send them to the screen again"),
     ("SELECT … \\| PROGRAM", "pipe the result to a program: SELECT key \\| sort -r"),
     ("\\watch [N]", "rerun a query (by default, the last one) every N seconds until you press q: COUNT \\watch 2"),

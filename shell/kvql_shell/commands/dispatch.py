@@ -25,6 +25,7 @@ from kvql_shell.arguments import format_named
 from kvql_shell.commands import entries, paths, programs
 from kvql_shell.commands.endings import Endings
 from kvql_shell.commands.repeat import repeat
+from kvql_shell.commands.session_log import LoggedStatement, LoggingRunner, SessionLog
 from kvql_shell.display.output import Output
 from kvql_shell.display.progress import Progress
 from kvql_shell.display.results import Results
@@ -80,6 +81,7 @@ class Shell:
         """The statement that undoes the last change. The prompt suggests it."""
         self.waiting: Waiting | None = None
         """Shows that a long statement is still running. After that, the user also sees its time."""
+        self._log = SessionLog(session.client.namespace, self.parameters)
         self._timing = False
         output.results = Results()
         self._entry = ""
@@ -104,6 +106,7 @@ class Shell:
             entries.WATCH: self._repeat,
             "\\format": self._format,
             "\\last": self._last,
+            "\\save": self._save,
             "\\x": self._expanded,
             "\\timing": self._toggle_timing,
             "\\multiline": self._toggle_multi_line,
@@ -196,17 +199,21 @@ class Shell:
         self.output.info(message)
         self._has_failed = True
 
-    def execute(self, text: str, output: Output | None = None) -> script.Outcome:
+    def execute(self, text: str, output: Output | None = None, *, is_logged: bool = True) -> script.Outcome:
         """Run statements up to the first error.
 
         Their results go to ``output``. By default this is the file that ``\\o`` has opened, or else the terminal.
+        Pass ``is_logged=False`` for statements that ``\\save`` should leave out.
         """
-        return self._run(script.Text(iter((text,))), output or self._file or self.output)
+        return self._run(script.Text(iter((text,))), output or self._file or self.output, is_logged=is_logged)
 
-    def _run(self, text: script.Text, output: Output, progress: Progress | None = None) -> script.Outcome:
+    def _run(
+        self, text: script.Text, output: Output, progress: Progress | None = None, *, is_logged: bool = True
+    ) -> script.Outcome:
         start, before = time.perf_counter(), self.session.client.namespace
         self.session.client.on_commit(progress.changed if progress else self.waiting.changed if self.waiting else None)
-        runner = script.Runner(
+        kind = LoggingRunner if is_logged else script.Runner
+        runner = kind(
             self.session.client,
             output,
             self.parameters,
@@ -216,6 +223,8 @@ class Shell:
             undo=self.undo,
             folders=self.folders,
         )
+        if isinstance(runner, LoggingRunner):
+            runner.log = self._log
         try:
             outcome = runner.run(text)
         except OSError as e:
@@ -294,7 +303,12 @@ class Shell:
         from kvql_shell.commands.edit import Edit
 
         output = replace(self.output, form=Format.TABLE)  # other formats would hide the difference
-        self.undo = Edit(self.session.client, output, self._drafts).run(key) or self.undo
+        client = self.session.client
+        self._log.observe(client.transaction_state)
+        edit = Edit(client, output, self._drafts)
+        self.undo = edit.run(key) or self.undo
+        if edit.change is not None:
+            self._log.add(LoggedStatement.of(edit.change), client.transaction_state)
         if self.session.file is not None:
             self.session.file.report_changes(self.output)
 
@@ -308,6 +322,14 @@ class Shell:
         progress = Progress(self.output.err, shown=self.output.err.isatty(), bytes_total=sources.size(path))
         with sources.opener(path) as text:
             self._run(text, output, progress)
+
+    def _save(self, name: str) -> None:
+        from kvql_shell.commands.save import save
+
+        if not _path(name):
+            raise Misuse("\\save requires a file name, as in \\save session.kvql")
+        if path := self._file_to_write(name):
+            save(self._log, self.session, replace(self.output, form=Format.TABLE), path)
 
     def _redirect(self, name: str) -> None:
         from kvql_shell.commands import result_file
@@ -353,7 +375,7 @@ class Shell:
             return
         name = tables.name_in(argument)
         if name is None or self._file or self.output.form not in PEOPLE:
-            self.execute(f"DESCRIBE {argument}")
+            self.execute(f"DESCRIBE {argument}", is_logged=False)
             return
         statement = ast.Describe(name, as_declared=True)
         result = self.session.client.run(statement)
@@ -367,7 +389,7 @@ class Shell:
     def _indexes(self, argument: str) -> None:
         from kvql_shell.commands.tables import indexes_query
 
-        self.execute(indexes_query(_table(argument, "\\di")))
+        self.execute(indexes_query(_table(argument, "\\di")), is_logged=False)
 
     def _schema(self, argument: str) -> None:
         from kvql_shell.commands.schema import schema

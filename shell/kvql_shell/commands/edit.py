@@ -53,6 +53,8 @@ class Edit:
         self._drafts = drafts
         self._namespace = ast.Name(client.namespace)
         self._description = Description()
+        self.change: ast.Update | None = None
+        """Once the value has been written: a statement that makes the same change in any store."""
 
     def run(self, argument: str) -> str | None:
         """Edit the pair whose key is written as after GET. Return the statement that undoes the change, if any."""
@@ -115,6 +117,7 @@ class Edit:
                 self._show(old.value, now.value)
             event = "was deleted or has expired" if now is None else "was changed"
             raise _Conflict(f"key {shorten(old.key)} {event} while you edited it, so nothing was written")
+        self.change = self._update(old._replace(revision=None), new)
         self._output.result(update, result)
         return undo.advise(self._client, update, result, None, self._output.tell)
 

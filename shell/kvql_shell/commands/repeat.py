@@ -40,7 +40,7 @@ def repeat(shell: Shell, entry: str, interval: str) -> None:
             while not ended:
                 start = time.monotonic()
                 shell.say(f"{time.strftime('%H:%M:%S')}, every {seconds:g} s; q or Ctrl-C ends it")
-                ended = shell.execute(entry).ended or _quits(start + seconds)
+                ended = shell.execute(entry, is_logged=False).ended or _quits(start + seconds)
 
 
 @contextmanager

@@ -27,7 +27,7 @@ def completions(typed: str, namespaces: Iterable[str]) -> Iterator[Completion]:
         return
     name, rest = command.lower(), rest.lstrip()
     _, to_file, file = rest.partition(">")
-    if name in ("\\i", "\\o") or (name == "\\last" and to_file):
+    if name in ("\\i", "\\o", "\\save") or (name == "\\last" and to_file):
         if name == "\\i":
             yield from _words(((query, "query") for query in paths.queries()), rest)
         path = file.lstrip() if name == "\\last" else rest

@@ -51,7 +51,9 @@ def _host(runner: Runner) -> Iterator[Host]:
             return runner.ask is None or runner.ask(question)
 
     with watched(runner.client, runner.output, interrupt) as host:
-        host.folder, host.variables, host.ask = _folder(text.name, runner.folders), runner.parameters, ask
+        host.folder = None if text.name is None else script_folder(text.name, runner.folders)
+        host.variables = runner.parameters
+        host.ask = ask
         host.ends_at_closed_pipe = runner.ask is None
         host.saves_rejected = runner.writes_files
         if not sys.stdin.isatty() and text.name != STANDARD_INPUT_NAME and runner.ask is None:
@@ -89,11 +91,9 @@ def run(runner: Runner, statement: ast.Statement, source: str) -> Result:
     return result
 
 
-def _folder(script: str | None, readable: Sequence[str]) -> Folder | None:
+def script_folder(script: str, readable: Sequence[str] = ()) -> Folder:
     """Return the folder whose files a script may use. Somebody else may have written the script, and must neither read
     nor replace the user's other files."""
-    if script is None:
-        return None
     hint = "to let it read another folder, add --files FOLDER; or run the statement with kvql -c"
     write_hint = "to write to another folder, run the statement with kvql -c"
     rule = "a script uses only files in its own folder"

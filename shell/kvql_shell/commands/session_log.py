@@ -1,0 +1,182 @@
+"""Record the statements that have taken effect at the prompt, so that ``\\save`` can write them as a script.
+
+A statement is added when it succeeds, and removed again if its transaction or savepoint is rolled back.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass, replace
+from typing import TYPE_CHECKING, Any, Final
+
+from kvql import ast, errors
+from kvql.printer import unparse
+from kvql_shell.scripts import script
+
+if TYPE_CHECKING:
+    from kvql.parser import Parsed
+    from kvql.result import Result
+    from kvql.scripts.in_flight import Flight
+    from kvql.span import Position
+
+_PARTLY_APPLIED: Final = "it failed, but may have made some of its changes"
+_INTERRUPTIONS: Final = (errors.CANCELLED, errors.CONNECTION_LOST, errors.DISK_FULL, errors.LIMIT)
+
+
+@dataclass(frozen=True, slots=True)
+class LoggedStatement:
+    statement: ast.Statement
+    text: str
+    rules: str = "kvql"
+    """The value of ``PRAGMA rules`` under which it ran."""
+    value: Any = None
+    """The value that a LET assigned."""
+    problem: str | None = None
+    """The reason why a script can't repeat it."""
+
+    @classmethod
+    def of(cls, statement: ast.Statement) -> LoggedStatement:
+        """Return the entry for a statement that the user didn't type."""
+        return cls(statement, unparse(statement))
+
+    def as_constant(self) -> LoggedStatement:
+        """Return a LET that assigns the same value without computing it again."""
+        assert isinstance(self.statement, ast.Let)
+        return replace(self.of(ast.Let(self.statement.name, ast.Literal(self.value))), value=self.value)
+
+
+class SessionLog:
+    """The statements of one session. Call ``observe`` before each statement, and ``add`` once it has succeeded."""
+
+    def __init__(self, namespace: str, parameters: Mapping[str, Any]) -> None:
+        self.first_namespace = namespace
+        self.first_parameters = dict(parameters)
+        self.committed: list[LoggedStatement] = []
+        self.uncommitted: list[LoggedStatement] = []
+        """The statements of the open transaction."""
+        self.password_variables: set[str | int] = set()
+        """The variables that were given as a password, even to a statement that failed."""
+        self.has_discarded_inserts = False
+        """Whether rolled-back statements may have used up numbers from sequences."""
+        self._savepoints: list[tuple[str, int]] = []
+        """The name of each savepoint, with the length that ``uncommitted`` had after it."""
+
+    def observe(self, state: str) -> None:
+        """Take the connection's transaction state. A transaction that has ended without a COMMIT was rolled back."""
+        if state == "none" and self.uncommitted:
+            if isinstance(self.uncommitted[0].statement, ast.SourceFile):
+                # The file began the transaction, and may have committed other work before that.
+                self._discard(after=1)
+                self.uncommitted.append(LoggedStatement.of(ast.Rollback()))
+            else:
+                self._discard(after=0)
+            self._end_transaction()
+
+    def add(self, entry: LoggedStatement, state: str) -> None:
+        """Record a statement. ``state`` is the transaction state after it."""
+        match entry.statement:
+            case ast.Rollback(savepoint=ast.Name(name)) if (position := self._find_savepoint(name)) is not None:
+                del self._savepoints[position + 1 :]
+                self._discard(after=self._savepoints[position][1])
+                return
+            case ast.Commit() if not self.uncommitted:
+                return
+            case ast.Rollback(savepoint=None) | ast.Watch() | ast.UseRules() | ast.Skipped():
+                return
+            case ast.Savepoint(ast.Name(name)):
+                self._savepoints.append((name, len(self.uncommitted) + 1))
+            case ast.Release(ast.Name(name)) if (position := self._find_savepoint(name)) is not None:
+                del self._savepoints[position:]
+        self.uncommitted.append(entry)
+        if state == "none":
+            self._end_transaction()
+
+    def add_unrepeatable(self, entry: LoggedStatement, problem: str, state: str) -> None:
+        """Record a statement that a script can only contain as a comment."""
+        self.observe(state)
+        self.add(replace(entry, problem=problem), state)
+
+    def _find_savepoint(self, name: str) -> int | None:
+        positions = [position for position, (known, _) in enumerate(self._savepoints) if known == name]
+        return max(positions, default=None)
+
+    def _discard(self, *, after: int) -> None:
+        """Remove all but the first uncommitted statements. Keep the effects that a rollback doesn't revert."""
+        discarded = self.uncommitted[after:]
+        del self.uncommitted[after:]
+        for entry in discarded:
+            match entry.statement:
+                case ast.Use():
+                    self.uncommitted.append(entry)
+                case ast.Let():
+                    self.uncommitted.append(entry.as_constant())
+                case ast.Export():
+                    self.uncommitted.append(replace(entry, problem="its transaction was rolled back"))
+                case ast.Insert() | ast.Merge() | ast.Import() | ast.SourceFile():
+                    self.has_discarded_inserts = True
+
+    def _end_transaction(self) -> None:
+        self.committed += self.uncommitted
+        self.uncommitted = []
+        self._savepoints = []
+
+
+class LoggingRunner(script.Runner):
+    """Runs an entry at the prompt, and adds its statements to ``log``. A file is logged as a single SOURCE."""
+
+    log: SessionLog
+    _has_kept_file = False
+    """Whether the user has declined to let the current EXPORT replace a file."""
+
+    def run(self, text: script.Text, start: Position | None = None) -> script.Outcome:
+        self.log.observe(self.client.transaction_state)
+        outcome = super().run(text, start)
+        if text.name is not None:
+            self._log_file(LoggedStatement.of(ast.SourceFile(ast.Literal(text.name))), done_before=0)
+        return outcome
+
+    def execute(self, statement: ast.Statement, start: int, source: str) -> None:
+        if isinstance(statement, ast.CreateUser | ast.AlterUser) and isinstance(statement.password, ast.Param):
+            self.log.password_variables.add(statement.password.name)
+        if self.text.name is not None:
+            super().execute(statement, start, source)
+            return
+        self.log.observe(self.client.transaction_state)
+        entry = LoggedStatement(statement, source, self.text.reading.rules)
+        done_before = self.outcome.done
+        self._has_kept_file = False
+        try:
+            super().execute(statement, start, source)
+        except errors.Error as error:
+            if _may_have_committed(statement, error):
+                self.log.add_unrepeatable(entry, _PARTLY_APPLIED, self.client.transaction_state)
+            raise
+        if isinstance(statement, ast.Let):
+            entry = replace(entry, value=self.parameters[statement.name.text])
+        if isinstance(statement, ast.SourceFile):
+            self._log_file(entry, done_before)
+        elif not self._has_kept_file:
+            self.log.add(entry, self.client.transaction_state)
+
+    def transfer(self, statement: ast.Statement, source: str) -> Result:
+        result = super().transfer(statement, source)
+        self._has_kept_file = isinstance(statement, ast.Export) and result.row_count < 0
+        return result
+
+    def _log_file(self, entry: LoggedStatement, done_before: int) -> None:
+        if not self.is_over:
+            self.log.add(entry, self.client.transaction_state)
+        elif self.outcome.done > done_before:
+            self.log.add_unrepeatable(entry, _PARTLY_APPLIED, self.client.transaction_state)
+
+    def _copy(self, rows: Iterator[Parsed], flight: Flight | None = None) -> None:
+        super()._copy(rows, flight)
+        if self.text.name is None:
+            entry = LoggedStatement(ast.CopyStream("", is_from=True), "COPY … FROM stdin")
+            self.log.add_unrepeatable(entry, "its rows were not recorded", self.client.transaction_state)
+
+
+def _may_have_committed(statement: ast.Statement, error: errors.Error) -> bool:
+    if error.sqlstate == errors.OUTCOME_UNKNOWN or getattr(statement, "batch_size", None) is not None:
+        return True
+    return isinstance(statement, ast.Import) and error.sqlstate in _INTERRUPTIONS
