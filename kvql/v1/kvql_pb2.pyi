@@ -1191,6 +1191,8 @@ class Input(_message.Message):
     SENT_FIELD_NUMBER: _builtins.int
     NAMESPACE_FIELD_NUMBER: _builtins.int
     TIMES_FIELD_NUMBER: _builtins.int
+    DECIMAL_COLUMNS_FIELD_NUMBER: _builtins.int
+    INTEGER_COLUMNS_FIELD_NUMBER: _builtins.int
     name: _builtins.str
     """For EXPLAIN and messages."""
     size: _builtins.int
@@ -1219,6 +1221,14 @@ class Input(_message.Message):
     def times(self) -> _containers.RepeatedCompositeFieldContainer[Global___TimeColumn]:
         """The columns whose texts are dates or times. A constant that is compared with one is read as a time, too."""
 
+    @_builtins.property
+    def decimal_columns(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
+        """The indexes of the columns whose numbers are decimals, even where a cell is a whole number, and of those that have
+        only integers. They decide how `/` divides. A column that is in neither list counts as an untyped field.
+        """
+
+    @_builtins.property
+    def integer_columns(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]: ...
     def __init__(
         self,
         *,
@@ -1232,10 +1242,12 @@ class Input(_message.Message):
         sent: _builtins.int = ...,
         namespace: _builtins.str = ...,
         times: _abc.Iterable[Global___TimeColumn] | None = ...,
+        decimal_columns: _abc.Iterable[_builtins.int] | None = ...,
+        integer_columns: _abc.Iterable[_builtins.int] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["columns", b"columns", "is_partial", b"is_partial", "name", b"name", "namespace", b"namespace", "pieces", b"pieces", "present", b"present", "sent", b"sent", "size", b"size", "times", b"times", "token", b"token"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["columns", b"columns", "decimal_columns", b"decimal_columns", "integer_columns", b"integer_columns", "is_partial", b"is_partial", "name", b"name", "namespace", b"namespace", "pieces", b"pieces", "present", b"present", "sent", b"sent", "size", b"size", "times", b"times", "token", b"token"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
