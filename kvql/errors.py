@@ -9,6 +9,7 @@ from __future__ import annotations
 import unicodedata
 from typing import Final, TypedDict, Unpack
 
+from kvql.protocol import phrases
 from kvql.span import Position, Span, position
 
 SYNTAX: Final = "42601"
@@ -489,6 +490,17 @@ def time_overflow(message: str, span: Span | None = None) -> Error:
     return error(OVERFLOW, message, span=span).about(specific_sqlstate=TIME_OVERFLOW)
 
 
+def invalid_input(type_name: str, shown: str, hint: str | None = None) -> Error:
+    """Create the error for a string that isn't a valid value of a type (22P02). ``shown`` is the string in quotes."""
+    made = error(BAD_CAST, f"invalid input syntax {phrases.FOR_TYPE}{type_name}: {shown}", hint=hint)
+    return made.about(reason=Reason.INVALID_TIME) if type_name.startswith(("date", "timestamp")) else made
+
+
+def time_field_out_of_range(sqlstate: str, shown: str) -> Error:
+    """Create the error for a date or time with an impossible part, such as month 13."""
+    return error(sqlstate, f"{phrases.TIME_FIELD} value out of range: {shown}").about(reason=Reason.INVALID_TIME)
+
+
 def join_lines(*texts: str) -> str:
     """Join texts as lines, and indent the second and all further lines of each text.
 
@@ -513,9 +525,6 @@ def out_of_memory(cause: BaseException, hint: str = "") -> Error:
     return _OutOfMemory("out of memory", sqlstate=OUT_OF_MEMORY, hint=hint)
 
 
-_THROTTLED: Final = "too many failed logins"
-
-
 def busy(message: str, *, wait_s: int = 0, hint: str = "") -> Error:
     """Create the error for a limit that waiting lifts (53400). ``wait_s`` says how long, if that is known."""
     hint = hint or (f"try again in {wait_s} s" if wait_s else "try again later")
@@ -524,12 +533,12 @@ def busy(message: str, *, wait_s: int = 0, hint: str = "") -> Error:
 
 def throttled(wait_s: int) -> Error:
     """Create the error for a login whose password is not checked, because too many have failed (53400)."""
-    return busy(_THROTTLED, wait_s=wait_s)
+    return busy(phrases.THROTTLED, wait_s=wait_s).about(reason=Reason.LOGIN_THROTTLED)
 
 
 def is_throttled(refusal: Error) -> bool:
     """Return whether ``throttled`` has made the error. Other limits have the same code."""
-    return refusal.sqlstate == LIMIT and refusal.message == _THROTTLED
+    return refusal.reason == Reason.LOGIN_THROTTLED
 
 
 def overdue() -> Error:

@@ -8,7 +8,8 @@ from typing import Any, Literal, NamedTuple, Self, Unpack
 from msgspec import Struct
 
 from kvql.changes import Changes
-from kvql.errors import Error, SentFacts
+from kvql.errors import Error, Reason, SentFacts
+from kvql.protocol import phrases
 from kvql.values import Type
 
 
@@ -88,6 +89,18 @@ class WarningNotice(Notice):
     """A notice that the answer may be wrong. Programs unpack a notice into three values, so it has no fourth."""
 
     __slots__ = ()
+
+
+def skip_notice(why: str) -> Notice:
+    """Create the notice that IF EXISTS or IF NOT EXISTS gives instead of an error."""
+    return Notice(why + phrases.SKIPPING).about(reason=Reason.SKIPPED)
+
+
+def metadata_meant(notice: Notice) -> str | None:
+    """Return ``key.ttl`` for a notice which says that no row has a field ``ttl``, and suggests the metadata."""
+    if notice.reason != Reason.ABSENT_FIELD or notice.subject is None:
+        return None
+    return notice.suggestion if notice.suggestion == f"key.{notice.subject.lower()}" else None
 
 
 class Result(Struct):

@@ -15,9 +15,9 @@ from typing import Final
 import kvql
 from kvql import ast
 from kvql.errors import DOUBTS, SLIP, DoubtWarning, MetadataWarning, ResultWarning, SlipWarning
-from kvql.language.names import ABSENT_FIELD, RESERVED, VALUE, exact, metadata_meant
+from kvql.language.names import RESERVED, VALUE, exact
 from kvql.node import Node
-from kvql.result import Notice
+from kvql.result import Notice, metadata_meant
 from kvql.support.warning import advise, emit
 
 _ADVICE: Final[dict[str, type[Warning]]] = {SLIP: SlipWarning, **dict.fromkeys(DOUBTS, DoubtWarning)}
@@ -27,8 +27,8 @@ _ADVICE: Final[dict[str, type[Warning]]] = {SLIP: SlipWarning, **dict.fromkeys(D
 def doubts(notices: Sequence[Notice], statement: str | ast.Statement | None) -> Iterator[ResultWarning]:
     """Yield a warning for each notice of ``statement`` which means that its answer may be wrong."""
     for notice in notices:
-        name = notice.message.removeprefix(ABSENT_FIELD)
-        meant = metadata_meant(notice.message, notice.hint)
+        name = notice.subject or ""
+        meant = metadata_meant(notice)
         if notice.severity == "WARNING":
             yield ResultWarning(notice.message + (f"\nHINT: {notice.hint}" if notice.hint else ""))
         elif meant is not None and statement is not None and _is_bare(name, statement):

@@ -227,5 +227,5 @@ def located(error: Error, source: str | None) -> Error:
 
         with contextlib.suppress(Error):
             for statement in parse(source)[:1]:
-                error.span = span_of(statement, error.item, error.part, error.message)
+                error.span = span_of(statement, error.item, error.part, error.facts.get("subject"))
     return error

@@ -309,9 +309,10 @@ class Pipeline:
     def _failed(self, message: Message, error: Error) -> list[Outcome]:
         self._stopped = not self._carry_on
         self._lane.failed(message.statement, error)
-        if error.sqlstate == errors.OUTCOME_UNKNOWN and message.size > 1:
-            behind = f"this and the {message.size - 1:,} statements after it were"
-            error.message = error.message.replace("the statement was", behind)
+        if error.sqlstate == errors.OUTCOME_UNKNOWN and "cause" in error.facts:
+            from kvql.transport.failures import outcome_unknown
+
+            error.message = outcome_unknown(error.facts["cause"], message.size).message
         if message.sizes is None:
             return [(message.first, message.locate(0, error))]
         index = min(error.statement or 0, message.size - 1)

@@ -6,7 +6,6 @@ step of the expressions".
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterator, Sequence
 from itertools import islice
 from typing import Any
@@ -22,11 +21,13 @@ from kvql.span import Span
 from kvql.v1 import kvql_pb2 as pb
 
 
-def span_of(statement: ast.Statement, item: int, part: int, message: str = "", dialect: Dialect = KVQL) -> Span | None:
+def span_of(
+    statement: ast.Statement, item: int, part: int, subject: str | None = None, dialect: Dialect = KVQL
+) -> Span | None:
     """Return the position in the text that an error of the server is about, or None if it is unknown.
 
     ``part`` says what is wrong, such as a key or a step of an expression. ``item`` says which one, counted from 1. A
-    namespace inside a subquery has no number, and is found by its name in the error's ``message``.
+    namespace inside a subquery has no number, and is found by its name, which is the error's ``subject``.
     """
     if isinstance(statement, ast.Explain | ast.DryRun) or (type(statement) is ast.CheckAccess and part != pb.PART_NAME):
         statement = statement.statement
@@ -38,7 +39,7 @@ def span_of(statement: ast.Statement, item: int, part: int, message: str = "", d
             node = _operand(statement, max(item, 1) - 1, part)
         case pb.PART_NAMESPACE:
             named = _namespaces(statement)
-            node = _nth(named, min(item, len(named))) if item > 0 else _named_in(message, statement)
+            node = _nth(named, min(item, len(named))) if item > 0 else _named_in(subject, statement)
         case pb.PART_PATTERN:
             node = getattr(statement, "pattern", None) or getattr(statement, "key_like", None)
         case pb.PART_TTL:
@@ -74,7 +75,7 @@ def _namespaces(node: object) -> list[ast.Name | None]:
     return [getattr(node, "namespace", None)]
 
 
-def _named_in(message: str, node: ast.Statement) -> ast.Name | None:
+def _named_in(subject: str | None, node: ast.Statement) -> ast.Name | None:
     """Return the namespace that an error without a number is about."""
     own = _namespaces(node)
     nested = [
@@ -83,8 +84,7 @@ def _named_in(message: str, node: ast.Statement) -> ast.Name | None:
     nested += [name for one in found(node, ast.Report) for name in _namespaces(one.statement) if name]
     if not nested:
         return own[0] if own else None
-    words = re.findall(r"(?:namespace|table) (\w+)", message)
-    return next((name for name in (*own, *nested) if name and name.text in words), None)
+    return next((name for name in (*own, *nested) if name and name.text == subject), None)
 
 
 def _operand(node: ast.Statement, index: int, part: int) -> object:

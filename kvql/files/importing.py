@@ -21,7 +21,8 @@ from kvql.files.rejected import Rejected
 from kvql.files.source import Source
 from kvql.files.target import GENERATED_DIGITS, Target
 from kvql.files.writes import Statement, Writer
-from kvql.language.names import KEY, counted, listed, new_namespace_notice, quoted, sql_table, suggesting
+from kvql.language.names import KEY, counted, listed, new_namespace_notice, quoted, sql_table
+from kvql.protocol import phrases
 from kvql.result import Result, ResultColumn
 from kvql.values import Json, Type, display, literal, quote, type_of
 from kvql.values.differences import ABSENT
@@ -137,7 +138,7 @@ class _Import:
         try:
             yield
         except Error as e:
-            e.hint = suggesting(meant, e.hint)
+            e.hint = phrases.suggesting(meant, e.hint)
             raise
 
     # ── the stages ────────────────────────────────────────────────────────────────────────────────────────────────

@@ -140,7 +140,7 @@ class Findings:
     """The line that COPY reads as a row, although it looks like a header."""
 
     def hint_for(self, error: Error) -> str | None:
-        is_about_header = error.message.startswith(f"line {self.possible_header}:")
+        is_about_header = error.facts.get("file_line") == self.possible_header
         return HEADER_HINT if is_about_header else None
 
     def note(self, message: str, hint: str | None = None) -> None:

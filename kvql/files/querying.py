@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import glob
 import os
-import re
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack
 from dataclasses import replace
@@ -14,12 +13,13 @@ from kvql import ast, errors
 from kvql.compiler import Given, Parameters
 from kvql.compiler.parameters import text_of
 from kvql.compiler.sources import parts_of, unquoted
-from kvql.errors import Error
+from kvql.errors import Error, Reason
 from kvql.files import formats
 from kvql.files.host import STANDARD_INPUT, Host
 from kvql.files.reading import Active, DataFile
 from kvql.language.names import VALUE, exact, listed, quoted, short
 from kvql.node import changed, found, replaced
+from kvql.protocol import phrases
 from kvql.protocol.inputs import Input, Piece
 from kvql.result import Notice, WarningNotice
 from kvql.support.visible import safe
@@ -30,7 +30,6 @@ _NOTICES_MAX: Final = 20
 """The maximum number of notices about the files of a pattern, besides those about their rejected rows."""
 _REJECTED: Final = ".rejected.jsonl"
 _FILENAME: Final = "filename"
-_OF_TIMES: Final = re.compile("for type (?:date|timestamp)|date/time field").search
 _NUMBERS: Final = {"integer": "number", "decimal": "number"}
 
 
@@ -75,8 +74,8 @@ class Files:
 
     def explain(self, error: Error) -> None:
         """Give the error for an unreadable date the hint about the files' dates, because an error has no notices."""
-        hints = [one.hint for one in self.notices if one.hint and "WITH (date_format" in one.hint]
-        if hints and error.sqlstate.startswith("22") and _OF_TIMES(error.message):
+        hints = [one.hint for one in self.notices if phrases.shows_option(one.hint, "date_format")]
+        if hints and error.reason == Reason.INVALID_TIME:
             error.hint = f"if it is a date of the file: {hints[0]}"
 
     def _opened(self, node: ast.File) -> ast.File:
@@ -103,7 +102,7 @@ class Files:
                     self._host, ast.Literal(path, span=node.path.span), node.format, node.options, active=active
                 )
             except Error as e:
-                e.message = e.message if path in e.message or path == STANDARD_INPUT else f"{path}: {e.message}"
+                e.message = e.message if path == STANDARD_INPUT else phrases.with_path(e.message, path)
                 e.hint = e.hint or (unquoted(node) if e.sqlstate == errors.NO_SUCH_FILE else None)
                 raise e.at(node.path.span) from None
             files[path] = self._closing.enter_context(file)
@@ -237,7 +236,8 @@ def matches(host: Host, operand: ast.Operand, name: str) -> list[str]:
         try:
             whole = host.path(ast.Literal(path))
         except Error as e:  # the message must not show the name of a file outside the folder
-            e.message = e.message.removesuffix(path) + name
+            if host.folder is not None:
+                e.message = f"{host.folder.rule}, not {name}"
             raise e.at(operand.span) from None
         if os.path.isfile(whole) and (not path.endswith(_REJECTED) or "rejected" in name):
             paths.append(path)

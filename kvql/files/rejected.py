@@ -6,12 +6,16 @@ import json
 import os
 import tempfile
 from contextlib import suppress
-from typing import TextIO
+from typing import Final, TextIO
 
 from kvql import errors
-from kvql.errors import Error
+from kvql.errors import Error, Reason
 from kvql.files.pages import Findings, Origin
 from kvql.language.names import counted
+from kvql.result import Notice, WarningNotice
+
+ALL_ROWS_IN: Final = "the rows are in "
+REJECTED_ROWS_IN: Final = "all rejected rows are in "
 
 
 class Rejected:
@@ -27,7 +31,8 @@ class Rejected:
 
     def add(self, origin: Origin, error: Error) -> None:
         if self._is_strict:
-            raise errors.error(error.sqlstate, f"line {origin.line}: {error.message}", hint=error.hint)
+            located = errors.error(error.sqlstate, f"line {origin.line}: {error.message}", hint=error.hint)
+            raise located.about(**error.facts).about(file_line=origin.line)
         self.count += 1
         if self.first is None or origin.line < self.first[0].line:
             self.first = origin, error
@@ -40,9 +45,10 @@ class Rejected:
         if self.first is not None:
             origin, error = self.first
             rows = "the only row was rejected:" if self.count == 1 else f"all {self.count:,} rows were rejected:"
-            hints = [error.hint, *[n.message for n in findings.notices], self.path and f"the rows are in {self.path}"]
+            hints = [error.hint, *[n.message for n in findings.notices], self.path and ALL_ROWS_IN + self.path]
             hint = "; ".join(filter(None, hints))
-            raise errors.error(error.sqlstate, f"{rows} line {origin.line}: {error.message}", hint=hint)
+            failure = errors.error(error.sqlstate, f"{rows} line {origin.line}: {error.message}", hint=hint)
+            raise failure.about(reason=Reason.ROWS_REJECTED, subject=self.path)
         if findings.options.get("header"):
             findings.note("the file has no rows below its header")
 
@@ -51,9 +57,10 @@ class Rejected:
             origin, error = self.first
             verb = "would be" if is_dry else "was" if self.count == 1 else "were"
             rows = f"{counted(self.count, 'row')} {verb} rejected{':' if self.count == 1 else ', such as'}"
-            hints = [error.hint, hint, self.path and f"all rejected rows are in {self.path}"]
-            tell = findings.note if is_dry else findings.warn
-            tell(f"{rows} line {origin.line}: {reason(error)}", "; ".join(filter(None, hints)) or None)
+            hints = [error.hint, hint, self.path and REJECTED_ROWS_IN + self.path]
+            kind = Notice if is_dry else WarningNotice
+            notice = kind(f"{rows} line {origin.line}: {reason(error)}", "; ".join(filter(None, hints)) or None)
+            findings.notices.append(notice.about(reason=Reason.ROWS_REJECTED, subject=self.path))
 
     def _open(self, path: str) -> TextIO:
         try:

@@ -15,7 +15,7 @@ from typing import Any, Final, NamedTuple, cast
 
 from kvql import ast, errors
 from kvql.compiler.bulk import compiled_pairs
-from kvql.errors import Error
+from kvql.errors import Error, Reason
 from kvql.files.host import Host
 from kvql.files.keys import Pairs
 from kvql.files.pages import ROWS_MAX, BuiltObjects, Origin, Reject
@@ -280,7 +280,7 @@ class Writer:
 
     def _advise(self, error: Error) -> None:
         """Replace the store's hint for a key that exists, which is about PUT or INSERT."""
-        if error.sqlstate == errors.KEY_EXISTS and error.message.startswith("key already exists"):
+        if error.reason == Reason.KEY_EXISTS:
             remedy = "use IMPORT with" if self._statement.is_copy else "add"
             error.hint = f"{remedy} ON CONFLICT DO NOTHING, or ON CONFLICT DO UPDATE SET value = EXCLUDED.value"
 
@@ -326,6 +326,7 @@ def _at_row(batch: Pairs | Statement, error: Error) -> Error:
     error.item = error.part = 0
     if origin is not None:
         error.message = f"line {origin.line}: {error.message}"
+        error.about(file_line=origin.line)
     return error
 
 

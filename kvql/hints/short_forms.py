@@ -6,12 +6,14 @@ import re
 from typing import Final
 
 from kvql import ast, errors
-from kvql.errors import Error
+from kvql.errors import Error, Reason
 from kvql.hints.reading import QUOTED, command_words, duration, json_path, literal
 from kvql.hints.writing import Advice, Untranslatable, at_path, has_key, json_text, key_word, matches_glob, update
 from kvql.node import changed
 from kvql.parser import parse
 from kvql.printer import unparse
+from kvql.protocol import phrases
+from kvql.v1 import kvql_pb2 as pb
 from kvql.values import quote
 
 _KEY: Final = rf"""(?P<key>{QUOTED}|[^\s,;='"(]+)"""
@@ -141,7 +143,7 @@ def correct(error: Error, text: str, namespace: str) -> Advice | None:
     if isinstance(statement, ast.Update | ast.Select | ast.ShowHistory | ast.Watch):
         return _key_as_namespace(error, statement, namespace)
     verb, key, value = _operands(statement)
-    if error.sqlstate == errors.INVALID and key in error.message:
+    if error.sqlstate == errors.INVALID and error.part == pb.PART_KEY:
         advice = _at_path(verb, key, value, namespace)
         # the server's hint shows how to allow such keys
         return advice and advice._replace(remark="; ".join(filter(None, [error.hint, advice.remark])))
@@ -163,7 +165,7 @@ def _key_as_namespace(
 ) -> Advice | None:
     holder = statement.source if isinstance(statement, ast.Select) else statement
     name = getattr(holder, "namespace", None)
-    if name is None or name.text == namespace or name.text not in error.message or "." in name.text:
+    if name is None or name.text == namespace or name.text != error.facts.get("subject") or "." in name.text:
         return None
     if getattr(holder, "joins", None) or getattr(holder, "source", None):
         return None
@@ -173,7 +175,7 @@ def _key_as_namespace(
         is_likely = True
     else:
         is_likely = statement.where is None and (not isinstance(statement, ast.Select) or _reads_fields(statement))
-    if not is_likely or "RESTORE" in (error.hint or ""):  # a namespace of this name was dropped
+    if not is_likely or error.reason == Reason.NAMESPACE_DROPPED:
         return None
     test: ast.Expression = ast.Compare("=", ast.Column(("key",)), ast.Literal(name.text))
     if statement.where is not None:
@@ -183,5 +185,5 @@ def _key_as_namespace(
         meant = changed(statement, source=meant)
     advice = _of_key(name.text, unparse(changed(meant, where=test)))
     if error.hint and error.sqlstate == errors.NO_SUCH_NAMESPACE:  # the name may be meant as a namespace after all
-        return advice._replace(remark=f"{error.hint}{'' if error.hint.endswith('?') else ';'} {advice.remark}")
+        return advice._replace(remark=f"{error.hint}{'' if phrases.is_question(error.hint) else ';'} {advice.remark}")
     return advice

@@ -19,8 +19,8 @@ from kvql.parser import parse
 from kvql.printer import unparse, words
 from kvql.values import quote
 
-MISREAD: Final = re.compile(r"(?i)has a field (?:raw|element)$|\$[.\[]")
-"""Matches the notices of statements that run, but in which a keyword or a JSON path was read as a field."""
+MISREAD: Final = re.compile(r"(?i)\b(?:raw|element)$|\$[.\[]")
+"""Matches the name of an absent field that was meant as a keyword or a JSON path."""
 _START: Final = re.compile(r"(?i)\s*(?:(?:EXPLAIN|DRY RUN) +)?(?:SELECT|UPDATE|DELETE|INSERT|UPSERT|REPLACE|WITH)\b")
 _HIDDEN: Final = re.compile(
     r"""(?s)\b[eE]'(?:[^'\\]|\\.|'')*'|'(?:[^']|'')*'|"(?:[^"\\]|\\.|"")*"|`[^`]*`|--[^\n]*|/\*.*?\*/"""

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from kvql import ast, errors
-from kvql.errors import Error
+from kvql.errors import Error, Reason
 from kvql.hints import sql_functions as functions
 from kvql.hints.writing import Advice, at_path, bounded, update
 from kvql.node import Node, changed, found, replaced
@@ -17,7 +17,7 @@ from kvql.span import Span
 def correct(error: Error, text: str, namespace: str) -> Advice | None:
     """Correct a statement that the server has refused, if a rewrite concerns the place of the error."""
     statement = parse(text)[0]
-    if isinstance(statement, ast.Alter) and "has no declared fields" in error.message:
+    if isinstance(statement, ast.Alter) and error.reason == Reason.NO_DECLARED_FIELDS:
         return _for_documents(statement)
     if not isinstance(statement, ast.Select | ast.RowWrite | ast.DryRun | ast.CreateIndex | ast.UpdateKey | ast.Upsert):
         return None
@@ -130,7 +130,7 @@ class Rewriter:
             return node
         if self._error and self._has_failed(node, errors.UNKNOWN_COLUMN):
             # with a similar name, the server's guess is the better one
-            self.has_mended |= "did you mean" not in (self._error.hint or "")
+            self.has_mended |= not self._error.facts.get("suggestion")
         self.remark = "double quotes name a field; if they mean a text,"
         return ast.Literal(self._text[node.span.start + 1 : node.span.end - 1].replace('""', '"'))
 
@@ -221,7 +221,7 @@ class Rewriter:
         return (
             self._error is not None
             and self._has_failed(node, errors.UNKNOWN_FUNCTION)
-            and "JSON" in self._error.message
+            and self._error.reason == Reason.JSON_OPERAND
         )
 
     def _is_field(self, name: str, star: ast.Star) -> bool:

@@ -13,6 +13,7 @@ from kvql.hints import etcdctl, jq, mongosh, redis, short_forms, sql, sql_trees
 from kvql.hints.writing import Advice, Untranslatable, bounded
 from kvql.parser import parse
 from kvql.printer import words
+from kvql.protocol import phrases
 from kvql.result import Notice
 from kvql.support.redaction import redact
 
@@ -28,7 +29,6 @@ _OF_SYNTAX: Final[tuple[_Translator, ...]] = (
 )
 _SELECT_VALUE: Final = re.compile(r"\s*SELECT (?:DISTINCT )?VALUE ([a-z]\w+)\s+(?:FROM|WHERE)\b")
 """Matches PartiQL's keyword. Only its capitals distinguish it from the column ``value`` with an alias."""
-_ANY_NAMESPACE: Final = re.compile(r"\b(FROM|UPDATE) ns\b")
 
 
 def hint_for(error: Error, text: str, namespace: str) -> str | None:
@@ -39,15 +39,13 @@ def hint_for(error: Error, text: str, namespace: str) -> str | None:
             partial(short_forms.correct, error),
             partial(sql_trees.correct, error),
         ]
-        if error.sqlstate == errors.INVALID and "`" in error.message:  # the parser reads `name` as a namespace
+        # the parser reads `name` as a namespace
+        if error.sqlstate == errors.INVALID and "`" in (error.facts.get("subject") or ""):
             translators.append(sql.translate)
         return _first_hint(translators, text, namespace)
     if hint := _first_hint(_OF_SYNTAX, text, namespace):
         return hint
-    # the parser does not know the namespace in use, and writes ``ns``
-    if error.hint and _ANY_NAMESPACE.search(error.hint) and not _ANY_NAMESPACE.search(text):
-        return _ANY_NAMESPACE.sub(lambda found: f"{found[1]} {namespace}", error.hint)
-    return None
+    return phrases.with_namespace(error.hint, text, namespace)
 
 
 def advised(text: str, namespace: str, notices: Sequence[Notice]) -> list[Notice]:
@@ -60,7 +58,7 @@ def advised(text: str, namespace: str, notices: Sequence[Notice]) -> list[Notice
         return [*notices, Notice(message, _first_hint([sql.translate], text, namespace), SLIP)]
     return [
         one._replace(hint=_first_hint([sql.translate], text, namespace) or one.hint)
-        if sql.MISREAD.search(one.message)
+        if one.subject and sql.MISREAD.search(one.subject)
         else one
         for one in notices
     ]

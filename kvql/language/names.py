@@ -54,8 +54,6 @@ NORMAL_FORMS: Final = ("NFC", "NFD", "NFKC", "NFKD")
 """Unicode's normal forms. The function ``normalize`` takes them without quotes."""
 EVENT: Final = "event"
 """The column ``key.event``, which exists only in the history of a namespace. It says how the pair was changed."""
-ABSENT_FIELD: Final = "no row has a field "
-"""The beginning of the notice about a field that no row has. Released clients recognise the notice by it."""
 RESERVED_NAMES: Final = frozenset(
     {"IF", "WHERE", "FROM", "WITH", "TO", "HISTORY", "READ", "WRITE", "ADMIN", "SET", "TIMESTAMP", "ONLY"}
 )
@@ -82,12 +80,6 @@ _KEYWORDS: Final = (
 )
 """The words that can't be an unquoted name in at least one place."""
 _SIMPLE_NAME: Final = lazy_pattern(r"[^\W\d]\w*")
-
-
-def metadata_meant(message: str, hint: str | None) -> str | None:
-    """Return ``key.ttl`` for a notice which says that no row has a field ``ttl``, and suggests the metadata."""
-    meant = f"{KEY}.{message.removeprefix(ABSENT_FIELD).lower()}"
-    return meant if hint == f"did you mean {meant}?" else None
 
 
 def cut_name(name: str) -> str:
@@ -244,14 +236,6 @@ def _are_series(one: str, other: str) -> bool:
 def new_namespace_notice(name: str, meant: str) -> tuple[str, str]:
     """Return the message and the hint for a write that creates the namespace ``name``, which resembles ``meant``."""
     return f"namespace {name} did not exist, so this statement creates it", f"did you mean {meant}?"
-
-
-def suggesting(meant: str, hint: str | None) -> str:
-    """Return the hint for a failed write to a namespace that does not exist, and whose name resembles ``meant``."""
-    question = f"did you mean {meant}?"
-    if not hint:
-        return f"the namespace does not exist yet; {question}"
-    return hint if question in hint else f"{question} if not, {hint}"
 
 
 def counted(number: int, noun: str) -> str:

@@ -22,7 +22,8 @@ from kvql._async.transaction import AsyncAttempts
 from kvql.client.rows import Row
 from kvql.client.texts import GET, GET_TEXT
 from kvql.compiler import Given
-from kvql.language.names import ABSENT_FIELD, RESERVED, resembles_summary
+from kvql.errors import Reason
+from kvql.language.names import RESERVED, resembles_summary
 from kvql.mapping.coding import PICKLE, Coding, Holder, Place, TableColumn, coding_for, explain
 from kvql.mapping.values import (
     MISSING,
@@ -638,7 +639,7 @@ _fetch_sorted: Final = partial(_fetch, is_sorted=True)
 def _warn_of_absent_fields(notices: Iterable[Notice]) -> None:
     """Explain an empty or unsorted result of ``find``. The objects can have a field that their stored values lack."""
     hint = "SQL sees neither the default of a new field, nor the inside of a pickle"
-    absent = [one for one in notices if one.message.startswith(ABSENT_FIELD) and one.severity == "NOTICE"]
+    absent = [one for one in notices if one.reason == Reason.ABSENT_FIELD and one.severity == "NOTICE"]
     warn([Notice(one.message, hint, errors.DOUBT) for one in absent], None)
 
 

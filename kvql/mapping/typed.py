@@ -8,7 +8,6 @@ object that it writes, so each is read back first.
 from __future__ import annotations
 
 import math
-import re
 from contextlib import suppress
 from datetime import UTC, datetime, time
 from decimal import Decimal
@@ -26,12 +25,12 @@ from kvql.mapping.defaults import dump_with_defaults
 from kvql.mapping.drift.monitor import DriftMonitor
 from kvql.mapping.libraries import MISFITS, Msgspec, Pydantic, library_for, reason_of
 from kvql.mapping.table_rows import TableRows, is_stored_as_row
+from kvql.protocol import phrases
 from kvql.values import Json, display, from_python
 from kvql.values.scalars import plain_scalar
 
 _PLAIN: Final = frozenset({str, int, bool, type(None)})
 _FLOAT: Final = frozenset({float})
-_INDEX: Final = re.compile(r"\[[^]]*\]")
 _MISFIT_HINT: Final = "correct it with UPDATE, or give a new field a default; without type=, you can read it as it is"
 _NOWHERE: Final = Place(Holder.HISTORY, "")
 
@@ -106,7 +105,7 @@ class Converter:
         """Warn once about each field, however many items of a list have it."""
         from kvql.support.warning import advise
 
-        subject = _INDEX.sub("", message)
+        subject = phrases.without_indexes(message)
         if subject not in self._doubts:
             advise(errors.DoubtWarning(message))
             self._doubts.add(subject)  # not if the warning is an error, because then every such write must fail

@@ -13,6 +13,7 @@ from kvql import ast, errors
 from kvql.client.lane import ends_transaction
 from kvql.errors import Error
 from kvql.migrations import checksums
+from kvql.protocol import phrases
 from kvql.result import Notice, WarningNotice
 from kvql.scripts.programs import placed
 from kvql.scripts.reading import Text, open_file
@@ -131,7 +132,7 @@ def find(folder: str, *, takes_sql: bool, sql_option: str, may_be_empty: bool = 
     ``sql_option`` is what the user must write for ``takes_sql``.
     """
     if not os.path.isdir(folder):
-        raise errors.error(errors.NO_SUCH_FILE, f"{folder} is not a folder")
+        raise errors.error(errors.NO_SUCH_FILE, f"{folder} is not a folder").about(subject=folder)
     names = sorted(os.listdir(folder))
     ups = {version_of(name) for name in names if not is_down_file(name)}
     found: dict[int, Migration] = {}
@@ -158,7 +159,8 @@ def find(folder: str, *, takes_sql: bool, sql_option: str, may_be_empty: bool = 
     if not found and not may_be_empty:
         hint = next((one.hint for one in notices if one.hint), None)
         message = f"{folder} has no script with a name like 001_users.kvql"
-        raise errors.error(errors.NO_SUCH_FILE, message, hint=hint and f"to apply its .sql files, add {sql_option}")
+        hint = hint and f"to apply its .sql files, add {sql_option}"
+        raise errors.error(errors.NO_SUCH_FILE, message, hint=hint).about(subject=folder)
     return Folder([found[version] for version in sorted(found)], notices)
 
 
@@ -167,4 +169,4 @@ def read(version: int, path: str) -> Migration:
         with open_file(path) as text:
             return Migration(version, path, "".join(text.chunks))
     except Error as e:
-        raise errors.error(e.sqlstate, e.message if path in e.message else f"{path}: {e.message}") from None
+        raise errors.error(e.sqlstate, phrases.with_path(e.message, path)) from None

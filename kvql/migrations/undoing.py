@@ -37,8 +37,8 @@ def undo(client: Client, table: str, version: int, name: str) -> Undone:
         notices = list(client.run(statement).notices)
     except errors.Error as e:
         if e.sqlstate in (errors.COMPACTED, errors.NOT_READY):
-            hint = e.hint and (e.hint if e.hint.startswith("RESTORE") else f"run {statement} yourself; {e.hint}")
-            raise errors.error(e.sqlstate, f"{name} stays applied: {e.message}", hint=hint) from None
+            hint = e.hint and (e.hint if e.facts.get("suggestion") else f"run {statement} yourself; {e.hint}")
+            raise errors.error(e.sqlstate, f"{name} stays applied: {e.message}", hint=hint).about(**e.facts) from None
         raise
     return Undone(version, name, revision, notices)
 

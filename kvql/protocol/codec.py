@@ -17,6 +17,7 @@ from zlib import crc32
 from kvql import errors
 from kvql.changes import Changes, of_table
 from kvql.errors import Error
+from kvql.protocol import phrases
 from kvql.result import Notice, ResultColumn, WarningNotice, column_of
 from kvql.span import Span
 from kvql.support.patterns import lazy_pattern
@@ -343,13 +344,18 @@ def decode_error(message: pb.Error) -> Error:
 
 
 def _decode_facts(sent: pb.Error | pb.Notice) -> errors.SentFacts:
+    if sent.HasField("reason"):
+        reason, subject, suggestion = sent.reason, sent.subject, sent.suggestion
+    else:  # the server is older than 0.9.0
+        is_notice = isinstance(sent, pb.Notice)
+        reason, subject, suggestion = phrases.infer_facts(sent.sqlstate, sent.message, sent.hint, is_notice=is_notice)
     facts: errors.SentFacts = {}
-    if sent.reason:
-        facts["reason"] = sent.reason
-    if sent.subject:
-        facts["subject"] = sent.subject
-    if sent.suggestion:
-        facts["suggestion"] = sent.suggestion
+    if reason:
+        facts["reason"] = reason
+    if subject:
+        facts["subject"] = subject
+    if suggestion:
+        facts["suggestion"] = suggestion
     return facts
 
 

@@ -2,20 +2,20 @@
 
 The parser yields the rows in parts, each as an INSERT. Only the store can decide how many fit. So the text of the parts
 is kept until they are committed; if the transaction is too large, they are sent again, each as a commit of its own.
+KVQL never does that with more rows than the user's ``max_changed_rows``, because it would get around the limit.
 """
 
 from __future__ import annotations
 
-import re
 from collections import deque
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass
-from itertools import chain
+from itertools import accumulate, chain
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from kvql import ast, errors
-from kvql.errors import Error
+from kvql.errors import Error, Reason
 from kvql.parser.dumps.reader import parse_again
 from kvql.parser.scripts import CopyRows
 from kvql.result import Notice, Result
@@ -30,8 +30,8 @@ _TRANSIENT: Final = (
     errors.CONFLICT, errors.TRANSACTION_ABORTED, errors.CONNECTION_LOST, errors.SHUTTING_DOWN, errors.UNAVAILABLE,
 )  # fmt: skip
 """Errors that no row has caused. The server aborts a transaction while a pipe is silent for too long."""
-_OF_QUOTA: Final = re.compile(r"namespace .* has |the store is full")
-"""Matches the messages of 53400 that smaller commits do not avoid."""
+_HARD_LIMITS: Final = (Reason.HISTORY_FULL, Reason.NAMESPACE_QUOTA, Reason.ROW_LIMIT, Reason.STORE_FULL)
+"""The limits that smaller commits can't avoid, or must not."""
 
 
 class Part(NamedTuple):
@@ -113,6 +113,7 @@ class Load:
                 self._between(ast.Begin(), ast.Commit())
                 return
             except Failure as failure:
+                last_failure = failure
                 if self._client.transaction_state != "none":
                     with suppress(Error):  # without a connection, the server rolls back by itself
                         self._client.run(ast.Rollback())
@@ -123,8 +124,23 @@ class Load:
                     raise
         else:
             self._notices.append(Notice(f"the COPY was loaded in several commits, because {why}"))
+        if self._exceeds_row_limit():
+            raise last_failure
         self._why_in_parts = why
         self._in_parts()
+
+    def _exceeds_row_limit(self) -> bool:
+        """Return whether the COPY has more rows than the user may change in one commit.
+
+        The server only checks that at COMMIT, so a transaction that failed earlier doesn't tell us.
+        """
+        notices = self._control(ast.ShowNamespaces()).notices
+        limit = next((notice.subject for notice in notices if notice.reason == Reason.LIMITED_USER), None)
+        if limit is None:
+            return False
+        # each row is one line, and the parts that we read here are kept for the next attempt
+        totals = accumulate(part.text.count("\n") for part, _ in self._parts())
+        return any(total > int(limit) for total in totals)
 
     def _in_open_transaction(self) -> None:
         try:
@@ -147,9 +163,9 @@ class Load:
             self.start = part.start + len(part.text)
             self.count += count
 
-    def _control(self, statement: ast.Statement) -> None:
+    def _control(self, statement: ast.Statement) -> Result:
         try:
-            self._client.run(statement)
+            return self._client.run(statement)
         except Error as e:
             raise Failure(e, Part(self.start, "")) from None
 
@@ -205,4 +221,4 @@ def _is_last(text: str) -> bool:
 
 
 def _is_too_large(error: Error) -> bool:
-    return error.sqlstate in (errors.LIMIT, errors.OUT_OF_MEMORY) and not _OF_QUOTA.match(error.message)
+    return error.sqlstate in (errors.LIMIT, errors.OUT_OF_MEMORY) and error.reason not in _HARD_LIMITS

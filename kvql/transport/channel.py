@@ -247,5 +247,7 @@ def start_task(work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
 def _joined(failures: list[Error]) -> Error:
     """Return one error for all addresses. Its hint is that of the first one."""
     first, *others = failures
-    reasons = [other.message.removeprefix("cannot connect to ") for other in others]
-    return errors.error(first.sqlstate, "; ".join([first.message, *reasons]), hint=first.hint)
+    reasons = [other.facts.get("cause", other.message) for other in others]
+    return errors.error(first.sqlstate, "; ".join([first.message, *reasons]), hint=first.hint).about(
+        reason=first.reason
+    )

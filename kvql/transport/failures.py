@@ -30,14 +30,18 @@ def too_old(feature: str) -> Error:
     return error
 
 
-def outcome_unknown(why: str) -> Error:
+def outcome_unknown(why: str, count: int = 1) -> Error:
+    """Create the error for ``count`` statements that were sent together and got no answer."""
+    subject = "the statement was" if count == 1 else f"this and the {count - 1:,} statements after it were"
     return errors.error(
         errors.OUTCOME_UNKNOWN,
-        f"{why}; whether the statement was carried out is unknown",
+        f"{why}; whether {subject} carried out is unknown",
         hint="check the data before you repeat it",
-    )
+    ).about(cause=why)
 
 
+ROLLBACK_FIRST: Final = "ROLLBACK, then "
+"""The part of a hint that the shell leaves out when it reconnects by itself."""
 GRACE_S: Final = 0.5
 """How many seconds the client still waits for an answer after the statement's timeout has ended.
 
@@ -61,7 +65,7 @@ def rolled_back() -> Error:
     return errors.error(
         errors.CANCELLED,
         "the server did not answer within the timeout; the open transaction is rolled back",
-        hint="ROLLBACK, then run the whole transaction again",
+        hint=f"{ROLLBACK_FIRST}run the whole transaction again",
     )
 
 
@@ -69,7 +73,7 @@ def transaction_lost(cause: Error | None = None) -> Error:
     return errors.error(
         errors.CONNECTION_LOST,
         f"{cause.message if cause else 'the connection was lost'}; the open transaction was rolled back",
-        hint="ROLLBACK, then run the whole transaction again",
+        hint=f"{ROLLBACK_FIRST}run the whole transaction again",
     )
 
 

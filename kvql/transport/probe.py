@@ -231,7 +231,8 @@ def busy(target: Target) -> Error:
 
 
 def _cannot(target: Target, why: str, hint: str | None) -> Error:
-    return errors.error(errors.CANNOT_CONNECT, f"cannot connect to {target.address}: {why}", hint=hint)
+    cause = f"{target.address}: {why}"
+    return errors.error(errors.CANNOT_CONNECT, f"cannot connect to {cause}", hint=hint).about(cause=cause)
 
 
 def check_ca(ca: str) -> bytes:

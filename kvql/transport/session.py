@@ -481,7 +481,9 @@ class Conversation:
         Requests that were already sent once, and whose answer was lost, stay in the queue for some seconds, unless
         ``for_good`` is set. Return whether there are any.
         """
-        self._single_keys.fail_all(lambda: errors.error(cause.sqlstate, cause.message, hint=cause.hint))
+        self._single_keys.fail_all(
+            lambda: errors.error(cause.sqlstate, cause.message, hint=cause.hint).about(**cause.facts)
+        )
         kept: list[Outgoing] = []
         while self._outbox:
             exchange = self._outbox.popleft()
@@ -491,7 +493,7 @@ class Conversation:
             if exchange.lost_at and not changes_nothing(exchange.request):
                 exchange.fail(outcome_unknown(cause.message))
             else:
-                exchange.fail(errors.error(cause.sqlstate, cause.message, hint=cause.hint))
+                exchange.fail(errors.error(cause.sqlstate, cause.message, hint=cause.hint).about(**cause.facts))
             self._stop(exchange)
         self._outbox.extend(kept)
         return bool(kept)

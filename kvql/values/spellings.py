@@ -29,7 +29,7 @@ class OutOfRangeError(ValueError):
 
 
 def invalid(kind: str, text: str) -> Error:
-    return errors.error(errors.BAD_CAST, f"invalid input syntax for type {kind}: {shorten(text)}")
+    return errors.invalid_input(kind, shorten(text))
 
 
 def read_time(text: str, day: datetime | None = None, *, day_first: bool = False) -> datetime:

@@ -129,11 +129,7 @@ def parse_timestamp(text: str) -> datetime:
     try:
         return utc(datetime.fromisoformat(text.strip()))
     except ValueError:
-        raise errors.error(
-            errors.BAD_CAST,
-            f"invalid input syntax for type timestamp: {shorten(text)}",
-            hint="write it as '2026-01-02T03:04:05Z'",
-        ) from None
+        raise errors.invalid_input("timestamp", shorten(text), hint="write it as '2026-01-02T03:04:05Z'") from None
 
 
 def timestamp_or_infinity(text: str) -> datetime:
@@ -158,9 +154,7 @@ def parse_past(text: str, now: datetime) -> datetime:
     try:
         since = parse_interval(word.removesuffix("ago"))
     except Error:
-        raise errors.error(
-            errors.BAD_CAST,
-            f"invalid input syntax for type timestamp: {shorten(text)}",
-            hint="write it as '2026-01-02T03:04:05Z', 'yesterday' or '5 minutes ago'",
+        raise errors.invalid_input(
+            "timestamp", shorten(text), hint="write it as '2026-01-02T03:04:05Z', 'yesterday' or '5 minutes ago'"
         ) from None
     return from_micros(to_micros(now) - to_interval_micros(since))

@@ -45,10 +45,10 @@ def count_ours(loaded: set[str]) -> int:
 @pytest.mark.parametrize(
     ("work", "most", "absent"),
     [
-        ("con.get('a')", 231, {"kvql.parser", "kvql_server.sql.expressions", "kvql_server.statements.write"}),
-        ("con.get('b')", 231, {"kvql.parser", "kvql_server.sql.expressions"}),
-        ("con.execute('UPSERT ? ?', ['a', {'n': 1}])", 263, {"kvql.parser.explain", "kvql_server.sql.expressions"}),
-        ("con.execute('SELECT value WHERE key = ?', ['a'])", 396, {"numpy", "kvql_server.statements.write"}),
+        ("con.get('a')", 232, {"kvql.parser", "kvql_server.sql.expressions", "kvql_server.statements.write"}),
+        ("con.get('b')", 232, {"kvql.parser", "kvql_server.sql.expressions"}),
+        ("con.execute('UPSERT ? ?', ['a', {'n': 1}])", 264, {"kvql.parser.explain", "kvql_server.sql.expressions"}),
+        ("con.execute('SELECT value WHERE key = ?', ['a'])", 397, {"numpy", "kvql_server.statements.write"}),
     ],
 )
 def test_a_program_loads_only_the_code_for_its_statement(
@@ -70,7 +70,7 @@ def test_a_dict_that_is_only_read_loads_no_parser_even_at_its_exit(tmp_path: Pat
     loaded = run(f"{code}; store = kvql.open({str(tmp_path)!r}); store['a']; store.get('b')").split()
     assert "kvql.mapping.store" in loaded
     assert not {"kvql.parser", "kvql.compiler.expressions", "kvql_server.sql.expressions", "asyncio"} & set(loaded)
-    assert count_ours(set(loaded)) <= 250
+    assert count_ours(set(loaded)) <= 251
 
 
 def loaded_by_shell(home: Path, *arguments: str) -> tuple[str, set[str]]:
@@ -96,7 +96,7 @@ def test_the_shell_loads_only_the_code_for_reading_a_key(tmp_path: Path) -> None
     assert output == "key\tvalue\na\t1\n"
     assert not {"asyncio", "grpc", "logging", "prompt_toolkit", "kvql_server.sql.expressions"} & loaded
     assert sys.platform != "linux" or "pathlib" not in loaded
-    assert count_ours(loaded) <= 268
+    assert count_ours(loaded) <= 269
 
 
 @pytest.mark.long

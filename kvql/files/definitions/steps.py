@@ -8,7 +8,7 @@ from contextlib import contextmanager, suppress
 from typing import Any, Final, NamedTuple
 
 from kvql import ast
-from kvql.errors import Error
+from kvql.errors import Error, Reason
 from kvql.files.host import Session
 from kvql.language.dialects import KVQL, POSTGRES, Dialect
 from kvql.language.full_names import full_name, schema_of
@@ -62,7 +62,7 @@ def _create_index(session: Session, index: ast.CreateIndex, name: ast.Name, dial
     The expressions need their dialect, but the name does not. So the index gets it under KVQL's rules.
     """
     result = _run(session, changed(index, if_not_exists=True), dialect)
-    if not any("already exists" in notice.message for notice in result.notices):
+    if not any(notice.reason == Reason.SKIPPED for notice in result.notices):
         return result
     free = ast.Name(f"copied_{os.urandom(8).hex()}")
     result = _run(session, changed(index, name=free), dialect)

@@ -80,7 +80,8 @@ class Scanner:
     def mistake(self, why: str) -> Error:
         rest = self._text[self._at : self._at + 20].splitlines()
         found = f"at {quote(rest[0])}" if rest else "at the end of the file"
-        return errors.error(errors.SYNTAX, f"not valid JSON in line {self.line}: {why} {found}")
+        cause = f"{why} {found}"
+        return errors.error(errors.SYNTAX, f"not valid JSON in line {self.line}: {cause}").about(cause=cause)
 
     def value(self) -> str:
         """Return the text of the next value. Raise 54001 if it is too long for a row."""

@@ -61,7 +61,7 @@ class Arrays:
         try:
             cells = _items(row)
         except Error as e:
-            return errors.error(errors.BAD_CAST, f"not a JSON array: {e.message.partition(': ')[2]}")
+            return errors.error(errors.BAD_CAST, f"not a JSON array: {e.facts.get('cause', e.message)}")
         if len(cells) > len(self._names):
             message = f"{counted(len(cells), 'item')}, but the file has {counted(len(self._names), 'column')}"
             return errors.error(errors.INVALID, message)

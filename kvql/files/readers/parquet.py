@@ -256,5 +256,5 @@ def _changed(change: Callable[[str], Any], cell: str) -> Any:
         return change(cell)
     except Error as e:
         return e
-    except (ValueError, RecursionError) as e:
-        return errors.error(errors.BAD_CAST, str(e).partition("\n")[0])
+    except (ValueError, RecursionError) as cause:
+        return errors.error(errors.BAD_CAST, str(cause).partition("\n")[0])

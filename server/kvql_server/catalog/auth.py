@@ -18,9 +18,10 @@ import msgspec
 from msgspec import Struct
 
 from kvql import errors
-from kvql.errors import Error
+from kvql.errors import Error, Reason
 from kvql.language.full_names import is_temporary, schema_of
-from kvql.language.names import is_data_file, likely_meant, nearest, short, sql_name, sql_table, suggesting
+from kvql.language.names import is_data_file, likely_meant, nearest, short, sql_name, sql_table
+from kvql.protocol import phrases
 from kvql.support.recent import Recent
 from kvql.support.records import NamedTuple
 from kvql.v1 import kvql_pb2 as pb
@@ -461,7 +462,8 @@ class Access:
             advice = f"did you mean {near}?" if near else f"{creates};"
             hint = f"{advice} SHOW {'TABLES' if is_table else 'NAMESPACES'} lists yours"
         message = f"{'table' if is_table else 'namespace'} {name} does not exist"
-        return errors.error(errors.NO_SUCH_NAMESPACE, message, hint=hint, part=pb.PART_NAMESPACE)
+        error = errors.error(errors.NO_SUCH_NAMESPACE, message, hint=hint, part=pb.PART_NAMESPACE)
+        return error.about(reason=None if dropped is None else Reason.NAMESPACE_DROPPED, subject=name)
 
     async def _means_table(self, transaction: Transaction, principal: Principal, near: str | None) -> bool:
         """Guess whether a missing name is meant as a table: the similar name is one, or else most of the user's are."""
@@ -568,7 +570,7 @@ class Access:
             await self._check_creation(transaction, subject, name, is_table=is_table, is_taken=record is not None)
         except Error as e:
             if right > READ and not is_table and (meant := await self.misspelt(transaction, principal, name)):
-                e.hint = suggesting(meant, e.hint)
+                e.hint = phrases.suggesting(meant, e.hint)
             raise
         options = {**self.new_options, "keys": "text"} if principal.text_keys else self.new_options
         record = await self.catalog.new(transaction, name, principal.name, options, subject.id)
@@ -595,7 +597,9 @@ class Access:
 
 def _rights_changed(name: str) -> Error:
     message = f"your rights on namespace {name} have changed"
-    return errors.error(errors.PERMISSION_DENIED, message, hint="run the statement again", part=pb.PART_NAMESPACE)
+    return errors.error(
+        errors.PERMISSION_DENIED, message, hint="run the statement again", part=pb.PART_NAMESPACE
+    ).about(subject=name)
 
 
 def lacking(name: str, record: Namespace, user: str, right: int) -> Error:
@@ -650,4 +654,4 @@ def restoring(name: str, new: str = "") -> str:
 
 def refused(name: str, hint: str, noun: str = "namespace") -> Error:
     message = f"permission denied for {noun} {name}"
-    return errors.error(errors.PERMISSION_DENIED, message, hint=hint, part=pb.PART_NAMESPACE)
+    return errors.error(errors.PERMISSION_DENIED, message, hint=hint, part=pb.PART_NAMESPACE).about(subject=name)

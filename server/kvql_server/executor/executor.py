@@ -12,7 +12,8 @@ from kvql import errors
 from kvql.errors import Error
 from kvql.language.dialects import dialect_of
 from kvql.language.full_names import TEMPORARY
-from kvql.language.names import new_namespace_notice, suggesting
+from kvql.language.names import new_namespace_notice
+from kvql.protocol import phrases
 from kvql.protocol.commands import COMMANDS
 from kvql.result import Notice, Result
 from kvql.v1 import kvql_pb2 as pb
@@ -345,7 +346,7 @@ def _explained(error: Error, request: pb.Request, call: Call) -> Error:
     if call.work.misspelling is not None:
         # the hint for an unknown column would explain how to create the misspelt table
         advice = None if error.sqlstate == errors.UNKNOWN_COLUMN else error.hint
-        error.hint = suggesting(call.work.misspelling.meant, advice)
+        error.hint = phrases.suggesting(call.work.misspelling.meant, advice)
     if peers.is_too_large(error):
         error.hint = on_demand.large_changes.hint_for(request) or error.hint
     places = sql_context(call).places

@@ -103,4 +103,4 @@ def denied(namespace: str, key: str | None = None, item: int = 1) -> Error:
         hint="SHOW GRANTS lists your rights",
         item=item,
         part=part,
-    )
+    ).about(subject=namespace if key is None else key)

@@ -215,6 +215,9 @@ def check_keys(keys: Sequence[str], rule: KeyRule) -> None:
 
 # ── names ─────────────────────────────────────────────────────────────────────────────────────────────────────────
 
+_SUBJECT_MAX: Final = 1024
+"""How much of an invalid name an error carries. The name could be as large as the request."""
+
 
 def is_namespace_name(name: str) -> bool:
     """Return whether CREATE NAMESPACE accepts this name. CREATE TABLE accepts more."""
@@ -230,7 +233,7 @@ def check_table(name: str) -> None:
     """Raise error 22023 if the name for a new table, view or sequence is invalid."""
     if not is_table_name(name):
         hint = f"a name is 1 to {NAMESPACE_LENGTH_MAX} letters, digits and _, with spaces, - and $ between them"
-        raise _invalid(f"invalid name {shorten(name)}", hint, 0, pb.PART_NAMESPACE)
+        raise _invalid(f"invalid name {shorten(name)}", hint, 0, pb.PART_NAMESPACE).about(subject=name[:_SUBJECT_MAX])
 
 
 def check_known(name: str) -> None:
@@ -249,14 +252,16 @@ def namespace_error(name: str) -> Error:
     allowed = "".join(_NAMESPACE.findall(name)) if len(name) <= NAMESPACE_LENGTH_MAX else ""
     if is_data_file(name):
         hint = f"to read a file, write its name after FROM in single quotes: {shorten(name)}"
-        return _invalid(f"invalid namespace name {shorten(name)}", hint, 0, pb.PART_NAMESPACE)
+        return _invalid(f"invalid namespace name {shorten(name)}", hint, 0, pb.PART_NAMESPACE).about(
+            subject=name[:_SUBJECT_MAX]
+        )
     return _invalid(
         f"invalid namespace name {shorten(name)}",
         f"a name is 1 to {NAMESPACE_LENGTH_MAX} letters and digits: A-Z, a-z, 0-9"
         + (f"; for example {allowed}" if allowed else ""),
         0,
         pb.PART_NAMESPACE,
-    )
+    ).about(subject=name[:_SUBJECT_MAX])
 
 
 def check_savepoint(name: str) -> None:

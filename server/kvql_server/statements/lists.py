@@ -8,6 +8,7 @@ from hashlib import blake2b
 from typing import Any, Final
 
 from kvql import errors
+from kvql.errors import Reason
 from kvql.result import Notice, Result, ResultColumn, WarningNotice
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
@@ -137,7 +138,8 @@ async def _namespaces(transaction: Transaction, call: Call) -> Result:
     account = call.lane.account
     if account is not None and account.rows_max is not None:
         # an import begins with this statement, and learns from the notice that it must run as one commit
-        notices.append(Notice(limit_text(account.user, account.rows_max), sqlstate=errors.LIMITED_USER))
+        notice = Notice(limit_text(account.user, account.rows_max), sqlstate=errors.LIMITED_USER)
+        notices.append(notice.about(reason=Reason.LIMITED_USER, subject=str(account.rows_max)))
     for name, record in await call.access.catalog.namespaces(transaction):
         await call.work.turn()
         rights = await call.access.rights(transaction, call.principal, subject, name, record)

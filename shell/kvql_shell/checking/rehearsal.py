@@ -343,7 +343,9 @@ class Rehearsal:
         try:
             return list(self._client.run(statement, timeout=_TIMEOUT_S).rows)
         except Error as e:
-            raise e.at(span_of(statement, e.item, e.part, e.message) if e.item or e.part else None) from None
+            raise e.at(
+                span_of(statement, e.item, e.part, e.facts.get("subject")) if e.item or e.part else None
+            ) from None
 
     def _open(self) -> None:
         if self._client is not None:

@@ -11,7 +11,7 @@ from typing import Any, Final
 
 from kvql import ast, errors
 from kvql.client import Client
-from kvql.errors import Error
+from kvql.errors import Error, Reason
 from kvql.files.description import Description
 from kvql.result import Notice
 from kvql.values import parse_past
@@ -67,7 +67,7 @@ def _missing(client: Client, namespace: ast.Name, pair: _Pair, then: datetime) -
     try:
         _values(client, namespace, pair, ast.AsOf(timestamp=ast.Literal(then)), [""])
     except Error as e:
-        if e.sqlstate == errors.COMPACTED and " did not exist " in e.message:
+        if e.reason == Reason.NOT_YET_CREATED:
             return e
         raise
     return None

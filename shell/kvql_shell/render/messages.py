@@ -9,6 +9,7 @@ from typing import Final
 
 from kvql import ast
 from kvql.changes import described
+from kvql.errors import Reason
 from kvql.language.names import counted
 from kvql.protocol.commands import COMMANDS
 from kvql.result import Result
@@ -41,7 +42,7 @@ def message(statement: ast.Statement, result: Result, *, separators: bool = Fals
     """
     # the other notices of CREATE TABLE AS are about its rows
     has_query = isinstance(statement, ast.CreateNamespace) and statement.select is not None
-    notices = [one for one in result.notices if not has_query or one.message.endswith(", skipping")]
+    notices = [one for one in result.notices if not has_query or one.reason == Reason.SKIPPED]
     if type(statement) in _SKIPPABLE and notices:
         return None
     if isinstance(statement, ast.Rollback) and statement.savepoint is not None:

@@ -11,13 +11,14 @@ from pathlib import PurePath
 from typing import TYPE_CHECKING, Final, cast
 
 from kvql import ast, errors
-from kvql.errors import Error
+from kvql.errors import Error, Reason
 from kvql.files import formats
 from kvql.files.host import Host
 from kvql.files.reading import DataFile
 from kvql.files.source import PACKED_ENDINGS, Source
 from kvql.language.names import counted
 from kvql.parser import parse
+from kvql.protocol import phrases
 from kvql.protocol.inputs import Input
 from kvql.result import Result
 from kvql.values import NAMESPACE_LENGTH_MAX, quote
@@ -33,7 +34,6 @@ if TYPE_CHECKING:
     from kvql.values.date_texts import TimeForm
     from kvql_shell.display.output import Output
 
-_REJECTED: Final = re.compile(r"[\d,]+ rows? (?:was|were) rejected")
 _TEXT_KEYS: Final = (ast.Option(ast.Name("keys"), ast.Literal("text")),)
 
 
@@ -81,14 +81,14 @@ class Opened:
                 if interrupt.count:
                     raise KeyboardInterrupt from None
                 e.message = e.message.replace(place, path)
-                e.message = e.message if path in e.message else f"{path}: {e.message}"
+                e.message = phrases.with_path(e.message, path)
                 e.hint = "; ".join(filter(None, [e.hint, self._options_hint([e.hint])])) or None
                 raise
             host.detach()
         self.store = cast("LocalTransport", client._transport).interpose(
             lambda one: FileStore(one, name.text, rows, self._columns, self._times)
         )
-        self.store.rejections = [notice for notice in result.notices if _REJECTED.match(notice.message)]
+        self.store.rejections = [notice for notice in result.notices if notice.reason == Reason.ROWS_REJECTED]
         self.store.has_just_told = is_script
         notices = list(result.notices)
         if source.is_pipe:  # its copy was read with FORMAT, so the reader did not know of the guess
@@ -135,9 +135,10 @@ class Opened:
 
     def _options_hint(self, hints: list[str | None]) -> str | None:
         """Say where the user can give an option, if one of the hints names one."""
-        if not any(re.search(r"\b(WITH|KEY|FORMAT)\b", hint or "") for hint in hints):
+        clauses = {clause for hint in hints for clause in phrases.file_clauses(hint)}
+        if not clauses:
             return None
-        needs_import = any("KEY" in (hint or "") for hint in hints)
+        needs_import = "KEY" in clauses
         file = f"FROM {quote(self.path)} WITH (…)"
         statement = f"IMPORT {file}; SELECT …" if needs_import else f"SELECT … {file}"
         shown = shlex.quote(statement) if re.search(r'["$`\\!]', statement) else f'"{statement}"'

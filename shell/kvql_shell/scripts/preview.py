@@ -12,9 +12,10 @@ from typing import TYPE_CHECKING, Any, Final
 from kvql import ast, errors
 from kvql.client.lane import ends_transaction
 from kvql.compiler.statements import Prepared
-from kvql.errors import Error
+from kvql.errors import Error, Reason
 from kvql.migrations.scripts import ABOUT_RIGHTS
 from kvql.node import changed
+from kvql.protocol import phrases
 from kvql.result import Notice, Result
 from kvql.syntax.usages import usage
 from kvql.v1 import kvql_pb2 as pb
@@ -33,8 +34,6 @@ _SCRIPT_TRANSACTION: Final = ast.Name("transaction in a preview")
 """The savepoint that stands in for a script's own BEGIN."""
 _CHECK: Final = ast.Name("constraints in a preview")
 _DIFF: Final = "SHOW DIFF VERBOSE TRANSACTION"
-_OVER_LIMIT: Final = "this would exceed the limit: "
-"""The start of the server's notice about a transaction that changes more than the user's ``max_changed_rows``."""
 _ONE_TRANSACTION: Final = "--preview runs everything in one transaction; remove this statement to preview the rest"
 
 
@@ -79,10 +78,10 @@ def print_changes(client: Client, output: Output, hidden: str | None = None, *, 
 
 def _for_several_commits(notice: Notice) -> Notice:
     """Reword the notice about ``max_changed_rows``, because the server has counted all the commits as one."""
-    if not notice.message.startswith(_OVER_LIMIT):
+    if notice.reason != Reason.ROW_LIMIT:
         return notice
     return Notice(
-        f"this may exceed the limit: in total, {notice.message.removeprefix(_OVER_LIMIT)}",
+        notice.message.replace(phrases.WOULD_EXCEED, "this may exceed the limit: in total, "),
         "the limit applies to each commit, and a real run makes several; preview them separately to check each one",
     )
 

@@ -348,7 +348,9 @@ class Runner(runner.Runner):
 
             return hint(self.client, error, source) or error.hint
         if self.ask is not None and exits.code(error) == exits.CONNECTION and error.hint:
-            return error.hint.removeprefix("ROLLBACK, then ")  # the prompt connects again
+            from kvql.transport.failures import ROLLBACK_FIRST
+
+            return error.hint.replace(ROLLBACK_FIRST, "")  # the prompt connects again
         return error.hint
 
 

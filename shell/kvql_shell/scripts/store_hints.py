@@ -12,7 +12,7 @@ from typing import Final
 
 from kvql import ast, errors
 from kvql.client import Client
-from kvql.errors import Error
+from kvql.errors import Error, Reason
 from kvql.language.names import sql_table
 
 _NAMESPACES_MAX: Final = 20
@@ -29,7 +29,7 @@ def hint(client: Client, error: Error, source: str) -> str | None:
     if error.sqlstate == errors.SYNTAX and _CLAUSE.match(source):
         advice = "Enter has already run the line before; to make SQL wait for its ;, type \\multiline"
         return f"{error.hint}. {advice}" if error.hint else advice
-    return _namespace_of(client, error) if error.sqlstate == errors.NO_SUCH_KEY else None
+    return _namespace_of(client, error) if error.reason == Reason.KEY_NOT_FOUND else None
 
 
 def of_redis_command(client: Client, source: str) -> str | None:
@@ -62,7 +62,7 @@ def _namespace_of(client: Client, missing: Error) -> str | None:
     Only the first namespaces that the user may read are searched, one key in each. This happens on another connection,
     so that an open transaction reads nothing more.
     """
-    statement = ast.Has((ast.Literal(missing.message.partition(": ")[2]),))
+    statement = ast.Has((ast.Literal(missing.facts.get("subject")),))
     end = time.monotonic() + _SEARCH_S
     with suppress(Error), client.sibling() as other:  # if the search fails, the user still sees the error itself
         names = [name for name, *_ in other.run(ast.ShowNamespaces(), timeout=_SEARCH_S).rows]

@@ -14,6 +14,7 @@ from kvql.files.definitions.model import Definition
 from kvql.files.host import namespaces
 from kvql.files.importing import import_keyed
 from kvql.files.source import Source
+from kvql.protocol import phrases
 from kvql.values.limits import LARGE_VALUE_BYTES_MAX
 from kvql_shell.display.output import Output
 from kvql_shell.exits import Misuse
@@ -42,7 +43,7 @@ def load(path: str, memory: Client, target: Client | None, output: Output) -> No
         ):
             report = import_keyed(host, _statement(path, source))
     except Error as e:
-        e.message = e.message if path in e.message else f"{path}: {e.message}"
+        e.message = phrases.with_path(e.message, path)
         if e.sqlstate == KEY_EXISTS:  # the hint of IMPORT names ON CONFLICT
             e.hint = "remove one of the duplicates from the file"
         raise

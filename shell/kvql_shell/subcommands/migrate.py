@@ -34,7 +34,7 @@ def find(options: Arguments, output: Output) -> list[Migration]:
     try:
         found = scripts.find(options.files[0], takes_sql=options.sql, sql_option="--sql", may_be_empty=options.undo)
     except Error as e:
-        usage = "write: kvql migrate FOLDER TARGET" if e.message.startswith(f"{options.files[0]} ") else ""
+        usage = "write: kvql migrate FOLDER TARGET" if e.facts.get("subject") == options.files[0] else ""
         raise Misuse("; ".join(filter(None, [e.message, e.hint or usage]))) from None
     for notice in found.notices:
         output.notice(notice)

@@ -105,7 +105,7 @@ def test_colours() -> None:
     ],
 )
 def test_the_namespace_of_an_error(text: str, item: int, name: str | None) -> None:
-    span = span_of(parse(text)[0], item, 3, message="namespace x does not exist")
+    span = span_of(parse(text)[0], item, 3, subject="x")
     assert (span and text[span.start : span.end]) == name
 
 

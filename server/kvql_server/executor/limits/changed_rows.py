@@ -20,7 +20,10 @@ from contextlib import closing
 from typing import Final
 
 from kvql import errors
+from kvql.errors import Reason
+from kvql.language.dialects import dialect_of
 from kvql.language.names import counted
+from kvql.protocol import phrases
 from kvql.result import Notice
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.collections import layout
@@ -44,12 +47,23 @@ async def check(call: Call, pages: Iterable[Sequence[Write]], rows_max: int) -> 
     """Raise 42501 if a commit couldn't be undone, and 53400 if it changes more than ``rows_max`` rows."""
     amount = await _excess(call, pages, rows_max)
     if amount is not None:
+        message = f"the commit would change {amount}, but {limit_text(call.principal.name, rows_max)}"
         # Clients blame one row for an error of class 54, and would go on to import a file in smaller commits.
         raise errors.error(
             errors.LIMIT,
-            f"the commit would change {amount}, but {limit_text(call.principal.name, rows_max)}",
+            phrases.as_quota(message) if _may_end_copy(call) else message,
             hint="nothing was changed; change fewer rows, or ask an administrator to raise the limit",
-        )
+        ).about(reason=Reason.ROW_LIMIT)
+
+
+def _may_end_copy(call: Call) -> bool:
+    """Return whether a call could be the COMMIT of a script's COPY, which arrives as an ordinary transaction."""
+    request = call.request
+    return (
+        call.lane.origin.is_remote_client
+        and request.HasField("transaction")
+        and dialect_of(request).copies_from_scripts
+    )
 
 
 async def preview(call: Call, pages: Iterable[Sequence[Write]], rows_max: int) -> list[Notice]:
@@ -57,9 +71,8 @@ async def preview(call: Call, pages: Iterable[Sequence[Write]], rows_max: int) -
     amount = await _excess(call, pages, rows_max)
     if amount is None:
         return []
-    return [
-        Notice(f"this would exceed the limit: it changes {amount}, but {limit_text(call.principal.name, rows_max)}")
-    ]
+    message = f"{phrases.WOULD_EXCEED}it changes {amount}, but {limit_text(call.principal.name, rows_max)}"
+    return [Notice(message).about(reason=Reason.ROW_LIMIT)]
 
 
 def without_batches(call: Call, command: str) -> pb.Request:

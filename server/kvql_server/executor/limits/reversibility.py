@@ -15,6 +15,7 @@ from collections.abc import Iterable, Mapping
 from typing import Any, Final
 
 from kvql import errors
+from kvql.errors import Reason
 from kvql.language.full_names import is_temporary
 from kvql.protocol.handled import Handled
 from kvql.v1 import kvql_pb2 as pb
@@ -211,4 +212,4 @@ def _history_full(title: str, advice: str) -> errors.Error:
         errors.LIMIT,
         f"the history of {title} is full, and a user with {MAX_CHANGED_ROWS} may not push earlier commits out of it",
         hint=f"nothing was changed; {advice}",
-    )
+    ).about(reason=Reason.HISTORY_FULL)

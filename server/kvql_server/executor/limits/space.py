@@ -17,6 +17,8 @@ from time import monotonic
 from typing import TYPE_CHECKING, Final
 
 from kvql import errors
+from kvql.errors import Reason
+from kvql.protocol import phrases
 from kvql_server.catalog.records import DROPPED, Catalog
 from kvql_server.engines import management
 from kvql_server.engines.base import MEMBERS, READS, SYSTEM_NAMESPACE, Pause, Put, PutRun, Write, members_storage
@@ -189,9 +191,9 @@ class Space:
             )  # fmt: skip
         raise errors.error(
             errors.LIMIT,
-            f"the store is full: its pairs take about {self._live:,} of {self._pairs_max:,} bytes",
+            f"{phrases.STORE_FULL}: its pairs take about {self._live:,} of {self._pairs_max:,} bytes",
             hint="nothing was written; make space with DELETE, TRUNCATE or DROP NAMESPACE (max_bytes is the setting)",
-        )
+        ).about(reason=Reason.STORE_FULL)
 
     def _has_room(self, growth: Growth) -> bool:
         total = growth.user_bytes + growth.system_bytes

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import contextlib
 import os
-import re
 import struct
 import sys
 from typing import Final
@@ -20,6 +19,7 @@ from kvql.compiler import Given, compile_statement
 from kvql.errors import Error
 from kvql.files.host import Folder, Host, Session
 from kvql.files.importing import import_file
+from kvql.files.rejected import ALL_ROWS_IN, REJECTED_ROWS_IN
 from kvql.language.dialects import KVQL
 from kvql.parser import parse
 from kvql.protocol.codec import decode_error, decode_notices, decode_rows, encode_error, encode_notices, encode_rows
@@ -94,7 +94,10 @@ def _import(task: Task) -> pb.Response:
     host = Host(_Session(task.namespace), Folder("", "an upload is the only file", ""))
     message, result = import_file(host, statement, dry_run=task.dry_run)
     response = pb.Response(done=pb.Done(row_count=result.row_count))
-    notices = [one._replace(hint=_without_file(one.hint, "they are in the next result")) for one in result.notices]
+    notices = [
+        one._replace(hint=_without_file(one.hint, f"{REJECTED_ROWS_IN}{one.subject}", "they are in the next result"))
+        for one in result.notices
+    ]
     encode_notices([Notice(message), *notices], response.done.notices)
     if result.columns is not None:
         response.rows_header.names.extend([column.name for column in result.columns])
@@ -102,11 +105,9 @@ def _import(task: Task) -> pb.Response:
     return response
 
 
-def _without_file(hint: str | None, instead: str) -> str | None:
+def _without_file(hint: str | None, part: str, instead: str) -> str | None:
     """Replace the part of a hint that names the file of rejected rows, because the client never sees that file."""
-    return hint and (
-        re.sub(r"(?:all rejected|the) rows are in \S+\.rejected\.jsonl", instead, hint).strip("; ") or None
-    )
+    return hint and (hint.replace(part, instead).strip("; ") or None)
 
 
 def _limit(task: Task) -> None:
@@ -128,7 +129,7 @@ def main() -> None:
     try:
         response = _import(task)
     except Error as e:
-        e.hint = _without_file(e.hint, "")
+        e.hint = _without_file(e.hint, f"{ALL_ROWS_IN}{e.facts.get('subject')}", "")
         if e.sqlstate == errors.NO_SUCH_FILE:  # not a fault of the server
             e.sqlstate = errors.INVALID
         response = pb.Response(error=encode_error(e))

@@ -6,9 +6,11 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Sequence
 from typing import Any, Final, TypeAlias
 
+from kvql.errors import Reason
 from kvql.language.full_names import own_name
-from kvql.language.names import ABSENT_FIELD, RESERVED, VALUE, metadata_meant, nearest, short
-from kvql.result import Notice, WarningNotice
+from kvql.language.names import RESERVED, VALUE, nearest, short
+from kvql.protocol import phrases
+from kvql.result import Notice, WarningNotice, metadata_meant
 from kvql.values import Type
 from kvql.values.texts import shorten
 from kvql_server.engines.base import Page
@@ -108,10 +110,12 @@ def notices(builder: Builder) -> list[Notice]:
 
 def absent(path: FieldPath, scope: Scope) -> Notice:
     """Return the notice for the user that a field exists in no row. Its hint suggests the most similar name."""
+    field = short(shown(path.steps))
+    message = phrases.ABSENT_FIELD + field
     if IN_TEXT in path.names:  # clients of Redis store JSON in this way
-        field = short(shown(path.steps))
         cast = f"(CASE WHEN value::text ^= '{{' THEN value::jsonb END).{field.removeprefix('value.')}"
-        return Notice(ABSENT_FIELD + field, f"a value is TEXT that contains JSON; to read its field, write {cast}")
+        hint = f"a value is TEXT that contains JSON; to read its field, write {cast}"
+        return Notice(message, hint).about(reason=Reason.ABSENT_FIELD, subject=field)
     dotted = ".".join(map(str, path.steps))
     near = shown((dotted,)) if len(path.steps) > 1 and dotted in path.names.get(0, ()) else None
     has_first_step = any(depth > 0 for depth in path.names)  # then it is no misspelling of metadata
@@ -121,22 +125,23 @@ def absent(path: FieldPath, scope: Scope) -> Notice:
             near = nearest(step, known) if depth or has_first_step else nearest_column(step, known, scope.columns)
             if near is not None and near in known:
                 near = shown((*path.steps[:depth], near, *path.steps[depth + 1 :]))
-    hints = [f"did you mean {near}?"] if near else []
+    hints = [phrases.DID_YOU_MEAN.format(near)] if near else []
     if not near and (other := scope.elsewhere.get(str(path.steps[0]))) is not None:
         hints.append(f"if it belongs to another source, write {other}")
     elif path.may_be_text and not (near and near.startswith("key.")):
         hints.append(f"text needs single quotes: {shorten(dotted)}")
     # documents often lack a field; whether the metadata was meant depends on the text (``kvql.client.doubts``)
     kind = WarningNotice if hints and not (near and near.startswith("key.")) else Notice
-    message = ABSENT_FIELD + short(shown(path.steps))
+    notice = kind(message).about(reason=Reason.ABSENT_FIELD, subject=field, suggestion=near)
     deeper = _deeper_field(path, scope)
     # strict programs fail by the kind and by the hint about metadata, so a deeper field changes neither
-    if deeper and deeper != near and not metadata_meant(message, " ".join(hints)):
+    if deeper and deeper != near and not metadata_meant(notice):
         if near:
-            hints[0] = f"did you mean {deeper} or {near}?"
+            hints[0] = phrases.DID_YOU_MEAN.format(f"{deeper} or {near}")
         else:
-            hints.insert(0, f"did you mean {deeper}?")
-    return kind(message, " ".join(hints) or None)
+            hints.insert(0, phrases.DID_YOU_MEAN.format(deeper))
+        notice = notice.about(suggestion=deeper)
+    return notice._replace(hint=" ".join(hints) or None)
 
 
 def _deeper_field(path: FieldPath, scope: Scope) -> str | None:

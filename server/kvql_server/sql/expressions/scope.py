@@ -20,6 +20,7 @@ from kvql.language import names
 from kvql.language.dialects import KVQL, Dialect
 from kvql.language.full_names import means, own_name, without_database
 from kvql.language.names import CLOCKS, RESERVED, listed, nearest, short, sql_name, sql_path
+from kvql.protocol import phrases
 from kvql.support.records import NamedTuple
 from kvql.values import Type
 from kvql.values.sql_types import named
@@ -319,8 +320,8 @@ class Scope:
         return errors.error(
             errors.UNKNOWN_COLUMN,
             f"column {short(name)} does not exist",
-            hint=f"did you mean {near}?" if near else f"the columns are {listed(known)}",
-        )
+            hint=phrases.DID_YOU_MEAN.format(near) if near else f"the columns are {listed(known)}",
+        ).about(suggestion=near)
 
 
 def can_have_fields(column: OperandType) -> bool:

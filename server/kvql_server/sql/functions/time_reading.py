@@ -240,7 +240,7 @@ class _Reading:
 
 
 def _out_of_range(text: str) -> Error:
-    error = errors.error(errors.BAD_CAST, f"date/time field value out of range: {shorten(text)}")
+    error = errors.time_field_out_of_range(errors.BAD_CAST, shorten(text))
     return error.about(specific_sqlstate=errors.TIME_OVERFLOW)
 
 

@@ -625,7 +625,7 @@ def make_time(
         clock = datetime(year, month, day, 0 if is_end else hour, minute, tzinfo=UTC) + since
     except (ValueError, OverflowError):
         shown = f"{year}-{month:02}-{day:02} {hour:02}:{minute:02}:{seconds:02g}"
-        error = errors.error(errors.INVALID, f"date/time field value out of range: {shown}")
+        error = errors.time_field_out_of_range(errors.INVALID, shown)
         raise error.about(specific_sqlstate=errors.TIME_OVERFLOW) from None
     return zones.moment_of(zones.with_iso_sign(zone), clock)
 

@@ -18,8 +18,9 @@ from datetime import datetime, timedelta
 from typing import TYPE_CHECKING, Any, Final, Protocol
 
 from kvql import errors
-from kvql.errors import Error
+from kvql.errors import Error, Reason
 from kvql.language.names import sql_table
+from kvql.protocol import phrases
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import display, from_micros, parse_past, timestamp_text, to_micros, type_of
 from kvql_server.catalog import layouts
@@ -414,8 +415,8 @@ async def _revision_at(
 def _before(namespace: str, record: Namespace, when: str, created_at: int = 0) -> Error:
     created = f"at {timestamp_text(from_micros(created_at))}" if created_at else f"after revision {record.since}"
     return errors.error(
-        errors.COMPACTED, f"{record.noun} {namespace} did not exist {when}", hint=f"it was created {created}"
-    )
+        errors.COMPACTED, f"{record.noun} {namespace}{phrases.DID_NOT_EXIST}{when}", hint=f"it was created {created}"
+    ).about(reason=Reason.NOT_YET_CREATED)
 
 
 def compacted(call: Call, namespace: str, record: Namespace, what: str, oldest: int) -> Error:

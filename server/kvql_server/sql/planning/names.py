@@ -19,6 +19,7 @@ from kvql.language import names
 from kvql.language.dialects import Dialect
 from kvql.language.full_names import means, own_name, without_database
 from kvql.language.names import CLOCKS, RESERVED, exact, listed, nearest, short, sql_name, sql_table
+from kvql.protocol import phrases
 from kvql.support.records import NamedTuple
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
@@ -346,8 +347,9 @@ class Shared(Member):
 def unknown(parts: Sequence[str], known: Sequence[str]) -> Error:
     dotted = ".".join(map(exact, parts))
     near = names.quoted(dotted) if len(parts) > 1 and dotted in known else nearest(exact(parts[-1]), known)
-    hint = f"did you mean {near}?" if near else f"the columns are {listed(known)}" if known else None
-    return errors.error(errors.UNKNOWN_COLUMN, f"column {short('.'.join(parts))} does not exist", hint=hint)
+    hint = phrases.DID_YOU_MEAN.format(near) if near else f"the columns are {listed(known)}" if known else None
+    message = f"column {short('.'.join(parts))} does not exist"
+    return errors.error(errors.UNKNOWN_COLUMN, message, hint=hint).about(suggestion=near)
 
 
 class Rivalry(NamedTuple):

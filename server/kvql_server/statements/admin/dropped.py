@@ -22,7 +22,7 @@ from kvql import errors
 from kvql.errors import Error
 from kvql.language.full_names import is_temporary
 from kvql.language.names import sql_table
-from kvql.result import Notice, Result, WarningNotice
+from kvql.result import Notice, Result, WarningNotice, skip_notice
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import NAMESPACE_LENGTH_MAX, Json, display
 from kvql_server.catalog import view_names
@@ -74,7 +74,7 @@ async def drop(transaction: Transaction, call: Call) -> Result:
             return Result()
         if command.if_exists:
             noun = "table" if command.table else "namespace"
-            return Result(notices=[Notice(f"{noun} {name} does not exist, skipping")])
+            return Result(notices=[skip_notice(f"{noun} {name} does not exist")])
         raise await call.access.no_such(transaction, call.principal, name, is_table=command.table)
     if not found.fields and not found.readers:
         return Result(notices=await put_away(transaction, call, name, {}, purge=command.purge))

@@ -13,6 +13,7 @@ from kvql.errors import Error
 from kvql.language.full_names import own_name
 from kvql.language.generated_names import printable
 from kvql.language.names import NAME_LENGTH_MAX, VALUE, exact, short, sql_table
+from kvql.protocol import phrases
 from kvql.result import Notice, Result
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog.auth import of_view
@@ -60,7 +61,7 @@ async def create(transaction: Transaction, call: Call) -> Result:
     known = named(record.shown_indexes, command.name) if command.name else next(alike, None)
     with about(len(command.columns) + 1, pb.PART_NAME):
         if known is not None and (command.name or command.if_not_exists):
-            error = errors.error(errors.DUPLICATE_INDEX, f"index {known.name} already exists")
+            error = errors.error(errors.DUPLICATE_INDEX, f"index {known.name} {phrases.ALREADY_EXISTS}")
             schema.skip(error, allowed=command.if_not_exists)
             return schema.result()
         if command.name:

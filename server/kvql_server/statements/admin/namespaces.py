@@ -11,7 +11,7 @@ from kvql import errors
 from kvql.errors import Error
 from kvql.language.full_names import is_temporary
 from kvql.language.names import sql_table
-from kvql.result import Notice, Result, WarningNotice
+from kvql.result import Notice, Result, WarningNotice, skip_notice
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog.auth import CREATES, READ, of_view
 from kvql_server.catalog.records import (
@@ -54,7 +54,7 @@ async def create(transaction: Transaction, call: Call) -> Result:
         raise errors.error(e.sqlstate, message, hint=hint, part=pb.PART_NAMESPACE) from None
     if not new:
         if command.if_not_exists:
-            return Result(notices=[Notice(f"{record.noun} {name} already exists, skipping")])
+            return Result(notices=[skip_notice(f"{record.noun} {name} already exists")])
         raise errors.error(
             errors.DUPLICATE_NAMESPACE,
             f"{record.noun} {name} already exists",

@@ -9,7 +9,7 @@ import msgspec
 from kvql import errors
 from kvql.errors import Error
 from kvql.language.names import nearest, quoted, short
-from kvql.result import Notice, Result
+from kvql.result import Notice, Result, skip_notice
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json
 from kvql_server.catalog.records import ADMIN, BUILT_IN, KNOWN, ROLE, USER, Role, User, encode
@@ -33,7 +33,7 @@ async def drop(transaction: Transaction, call: Call) -> Result:
     await call.access.check_admin(transaction, call.principal, "drop role")
     name = call.request.drop_role.role
     if call.request.drop_role.if_exists and await is_unused(transaction, call, name):
-        return Result(notices=[Notice(f"role {short(name)} does not exist, skipping")])
+        return Result(notices=[skip_notice(f"role {short(name)} does not exist")])
     role = await call.access.catalog.role(transaction, name)
     if role is None:
         raise await unknown(transaction, call, name, "role")

@@ -10,7 +10,7 @@ import msgspec
 from kvql import errors
 from kvql.language.full_names import is_temporary
 from kvql.language.names import short, sql_name, sql_table
-from kvql.result import Notice, Result
+from kvql.result import Result, skip_notice
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog import schemas
 from kvql_server.catalog.records import NAMESPACE, USER, User
@@ -88,7 +88,7 @@ async def drop(transaction: Transaction, call: Call) -> Result:
     await call.access.check_admin(transaction, call.principal, "drop user")
     name, catalog = call.request.drop_user.user, call.access.catalog
     if call.request.drop_user.if_exists and await roles.is_unused(transaction, call, name):
-        return Result(notices=[Notice(f"user {short(name)} does not exist, skipping")])
+        return Result(notices=[skip_notice(f"user {short(name)} does not exist")])
     user = await roles.user_named(transaction, call, name)
     transaction.guard(SYSTEM_NAMESPACE, NAMESPACE, prefix_end(NAMESPACE))
     owned = await catalog.names(

@@ -16,10 +16,9 @@ from types import CodeType
 from typing import TYPE_CHECKING, Any, Final
 
 from kvql.errors import SLIP
-from kvql.language.names import metadata_meant
 from kvql.protocol import holes
 from kvql.protocol.handled import SETTINGS, Handled
-from kvql.result import Notice, Result, ResultColumn
+from kvql.result import Notice, Result, ResultColumn, metadata_meant
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json
 from kvql_server.engines.errors import Unusual
@@ -104,7 +103,7 @@ def _absent(builder: Builder) -> list[Notice]:
     from kvql_server.sql.expressions import notices
 
     found = notices(builder)
-    need(not any(metadata_meant(one.message, one.hint) for one in found))  # the executor searches other pairs
+    need(not any(map(metadata_meant, found)))  # the executor searches other pairs
     need(all(one.sqlstate != SLIP for one in found))  # its hint needs the values of this execution
     return found
 

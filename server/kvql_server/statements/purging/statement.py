@@ -11,9 +11,9 @@ from typing import Final
 from msgspec.structs import replace
 
 from kvql import ast, errors
-from kvql.language.names import counted, listed, metadata_meant, short, sql_table
+from kvql.language.names import counted, listed, short, sql_table
 from kvql.printer.words import members_of
-from kvql.result import Notice, Result, WarningNotice
+from kvql.result import Notice, Result, WarningNotice, metadata_meant
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog import layouts
 from kvql_server.catalog.auth import ADMIN, of_view
@@ -289,8 +289,8 @@ class _Purge:
         for path in list(missing.values())[:_NAMED_MAX]:
             notice = absent(path, scope)
             # a warning, or a hint about metadata, would stop strict programs that were written for 0.5.0
-            hint = None if metadata_meant(notice.message, notice.hint) else notice.hint
-            notices.append(Notice(notice.message, hint))
+            hint = None if metadata_meant(notice) else notice.hint
+            notices.append(Notice(notice.message, hint).about(reason=notice.reason, subject=notice.subject))
         return notices
 
     async def _notices(self, plans: list[Plan]) -> list[Notice]:

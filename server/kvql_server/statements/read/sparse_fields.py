@@ -8,8 +8,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from kvql.language.names import ABSENT_FIELD, metadata_meant
-from kvql.result import Notice
+from kvql.result import Notice, metadata_meant
 from kvql.values import Json
 from kvql_server.request.context import Call
 from kvql_server.transaction import Transaction
@@ -22,9 +21,9 @@ _CHARACTERS_MAX: Final = 1 << 20
 async def correct_hints(transaction: Transaction, call: Call, namespace: str, notices: list[Notice]) -> None:
     """Remove these hints from ``notices`` where another pair has the field. The search causes no conflict."""
     for at, notice in enumerate(notices):
-        is_suspect = metadata_meant(notice.message, notice.hint) and transaction.abilities.is_near
-        if is_suspect and await has_field(transaction, call, namespace, notice.message.removeprefix(ABSENT_FIELD)):
-            notices[at] = notice._replace(hint=None)
+        is_suspect = metadata_meant(notice) and transaction.abilities.is_near
+        if is_suspect and await has_field(transaction, call, namespace, notice.subject or ""):
+            notices[at] = notice._replace(hint=None).about(suggestion=None)
 
 
 async def has_field(transaction: Transaction, call: Call, namespace: str, name: str) -> bool:

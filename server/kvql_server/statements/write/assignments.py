@@ -12,7 +12,7 @@ from types import NoneType
 from typing import TYPE_CHECKING, Any
 
 from kvql import errors
-from kvql.errors import Error
+from kvql.errors import Error, Reason
 from kvql.language.names import KEY, SCORE, VALUE
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import VALUE_BYTES_MAX, Json, Type, parse_interval, to_interval_micros, to_micros, type_of
@@ -433,7 +433,7 @@ def _document(key: str, value: Any, path: Path) -> Any:
         what = "a JSON object" if value.text.startswith("{") else "a JSON array"
     raise errors.error(
         errors.TYPE_MISMATCH, f"the value of key {key} is {what} and has no {members}", hint=ONLY_DOCUMENTS
-    )
+    ).about(reason=Reason.NOT_A_DOCUMENT)
 
 
 def end_of(column: str, value: Any, now: int) -> int | None:

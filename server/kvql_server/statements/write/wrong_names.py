@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple, TypeAlias
 from kvql import errors
 from kvql.errors import Error
 from kvql.language.names import METADATA, is_slip, short
+from kvql.protocol import phrases
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json, Value
 from kvql_server.engines.base import Page, Put
@@ -269,10 +270,10 @@ def check_item(suspect: Suspect, source: Sequence[str]) -> None:
             raise errors.error(
                 errors.UNKNOWN_COLUMN,
                 f"column {short(shown(steps))} does not exist: no row has it",
-                hint=f"did you mean {short(near)}? if not, write {field}",
+                hint=f"{phrases.DID_YOU_MEAN.format(short(near))} if not, write {field}",
                 item=suspect.step,
                 part=pb.PART_STEP,
-            )
+            ).about(suggestion=short(near))
 
 
 def _suspects(
@@ -316,15 +317,19 @@ def _location(builder: Builder, program: Program, mention: Mention) -> tuple[str
 
 def _refusal(builder: Builder, suspect: Suspect, why: str) -> Error:
     steps = suspect.field.steps
-    near, field = absent(suspect.field, builder.scope).hint, short(_in_full(steps))
+    notice = absent(suspect.field, builder.scope)
+    near = notice.hint
+    suggestion = notice.suggestion
+    field = short(_in_full(steps))
     if suspect.field.in_items:
-        near = f"did you mean {short(shown(suspect.field.in_items))}?"
+        suggestion = short(shown(suspect.field.in_items))
+        near = phrases.DID_YOU_MEAN.format(suggestion)
     if suspect.variable and not wild_depths(steps):
         of_item = f"for a field of the item, write {short(shown((suspect.variable, *steps)))}"
         hint = f"{of_item}; for one of the document, {near or field}"
     elif near is None:
         hint = f"if it is meant, write {field}"
-    elif near.endswith("?"):
+    elif phrases.is_question(near):
         hint = f"{near} if not, write {field}"
     else:
         hint = f"{near}; for a field write {field}"
@@ -334,7 +339,7 @@ def _refusal(builder: Builder, suspect: Suspect, why: str) -> Error:
         hint=hint,
         item=suspect.step,
         part=pb.PART_STEP,
-    )
+    ).about(suggestion=suggestion)
 
 
 def _in_full(steps: tuple[str | int, ...]) -> str:

@@ -8,7 +8,7 @@ import redis
 
 import kvql
 from tests.server.executor.limits.accounts import LIMIT, USER, Ports, administrator, newest, state
-from tests.servers import BIN, PASSWORDS
+from tests.servers import BIN, PASSWORDS, Server
 
 pytestmark = [pytest.mark.long, pytest.mark.xdist_group("changed rows")]
 
@@ -263,6 +263,39 @@ def test_a_preview_of_several_migrations_predicts_no_failure(admin, server, tmp_
     assert "would exceed the limit" not in notices
     assert "the limit applies to each commit" in notices
     assert run_kvql(server, "migrate", tmp_path).returncode == 0
+
+
+def test_a_copy_in_a_script_is_not_split_to_fit_the_limit(admin, server, monkeypatch):
+    monkeypatch.setattr("kvql.parser.dumps.reader.ROWS_MAX", LIMIT // 2)
+    rows = "".join(f"{number}\n" for number in range(10, 40))
+    before = state(admin)
+    with server.connect("main", USER) as con, pytest.raises(kvql.Error, match="0 rows of this COPY stayed") as caught:
+        con.executescript(f"PRAGMA rules = postgres; COPY notes (id) FROM stdin;\n{rows}\\.\n")
+    assert caught.value.reason == "row_limit"
+    assert state(admin) == before
+
+
+def test_a_copy_that_is_too_large_for_a_transaction_is_split_only_within_the_limit(tmp_path, monkeypatch):
+    monkeypatch.setattr("kvql.parser.dumps.reader.ROWS_MAX", 10)
+    monkeypatch.setenv("KVQL_TRANSACTION_WRITES_MAX", "45")
+    server = Server(tmp_path).start()
+
+    def copy(count):
+        rows = "".join(f"{number}\n" for number in range(count))
+        with server.connect("main", USER) as con:
+            con.executescript(f"PRAGMA rules = postgres; COPY t FROM stdin;\n{rows}\\.\n")
+
+    try:
+        with server.connect("main") as admin:
+            admin.executescript("CREATE TABLE t (id int PRIMARY KEY); ALTER TABLE t OWNER TO user")
+            admin.execute("ALTER USER user SET (max_changed_rows = 100)")
+            with pytest.raises(kvql.Error, match="transaction_writes_max"):
+                copy(101)
+            assert admin.execute("SELECT count(*) FROM t").fetchone() == (0,)
+            copy(100)
+            assert admin.execute("SELECT count(*) FROM t").fetchone() == (100,)
+    finally:
+        server.stop()
 
 
 def test_check_access_knows_the_limit(admin, ports):

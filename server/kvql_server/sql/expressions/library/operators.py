@@ -15,7 +15,7 @@ from decimal import ROUND_DOWN, ROUND_HALF_UP, Context, Decimal, DecimalExceptio
 from typing import Any, Final
 
 from kvql import errors
-from kvql.errors import Error
+from kvql.errors import Error, Reason
 from kvql.result import Notice
 from kvql.support.patterns import lazy_pattern
 from kvql.values import (
@@ -211,7 +211,8 @@ def no_operator(operator: str, *operands: Any) -> Error:
         hint = "to remove a field, write value - 'name'"
     elif operator in ("+", "-") and kinds == {datetime, int}:
         hint = "write the number with a unit: 7d, or n * INTERVAL '1 day'"
-    return errors.error(errors.UNKNOWN_FUNCTION, f"operator does not exist: {shown}", hint=hint)
+    reason = Reason.JSON_OPERAND if Json in kinds else None
+    return errors.error(errors.UNKNOWN_FUNCTION, f"operator does not exist: {shown}", hint=hint).about(reason=reason)
 
 
 def _integer(value: int) -> int:

@@ -7,7 +7,7 @@ from decimal import Decimal
 from typing import Any, Final, TypeAlias
 
 from kvql import errors
-from kvql.errors import Error
+from kvql.errors import Error, Reason
 from kvql.support.records import NamedTuple
 from kvql.values import Json, Type, parse_timestamp, type_of
 from kvql.values.sql_types import named
@@ -124,6 +124,9 @@ def type_of_argument(value: Any) -> Type:
 def no_function(name: str, arguments: Iterable[Any], hint: str) -> Error:
     """Return the error 42883, which says that no function with this name takes arguments of these types."""
     types = [type_of_argument(a).name for a in arguments]
-    if not name.isidentifier():
-        return errors.error(errors.UNKNOWN_FUNCTION, f"operator does not exist: {f' {name} '.join(types)}", hint=hint)
-    return errors.error(errors.UNKNOWN_FUNCTION, f"function {name}({', '.join(types)}) does not exist", hint=hint)
+    if name.isidentifier():
+        message = f"function {name}({', '.join(types)}) does not exist"
+    else:
+        message = f"operator does not exist: {f' {name} '.join(types)}"
+    reason = Reason.JSON_OPERAND if Type.JSON.name in types else None
+    return errors.error(errors.UNKNOWN_FUNCTION, message, hint=hint).about(reason=reason)

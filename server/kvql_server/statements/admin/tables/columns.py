@@ -12,7 +12,9 @@ from typing import Any, Final, NamedTuple
 from msgspec.structs import replace
 
 from kvql import errors
+from kvql.errors import Reason
 from kvql.language.names import sql_table
+from kvql.protocol import phrases
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json
 from kvql_server.catalog import layouts
@@ -48,11 +50,11 @@ def check_table(name: str, record: Namespace) -> None:
     if not record.fields:
         raise errors.error(
             errors.INVALID,
-            f"namespace {name} has no declared fields",
+            f"namespace {name} {phrases.NO_DECLARED_FIELDS}",
             hint=f"documents need no declaration; to give all of them a field, "
             f"write UPDATE {sql_table(name)} SET field = …",
             part=pb.PART_NAMESPACE,
-        )
+        ).about(reason=Reason.NO_DECLARED_FIELDS, subject=name)
 
 
 async def add(schema: Schema, table: str, given: Sequence[pb.FieldDefinition], *, if_not_exists: bool) -> bool:

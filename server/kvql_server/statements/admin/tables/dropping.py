@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from kvql import errors
 from kvql.language.full_names import schema_of
 from kvql.language.names import short
-from kvql.result import Notice, Result
+from kvql.result import Notice, Result, skip_notice
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog import records
 from kvql_server.request.context import Call
@@ -37,9 +37,7 @@ async def drop(transaction: Transaction, call: Call) -> Result:
     """Carry out DROP of tables, views, sequences, indexes, schemas or types."""
     schema, command = Schema(transaction, call), call.request.drop
     if command.absent:
-        return Result(
-            notices=[Notice(f"{short(command.kind.lower())} {short(command.absent)} does not exist, skipping")]
-        )
+        return Result(notices=[skip_notice(f"{short(command.kind.lower())} {short(command.absent)} does not exist")])
     if command.kind in (SCHEMA, TYPE):
         from kvql_server.statements.admin.schemas import enums, statements
 

@@ -15,7 +15,8 @@ from kvql import errors
 from kvql.errors import Error
 from kvql.language.full_names import full_name, is_temporary, own_name, schema_of
 from kvql.language.names import NAME_LENGTH_MAX, exact, listed, nearest, short, sql_table
-from kvql.result import Notice, Result
+from kvql.protocol import phrases
+from kvql.result import Notice, Result, skip_notice
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog.auth import ADMIN, READ, Subject, is_of_catalog, rights_on
 from kvql_server.catalog.records import BY_MEMBERS, NAMESPACE, Constraint, Field, Index, Namespace, decode, encode
@@ -63,7 +64,7 @@ class Schema:
         """Raise an error, or make it a notice if the statement has IF EXISTS or IF NOT EXISTS."""
         if not allowed:
             raise error
-        self.notices.append(Notice(f"{error.message}, skipping"))
+        self.notices.append(skip_notice(error.message))
 
     def cascade(self, dropped: str, dependent: str, *, allowed: bool) -> None:
         """Raise 2BP01 unless the statement has CASCADE. Otherwise the caller must drop the dependent object."""
@@ -270,7 +271,7 @@ def check_name(name: str, what: str) -> None:
 
 
 def taken(name: str) -> Error:
-    return errors.error(errors.DUPLICATE_INDEX, f'relation "{name}" already exists')
+    return errors.error(errors.DUPLICATE_INDEX, f'relation "{name}" {phrases.ALREADY_EXISTS}')
 
 
 def missing(kind: str, name: str) -> Error:

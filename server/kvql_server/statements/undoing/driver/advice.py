@@ -9,7 +9,7 @@ from itertools import count
 from typing import Final
 
 from kvql import errors
-from kvql.errors import Error
+from kvql.errors import Error, Reason
 from kvql.language.full_names import own_name
 from kvql.language.names import counted, sql_name, sql_table
 from kvql.values import NAMESPACE_LENGTH_MAX
@@ -41,8 +41,11 @@ async def refusal(commits: Commits, report: Report) -> Error:
         message += f" with {'revision' if len(revisions) == 1 else 'revisions'} {named}{rest}"
     message += f"{tally.by_column}: {tally}"
     if report.is_stuck:
-        return errors.error(errors.NOT_READY, message, hint="undo the later commits first")
-    return errors.error(errors.NOT_READY, message, hint=beside(commits, report) or await _fitting(commits, report))
+        return errors.error(errors.NOT_READY, message, hint="undo the later commits first").about(
+            reason=Reason.UNDO_CONFLICT
+        )
+    remedy = beside(commits, report) or await _fitting(commits, report)
+    return errors.error(errors.NOT_READY, message, hint=remedy).about(reason=Reason.UNDO_CONFLICT, suggestion=remedy)
 
 
 async def _later_definitions(commits: Commits, conflicts: Iterable[Conflict]) -> set[int]:

@@ -16,6 +16,7 @@ from msgspec.structs import replace
 
 from kvql import errors
 from kvql.changes import of_table
+from kvql.errors import Reason
 from kvql.language.names import SCORE
 from kvql.result import Result
 from kvql.values import Json, quote, type_of
@@ -34,7 +35,7 @@ from kvql_server.sql.expressions.fields import json_in
 from kvql_server.sql.expressions.trees import Node
 from kvql_server.sql.history.effects import Effects, Write
 from kvql_server.sql.operators.batches import Batch
-from kvql_server.statements.write.assignments import ONLY_DOCUMENTS, Assignments
+from kvql_server.statements.write.assignments import Assignments
 from kvql_server.statements.write.update_delete import Change
 
 T = TypeVar("T")
@@ -152,7 +153,7 @@ class MemberChange(Change):
         try:
             value, _ = assignments.apply(key, replace(old, value=json_in(old.value)) if sets_fields else old, values)
         except errors.Error as e:
-            if e.hint == ONLY_DOCUMENTS:  # here, key.type is the type of the collection
+            if e.reason == Reason.NOT_A_DOCUMENT:  # here, key.type is the type of the collection
                 e.hint = "narrow the statement to the members that have a field f: WHERE f IS NOT MISSING"
             raise
         _check_not_joined(old.value, value)

@@ -123,7 +123,8 @@ async function find(most, before, signal) {
   try {
     return (await query(text, { signal, most }))[0].rows;
   } catch (error) {
-    if (!hasOrigins || !error.message.includes("the server is too old")) throw error;
+    // an older server doesn't support VERBOSE
+    if (!hasOrigins || error.sqlstate !== "0A000") throw error;
     hasOrigins = false;
     return find(most, before, signal);
   }

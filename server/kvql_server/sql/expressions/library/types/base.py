@@ -344,7 +344,7 @@ def plain_text(value: Any, rules: Rules) -> str:
 
 def invalid(target: str, text: str) -> Error:
     shown = quote(text if len(text) <= 60 else text[:57] + "...")
-    return errors.error(errors.BAD_CAST, f"invalid input syntax for type {target}: {shown}")
+    return errors.invalid_input(target, shown)
 
 
 def refused(value: Any, target: str) -> Error:

@@ -338,5 +338,6 @@ def _wrong_time(name: str, text: str, cause: ValueError) -> Error:
     from kvql.values.spellings import OutOfRangeError
 
     if isinstance(cause, OutOfRangeError):
-        return errors.error("22008", f"date/time field value out of range: {quote(text)}")
-    return errors.error("22007", invalid(name, text).message)
+        return errors.time_field_out_of_range("22008", quote(text))
+    error = invalid(name, text)
+    return errors.error("22007", error.message).about(**error.facts)
