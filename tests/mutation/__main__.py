@@ -1,101 +1,99 @@
-"""Plant random faults of mutmut in a copy of the checkout, and count those that the tests find.
+"""Plant random faults in a temporary copy of the checkout, and report those that no test finds.
 
-    python -m tests.mutation FOLDER SEED COUNT
+    python -m tests.mutation kvql_shell.scripts.preview
+    python -m tests.mutation --changed main
 
-The first run in a folder records which test runs which statement. Later ones record only the folders of tests
-that have changed. Take a new folder after a change of the product.
+The tests first run once, to record which statements each of them reaches. For each fault, only the tests that reach it
+run again. The exit code is 1 unless every fault was found.
 """
 
 import argparse
+import importlib.util
 import json
 import os
 import random
 import shutil
 import subprocess
 import sys
+import tempfile
+from contextlib import chdir
 from pathlib import Path
 
-from tests.mutation import faults, probes
+import pytest
 
-ROOT = Path(__file__).parents[2]
-SOURCES = [
-    "kvql/cache/*.py",
-    "server/kvql_server/catalog/caches.py",
-    "server/kvql_server/executor/limits/eviction.py",
-    "server/kvql_server/collections/*.py",
-    *[
-        f"server/kvql_server/frontends/redis/{name}.py"
-        for name in ("algebra", "hashes", "lists", "picking", "ranges", "sets", "sorted_sets", "streams")
-    ],
-]
-TESTS = [
-    "tests/kvql/cache",
-    "tests/kvql/test_cache.py",
-    "tests/kvql/test_cache_programs.py",
-    "tests/server/collections",
-    "tests/server/executor/test_eviction.py",
-    "tests/server/executor/test_quotas.py",
-    "tests/server/statements/write/collections",
-    "tests/golden/test_golden.py::test_in_a_folder[namespaces/eviction]",
-    "tests/golden/test_golden.py::test_in_a_folder[statements/collections]",
-    "tests/server/frontends/redis/test_costs.py::test_patterns_for_fields",
-    *[
-        f"tests/server/frontends/redis/test_{name}.py"
-        for name in ("blocking", "collections", "constraints", "edges", "generated", "hashes", "scan", "short_road")
-    ],
-]
-TOO_COSTLY = "test_full.py or test_django_serves or test_four_programs_churn"
-"""These would almost double the time for a fault that survives."""
+from tests import changed
+from tests.checkout import ROOT
+from tests.mutation import faults, probes, targets
+
+
+def parse_arguments():
+    parser = argparse.ArgumentParser(
+        "python -m tests.mutation", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
+    parser.add_argument("modules", nargs="*", metavar="MODULE", help="a module or package, by path or dotted name")
+    parser.add_argument(
+        "--changed", nargs="?", const="HEAD~", metavar="BASE", help="use the lines changed since BASE (default: HEAD~)"
+    )
+    parser.add_argument("--conditions", action="store_true", help="only weaken conditions; this doesn't need mutmut")
+    parser.add_argument("--tests", nargs="+", metavar="TEST", help="default: the tests that `make test-changed` runs")
+    parser.add_argument("--count", type=int, default=60, help="the size of the sample (default: 60)")
+    parser.add_argument("--seed", type=int, default=0, help="chooses the sample (default: 0)")
+    parser.add_argument("--only", type=int, nargs="+", metavar="N", help="try only these faults of the sample")
+    options = parser.parse_args()
+    if not (options.modules or options.changed):
+        parser.error("name a module, or pass --changed")
+    if options.count < 1:
+        parser.error("--count must be at least 1")
+    return options
 
 
 def copy_checkout(folder):
-    """Copy the product once, so that the record stays true, and the tests each time."""
-    part = "tests" if (folder / "kvql").exists() else "."
-    listing = ["git", "ls-files", "-z", "--cached", "--others", "--exclude-standard", part]
-    for name in subprocess.check_output(listing, cwd=ROOT, text=True).split("\0"):
+    for name in changed.git("ls-files", "-z", "--cached", "--others", "--exclude-standard").split("\0"):
         if (ROOT / name).is_file():
             (folder / name).parent.mkdir(parents=True, exist_ok=True)
             shutil.copy2(ROOT / name, folder / name)
 
 
-def run_pytest(plugin):
+def run_pytest(plugin, tests):
+    """Run tests against the copy in the current folder, and return pytest's exit code."""
     packages = os.pathsep.join(map(os.path.abspath, (".", "server", "shell")))
-    command = [
-        sys.executable,
-        "-m",
-        "pytest",
-        "-q",
-        "-p",
-        f"tests.mutation.{plugin}",
-        "-k",
-        f"not ({TOO_COSTLY})",
-        *TESTS,
-    ]
-    subprocess.run(command, env=os.environ | {"PYTHONPATH": packages}, check=True)
+    environment = os.environ | {"PYTHONPATH": packages}
+    environment.pop("PYTHONDONTWRITEBYTECODE", None)
+    command = [sys.executable, "-m", "pytest", "-q", "--tb=line", "-p", f"tests.mutation.{plugin}", *tests]
+    return subprocess.run(command, env=environment).returncode
+
+
+def try_faults(lines, options):
+    """Plant a sample of faults in the copy in the current folder, and return the exit code."""
+    possible = faults.possible(lines, only_conditions=options.conditions)
+    sample = dict(enumerate(random.Random(options.seed).sample(possible, min(options.count, len(possible)))))
+    if unknown := set(options.only or ()) - sample.keys():
+        sys.exit(f"the sample has no fault number {min(unknown)}")
+    chosen = {number: sample[number] for number in options.only or sample}
+    print(f"trying {len(chosen)} of {len(possible):,} possible faults", flush=True)
+    if not chosen:
+        return 0
+    faults.SAMPLE.write_text(json.dumps(chosen))
+    paths = sorted({fault.path for fault in chosen.values()})
+    tests = options.tests or changed.select(paths)
+    with probes.inserted(map(Path, paths)):
+        code = run_pytest("probes", tests)
+    if code == pytest.ExitCode.TESTS_FAILED:
+        print("the tests above fail without a fault, so they are left out", flush=True)
+    elif code != pytest.ExitCode.OK:
+        return code
+    return run_pytest("trials", tests)
 
 
 def main():
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("folder", type=Path)
-    parser.add_argument("seed", type=int)
-    parser.add_argument("count", type=int)
-    parser.add_argument("--only", type=int, nargs="*", metavar="N", help="try only these faults of the sample")
-    options = parser.parse_args()
-    if not (options.folder / faults.ALL).exists() and any(options.folder.glob("*")):
-        parser.error(f"{options.folder} is not empty: name a new folder")
-    copy_checkout(options.folder)
-    os.chdir(options.folder)
-    paths = sorted(path for pattern in SOURCES for path in Path().glob(pattern))
-    possible = faults.possible(paths)
-    sample = enumerate(random.Random(options.seed).sample(possible, options.count))
-    chosen = {number: fault for number, fault in sample if options.only is None or number in options.only}
-    faults.SAMPLE.write_text(json.dumps(chosen))
-    print(f"{len(chosen)} of {len(possible):,} possible faults", flush=True)
-    with probes.inserted(paths):
-        run_pytest("probes")
-    if chosen:
-        run_pytest("trials")
+    options = parse_arguments()
+    lines = targets.choose(options.modules, options.changed)
+    if not options.conditions and importlib.util.find_spec("mutmut") is None:
+        sys.exit(f"mutmut is not installed; run: {sys.executable} -m pip install mutmut==3.10.0")
+    with tempfile.TemporaryDirectory() as folder, chdir(folder):
+        copy_checkout(Path(folder))
+        return try_faults(lines, options)
 
 
 if __name__ == "__main__":
-    main()
+    sys.exit(main())

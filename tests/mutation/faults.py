@@ -1,15 +1,15 @@
-"""Let mutmut list the faults of some files, and plant one of them."""
+"""List the possible faults of some files, and plant one of them."""
 
 import ast
 import difflib
 import importlib.util
 import inspect
-import json
 from contextlib import contextmanager
 from pathlib import Path
 from typing import NamedTuple
 
-ALL = Path("faults.json")
+from tests.mutation.targets import module_name
+
 SAMPLE = Path("sample.json")
 
 
@@ -31,15 +31,50 @@ class Fault(NamedTuple):
         return "\n".join(f"    {line[0]} {line[1:].strip()}" for line in list(lines)[3:])
 
 
-def possible(paths):
-    if not ALL.exists():
-        Path("setup.cfg").write_text("[mutmut]\nsource_paths = kvql\n")  # mutmut does not start without a setting
-        ALL.write_text(json.dumps([fault for path in paths for fault in _faults_of(path)]))
-    return json.loads(ALL.read_text())
+def possible(lines, *, only_conditions):
+    """Return the faults in some lines. ``lines`` maps each file to its line numbers."""
+    finders = [_weakened_conditions] if only_conditions else [_weakened_conditions, _faults_of_mutmut]
+    return [fault for path in lines for find in finders for fault in find(Path(path)) if fault.line in lines[path]]
 
 
-def _faults_of(path):
+def _functions(scope):
+    for node in scope.body:
+        if isinstance(node, ast.ClassDef):
+            yield from _functions(node)
+        elif isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef):
+            yield node
+
+
+def _conditions(function):
+    """Yield each condition with the text that takes away its effect. It still runs, because it may assign a name."""
+    for node in ast.walk(function):
+        if isinstance(node, ast.BoolOp):
+            ending = "or True" if isinstance(node.op, ast.And) else "and False"
+            yield from ((operand, ending) for operand in node.values)
+        elif isinstance(node, ast.If):
+            yield node.test, "and False"
+        elif isinstance(node, ast.comprehension):
+            yield from ((test, "or True") for test in node.ifs)
+
+
+def _weakened_conditions(path):
+    """Yield the faults that lose one case of a check. mutmut only inverts conditions, which most tests notice."""
+    text = path.read_text()
+    lines = text.split("\n")
+
+    def position(line, byte):
+        return sum(len(one) + 1 for one in lines[: line - 1]) + len(lines[line - 1].encode()[:byte].decode())
+
+    for function in _functions(ast.parse(text)):
+        for node, ending in _conditions(function):
+            start = position(node.lineno, node.col_offset)
+            end = position(node.end_lineno, node.end_col_offset)
+            yield Fault(str(path), node.lineno, start, end, f"(({text[start:end]}) {ending})")
+
+
+def _faults_of_mutmut(path):
     """Yield the faults inside functions, which are those that ``mutmut run`` would try."""
+    Path("setup.cfg").write_text("[mutmut]\nsource_paths = kvql\n")  # mutmut does not start without a setting
     from libcst import FunctionDef
     from mutmut.mutation.file_mutation import create_mutations
 
@@ -79,7 +114,7 @@ def _write(path, source):
 
 def load(fault):
     """Give the loaded function the code that its file has now. Other modules keep their references to it."""
-    module = importlib.import_module(fault.path.removeprefix("server/").removesuffix(".py").replace("/", "."))
+    module = importlib.import_module(module_name(fault.path))
     node = ast.parse(Path(fault.path).read_text())
     fresh = {"__name__": module.__name__}
     exec(compile(node, module.__file__, "exec"), fresh)  # noqa: S102 - it is the product's own source
@@ -88,6 +123,6 @@ def load(fault):
         node = [child for child in node.body if child.lineno <= fault.line][-1]
         found = [scope[node.name] for scope in scopes]
         scopes = [getattr(one, "__dict__", {}) for one in found]
-    loaded, faulty = [inspect.unwrap(getattr(one, "fget", one)) for one in found]
+    loaded, faulty = [inspect.unwrap(getattr(one, "fget", getattr(one, "func", one))) for one in found]
     for name in ("__code__", "__defaults__", "__kwdefaults__"):
         setattr(loaded, name, getattr(faulty, name))

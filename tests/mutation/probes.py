@@ -8,9 +8,7 @@ import ast
 import json
 import os
 import time
-import zlib
 from contextlib import ExitStack, contextmanager
-from functools import cache
 from pathlib import Path
 
 import pytest
@@ -45,14 +43,20 @@ class _Inserter(ast.NodeTransformer):
         return ast.parse(f"_hits[{len(self._places) - 1}] = 1").body[0]
 
 
+def _header_length(tree):
+    """Count the statements that must stay first in a module: its docstring and its imports from ``__future__``."""
+    futures = [node for node in tree.body if isinstance(node, ast.ImportFrom) and node.module == "__future__"]
+    return len(futures) + (0 if ast.get_docstring(tree) is None else 1)
+
+
 @contextmanager
 def inserted(paths):
     places = []
     with ExitStack() as stack:
         for path in paths:
             tree = _Inserter(path, places).visit(ast.parse(path.read_text()))
-            # after the docstring and the import from __future__
-            tree.body[2:2] = ast.parse(_OPENING.format(str(HITS.absolute()))).body
+            start = _header_length(tree)
+            tree.body[start:start] = ast.parse(_OPENING.format(str(HITS.absolute()))).body
             stack.enter_context(faults.replaced(path, ast.unparse(tree)))
         HITS.write_bytes(bytes(len(places)))
         PLACES.write_text(json.dumps(places))
@@ -77,22 +81,12 @@ def _cpu_s():
     return sum(os.times()[:4])
 
 
-def _version(item):
-    return _checksum(item.path.parent)  # with the fixtures and tables beside the test
-
-
-@cache
-def _checksum(folder):
-    return zlib.crc32(b"".join(path.read_bytes() for path in sorted(folder.iterdir()) if path.is_file()))
-
-
 @pytest.hookimpl(tryfirst=True)
 def pytest_runtestloop(session):
     if session.testsfailed:
         return None  # pytest reports the errors of its collection
-    record = json.loads(RECORD.read_text()) if RECORD.exists() else {}
-    record["imports"] = _take_hits()
-    items = [item for item in session.items if record.get(item.nodeid, {}).get("version") != _version(item)]
+    record = {"imports": _take_hits()}
+    items = session.items
     for item, following in zip(items, [*items[1:], None], strict=False):
         failures = session.testsfailed
         cpu_s = _cpu_s()
@@ -101,6 +95,6 @@ def pytest_runtestloop(session):
         cost = {"cpu_s": _cpu_s() - cpu_s, "wall_s": time.monotonic() - begun}
         hits = _take_hits()
         if session.testsfailed == failures:
-            record[item.nodeid] = {"version": _version(item), "probes": hits, **cost}
+            record[item.nodeid] = {"probes": hits, **cost}
     RECORD.write_text(json.dumps(record))
     return True

@@ -56,7 +56,7 @@ def _in_fork(fault, items, record):
 def _try(fault, all_items, record):
     """Return the verdict, and the number of the tests that run the statement."""
     probe = probes.probe_of(fault)
-    items = [item for item in all_items if probe in record[item.nodeid]["probes"]]
+    items = [item for item in all_items if item.nodeid in record and probe in record[item.nodeid]["probes"]]
     items.sort(key=lambda item: record[item.nodeid]["wall_s"])  # the CPU time lacks that of shared servers
     _LAST_TEST.write_text("")
     if probe in record["imports"]:  # a fork would keep what the right code has computed then
@@ -77,5 +77,6 @@ def pytest_runtestloop(session):
         verdicts[verdict] += 1
         print(f"{number} {verdict}: {fault.path}:{fault.line}, run by {count} tests. {_LAST_TEST.read_text()}")
         print(fault.diff(), flush=True)
-    print(dict(verdicts))
+    print(", ".join(f"{count} {verdict}" for verdict, count in verdicts.most_common()))
+    session.testsfailed = verdicts.total() - verdicts["found"]  # sets the exit code
     return True

@@ -24,9 +24,26 @@ def test_a_file_selects_the_tests_of_its_package(file, expected):
     assert {"tests", "tests/kvql", "tests/server", "tests/shell"}.isdisjoint(selected)
 
 
+def is_selected(test, file):
+    return any(f"{test}/".startswith(f"{one}/") for one in changed.tests_for(file))
+
+
+@pytest.mark.parametrize(("file", "test"), [
+    ("kvql/mapping/store.py", "tests/kvql/test_dict_methods.py"),
+    ("server/kvql_server/executor/limits/quotas.py", "tests/server/executor/test_quotas.py"),
+    ("server/kvql_server/statements/check_access.py", "tests/rights/test_check_access.py"),
+    ("server/kvql_server/transaction/read_digest.py", "tests/server/statements/undoing/test_client_reads.py"),
+    ("server/kvql_server/sql/expressions/library/types/base.py", "tests/server/statements/write/test_copied_rows.py"),
+    ("server/kvql_server/statements/admin/grants.py", "tests/rights/test_taken_away.py"),
+])  # fmt: skip
+def test_a_module_selects_its_own_tests_in_other_folders(file, test):
+    assert is_selected(test, file)
+    assert not is_selected(test, "shell/kvql_shell/lsp/gone.py")
+
+
 def test_no_test_is_selected_twice_or_after_its_removal():
-    files = ["tests/server/sql/vectors/test_columns.py", "server/kvql_server/sql/costing.py", "tests/kvql/test_gone.py"]
-    assert changed.select(files) == [changed.GOLDEN, "tests/server/sql"]
+    files = ["tests/server/sql/vectors/test_columns.py", "tests/server/sql/helper.py", "tests/kvql/test_gone.py"]
+    assert changed.select(files) == ["tests/server/sql"]
 
 
 def test_the_listed_tests_exist():
