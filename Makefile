@@ -82,8 +82,8 @@ TESTS = $(RUN) -m pytest -q -n $(WORKERS) --max-worker-restart 0
 test: $(STAMP) ## the quick tests of every part: under three minutes on two cores, without root and without other servers
 	@$(TESTS) -m 'not long' $(PYTEST)
 
-test-long: $(STAMP) ## the other tests: slow ones, and those that need root, etcd, Redis, nginx or another program
-	@$(TESTS) -m long $(PYTEST)
+test-long: $(STAMP) ## the other tests: slow ones, and those that need root, etcd, Redis, nginx or another program; ROTATION= repeats the selection of a CI run
+	@$(TESTS) -m long $(if $(ROTATION),--rotation=$(ROTATION)) $(PYTEST)
 
 test-all: $(STAMP) ## every test, quick and long; a release requires it
 	@$(TESTS) $(PYTEST)

@@ -1,6 +1,7 @@
 """Choose the cases that ``make test`` and CI run, from the recorded times in ``times.txt``.
 
-``make test`` runs the cheap tests, and spends at most about a second on each. All other cases count as long.
+``make test`` runs the cheap tests, and takes a sample of the cases if a test has many. The other recorded cases count
+as long. A test without a recorded time is new, and runs in full unless it is marked as long.
 
 With ``--rotation N``, as in CI, slow cases take turns: each N runs about a third of them, and three consecutive
 numbers cover them all. A test with a great many cases is spread over more turns. Old stores, the comparison with the
@@ -12,7 +13,7 @@ from __future__ import annotations
 import math
 import re
 import zlib
-from collections import defaultdict
+from collections import Counter, defaultdict
 
 import pytest
 
@@ -20,14 +21,26 @@ from tests import recorded
 from tests.checkout import ROOT
 from tests.timing import is_marked
 
-QUICK_CASE_S = 0.07
+QUICK_CASE_S = 0.05
 """A test is too costly for ``make test`` if its cases take more CPU seconds than this, on average."""
-QUICK_FILE_CASE_S = 0.12
+QUICK_FILE_CASE_S = 0.08
 """The same for a whole file. Its cheap tests would otherwise pay for the fixtures that the costly ones have made."""
-QUICK_TEST_S = 1.0
+QUICK_TEST_S = 0.15
 """How much ``make test`` spends on all the cases of one test."""
 ALWAYS_QUICK = "tests/golden/test_golden.py::test_in_a_folder"
 """This test runs each kind of statement, so it reaches the packages that have no cheap tests of their own."""
+SAFETY_CHECKS = (
+    "tests/rights/",
+    "tests/server/sql/history/",
+    "tests/server/executor/limits/",
+    "tests/server/statements/purging/",
+    "tests/shell/scripts/test_preview.py",
+    "tests/shell/subcommands/test_guarded_copy.py",
+    "tests/kvql/files/definitions/",
+)
+"""The tests here are never sampled, because each of their cases covers another branch of a safety check."""
+SAFETY_CASE_S = 0.1
+"""``make test`` runs such a test unless its cases take more CPU seconds than this, on average."""
 
 SLOW_CASE_S = 1.0
 """Cases that take longer than this take turns."""
@@ -36,6 +49,7 @@ TURN_TEST_S = 30.0
 """How much one turn spends on all the cases of one test. It still runs at least one of them."""
 IN_EVERY_TURN = ("tests/stores/", "tests/release/")
 PROOFS = ROOT / "docs/internals/proofs.md"
+_TEST_NAME = re.compile(r"^ *(?:async def |def |class )?([Tt]est\w*)(?:[(:]| =)", re.MULTILINE)
 
 
 def _group(things, key_of):
@@ -59,7 +73,8 @@ def quick_tests(times):
             if sum(map(total_s, in_file)) <= QUICK_FILE_CASE_S * sum(times[key].cases for key in in_file):
                 cheap += [key for key in in_file if times[key].mean_s <= QUICK_CASE_S]
         quick.update(key.test for key in cheap or [min(in_folder, key=total_s)])
-    return quick
+    safety = [key for key in unmarked if key.test.startswith(SAFETY_CHECKS)]
+    return quick | {key.test for key in safety if times[key].mean_s <= SAFETY_CASE_S}
 
 
 def turns_of(mean_s, cases):
@@ -72,6 +87,12 @@ def guarantees():
     """Return the names of the tests of each guarantee."""
     rows = [line for line in PROOFS.read_text(encoding="utf-8").splitlines() if line.startswith("|")]
     return [names for row in rows if (names := re.findall(r"`(tests/[\w/]+\.py::[\w:]+)`", row))]
+
+
+def has_new_tests(source, tests):
+    """Return whether the text of a file may define a test or a class that isn't among its recorded ``tests``."""
+    known = Counter(name for test in tests for name in test.split("::")[1:])
+    return not Counter(_TEST_NAME.findall(source)) <= known
 
 
 def _key(item):
@@ -92,14 +113,20 @@ class Selection:
     def __init__(self, times):
         self._times = times
         self._quick_tests = quick_tests(times)
-        quick_files = {test.partition("::")[0] for test in self._quick_tests}
-        self._long_files = {key.file for key in times} - quick_files
+        self._tests_by_file = _group({key.test for key in times}, lambda test: test.partition("::")[0])
+
+    def _is_long_file(self, path, config):
+        """Return whether all the tests of a file are recorded, and none of them is quick."""
+        if not path.is_relative_to(config.rootpath):
+            return False
+        tests = self._tests_by_file.get(path.relative_to(config.rootpath).as_posix())
+        if not tests or not self._quick_tests.isdisjoint(tests):
+            return False
+        return not has_new_tests(path.read_text(encoding="utf-8"), tests)
 
     def pytest_ignore_collect(self, collection_path, config):
         """Spare ``make test`` the import of files without quick cases."""
-        if config.getoption("markexpr") != "not long" or not collection_path.is_relative_to(config.rootpath):
-            return None
-        is_long = collection_path.relative_to(config.rootpath).as_posix() in self._long_files
+        is_long = config.getoption("markexpr") == "not long" and self._is_long_file(collection_path, config)
         return is_long or None  # False would overrule the other plugins
 
     def pytest_itemcollected(self, item):
@@ -112,9 +139,11 @@ class Selection:
 
     @pytest.hookimpl(tryfirst=True)  # before -m and -k choose, so that both halves see the same cases
     def pytest_collection_modifyitems(self, config, items):
+        long_files = {path for path in {item.path for item in items} if self._is_long_file(path, config)}
         for key, cases in _group(items, _key).items():
             if not key.is_marked:
-                for item in _shuffled(cases)[self._count_quick(key, len(cases)) :]:
+                quick = 0 if cases[0].path in long_files else self._count_quick(key, len(cases))
+                for item in _shuffled(cases)[quick:]:
                     item.add_marker(pytest.mark.costly)
                     item.add_marker(pytest.mark.long)
         if (rotation := config.getoption("--rotation")) is not None:
@@ -127,9 +156,9 @@ class Selection:
         return self._times[key].mean_s if key in self._times else 0
 
     def _count_quick(self, key, cases):
-        if key.file in self._long_files or (key in self._times and key.test not in self._quick_tests):
+        if key in self._times and key.test not in self._quick_tests:
             return 0
-        if key.test == ALWAYS_QUICK or self._mean_s(key) == 0:
+        if key.test.startswith((ALWAYS_QUICK, *SAFETY_CHECKS)) or self._mean_s(key) == 0:
             return cases
         return max(int(QUICK_TEST_S / self._mean_s(key)), 1)
 

@@ -1,5 +1,6 @@
 """Recorded times decide which cases are quick and which take turns, and no case is ever lost."""
 
+import os
 import subprocess
 import sys
 
@@ -16,9 +17,32 @@ def quick(seconds):
 
 
 def test_tests_and_files_are_chosen_by_the_mean_of_their_cases():
-    mixed = {"t/a.py::cheap[1]": 0.1, "t/a.py::cheap[2]": 0.01, "t/a.py::costly": 0.2}
+    mixed = {"t/a.py::cheap[1]": 0.07, "t/a.py::cheap[2]": 0.01, "t/a.py::costly": 0.1}
     with_server = {"t/b.py::starts_it": 2, "t/b.py::uses_it": 0.01}
     assert quick(mixed | with_server) == {"t/a.py::cheap"}
+
+
+def test_a_safety_check_may_cost_more():
+    seconds = {"a.py::cheap": 0.01, "b.py::medium": 0.09, "b.py::costly": 1}
+    assert len(quick({f"tests/rights/{name}": cpu_s for name, cpu_s in seconds.items()})) == 2
+    assert len(quick({f"tests/other/{name}": cpu_s for name, cpu_s in seconds.items()})) == 1
+
+
+@pytest.mark.parametrize(
+    "added",
+    [
+        "def test_new(): ...",
+        "async def test_new(): ...",
+        "    def test_plain(self): ...",
+        "class TestInherited(TestOld): ...",
+        "TestMachine = Machine.TestCase",
+    ],
+)
+def test_a_new_test_is_noticed_without_an_import(added):
+    source = "def test_plain(): ...\nclass TestOld:\n    def test_method(self): ...\n"
+    tests = ["a.py::test_plain", "a.py::TestOld::test_method"]
+    assert not selection.has_new_tests(source, tests)
+    assert selection.has_new_tests(source + added, tests)
 
 
 def test_a_folder_keeps_its_cheapest_test():
@@ -56,7 +80,7 @@ selection.guarantees = lambda: [["tests/test_slow.py::test_slow_proof", "tests/t
 """
 TIMES = """\
 tests/test_cheap.py
- test_many 0.05 30
+ test_many 0.0074 30
 tests/test_slow.py
  test_slow 2 9
  test_proof 5 1
@@ -102,6 +126,29 @@ def test_every_case_is_quick_or_in_one_of_three_turns(tmp_path):
         assert cases & {"test_proof", "test_slow_proof"}
     assert quick_cases.union(*turns) == collected()
     assert turns[0] == collected("-m", "long", "--rotation=7")
+
+    added = "\ndef test_added(): ...\n@pytest.mark.long\ndef test_added_as_long(): ..."
+    (tmp_path / "tests/test_slow.py").write_text(IMPORTS + FILES["test_slow.py"] + added)
+    assert collected("-m", "not long") == quick_cases | {"test_added"}
+
+
+@pytest.mark.long
+def test_each_commit_has_its_own_rotation_unless_a_variable_sets_it(tmp_path):
+    script = """
+        source <(sed -n '/^choose_rotation()/,/^}/p' "$0")
+        git init -q
+        for message in first second; do
+            git -c user.name=a -c user.email=a@b commit -q --allow-empty -m "$message"
+            choose_rotation
+        done
+        choose_rotation
+        ROTATION=0 choose_rotation
+    """
+    command = ["bash", "-ec", script, ROOT / ".ci/run"]
+    printed = subprocess.check_output(command, cwd=tmp_path, env={"PATH": os.environ["PATH"]})
+    first, second, repeated, overridden = map(int, printed.split())
+    assert first != second == repeated
+    assert overridden == 0
 
 
 WITH_A_SERVER = """
