@@ -50,6 +50,7 @@ def pytest_configure(config: pytest.Config) -> None:
     # Hypothesis also takes examples from the constants of loaded modules, and these depend on the tests before
     providers._get_local_constants = providers.Constants
     config.pluginmanager.import_plugin("tests.openers")
+    config.pluginmanager.import_plugin("tests.unexpected_warnings")
     config.pluginmanager.register(Selection(recorded.read()))
     if path := config.getoption("--times"):
         config.pluginmanager.register(Timing(path))

@@ -23,13 +23,14 @@ import io
 import re
 import subprocess
 import sys
+import warnings
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
 from kvql import ast
-from kvql.errors import Error
+from kvql.errors import DoubtWarning, Error
 from kvql.result import Result, ResultColumn
 from kvql.values import Json
 
@@ -207,7 +208,9 @@ def _execute(connection: Any, text: str, parameters: dict[str, Any] | None) -> B
             output.events(Result(columns=WATCH, rows=_events(connection, text, parameters)), lambda: False)
             block.rows, block.errors = out.getvalue(), notices.getvalue()
             return block
-        cursor = connection.execute(text, parameters)
+        # each of these warnings is also a notice, which the transcript has to expect
+        with warnings.catch_warnings(action="ignore", category=DoubtWarning):
+            cursor = connection.execute(text, parameters)
         columns = cursor.columns
         rows = () if columns is None else map(_as_stored, cursor)
         result = Result(columns=columns, rows=rows, row_count=cursor.rowcount, notices=cursor.notices)

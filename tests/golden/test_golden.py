@@ -79,6 +79,7 @@ def _check(script: harness.Script, blocks: list[harness.Block], request: pytest.
     assert harness.transcript(blocks) == script.expected()
 
 
+@pytest.mark.usefixtures("without_syncs")
 @pytest.mark.parametrize("path", LOCAL, ids=name)
 def test_in_a_folder(path: Path, tmp_path: Path, request: pytest.FixtureRequest) -> None:
     script = harness.read(path)

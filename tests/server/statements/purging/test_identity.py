@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 from kvql_server.engines.hashtable import history
 
+import kvql
 from tests.server.statements.purging.stores import Store, verify
 
 TABLE = "CREATE TABLE t (id text PRIMARY KEY, name text, plan text); CREATE TABLE audit (n int)"
@@ -44,7 +45,8 @@ def test_the_child_of_another_parent_is_no_earlier_version(store):
     both = store.revision_of("BEGIN; DELETE FROM t; INSERT INTO t VALUES (2, 'ann', 'open'); COMMIT")
     store("PURGE FROM p WHERE id = 'ann'")
     assert not warnings(store)
-    assert store(f"RESTORE REVISION {both}; SELECT * FROM t") == [(1, "bob", "open")]
+    with pytest.warns(kvql.DoubtWarning, match="computed from the mistake"):
+        assert store(f"RESTORE REVISION {both}; SELECT * FROM t") == [(1, "bob", "open")]
 
 
 @pytest.mark.parametrize(

@@ -89,8 +89,10 @@ def test_other_rows_with_the_same_key_keep_their_history(store):
     store.save()
     store("PURGE FROM t WHERE name = 'secret'")
     assert not store.holders("secret")
-    assert store(f"RESTORE REVISION {accident}; SELECT name FROM t") == [("later",)]
-    assert store(f"DELETE FROM t; RESTORE REVISION {first_gone}; SELECT name FROM t") == [("earlier",)]
+    with pytest.warns(kvql.DoubtWarning, match="computed from the mistake|missed revision"):
+        assert store(f"RESTORE REVISION {accident}; SELECT name FROM t") == [("later",)]
+    with pytest.warns(kvql.DoubtWarning, match="computed from the mistake|missed revision|saved again"):
+        assert store(f"DELETE FROM t; RESTORE REVISION {first_gone}; SELECT name FROM t") == [("earlier",)]
     store("PURGE FROM t WHERE id = 1; INSERT INTO t VALUES (1, 'new')")
     store.reopen()
     assert store("SELECT name FROM HISTORY OF t") == [("new",)]
@@ -110,7 +112,8 @@ def test_rows_that_exchange_their_keys(store):
     assert not store.holders("secret")
     store.reopen()
     assert store("SELECT * FROM t AS OF REVISION 2") == [(2, "Bob")]
-    assert store("RESTORE REVISION 3; SELECT * FROM t") == [(2, "Bob")]
+    with pytest.warns(kvql.DoubtWarning, match="computed from the mistake"):
+        assert store("RESTORE REVISION 3; SELECT * FROM t") == [(2, "Bob")]
 
 
 def test_equal_rows_that_move_together_stay_apart(store):
@@ -158,7 +161,8 @@ def test_cascades_reach_children_that_were_deleted_before(store):
     deletion = store.revision_of("BEGIN; DELETE FROM lines; DELETE FROM orders WHERE id > 1; COMMIT")
     store(PURGE)
     assert not store.holders("secret")
-    store(f"RESTORE REVISION {deletion}")
+    with pytest.warns(kvql.DoubtWarning, match="computed from the mistake"):
+        store(f"RESTORE REVISION {deletion}")
     assert store("SELECT o.note, l.note FROM orders o FULL JOIN lines l ON l.order = o.id") == [("his", "his line")]
 
 
@@ -178,7 +182,8 @@ def test_set_null_keeps_the_history_of_the_child(store):
     store(f"ALTER TABLE posts RENAME author TO writer; {PURGE}")
     assert not store.holders("secret")
     store.reopen()
-    assert store(f"RESTORE REVISION {accident}; SELECT * FROM posts") == [(1, None, 1), (2, None, 1)]
+    with pytest.warns(kvql.DoubtWarning, match="computed from the mistake"):
+        assert store(f"RESTORE REVISION {accident}; SELECT * FROM posts") == [(1, None, 1), (2, None, 1)]
 
 
 @pytest.mark.parametrize("action", ["UPDATE posts SET author = 'bob'", "SELECT 1"])
@@ -204,7 +209,8 @@ def test_the_children_of_an_earlier_owner_of_the_key_stay(store):
         "INSERT INTO t VALUES (1, 'secret'); INSERT INTO c VALUES (2, 1, 'secret'); PURGE FROM t WHERE name = 'secret'"
     )
     assert not store.holders("secret")
-    assert store(f"RESTORE REVISION {deletion}; SELECT * FROM c") == [(1, 1, "his")]
+    with pytest.warns(kvql.DoubtWarning, match="computed from the mistake"):
+        assert store(f"RESTORE REVISION {deletion}; SELECT * FROM c") == [(1, 1, "his")]
 
 
 # ── other transactions ────────────────────────────────────────────────────────────────────────────────────────────
