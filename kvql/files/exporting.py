@@ -16,7 +16,7 @@ from kvql import ast, errors
 from kvql.files import formats, json_columns, options, results
 from kvql.files.description import Description
 from kvql.files.destination import Destination
-from kvql.files.host import Host, Report, namespaces, with_pairs
+from kvql.files.host import STANDARD_INPUT, Host, Report, namespaces, with_pairs
 from kvql.files.nulls import with_nulls
 from kvql.files.results import DIALECTS, text_file
 from kvql.files.spool import Batch, Spool, batches
@@ -56,6 +56,9 @@ def export_file(host: Host, statement: ast.Export, source: str | None) -> Report
             raise _without_members(form)
         if not work.count and statement.query is None:
             work.notices += _of_nothing(host, statement, destination)
+    if statement.path == ast.Literal(STANDARD_INPUT):
+        hint = "to print the rows, run a SELECT with kvql --format csv; write './-' if you mean the file"
+        work.notices.append(Notice("wrote a file called '-' instead of standard output", hint, errors.DOUBT))
     message = f"{counted(work.count, 'row' if work.has_rows else 'pair')} written to {destination.name}"
     return Report(message, Result(row_count=work.count, notices=work.notices))
 

@@ -6,7 +6,7 @@ import os
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Any, BinaryIO, Final, NamedTuple, Protocol, TypeVar
+from typing import TYPE_CHECKING, Any, BinaryIO, Final, NamedTuple, Protocol, TypeVar
 
 from kvql import ast, errors
 from kvql.compiler import Given, Parameters
@@ -17,6 +17,9 @@ from kvql.language.names import counted, listed
 from kvql.node import replaced
 from kvql.result import Result
 from kvql.support.redaction import redact
+
+if TYPE_CHECKING:
+    from kvql.files.skipped import SkippedFiles
 
 T = TypeVar("T")
 STANDARD_INPUT: Final = "-"
@@ -122,6 +125,8 @@ class Host:
     """Asks the user a question. None if nobody can answer."""
     saves_rejected: bool = True
     """Whether IMPORT writes its rejected rows to a file. Otherwise it only counts them."""
+    skipped_files: SkippedFiles | None = None
+    """In a preview or a dry run, the files that weren't written, and so must not be read."""
     ends_at_closed_pipe: bool = False
     """Whether EXPORT to a closed pipe raises ``BrokenPipeError``, which ends a script. Otherwise it raises 58P01."""
     progress: Callable[[int, float], None] = _nothing
@@ -140,11 +145,12 @@ class Host:
             message = f"{redact(name)}: no such file, and URLs are not read"
             raise errors.error(errors.NO_SUCH_FILE, message, hint="download the file first", span=operand.span)
         name = os.path.expanduser(name)
-        if self.folder is None:
-            return name
-        path = os.path.join(self.folder.path, name)
+        path = name if self.folder is None else os.path.join(self.folder.path, name)
         try:
-            self.folder.check(path, name, writes=writes)
+            if self.folder is not None:
+                self.folder.check(path, name, writes=writes)
+            if self.skipped_files is not None and not writes:
+                self.skipped_files.check(path)
         except Error as e:
             raise e.at(operand.span) from None
         return path

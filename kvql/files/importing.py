@@ -97,6 +97,7 @@ class _Import:
         if self._form == formats.KVQL and (statement.key or statement.ttl or statement.on_conflict):
             raise errors.error(errors.SYNTAX, "KEY, TTL and ON CONFLICT do not apply to a file of statements")
         self._findings = Findings()
+        self._findings.notices += source.notices
         try:
             self._target = Target(host.session, self._findings, must_exist=statement.is_copy)
         except Error as e:
@@ -119,9 +120,10 @@ class _Import:
         self._is_strict = chosen.strict and not dry_run
         self._is_dry, self._is_opening = dry_run, is_opening
         self._needs_one_commit = self._target.is_limited and host.session.transaction_state == "none"
-        saves_rejected = host.saves_rejected and not (dry_run or is_opening or chosen.strict)
-        path = f"{beside}.rejected.jsonl" if saves_rejected else None
-        self._rejected = Rejected(path, is_strict=self._is_strict)
+        path = None if dry_run or is_opening or chosen.strict else f"{beside}.rejected.jsonl"
+        if path is not None and not host.saves_rejected and host.skipped_files is not None:
+            host.skipped_files.add_rejected_rows(path)
+        self._rejected = Rejected(path if host.saves_rejected else None, is_strict=self._is_strict)
 
     @property
     def generates_keys(self) -> bool:

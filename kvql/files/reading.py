@@ -114,6 +114,7 @@ class DataFile:
             chosen = replace(chosen, is_for_query=True)
             rows = rows_of(self._source, form, chosen, findings, None, {}, as_pairs=as_pairs)
             has_delimiter = chosen.delimiter is not None
+            findings.notices += self._source.notices
             findings.notices += formats.doubts(self._source, statement, form, has_delimiter, rows.first_names)
             rejected = Rejected(None, is_strict=chosen.strict)
             self.names, parts = rows.parts(rejected.add)

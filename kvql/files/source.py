@@ -18,6 +18,7 @@ from kvql import ast, errors
 from kvql.files.host import STANDARD_INPUT, Host
 from kvql.files.text import CHUNK_BYTES
 from kvql.language.names import listed
+from kvql.result import Notice
 
 if TYPE_CHECKING:
     from kvql.files.kept import Kept
@@ -36,7 +37,11 @@ class Source:
         self._host, self._span = host, operand.span
         self._is_stdin = isinstance(operand, ast.Literal) and operand.value == STANDARD_INPUT
         self.name = self._path = host.path(operand)
-        self._is_stdin = self._is_stdin and not os.path.isfile(self._path)
+        self.notices: list[Notice] = []
+        if self._is_stdin and os.path.isfile(self._path):
+            self._is_stdin = False
+            hint = "delete that file to read standard input, or write './-' if you mean the file"
+            self.notices.append(Notice("reading the file called '-' instead of standard input", hint, errors.DOUBT))
         self._ending = ExitStack()
         self.is_pipe = False
         self.packing = ""

@@ -13,6 +13,7 @@ from kvql import ast, errors
 from kvql.client.lane import ends_transaction
 from kvql.compiler.statements import Prepared
 from kvql.errors import Error, Reason
+from kvql.files.skipped import SkippedFiles
 from kvql.migrations.scripts import ABOUT_RIGHTS
 from kvql.node import changed
 from kvql.protocol import phrases
@@ -93,6 +94,7 @@ class PreviewRunner(script.Runner):
 
     def run_text(self, text: Text) -> None:
         text.pipelined = False  # a pipeline would send statements without passing them to ``result``
+        self.skipped_files = self.skipped_files or SkippedFiles()
         super().run_text(text)
 
     def result(self, statement: ast.Statement, source: str | None) -> Result:
@@ -109,8 +111,7 @@ class PreviewRunner(script.Runner):
 
     def transfer(self, statement: ast.Statement, source: str) -> Result:
         if isinstance(statement, ast.Export):
-            self.notice(Notice("a preview skips EXPORT"))
-            return Result()
+            return self.skip_export(statement, "a preview skips EXPORT")
         return super().transfer(statement, source)
 
 

@@ -11,6 +11,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final
 
 from kvql import ast, errors
+from kvql.compiler.parameters import Parameters, text_of
 from kvql.errors import Error
 from kvql.parser.scripts import Rows
 from kvql.result import Notice, Result
@@ -29,6 +30,7 @@ from kvql_shell.render.screen import cell, is_dumb, safe
 
 if TYPE_CHECKING:
     from kvql.client import Client
+    from kvql.files.skipped import SkippedFiles
     from kvql.parser import Parsed
     from kvql_shell.arguments import Arguments
     from kvql_shell.render.rows import Naming
@@ -61,6 +63,8 @@ class Runner(runner.Runner):
     interrupt: Interrupt
     writes_files = True
     """False in a preview, which skips EXPORT and doesn't save the rows that IMPORT rejects."""
+    skipped_files: SkippedFiles | None = None
+    """Set in a preview or a dry run."""
 
     def __init__(
         self,
@@ -257,6 +261,20 @@ class Runner(runner.Runner):
         result = transfer.run(self, statement, source)
         self._fail_in_doubt()
         return result
+
+    def skip_export(self, statement: ast.Export, message: str) -> Result:
+        """Print a notice instead of running an EXPORT, and keep later statements from reading its file."""
+        assert self.skipped_files is not None
+        name = text_of(statement.path, Parameters.of(self.parameters), "the name of a file")
+        self.skipped_files.add_export(self.text.beside(name))
+        self.notice(Notice(message))
+        return Result()
+
+    def path_of(self, name: str) -> str:
+        path = super().path_of(name)
+        if self.skipped_files is not None:
+            self.skipped_files.check(path)
+        return path
 
     def source(self, statement: ast.SourceFile, run: Callable[[Text], None]) -> str:
         position, before = self.progress.position, self.client.namespace

@@ -8,11 +8,12 @@ from typing import TYPE_CHECKING, Any, Final
 
 from kvql import ast, errors
 from kvql.errors import Error
+from kvql.files.skipped import SkippedFiles
 from kvql.language.names import counted
 from kvql.migrations import scripts
 from kvql.migrations.migrator import Migrator, State
 from kvql.migrations.scripts import Migration
-from kvql.result import Notice, Result, ResultColumn
+from kvql.result import Result, ResultColumn
 from kvql.span import Position
 from kvql_shell import exits
 from kvql_shell.display.output import Output
@@ -60,8 +61,7 @@ class _Runner(script.Runner):
 
     def transfer(self, statement: ast.Statement, source: str) -> Result:
         if self.is_dry and isinstance(statement, ast.Export):
-            self.notice(Notice("a dry run leaves out EXPORT"))
-            return Result()
+            return self.skip_export(statement, "a dry run leaves out EXPORT")
         return super().transfer(statement, source)
 
 
@@ -78,6 +78,7 @@ class Command:
         self._output = output
         self._parameters: dict[str, Any] = script.given_parameters(options)
         self._given_names = GivenNames(self._parameters)
+        self._skipped_files = SkippedFiles() if options.preview or options.dry_run else None
         self._outcome = ""
         """The line after the error of --undo."""
         self._migrator = Migrator(client, migrations, options.table, self._run)
@@ -181,6 +182,7 @@ class Command:
             self._client, self._output, dict(self._parameters), folders=options.folders, is_strict=options.strict
         )
         runner.given_names = self._given_names  # a later script may use a name
+        runner.skipped_files = self._skipped_files  # a later script may read a file
         runner.is_dry = options.dry_run
         runner.show_waiting()
         outcome = runner.run(one.text())
