@@ -55,7 +55,8 @@ def _caller_level() -> int:
     """Return the ``stacklevel`` at which its caller finds the first frame outside this package."""
     level = 1
     frame = sys._getframe(1)
-    inside = ("kvql", "functools")  # a cached property, such as ``Job.value``, is called from functools
+    # functools calls cached properties, such as ``Job.value``
+    inside = ("kvql", "kvql_server", "functools")
     while frame.f_back is not None and frame.f_globals.get("__name__", "").partition(".")[0] in inside:
         level, frame = level + 1, frame.f_back
     return level

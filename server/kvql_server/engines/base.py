@@ -500,6 +500,10 @@ class Snapshot(Protocol):
         With ``always``, the scan may be small. Raises ``NotLoaded`` if there will soon be a frame."""
         return None
 
+    async def finish_load(self, frame: Frame, pause: Pause) -> None:
+        """Before a scan of all rows, load the frame's table into memory if that is due. This replaces the frame."""
+        return
+
     async def view(self, frame: Frame, others: Mapping[str, Any], pause: Pause) -> View | None:
         """Return the rows of a frame that are the pairs of this snapshot, or None if it is faster to read the pairs.
         ``others`` has other entries for some keys, and None for pairs to leave out."""

@@ -6,14 +6,22 @@ The collector visits each item of a new container twice, and later only in full 
 Python begins a collection only if the number of objects has grown. While new JSON values replace old ones, it does not
 grow, and the next collection would visit all new values at once. So a server settles ten times a second while its store
 changes. This also makes the objects of running statements old, so avoid reference cycles between them.
+
+A full collection visits every object that the collector tracks, which takes a second for two million JSON values. They
+can't be part of a cycle, so ``hide_json`` untracks them, as Python itself does with tuples of strings. ``gc.freeze``
+isn't an alternative: it would also hide the open sessions, whose cycles would then never be freed.
 """
 
 from __future__ import annotations
 
 import gc
-from collections.abc import Iterator
-from contextlib import contextmanager
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import contextmanager, suppress
+from functools import cache
+from itertools import chain
 from typing import Final
+
+from kvql.values import Json
 
 LARGE: Final = 4_096
 """The number of items at which a container that may get many more must become old."""
@@ -24,6 +32,40 @@ shortages = 0
 def settle() -> None:
     """Let the collector visit all new containers now, while they are small. From then on they count as old."""
     gc.collect(1)
+
+
+def hide_json(values: Iterable[object]) -> None:
+    """Make the collector ignore the JSON values among ``values``. Reference counting still frees them."""
+    untrack = _untracker()
+    for value in values:
+        if type(value) is Json:
+            untrack(value)
+
+
+def _hide_young_json(phase: str, info: dict[str, int]) -> None:
+    """Hide all JSON values before they become old."""
+    if phase == "start" and info["generation"]:
+        # This must stay one call into C. The lists may contain another thread's unfinished tuple, and that thread
+        # would fail if it ran while they exist.
+        young = chain.from_iterable(map(gc.get_objects, (0, 1)))
+        with suppress(ReferenceError, MemoryError):  # a dead weak proxy raises the former
+            hide_json(list(filter(Json.__instancecheck__, young)))
+
+
+def hide_all_json() -> None:
+    """Keep this process's full collections short from now on, however many JSON values it holds."""
+    _untracker()  # a callback of the collector must not import anything
+    gc.callbacks.append(_hide_young_json)
+
+
+@cache
+def _untracker() -> Callable[[object], object]:
+    try:
+        import ctypes
+
+        return ctypes.PYFUNCTYPE(None, ctypes.py_object)(("PyObject_GC_UnTrack", ctypes.pythonapi))
+    except (ImportError, AttributeError):  # this build of Python doesn't expose its C API
+        return id
 
 
 @contextmanager

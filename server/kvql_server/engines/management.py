@@ -219,6 +219,9 @@ class Pacing(Protocol):
     has_truncated: bool
     """Whether the program should call :meth:`finish_truncation` at the end of the statement."""
 
+    def costly_snapshot(self) -> int | None:
+        """Return the revision of an open snapshot that keeps more than the memory budget in use, if there is one."""
+
     def finish_truncation(self) -> None:
         """Copy the pairs of a large TRUNCATE to the history now, so that no later statement waits for this."""
 

@@ -23,7 +23,7 @@ import click
 
 from kvql_server.catalog import first_start
 from kvql_server.catalog.tokens import Tokens
-from kvql_server.engines import base, management
+from kvql_server.engines import base, garbage, management
 from kvql_server.engines.opening import LockedEngine
 from kvql_server.executor import Executor
 from kvql_server.frontends.grpc import listening
@@ -210,7 +210,8 @@ async def _serve_engine(
     # tell the garbage collector to ignore the objects that exist now, because they live as long as the server
     gc.collect(1)  # a full collection takes some tenths of a second, in which a server that takes over answers nobody
     gc.freeze()
-    # a full garbage collection can stop the server for 0.2 s, so it runs only every ten minutes (``Service.tick``)
+    garbage.hide_all_json()
+    # a full garbage collection stops the server for a moment, so it runs only every ten minutes (``Service.tick``)
     gc.set_threshold(*gc.get_threshold()[:2], listening.INT_MAX)
     try:
         return await _until_stopped(settings, service, server, healthy, lines)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+from collections.abc import Iterator
 from contextlib import suppress
 from contextvars import ContextVar
 from typing import Final
@@ -13,7 +14,8 @@ CHOSEN: Final = ContextVar[int | None]("budget", default=None)
 _UNITS: Final[dict[str, int]] = {"": 1, "b": 1} | {
     f"{one}{end}": 1024**at for at, one in enumerate("kmgt", 1) for end in ("b", "ib")
 }
-_LIMIT_FILES: Final = ("/sys/fs/cgroup/memory.max", "/sys/fs/cgroup/memory/memory.limit_in_bytes")
+_OWN_CGROUPS = "/proc/self/cgroup"
+_CGROUP_ROOT = "/sys/fs/cgroup"
 _UNKNOWN: Final = 4 << 30
 
 
@@ -43,7 +45,24 @@ def default_budget(share: int = 4) -> int:
 
     limits = [os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")]
     limits += [resource.getrlimit(kind)[0] for kind in (resource.RLIMIT_AS, resource.RLIMIT_DATA)]
-    for path in _LIMIT_FILES:
+    for path in _limit_files():
         with suppress(OSError, ValueError), open(path, "rb") as file:
             limits.append(int(file.read()))
     return min(limit for limit in limits if limit > 0) // share
+
+
+def _limit_files() -> Iterator[str]:
+    """Yield the files that may hold a memory limit for this process's cgroup or one of its ancestors.
+
+    systemd sets ``MemoryMax`` on a service or its slice. A container usually sees its own cgroup as the root.
+    """
+    own: dict[str, str] = {}
+    with suppress(OSError, ValueError), open(_OWN_CGROUPS, "rb") as file:
+        for line in file:
+            # cgroups(7): each line is "id:controllers:path", and version 2 lists no controllers
+            _, controllers, path = os.fsdecode(line.rstrip(b"\n")).split(":", 2)
+            own.update(dict.fromkeys(controllers.split(","), path))
+    for controller, name in (("", "memory.max"), ("memory", "memory.limit_in_bytes")):
+        folders = [folder for folder in own.get(controller, "").split("/") if folder]
+        for depth in range(len(folders) + 1):
+            yield os.path.join(_CGROUP_ROOT, controller, *folders[:depth], name)

@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import asyncio
 import gc
+import sys
 from collections.abc import Iterator
 
 import pytest
+from kvql_server.engines import garbage
 from kvql_server.engines.base import Put, Transaction
 
 from kvql.values import Json
@@ -73,3 +75,18 @@ def test_a_statement_leaves_no_cycles(store: TimedStore, statement: str) -> None
     finally:
         gc.set_debug(0)
         gc.garbage.clear()
+
+
+def test_json_values_are_hidden_from_the_collector_and_still_freed():
+    text = str([1, 2])
+    references = sys.getrefcount(text)
+    garbage.hide_all_json()
+    try:
+        values = [Json(text) for _ in range(20_000)]
+        garbage.settle()
+    finally:
+        gc.callbacks.remove(garbage._hide_young_json)
+    assert not any(map(gc.is_tracked, values))
+    assert gc.is_tracked(values)
+    del values
+    assert sys.getrefcount(text) == references

@@ -15,7 +15,7 @@ from kvql_server.engines.base import Guard, Order
 from kvql_server.engines.entries import Entry, visible
 from kvql_server.engines.errors import Unusual
 from kvql_server.engines.hashtable.layers.file import GONE
-from kvql_server.engines.hashtable.table import Table
+from kvql_server.engines.hashtable.table import LARGE_READ, Table
 from kvql_server.engines.index_entries import Found, Search
 from kvql_server.engines.threads import FEW_KEYS
 
@@ -24,8 +24,6 @@ if TYPE_CHECKING:
 
 _LOOK_UP_PAIRS: Final = 32
 """The number of small pairs that can be loaded in the time of one look-up in the layers."""
-_LOADED_MAX: Final = 100_000
-"""Look-ups load no table of more weight, because the statement would wait for more than a tenth of a second."""
 
 
 class Direct:
@@ -78,10 +76,8 @@ class Direct:
             elif entry is None:
                 with self._shield:
                     entry = table.in_layers.get(key)
-                    table.in_layers.read += table.loadable(_LOOK_UP_PAIRS)
-                    if table.live <= table.in_layers.read and table.weight <= _LOADED_MAX:
-                        with self.store.mutex:
-                            self.store.want(table)
+                    assert self.store.resident is not None
+                    self.store.resident.note_look_up(table, _LOOK_UP_PAIRS)
         if type(entry) is Entry and entry.revision <= self.revision:
             return entry
         return visible(entry, self.revision, self.time)
@@ -102,6 +98,9 @@ class Direct:
         with self._shield if table.in_layers is None else self._reading(), store.mutex:
             store.want(table)
             page, following = table.page(start, end, order, limit, self.revision, self.time)
+            if table.in_layers is not None and limit >= LARGE_READ:
+                for _ in store.load_share(table, len(page), len(page)):
+                    pass
         return page.keys, page.entries, following
 
     def short_page(

@@ -4,6 +4,13 @@ A table is either *loaded*, with all its pairs in ``entries``, or they are ``in_
 key that was changed after the revision of the layers, and a ``Tombstone`` if it was removed. Queries load a table if it
 fits into the budget. If the budget is exceeded, tables are unloaded again. The same holds for each index, whether its
 table is loaded or not. A server loads in its worker, and frees memory a little at a time.
+
+An embedded store has no worker, so its requests do the loading, and a small request must not pay for a large table.
+Once reading a table from the layers has cost as much as loading it would, its size decides what happens:
+
+    tiny     is loaded at once, which takes a few milliseconds
+    small    gets one more page from each read that has to go to the layers
+    large    is loaded only by large requests, in proportion to their own size. Small reads use a bounded cache
 """
 
 from __future__ import annotations
@@ -25,11 +32,11 @@ from kvql_server.engines.hashtable import heap
 from kvql_server.engines.hashtable.checkpoint_history import linked
 from kvql_server.engines.hashtable.layers.file import GONE, Damaged
 from kvql_server.engines.hashtable.layers.outlines import Outlines
-from kvql_server.engines.hashtable.layers.stack import LayerPairs, Stack, StoredExpiry, stored_pages
-from kvql_server.engines.hashtable.layers.stored_index import StoredEntries, entries_for, section_name
+from kvql_server.engines.hashtable.layers.stack import LayerPairs, Stack, StoredExpiry
+from kvql_server.engines.hashtable.layers.stored_index import IndexLoad, StoredEntries, entries_for, section_name
 from kvql_server.engines.hashtable.order import KeyOrder
-from kvql_server.engines.hashtable.table import Table
-from kvql_server.engines.index_entries import ENTRY_BYTES, Index
+from kvql_server.engines.hashtable.table import Table, TableLoad
+from kvql_server.engines.index_entries import Index
 from kvql_server.engines.journal import Journal
 from kvql_server.engines.sizes import pair_bytes
 from kvql_server.engines.sorted_texts import SortedTexts
@@ -47,6 +54,17 @@ server keeps all that were not part of a loaded table."""
 _JOURNAL_BYTES: Final = 16 << 20
 """A journal up to this size also keeps the changes that are saved: they are read faster from memory."""
 _FREE_STEP: Final = 256
+TINY_WEIGHT = 10_000
+SMALL_WEIGHT = 100_000
+"""The limits for a tiny and a small table, as its ``weight``. For an index, they are numbers of entries."""
+PAGE_WEIGHT = 1024
+_PAGE_ENTRIES: Final = 8192
+LOAD_FACTOR: Final = 8
+"""A large request loads this many pairs for each one that it has read or written itself."""
+_INDEX_FACTOR: Final = 64
+"""The same for the entries of an index, which are much cheaper to load."""
+CACHE_BYTES = 64 << 20
+"""The cache that small reads may fill in an embedded store, for each table that is more than twice as large."""
 
 
 def default_budget(share: int = 4) -> int:
@@ -72,6 +90,9 @@ class Resident:
         """The newer layers on which the tables of bulk commits lie."""
         self._wanted: dict[str, None] = {}
         """The namespaces that the worker should load."""
+        self._loads: dict[Table, TableLoad] = {}
+        self._index_loads: dict[StoredEntries, IndexLoad] = {}
+        """The unfinished loads of an embedded store."""
         self._has_new_layers = True
         """Whether the worker may have to read the outlines of indexes."""
         self._leaving: deque[Iterator[None]] = deque()
@@ -95,10 +116,22 @@ class Resident:
     def _lay(self, table: Table, stack: Stack) -> None:
         totals = stack.totals(table.name)
         if totals.pairs:
-            table.in_layers = LayerPairs(stack.parts(table.name), totals.pairs, self.budget // 2)
+            table.in_layers = LayerPairs(stack.parts(table.name), totals.pairs, self._cache_max(totals.bytes))
         table.expiring, table.longest = totals.expiring, totals.longest
         table.kinds = {KINDS[name] for name in totals.kinds if name in KINDS}
         self._store.grow(table, totals.bytes)
+
+    def _cache_max(self, table_bytes: int) -> int:
+        if self._store.threads.is_on:
+            return self.budget // 2
+        return min(self.budget // 2, CACHE_BYTES if table_bytes > 2 * CACHE_BYTES else 2 * CACHE_BYTES)
+
+    def widen_cache(self, table: Table, pairs: int) -> None:
+        """Make room in a table's cache for a large request that looks up this many pairs."""
+        if (in_layers := table.in_layers) is not None:
+            needed = in_layers.cache_earned + pairs * (1 + table.bytes // max(1, table.live))
+            in_layers.cache_earned = min(needed, self.budget // 2)
+            in_layers.cache_max = max(in_layers.cache_max, in_layers.cache_earned)
 
     def install(self, stack: Stack, namespaces: Iterable[str]) -> None:
         """Show a bulk commit: give its namespaces new tables on its layers, however old the open snapshots are."""
@@ -139,21 +172,78 @@ class Resident:
     # ── loading ───────────────────────────────────────────────────────────────────────────────────────────────
 
     def want(self, table: Table, *, whole: bool) -> None:
-        """Load a table if it fits, and if this saves time. ``whole`` says that a statement will read all its pairs."""
+        """Begin to load a table if it fits, and if this saves time. ``whole`` says that a statement will read all its
+        pairs. The call itself never takes long."""
         in_layers = table.in_layers
         if in_layers is None or table.replaced or table.unapplied:
             return
-        is_worth = whole or in_layers.read >= table.live or table.bytes <= _SMALL_BYTES
-        if is_worth and self._fits(table.bytes - _loaded_bytes(table)):
-            in_layers.read = 0
-            if self._store.threads.is_on:
+        is_served = self._store.threads.is_on
+        if table not in self._loads:
+            whole = whole and (is_served or table.weight <= SMALL_WEIGHT)
+            is_worth = whole or in_layers.read >= table.live or table.bytes <= _SMALL_BYTES
+            if not (is_worth and self._fits(table.bytes - _loaded_bytes(table))):
+                return
+            if is_served:
+                in_layers.read = 0
                 self._wanted[table.name] = None
                 return
+            self._loads[table] = TableLoad(hides_values=table.live > SMALL_WEIGHT)
+        if table.weight <= TINY_WEIGHT:
+            while self.load_page(table):
+                pass
+        elif table.weight <= SMALL_WEIGHT:
+            self.load_page(table)
+
+    def note_look_up(self, table: Table, cost: int) -> None:
+        """Count a look-up in the layers of an embedded store, which took as long as loading ``cost`` small pairs."""
+        weight = table.weight
+        if table.in_layers is not None and weight <= SMALL_WEIGHT:
+            live = table.live
+            table.in_layers.read += max(1, cost * live // weight)
+            if table.in_layers.read >= live:
+                with self._store.mutex:
+                    self.want(table, whole=False)
+
+    def load_share(self, table: Table, pairs: int) -> Iterator[None]:
+        """Continue the load that ``want`` has begun, for a large request that has handled this many pairs. Other
+        requests can run at each ``yield``."""
+        if (load := self._loads.get(table)) is not None:
+            goal = load.pairs + LOAD_FACTOR * pairs
+            while self._loads.get(table) is load and load.pairs < goal and self.load_page(table):
+                yield
+
+    def load_page(self, table: Table) -> bool:
+        """Read the next page of an unfinished load, and install the table after the last. Return whether to go on."""
+        load = self._loads.pop(table, None)  # after any exception, the load is abandoned
+        in_layers = table.in_layers
+        if load is None or in_layers is None or table.replaced or table.unapplied or in_layers.lost:
+            return False
+        try:
             with heap.without_collector():
-                _unless_damaged(partial(self.load, table))
+                has_more = load.read_page(in_layers.layers, table.loadable(PAGE_WEIGHT))
+        except Damaged:  # a statement fails only if it needs the damaged part
+            in_layers.read = 0
+            return False
+        if has_more:
+            self._loads[table] = load
+        else:
+            self._install(table, load)
+        return has_more
+
+    def before_writes(self, table: Table, count: int) -> None:
+        """Prepare for a commit that writes many pairs of a table, each of which needs a look-up."""
+        self.want(table, whole=False)
+        if self._store.threads.is_on:
+            return
+        for _ in self.load_share(table, count):
+            pass
+        for index in table.indexes.values():
+            if index.enforced:
+                self.load_index_share(table, index, count)
 
     def _fits(self, size: int) -> bool:
-        return sum(map(_loaded_bytes, self._store.tables.values())) + size <= self.budget * 3 // 4
+        loading = sum([table.bytes for table, load in self._loads.items() if load.pairs])
+        return sum(map(_loaded_bytes, self._store.tables.values())) + loading + size <= self.budget * 3 // 4
 
     def next_load(self) -> Callable[[], None] | None:
         """Return a job that loads outlines, or a table or an index which is much used, if there is one."""
@@ -180,29 +270,26 @@ class Resident:
         """Read all pairs of a table. The worker may do this; it is in vain if the table moves to other layers."""
         if (in_layers := table.in_layers) is None:
             return
-        entries: dict[str, Entry] = {}
-        order, layers = KeyOrder(entries), in_layers.layers
+        load = TableLoad()
+        layers = in_layers.layers
         in_layers.check_whole()
-        for keys, states in stored_pages(layers):
-            entries.update(zip(keys, states, strict=True))
-            order.load(keys)
+        while load.read_page(layers, 2 * PAGE_WEIGHT):
+            pass
 
         def install() -> None:
             if table.in_layers is not in_layers or in_layers.layers is not layers or table.replaced or in_layers.lost:
                 return
-            self._store.frames.drop(table)
-            changed = table.entries
-            removed = [key for key, one in changed.items() if type(one) is Tombstone and one.previous is None]
-            order.add_many([key for key in changed if key not in entries])
-            entries.update(changed)
-            for key in removed:
-                del entries[key]
-                order.discard()
-            table.entries, table.order, table.in_layers = entries, order, None
-            table.tombstones -= len(removed)
-            self._free(*in_layers.forget())
+            self._install(table, load)
 
         self._store.threads.inside(install)
+
+    def _install(self, table: Table, load: TableLoad) -> None:
+        in_layers = table.in_layers
+        assert in_layers is not None
+        self._loads.pop(table, None)
+        self._store.frames.drop(table)
+        load.install(table)
+        self._free(*in_layers.forget())
 
     # ── indexes ───────────────────────────────────────────────────────────────────────────────────────────────
 
@@ -233,13 +320,36 @@ class Resident:
         )
         return any(index.enforced and (index.is_stored or not index.complete) for index in indexes)
 
+    def load_index_share(self, table: Table, index: Index, count: int) -> None:
+        """Load a part of a much-used index, for a large request that has found or checked this many entries."""
+        self._load_index_page(table, index, _INDEX_FACTOR * count)
+
+    def _load_index_page(self, table: Table, index: Index, limit: int) -> None:
+        stored = index.entries
+        if type(stored) is not StoredEntries or stored.read <= stored.totals.pairs or self._store.threads.is_on:
+            return
+        load = self._index_loads.pop(stored, None) or IndexLoad(self._store.revision)
+        with suppress(Damaged):
+            if self._fits(stored.totals.bytes):
+                if load.read_page(stored, limit):
+                    self._index_loads[stored] = load
+                    return
+                self._install_index(table, index, stored, load)
+        stored.read = 0
+
     def _load_index(self, table: Table, index: Index, stored: StoredEntries, revision: int) -> None:
-        entries = stored.saved()
-        texts, size, stored.read = SortedTexts(entries), sum([ENTRY_BYTES + len(entry) for entry in entries]), 0
+        load = IndexLoad(revision)
+        while load.read_page(stored, _PAGE_ENTRIES):
+            pass
+        stored.read = 0
+        self._install_index(table, index, stored, load)
+
+    def _install_index(self, table: Table, index: Index, stored: StoredEntries, load: IndexLoad) -> None:
+        texts = SortedTexts(load.entries)
 
         def install() -> None:
             if index.entries is stored:
-                self._store.grow(table, index.take(texts, size, revision, stored.own()) or 0)
+                self._store.grow(table, index.take(texts, load.bytes, load.revision, stored.own()) or 0)
 
         self._store.threads.inside(install)
 
@@ -278,16 +388,41 @@ class Resident:
                 self.shed(journal)
             elif journal.sweeps and journal.namespace in store.abandoned:
                 journal.forget(stack.revision)  # the purged table keeps its layers open, and so their disk space
+        self._drop_useless_loads()
+
+    def _drop_useless_loads(self) -> None:
+        """Forget the loads that can't be finished. They would keep memory in use, and replaced layers open."""
+        tables = self._store.tables
+        for table, load in list(self._loads.items()):
+            if tables.get(table.name) is not table or load.pairs > 2 * table.live:
+                del self._loads[table]
+        if self._index_loads:
+            current = {index.entries for table in tables.values() for index in table.indexes.values()}
+            self._index_loads = {stored: load for stored, load in self._index_loads.items() if stored in current}
+
+    def costly_snapshot(self) -> int | None:
+        """Return the revision of the oldest snapshot, if the changes that it keeps in memory exceed the budget."""
+        store = self._store
+        if self._waiting is None or store.readers.oldest >= self._waiting.revision:
+            return None
+        size = sum([journal.bytes for journal in store.journals.values()])
+        for table in store.tables.values():
+            changed = len(table.unsaved or ()) + sum([len(keys) for keys, _ in table.unsaved_runs])
+            size += min(changed, table.live) * table.bytes // max(1, table.live)
+        return store.readers.oldest if size > self.budget else None
 
     def tidy(self, unwanted: Collection[Table] = ()) -> None:
-        """Load the indexes that are much used. Free memory if the budget is exceeded: first caches and histories, then
-        the largest tables. Free that of the ``unwanted`` tables in any case."""
+        """Load a page of each small index that is much used. Free memory if the budget is exceeded: first caches and
+        histories, then the largest tables. Free that of the ``unwanted`` tables in any case."""
         store = self._store
-        while not store.threads.is_on and (load := self.next_load()) is not None:
-            with heap.without_collector():
-                load()
+        for table in store.tables.values():
+            for index in table.indexes.values():
+                if type(index.entries) is StoredEntries and index.entries.totals.pairs <= SMALL_WEIGHT:
+                    self._load_index_page(table, index, _PAGE_ENTRIES)
         tables = sorted(store.tables.values(), key=lambda table: (table.in_layers is None, -_bytes(table)))
         excess = sum(map(_bytes, tables)) - self.budget
+        for table, load in self._loads.items():
+            excess += load.pairs * table.bytes // max(1, table.live)
         if (excess <= 0 and not unwanted) or store.backlog is not None:
             return
         excess += self.budget // 4 if excess > 0 else 0
@@ -300,6 +435,7 @@ class Resident:
                 and not is_catalog
             ):
                 excess -= _bytes(table)
+                self._loads.pop(table, None)
                 if table.in_layers is None:
                     self._unload(table)
                 assert table.in_layers is not None
@@ -314,7 +450,10 @@ class Resident:
         """Remove the entries from memory that the layers have."""
         store, revision, live = self._store, self.stack.revision, table.live
         store.frames.drop(table)
-        in_layers = table.in_layers or LayerPairs([], 0, self.budget // 2)
+        in_layers = table.in_layers or LayerPairs([], 0, 0)
+        in_layers.cache_max = max(self._cache_max(table.bytes), in_layers.cache_earned)
+        if table in self._loads:
+            self._loads[table].keep_changes(table)
         kept = {key: table.entries.get(key, GONE) for key in table.all_unsaved()}
         old = table.entries
         caches = len(old) <= _CACHED_KEYS or (store.threads.is_on and table.in_layers is not None)

@@ -18,7 +18,7 @@ from kvql_server.engines.base import Order, Page
 from kvql_server.engines.entries import Entry, Tombstone, part, visible
 from kvql_server.engines.hashtable.direct import Direct
 from kvql_server.engines.hashtable.layers.stored_index import StoredEntries
-from kvql_server.engines.hashtable.table import ALWAYS, REVISION_MAX, Table, seen
+from kvql_server.engines.hashtable.table import ALWAYS, LARGE_READ, REVISION_MAX, Table, seen
 from kvql_server.engines.index_entries import Found, Search
 from kvql_server.engines.sizes import value_bytes
 
@@ -86,6 +86,8 @@ class Snapshot(base.Snapshot):
         if table.unapplied:
             for key in keys:
                 self._store.settle(table, key)
+        if table.in_layers is not None and self._store.resident is not None and len(keys) >= LARGE_READ:
+            self._store.resident.widen_cache(table, len(keys))
         found = None if table.in_layers is None else await self._store.fetch(table, keys)
         if found:
             states = [table.entries.get(key) or found.get(key) or table.get(key) for key in keys]
@@ -130,6 +132,7 @@ class Snapshot(base.Snapshot):
         if table.in_layers is not None and order in ("key", "reverse"):  # a LIMIT may end the scan soon
             limit = min(limit, 1 + _FIRST_PAGE_BYTES * table.live // max(1, table.bytes))
         lower, upper = start, end
+        scanned = 0
         while True:
             if table.gaps.bounds:
                 with self._store.mutex:
@@ -137,6 +140,12 @@ class Snapshot(base.Snapshot):
             run = await table.fetch_page(self._store.threads, lower, upper, order, limit)
             with self._store.mutex:
                 page, following = table.page(lower, upper, order, limit, self.revision, self.time, run)
+            if table.in_layers is not None:
+                count = len(page.keys)
+                # the first page says nothing about the size of the request, which may need only one pair
+                for _ in self._store.load_share(table, count, scanned + count) if scanned else ():
+                    yield Page((), ())
+                scanned += count
             if len(page) or following is not None:
                 yield page  # also an empty one, because other requests can run only between two pages
             if following is None:
@@ -172,6 +181,11 @@ class Snapshot(base.Snapshot):
             index, threads = table.indexes.get(search.name), self._store.threads
             if index is not None and type(index.entries) is StoredEntries and threads.may_wait:
                 return index.find(search, self.revision, await index.entries.fetch(search, threads))
+            if index is not None and index.is_stored and self._store.resident is not None:
+                found = self._store.indexes.find(namespace, search, self.revision)
+                if found is not None and len(found.keys) >= LARGE_READ:
+                    self._store.resident.load_index_share(table, index, len(found.keys))
+                return found
         return self._store.indexes.find(namespace, search, self.revision)
 
     def changed(self, namespace: str) -> int | None:
@@ -189,6 +203,11 @@ class Snapshot(base.Snapshot):
         frames = self._store.frames
         self._store.want(table, whole=not start and end is None and table.live < frames.pairs_min)
         return frames.of(table, self.revision, start, end, always=always)
+
+    async def finish_load(self, frame: Frame, pause: base.Pause) -> None:
+        resident = self._store.resident
+        while resident is not None and resident.load_page(frame.table):
+            await pause()
 
     async def view(self, frame: Frame, others: Mapping[str, Any], pause: base.Pause) -> View | None:
         table, store = frame.table, self._store

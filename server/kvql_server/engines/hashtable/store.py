@@ -27,7 +27,7 @@ from kvql_server.engines.hashtable.layers.file import Damaged, Expiry
 from kvql_server.engines.hashtable.layers.stack import LOOK_UP_PAIRS
 from kvql_server.engines.hashtable.resident import Resident
 from kvql_server.engines.hashtable.snapshots import Readers, Snapshot
-from kvql_server.engines.hashtable.table import ALWAYS, Table
+from kvql_server.engines.hashtable.table import ALWAYS, LARGE_READ, Table
 from kvql_server.engines.indexes import Indexes
 from kvql_server.engines.journal import Journal
 from kvql_server.engines.journal_records import Puts, Step, Sweep
@@ -202,7 +202,10 @@ class Store:
         """Return whether a bulk load can be applied: all its keys must be new, and different from each other."""
         table = self.tables.get(run.namespace)
         if table is not None:
-            self.want(table)
+            if self.resident is not None and len(run.keys) >= LARGE_READ:
+                self.resident.before_writes(table, len(run.keys))
+            else:
+                self.want(table)
             if table.unapplied or not table.lacks(run.keys):
                 return False
         return len(set(run.keys)) == len(run.keys) and not self.indexes.forbids(run)
@@ -216,6 +219,12 @@ class Store:
         """Say that many pairs of a table will be read, or the ``whole`` table. This may load it from the layers."""
         if table.in_layers is not None and self.resident is not None:
             self.resident.want(table, whole=whole)
+
+    def load_share(self, table: Table, pairs: int, total: int) -> Iterator[None]:
+        """Let a scan help to load its table, if it is large. It has just read ``pairs``, and ``total`` in all."""
+        # a scan reads ahead, so the request needs fewer pairs than that
+        if self.resident is not None and total >= min(LARGE_READ * 3 // 2, table.live // 2):
+            yield from self.resident.load_share(table, pairs)
 
     def discount_reads(self, namespace: str, removed: int) -> None:
         """Say that so many pairs were read only to be removed. Such reads are no reason to load their table."""

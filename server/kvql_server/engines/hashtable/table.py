@@ -12,11 +12,19 @@ from itertools import chain, islice, repeat
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from kvql.values import Json
+from kvql_server.engines import garbage
 from kvql_server.engines.base import READS, Order, Page, Write
 from kvql_server.engines.entries import Entry, Meta, Tombstone, part, visible
 from kvql_server.engines.hashtable.layers.file import GONE, Damaged, Run
 from kvql_server.engines.hashtable.layers.levels import Levels
-from kvql_server.engines.hashtable.layers.stack import LayerPairs, Source, merged, sources_of, stored_pages
+from kvql_server.engines.hashtable.layers.stack import (
+    LayerPairs,
+    Source,
+    merged,
+    sources_of,
+    stored_pages,
+    without_removed,
+)
 from kvql_server.engines.hashtable.order import Gaps, KeyOrder
 from kvql_server.engines.index_entries import Index
 from kvql_server.engines.journal import Journal
@@ -30,6 +38,8 @@ T = TypeVar("T")
 REMOVED_MAX: Final = 10_000
 """The number of removed keys that a table remembers. It may remember more while an old snapshot is open."""
 HOLDS_KEYS: Final = 16
+LARGE_READ: Final = 256
+"""A request that reads this many pairs helps to load their table, or may fill a larger cache (see ``resident``)."""
 _SMALL_PAIR_BYTES: Final = 512
 _PAGE_PAIRS: Final = 1024
 REVISION_MAX: Final = 2**63
@@ -378,6 +388,60 @@ class Table:
         for _ in range(min(limit, len(self.entries))):
             part(self.entries.popitem()[1])
         return bool(self.entries)
+
+
+class TableLoad:
+    """Loads a table from the layers into memory, a page at a time and in the order of its keys.
+
+    Commits, saves and merges may happen between two pages. Nothing is visible until the load is installed.
+    """
+
+    def __init__(self, *, hides_values: bool = False) -> None:
+        """Pass ``hides_values`` for a large table, whose values would make the garbage collector's pauses long."""
+        self._entries: dict[str, Entry] = {}
+        self._order = KeyOrder(self._entries)
+        self._start: str | None = ""
+        self._saved: dict[str, Entry] = {}
+        """Changes to the part that has been read, which have left the table's memory since."""
+        self._hides_values = hides_values
+
+    @property
+    def pairs(self) -> int:
+        return len(self._entries) + len(self._saved)
+
+    def read_page(self, layers: Levels, limit: int) -> bool:
+        """Read about ``limit`` more pairs from the table's current layers. Return whether any are left."""
+        assert self._start is not None
+        keys, entries, following = merged(sources_of(layers), self._start, None, limit)
+        keys, entries = without_removed(keys, entries)
+        if self._hides_values:
+            garbage.hide_json([entry.value for entry in entries])
+        self._entries.update(zip(keys, entries, strict=True))
+        self._order.load(keys)
+        self._start = following
+        return following is not None
+
+    def keep_changes(self, table: Table) -> None:
+        """Call this before the table moves onto newer layers, because it then forgets which keys have changed."""
+        if start := self._start:
+            self._saved.update({key: entry for key, entry in table.entries.items() if key < start})
+
+    def install(self, table: Table) -> None:
+        """Make the table a loaded one. All pages must have been read."""
+        entries = self._entries
+        changed = self._saved | table.entries
+        tombstones = [key for key, entry in changed.items() if type(entry) is Tombstone]
+        # an open snapshot may still need the value before a removal
+        removed = [key for key in tombstones if changed[key].previous is None or key not in table.entries]
+        self._order.add_many([key for key in changed if key not in entries])
+        entries.update(changed)
+        for key in removed:
+            del entries[key]
+            self._order.discard()
+        table.entries = entries
+        table.order = self._order
+        table.in_layers = None
+        table.tombstones = len(tombstones) - len(removed)
 
 
 def _cut_run(source: Source, start: str, end: str | None, reverse: bool, limit: int) -> Run:

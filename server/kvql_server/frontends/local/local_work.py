@@ -14,7 +14,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any, Final, TypeVar
 
-from kvql_server.frontends.local.store_lock import StoreLock
+from kvql_server.frontends.local.shared import StoreLock
 from kvql_server.request.work import Work
 
 T = TypeVar("T")

@@ -64,6 +64,7 @@ POLL_S: Final = 0.02
 """The interval, in seconds, at which a WATCH or a waiting POP looks for commits of other programs."""
 _WRITES: Final = frozenset(name for name, command in COMMANDS.items() if command.writes)
 _QUERIES: Final = frozenset(name for name, command in COMMANDS.items() if command.query) | {"assertion"}
+_LONG_QUERIES: Final = frozenset(name for name in _QUERIES if COMMANDS[name].long)
 _WRITE_NOTHING: Final = (pb.MODE_EXPLAIN, pb.MODE_DRY_RUN)
 _ENDS: Final = (pb.TransactionCommand.COMMIT, pb.TransactionCommand.ROLLBACK)
 
@@ -162,6 +163,10 @@ class LocalSession:
         work = self._work = work or self.work(request)
         work.on_commit = self._between
         command = request.WhichOneof("command")
+        if command in _LONG_QUERIES and shared.lock.note_thread():
+            self._executor.statement(command)  # this imports the planner, for which no other thread should wait
+        elif command == "transaction" and self._lane not in shared.lanes:
+            shared.note_lane(self._lane)
         shared.lock.take(work, self._lane)
         try:
             if command in ("pop", "update_rows") and wait_ms_of(request):
@@ -194,7 +199,6 @@ class LocalSession:
     def _allow_pauses(self, query: pb.Request, work: LocalWork) -> None:
         """Let other threads run during a query, unless it locks rows or reads a foreign store, which has no MVCC."""
         work.may_pause = not query.locks_rows and self._shared.foreign is None
-        work.lock.note_thread()
 
     def _pop(self, request: pb.Request, work: Work, waits: bool) -> Result:
         """Repeat a POP or TAKE until it gets a row, or its WAIT ends. Between two attempts, others can write."""
@@ -706,6 +710,7 @@ class LocalSession:
         """Close the session: roll back its open transaction. Further calls do nothing."""
         self._shared.lock.take(session=self._lane)
         try:
+            self._shared.lanes.pop(self._lane, None)
             self._lane.rollback()
             if self._shared.has_turn and self._lane in (self._shared.repeating, self._shared.turn.lane):
                 self._shared.release()

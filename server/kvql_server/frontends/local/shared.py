@@ -4,17 +4,18 @@ from __future__ import annotations
 
 import math
 import os
-from collections.abc import Mapping
+import threading
+import time
+from collections.abc import Callable, Mapping
 from contextlib import nullcontext, suppress
 from functools import partial
 from time import monotonic
-from typing import TYPE_CHECKING, Any, Final, cast
+from typing import TYPE_CHECKING, Any, Final, TypeVar, cast
 
 from kvql import errors
 from kvql.support.stepping import step
 from kvql_server.engines import base, management, opening
 from kvql_server.engines.management import ManagedEngine
-from kvql_server.frontends.local.store_lock import StoreLock
 from kvql_server.request.errors import engine_error
 from kvql_server.system import budget
 from kvql_server.system.cached import cached
@@ -22,15 +23,136 @@ from kvql_server.system.clock import SystemClock
 from kvql_server.system.settings import MEBIBYTE, Settings
 
 if TYPE_CHECKING:
-    from kvql_server.executor import Executor, Lane
+    from kvql_server.executor import Executor, Lane, Work
     from kvql_server.executor.prepared.deferred_counters import Postponed
     from kvql_server.frontends.local.write_turn import WriteTurn
+
+T = TypeVar("T")
 
 START_NAMESPACE: Final = "main"
 _QUERY_BYTES_MAX: Final = 1024 * MEBIBYTE
 """The highest default. A query that grows without end must fail soon, also on a large machine."""
 _SWEEP_S: Final = 0.1
 """For so long, one statement removes the members of expired collections. Other programs cannot write meanwhile."""
+_BETWEEN_S: Final = 0.0001
+"""The time, in seconds, for which a thread leaves the store to others that wait for it."""
+_LOOK_S: Final = 0.1
+"""The interval, in seconds, at which a request that waits for the store checks whether it was cancelled."""
+_HAND_OVER_S: Final = 0.02
+"""How long a paused query waits at most for the waiting threads to take the lock."""
+_POLL_S: Final = 0.002
+
+
+class StoreLock:
+    """A lock like ``threading.RLock``, but a thread that wants it again and again lets others have it in between.
+
+    A write holds it from start to finish. A query *pauses* between its time slices: it releases the lock while other
+    threads run their statements, and then continues with its snapshot (see ``local_work``).
+    """
+
+    def __init__(self) -> None:
+        self.plain = self._lock = threading.RLock()
+        """Short reads take this lock in a ``with`` statement, which no signal handler can interrupt half-way."""
+        self.short_reads = 0
+        """The number of reads that hold ``plain`` or wait for it."""
+        self.takers: list[None] = []
+        """An item for each call of ``take`` that has the lock or waits for it."""
+        self.waiting: set[int] = set()
+        """The threads that wait in ``take``."""
+        self.paused: dict[object, int] = {}
+        """The sessions that are in the middle of a statement but have released the lock, with their threads."""
+        self.has_threads = False
+        """Whether more than one thread is known to have used the store."""
+        self._first_thread = threading.get_ident()
+
+    def note_thread(self) -> bool:
+        """Record that the calling thread uses the store, and return ``has_threads``. To save time, short statements
+        only call this occasionally."""
+        if threading.get_ident() != self._first_thread:
+            self.has_threads = True
+        return self.has_threads
+
+    def take(self, work: Work | None = None, session: object = None) -> None:
+        """Wait for the lock, and take it. If ``work`` is cancelled meanwhile, raise its error.
+
+        If another thread has paused a statement of ``session``, also wait until that statement has ended.
+        """
+        if self.waiting:
+            time.sleep(_BETWEEN_S)
+        self.takers.append(None)
+        if not self._lock.acquire(False):
+            self._wait(work)
+        while session in self.paused and self.paused[session] != threading.get_ident():
+            self.release()
+            time.sleep(_POLL_S)
+            if work is not None:
+                work.check()
+            self.take(work)
+
+    def _wait(self, work: Work | None) -> None:
+        thread = threading.get_ident()
+        self.waiting.add(thread)
+        try:
+            while not self._lock.acquire(timeout=_LOOK_S):
+                if work is not None:
+                    work.check()
+        except BaseException:
+            self.takers.pop()
+            raise
+        finally:
+            self.waiting.discard(thread)
+
+    def release(self) -> None:
+        self._lock.release()
+        self.takers.pop()
+
+    def rest(self, seconds: float) -> None:
+        """Let other threads use the store for this time."""
+        self.release()
+        try:
+            time.sleep(seconds)
+        finally:  # ``gevent.Timeout`` is raised in a sleep
+            self._take_back()
+
+    def pause(self, session: object, function: Callable[[], T]) -> T:
+        """Call a function without the lock, in the middle of a statement of ``session``."""
+        self.paused[session] = threading.get_ident()
+        self.release()
+        try:
+            return function()
+        finally:
+            try:
+                self._take_back()
+            finally:
+                self.paused.pop(session, None)
+
+    def hand_over(self, session: object) -> None:
+        """Pause a statement until each thread that is waiting now has had the lock."""
+        ahead = self.waiting.copy()
+        end_s = time.monotonic() + _HAND_OVER_S
+
+        def wait() -> None:
+            # Python's locks aren't fair, so this thread would get the lock back before a waiter has woken up.
+            time.sleep(_BETWEEN_S)
+            while not ahead.isdisjoint(self.waiting) and time.monotonic() < end_s:
+                ahead.intersection_update(self.waiting)
+                time.sleep(_BETWEEN_S)
+
+        self.pause(session, wait)
+
+    def _take_back(self) -> None:
+        """Take the lock even if a signal handler raises an exception, because the statement needs it to clean up."""
+        try:
+            self.take()
+        except BaseException:
+            self.take()
+            raise
+
+    def __enter__(self) -> None:
+        self.take()
+
+    def __exit__(self, *exc: object) -> None:
+        self.release()
 
 
 class Shared:
@@ -54,6 +176,9 @@ class Shared:
         """Whether ``turn`` and ``counters`` exist. A program that only reads loads neither."""
         self.is_inherited = False
         """Whether this is a forked child's copy of its parent's store."""
+        self.lanes: dict[Lane, str] = {}
+        """The lanes that have used a transaction, each with the program's file and line where it first did."""
+        self._reported_snapshot: int | None = None
         self._clock = clock
         self._pacing = management.pacing(engine)
         if self._pacing is not None:
@@ -160,6 +285,22 @@ class Shared:
         self._remove_members(_SWEEP_S)
         with suppress(errors.Error):  # the engine tries it again
             self.erase()
+        if self._pacing is not None and (revision := self._pacing.costly_snapshot()) is not None:
+            self._report_snapshot(revision)
+
+    def note_lane(self, lane: Lane) -> None:
+        """Remember where the program uses a lane, so that a warning can point to its forgotten transaction."""
+        from kvql.support.warning import caller
+
+        frame = caller()
+        self.lanes[lane] = f"{frame.f_code.co_filename}:{frame.f_lineno}"
+
+    def _report_snapshot(self, revision: int) -> None:
+        if revision != self._reported_snapshot and not self.lock.paused:  # a running query isn't forgotten
+            from kvql_server.frontends.local import forgotten
+
+            self._reported_snapshot = revision
+            forgotten.warn(revision, self.lanes.copy().items())
 
     def has_due(self, time: int) -> bool:
         """Return whether a dropped namespace must have been removed by this time. That of a PURGE is 0."""

@@ -282,6 +282,8 @@ class Scan(Operator):
         if self.awaited is not None:
             await self.await_values()
         frame = None if self.searches or self.found is not None else self._frame
+        if frame is not None and self.is_whole and not self.may_stop and self._view is None:
+            frame = self._frame = await self.table.frame_for_full_scan(frame, self.path, self.work)
         # to make the columns takes as long as to read all pairs, and the first ones may be enough
         is_early = self.may_stop and frame is not None and not frame.is_filled
         stream, count = None if is_early or frame is None else await self.by_vectors(), 0

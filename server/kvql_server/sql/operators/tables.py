@@ -15,6 +15,7 @@ from kvql_server.sql.reading import indexed, pairs
 from kvql_server.sql.reading.index_choice import Lookup
 from kvql_server.sql.reading.pushdown import Pushed
 from kvql_server.transaction import Transaction
+from kvql_server.transaction.converted import as_stored
 from kvql_server.transaction.interfaces import Decided
 from kvql_server.transaction.key_pages import FEW_KEYS
 
@@ -267,6 +268,12 @@ class Table:
                 return frame
             await work.scheduler.rest(_LOADING_S)
             work.check()
+
+    async def frame_for_full_scan(self, frame: Frame, path: Path, work: Work) -> Frame | None:
+        """Load the table into memory if repeated scans have made that worthwhile. Return the frame to use."""
+        if frame.table.in_layers is not None:
+            await as_stored(self._transaction.snapshot).finish_load(frame, work.turn)
+        return frame if frame.table.frame is frame else self.frame(path)
 
     async def view(self, frame: Frame, path: Path, pause: Pause) -> View | None:
         """Return the rows of a frame that are the pairs in a range of keys, or None if the pairs must be read."""

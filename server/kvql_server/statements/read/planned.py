@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
+import sys
 from collections.abc import AsyncIterator, Callable, Hashable
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from functools import partial
 from types import ModuleType
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from kvql import errors
 from kvql.result import ResultColumn
+from kvql.support.imports import load
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog.records import Namespace
 from kvql_server.engines.errors import Unusual
@@ -38,6 +40,8 @@ _FIRST_ROWS, _FIRST_BYTES = 256, 65_536
 _OF_ALIASES = (errors.GROUPING, errors.WINDOWING, errors.INVALID_REFERENCE)
 """The errors after which a statement is planned again, because an alias may have hidden the field that was meant."""
 _PATTERNS_MAX = 8
+_COLUMNAR = "kvql_server.sql.operators.columnar"
+_COLUMNAR_PAIRS = 10_000
 _WITH_REPORTS = 7
 """The first ``Request.language`` in which a source can be a report."""
 _STEP_COST = 4
@@ -69,7 +73,18 @@ async def unprepared(
 ) -> tuple[Planner, T]:
     """Do the same as ``planned``, but leave ``Context.prepare`` to the caller."""
     queries = await opened(transaction, call, command, steps.start, steps.stop, closing)
-    return await of_opened(transaction, call, queries, weight_of(call, queries, steps.stop), closing, plan)
+    planner, made = await of_opened(transaction, call, queries, weight_of(call, queries, steps.stop), closing, plan)
+    if call.work.scheduler is None and _COLUMNAR not in sys.modules and call.work.yields:
+        await _import_columns(planner, call)
+    return planner, made
+
+
+async def _import_columns(planner: Planner, call: Call) -> None:
+    """Import numpy for a large scan without blocking an embedded store's other threads. A server has its own thread
+    for this."""
+    if any(scan.is_whole and scan.table.size >= _COLUMNAR_PAIRS for scan in planner.context.scans):
+        with suppress(ImportError):  # the engine reports this, and reads the pairs instead
+            await call.work.aside(load, _COLUMNAR)
 
 
 def weight_of(call: Call, queries: dict[int, Query], steps: int) -> int:

@@ -354,6 +354,7 @@ class LayerPairs:
         "_missed",
         "cache",
         "cache_bytes",
+        "cache_earned",
         "cache_max",
         "layers",
         "lost",
@@ -373,6 +374,8 @@ class LayerPairs:
         """The cache before it was last full. Keys that are used again move back; the others go one by one."""
         self.cache_bytes = 0
         self.cache_max = cache_max
+        self.cache_earned = 0
+        """The size of the pairs that large requests have looked up. ``cache_max`` is at least as large."""
         self.lost: dict[str, Damaged] = {}
         """The keys whose commits in the log could not be applied, because their old entries are damaged."""
         self.pinned_bytes = 0

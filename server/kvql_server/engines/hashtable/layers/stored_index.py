@@ -99,9 +99,11 @@ class StoredEntries(SortedTexts):
         """Return the entries that are in memory."""
         return super().page("", None, 2**62)
 
-    def saved(self) -> list[str]:
-        """Return all other entries. Any thread may call this; those of pairs that change meanwhile may be missing."""
-        return self._stored("", None, 2**62, False, self._unsaved)
+    def saved_after(self, entry: str, limit: int) -> list[str]:
+        """Return at least the next ``limit`` of the other entries, if there are that many. Any thread may call this;
+        the entries of pairs that change meanwhile may be missing."""
+        found = self._stored(entry, None, limit + 1, False, self._unsaved)
+        return found[1:] if found[:1] == [entry] else found
 
     async def fetch(self, search: Search, reading: threads.Threads) -> SortedTexts:
         """Return the entries that a search needs. Those of pairs that change meanwhile may be missing."""
@@ -140,6 +142,23 @@ class StoredEntries(SortedTexts):
                     self._gaps = {}
                 self._gaps[origin] = at
         return out
+
+
+class IndexLoad:
+    """The entries of an index that have been loaded so far. A save of its table makes them useless."""
+
+    def __init__(self, revision: int) -> None:
+        self.revision = revision
+        """The store's revision when the load began."""
+        self.entries: list[str] = []
+        self.bytes = 0
+
+    def read_page(self, stored: StoredEntries, limit: int) -> bool:
+        """Read at least ``limit`` more entries, if there are that many. Return whether any may be left."""
+        page = stored.saved_after(self.entries[-1] if self.entries else "", limit)
+        self.entries += page
+        self.bytes += ENTRY_BYTES * len(page) + sum(map(len, page))
+        return len(page) >= limit
 
 
 def entries_for(index: Index, pairs: Iterable[tuple[str, Entry | None]]) -> Iterator[str]:

@@ -182,7 +182,9 @@ class LayerSaver:
         for table in filter(None, map(self.store.tables.get, names)):
             if table.in_layers is not None and (unknown := names[table.name] - len(table.in_layers.cache)) > 0:
                 table.in_layers.read += 2 * LOOK_UP_PAIRS * unknown
-                self.store.want(table)
+            if names[table.name] >= _MANY_WRITES:
+                self.resident.before_writes(table, names[table.name])
+                self.resident.widen_cache(table, names[table.name])
 
     def move_tables(self) -> None:
         """Move the tables onto the newest layers, as far as open snapshots allow it."""

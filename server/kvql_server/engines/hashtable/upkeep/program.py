@@ -169,6 +169,9 @@ class ProgramRunner:
         for _ in self.steps():
             pass
 
+    def costly_snapshot(self) -> int | None:
+        return self._saver.resident.costly_snapshot()
+
     def finish_truncation(self) -> None:
         self.has_truncated = False
         if self._saver.wal.failed is None and self._saver.keeper.has_large_sweep:
