@@ -170,9 +170,6 @@ class Function:
         elif unknown := identity.unknown or self._assigned_later():
             message = f"memoize cannot tell whether the {unknown} that {name} uses is the same in other runs"
             self.warn("identity", f"{message}; pass a name= that contains what its results depend on")
-        elif self._may_be_first and records.may_be_stale(identity.record):
-            message = f"memoize cannot record the code of {name}, so an edited function would get the old results"
-            self.warn("identity", f"{message}; pass name=, or ask for the right to write to {records.table}")
         elif identity.capture is not None and records.is_new_capture(identity.capture):
             message = f"the data that {name} or its decorators have captured differs from the previous run"
             remedy = "if the results don't depend on it, as with a rate limiter's clock, pass name= to memoize"

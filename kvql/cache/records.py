@@ -2,8 +2,8 @@
 
 The first meaning of a name has the short keys, which earlier releases also use. So its record must outlive its results:
 records are in the namespace ``NAME_memoized``, which does not evict. A copy of the cache alone lacks them; if its keys
-show that a function has had several meanings, none gets the short keys. The same applies if the namespace doesn't exist
-yet, and the user can't create it because they may only write a prefix of the cache.
+show that a function has had several meanings, none gets the short keys. The same applies if the user can neither
+read nor write the record, for example because they only have a privilege on a prefix of the cache.
 """
 
 from __future__ import annotations
@@ -43,8 +43,6 @@ class Records:
         self.known: Final[dict[str, str]] = {}
         self._is_refused = False
         """Whether the user lacks the rights, so that only this process knows some records."""
-        self._cannot_create = False
-        """Whether the server has said that the namespace is absent, and reserved for other users (42939)."""
 
     def first(self, name: str, text: str, prefix: str = "") -> str:
         """Return the first meaning of a name. If it has none, it gets the meaning ``text``.
@@ -55,20 +53,16 @@ class Records:
             if prefix and self._has_suffixed_key(prefix):
                 text = _LOST
             found = self._run(partial(self._add, name, text))
-            if self._cannot_create:
+            if found is None and self._is_refused:
                 text = _LOST
         if (
             found is not None and self._backend.holds_connection
         ):  # the transaction may have written it, and may roll back
             return found
         if self._backend.holds_connection and not self._is_refused:  # it only reads, so it stores no result
-            return text
+            return _LOST if self._backend.is_remote else text  # a server may be hiding the record from this user
         self._make_room()
         return self.known.setdefault(name, found or text)
-
-    def may_be_stale(self, name: str) -> bool:
-        """Return whether a name has the short keys without a record, so that an edit would go unnoticed."""
-        return self._is_refused and self.known.get(name) != _LOST
 
     def replace(self, name: str, text: str) -> str:
         """Give a name the meaning ``text``, and return its last one."""
@@ -126,7 +120,6 @@ class Records:
             if not isinstance(e, errors.ProgrammingError | errors.DataError | errors.NotSupportedError):
                 raise
             self._is_refused = True
-            self._cannot_create |= e.sqlstate == errors.RESERVED_NAME
             return None
 
     def _read(self, name: str, connection: Connection) -> str | None:

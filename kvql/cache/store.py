@@ -248,7 +248,8 @@ class Cache(Store[V, K]):
 
         **Privileges.** Memoizing also creates and writes to the ``cache_claims`` and ``cache_memoized`` namespaces,
         whose privileges follow those on the cache. If you can't create or write to ``cache_memoized``, results are
-        still cached, but you get a warning. Only copy or drop that namespace together with the cache.
+        still cached, under keys that include a digest of the code. Only copy or drop that namespace together with the
+        cache.
 
         All these warnings are of the class ``CacheWarning``, except for the ``DoubtWarning`` about captured data that
         has changed.
