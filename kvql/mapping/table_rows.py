@@ -63,11 +63,14 @@ _READERS: Final[dict[tuple[str, str], Callable[[str], str]]] = {
 """The conversions, by the type of the column and the kind of the field."""
 
 
+def _is_table_of_pairs(columns: Mapping[str, TableColumn]) -> bool:
+    return "key" in columns and "value" in columns and columns["value"].type_name in ("json", "jsonb")
+
+
 def is_stored_as_row(layout: Layout, columns: Mapping[str, TableColumn]) -> bool:
     """Return whether the fields of an object are the columns. Otherwise the object is in a column called ``value``."""
     names = [name for one in alternatives(layout) if isinstance(one, Record) for name in one.fields]
-    value = columns.get("value")
-    if "key" in columns and value and value.type_name in ("json", "jsonb"):  # the usual table of pairs
+    if _is_table_of_pairs(columns):
         return "key" in names and "value" in names
     return "value" not in columns or any(name in columns for name in names)
 
@@ -80,6 +83,7 @@ class TableRows:
 
     def __init__(self, layout: Layout, columns: Mapping[str, TableColumn], *, is_pydantic: bool) -> None:
         self._is_pydantic = is_pydantic
+        self._is_table_of_pairs = _is_table_of_pairs(columns)
         members = alternatives(layout)
         records = [one for one in members if isinstance(one, Record)]
         self._readers: dict[str, Callable[[Any], Any]] = {}
@@ -128,6 +132,13 @@ class TableRows:
             if name in members:
                 members[name] = reader(msgspec.json.decode(members[name]))
         return Json(msgspec.json.encode(members).decode())
+
+    def nested_object(self, row: object) -> Json | None:
+        """Return the document in the column ``value`` of a table of pairs, where 0.7.0 stored the whole object."""
+        if not self._is_table_of_pairs or type(row) is not Json:
+            return None
+        text = bytes(_members(row.text).get("value", _NULL)).decode()
+        return Json(text) if text.startswith("{") else None
 
     def with_required_fields(self, document: Json) -> Json:
         """Add a ``null`` for each required field that the row omits."""

@@ -128,6 +128,9 @@ class Converter:
             if text[2:3] == "c" and text.startswith('{"collection": '):  # the first test is faster
                 self._refuse_summary(stored, value)
         except MISFITS as e:
+            if self._rows is not None and (nested := self._rows.nested_object(stored)) is not None:
+                with suppress(errors.DataError):
+                    return self.at(_NOWHERE).decode(nested, key)
             migration = self._monitor().hint_for_error(stored, key) if type(stored) is Json else None
             message = f"{self.place.subject(key)} does not fit {self._name}: {reason_of(e)}"
             raise errors.error(errors.BAD_CAST, message, hint=migration or _MISFIT_HINT) from e

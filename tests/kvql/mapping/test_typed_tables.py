@@ -251,3 +251,16 @@ def test_bytes_that_a_model_encodes_itself(target, cls, data):
     with kvql.open(**target, namespace="things", type=cls) as store:
         store["a"] = cls(data=data)
         assert store["a"] == cls(data=data)
+
+
+def test_an_object_that_release_0_7_nested_in_the_value_column_is_readable():
+    setting = msgspec.defstruct("Setting", [("key", str), ("value", str)])
+    with kvql.open(":memory:") as store, store.connection() as con:
+        con.execute("CREATE TABLE kv (key text PRIMARY KEY, value jsonb)")
+        con.execute("INSERT INTO kv VALUES ('old', ?)", [{"key": "old", "value": "nested"}])
+        settings = store.open("kv", type=setting)
+        settings["new"] = setting("new", "flat")
+        assert list(settings.values()) == [setting("new", "flat"), setting("old", "nested")]
+        con.execute("INSERT INTO kv VALUES ('bad', ?)", [{"other": 1}])
+        with pytest.raises(kvql.DataError, match="does not fit Setting"):
+            settings["bad"]
