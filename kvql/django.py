@@ -18,11 +18,12 @@ from django.core.exceptions import ImproperlyConfigured
 
 from kvql import errors
 from kvql._sync.upserts import upsert_all
-from kvql.cache.invalidation import StaleKeys, delete_keys
+from kvql.cache.invalidation import StaleKeys, delete_keys, try_to_delete
 from kvql.cache.namespace import is_loss
 from kvql.cache.store import Cache as Pairs
 from kvql.mapping.coding import pickled, unpickled
 from kvql.mapping.options import warn_of_no_effect
+from kvql.mapping.pairs import catch_up
 from kvql.transport.target import parse_target
 from kvql.values.limits import INTEGER_MAX, INTEGER_MIN
 
@@ -88,20 +89,22 @@ class Cache(BaseCache):  # type: ignore[misc]  # Django has no annotations
         try:
             result = self._run(work, _DAMAGED)
         except Exception as e:
-            self.__stale.add(keys)
-            # a second attempt to reach a lost server would double the caller's wait
-            if not (isinstance(e, errors.Error) and is_loss(e)):
-                self.__delete_stale()
+            if isinstance(e, errors.Error) and is_loss(e):
+                self.__stale.add(keys)  # a second attempt to reach a lost server would double the caller's wait
+            else:
+                self.__invalidate(keys)
             raise
         if result is not _DAMAGED:
             return result
-        self.__stale.add(keys)
-        self.__delete_stale()
+        self.__invalidate(keys)
         return None
 
-    def __delete_stale(self) -> None:
-        with suppress(errors.Error):  # the next operation tries again
-            self._run(self.__stale.delete)
+    def __invalidate(self, keys: Collection[str]) -> None:
+        """Delete the keys now if possible, and otherwise before the next operation."""
+        with suppress(errors.Error):
+            if self._run(lambda pairs: try_to_delete(pairs, list(keys)), _DAMAGED) is not _DAMAGED:
+                return
+        self.__stale.add(keys)
 
     def __overrides(self, name: str) -> bool:
         """Return whether a subclass replaces a method, for example to encrypt values. A batch must not bypass it."""
@@ -157,7 +160,10 @@ class Cache(BaseCache):  # type: ignore[misc]  # Django has no annotations
     def add(self, key: Any, value: Any, timeout: Any = DEFAULT_TIMEOUT, version: int | None = None) -> bool:
         text = self.make_and_validate_key(key, version)
         ttl = self._ttl(timeout)
-        return self._run(lambda pairs: text not in pairs if ttl == timedelta() else pairs.add(text, value, ttl), False)
+        if ttl == timedelta():
+            self.__catch_up()
+            return self._run(lambda pairs: text not in pairs, False)
+        return self._run(lambda pairs: pairs.add(text, value, ttl), False)
 
     def touch(self, key: Any, timeout: Any = DEFAULT_TIMEOUT, version: int | None = None) -> bool:
         text = self.make_and_validate_key(key, version)
@@ -195,6 +201,32 @@ class Cache(BaseCache):  # type: ignore[misc]  # Django has no annotations
     def clear(self) -> None:
         self._run(lambda pairs: pairs.clear())
 
+    # Django's own versions of these decide from a read what to write, so that read must not lag
+    def get_or_set(self, key: Any, default: Any, timeout: Any = DEFAULT_TIMEOUT, version: int | None = None) -> Any:
+        self.__catch_up()
+        return super().get_or_set(key, default, timeout, version)
+
+    def incr_version(self, key: Any, delta: int = 1, version: int | None = None) -> Any:
+        self.__catch_up()
+        return super().incr_version(key, delta, version)
+
+    async def aget_or_set(
+        self, key: Any, default: Any, timeout: Any = DEFAULT_TIMEOUT, version: int | None = None
+    ) -> Any:
+        await sync_to_async(self.__catch_up)()
+        return await super().aget_or_set(key, default, timeout, version)
+
+    async def aincr_version(self, key: Any, delta: int = 1, version: int | None = None) -> Any:
+        await sync_to_async(self.__catch_up)()
+        return await super().aincr_version(key, delta, version)
+
+    def __catch_up(self) -> None:
+        """Leave it to the next read to report a failure, because a subclass may handle that in its ``get``."""
+        pairs = _opened.get(self._settings)  # the first read on a new connection is exact anyway
+        if pairs is not None and pairs._kvql_backend.is_remote:
+            with suppress(errors.OperationalError):
+                pairs._call(catch_up, writes=False)
+
     # Django's own versions of these take several steps
     async def aincr(self, key: Any, delta: Any = 1, version: int | None = None) -> Any:
         return await sync_to_async(self.incr)(key, delta, version)
@@ -226,9 +258,14 @@ def _retry_after_loss(pairs: Pairs[Any, Any], work: Callable[[Pairs[Any, Any]], 
     except errors.DatabaseError as e:
         has_recovered = is_loss(e) and not pairs._home.absence()
         # a write with an unknown outcome may have happened, unless the cache is a new and empty one
-        if not has_recovered or (e.sqlstate == errors.OUTCOME_UNKNOWN and len(pairs)):
+        if not has_recovered or (e.sqlstate == errors.OUTCOME_UNKNOWN and not _is_empty(pairs)):
             raise
     return work(pairs)
+
+
+def _is_empty(pairs: Pairs[Any, Any]) -> bool:
+    pairs._call(catch_up, writes=False)
+    return not pairs
 
 
 def _set_many(pairs: Pairs[Any, Any], values: Mapping[str, Any], ttl: timedelta | None) -> bool:

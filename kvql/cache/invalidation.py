@@ -2,20 +2,29 @@
 
 If the store is unreachable, the deletion fails too. The keys are then remembered, and deleted before the next
 operation. Only the process whose update failed knows about them.
+
+By then, another process may have stored a new value or acquired a lock under the same key. So a delayed deletion only
+applies to a pair that is older than the failure. The client's clock may differ from the store's, so the time of the
+failure is computed as the store's time minus the time that has passed since.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
+import time
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from datetime import datetime, timedelta
+from functools import partial
 from itertools import islice
 from typing import Any, Final
 
 from kvql import errors
 from kvql.cache.store import Cache
+from kvql.mapping.pairs import catch_up
 
 PENDING_MAX: Final = 100_000
 _BATCH_KEYS: Final = 1000
 """One statement may change this many pairs in every engine."""
+_CLOCK_SAMPLES: Final = 3
 _PERMANENT: Final = ("0A", "22", "23", "42", "54", errors.READ_ONLY, errors.CORRUPTED)
 """The errors, or classes of errors, that trying again doesn't cure."""
 
@@ -24,6 +33,12 @@ def delete_keys(cache: Cache[Any, Any], keys: Sequence[str]) -> None:
     """Delete the keys with one commit for each thousand of them."""
     for batch in _batches(keys):
         cache._rows(f"DELETE FROM {cache._name} WHERE key = ANY(?)", [[cache._stored_key(key) for key in batch]])
+
+
+def try_to_delete(cache: Cache[Any, Any], keys: Sequence[str]) -> None:
+    """Delete the keys, except those that can never be deleted."""
+    for batch in _batches(keys):
+        _delete_where_possible(cache, batch, delete_keys)
 
 
 def _batches(keys: Sequence[str]) -> Iterator[Sequence[str]]:
@@ -35,35 +50,66 @@ class StaleKeys:
     """The keys of one cache that may still have an outdated value. Threads can share this object."""
 
     def __init__(self) -> None:
-        # Each key has a token, so that ``delete`` notices a key that another thread has added again. A lock isn't
-        # used, because a fork could leave it held.
-        self._pending: dict[str, object] = {}
+        # Each key has the uptime at its last failure. A lock isn't used, because a fork could leave it held.
+        self._pending: dict[str, timedelta] = {}
 
     def __bool__(self) -> bool:
         return bool(self._pending)
 
     def add(self, keys: Iterable[str]) -> None:
         room = max(PENDING_MAX - len(self._pending), 0)
-        self._pending.update(dict.fromkeys(islice(keys, room), object()))
+        self._pending.update(dict.fromkeys(islice(keys, room), _uptime()))
 
     def delete(self, cache: Cache[Any, Any]) -> None:
-        """Delete the keys from the cache. If the store is unavailable, keep the remaining ones and raise its error."""
+        """Delete the outdated values. If the store is unavailable, keep the remaining keys and raise its error."""
         pending = self._pending.copy()
+        cache._call(catch_up, writes=False)
+        boot_time = _boot_time(cache)
+        delete = partial(_delete_older, {key: boot_time + uptime for key, uptime in pending.items()})
         for batch in _batches(list(pending)):
-            _delete_where_possible(cache, batch)
+            _delete_where_possible(cache, batch, delete)
             for key in batch:
-                if self._pending.get(key) is pending[key]:
+                if self._pending.get(key) is pending[key]:  # otherwise another thread has added it again
                     self._pending.pop(key, None)
 
 
-def _delete_where_possible(cache: Cache[Any, Any], keys: Sequence[str]) -> None:
+def _uptime() -> timedelta:
+    """Read a clock that nobody can set. Unlike ``time.monotonic``, it keeps running while the machine is suspended."""
+    for name in ("CLOCK_BOOTTIME", "CLOCK_MONOTONIC"):  # for Linux and macOS
+        if hasattr(time, name):
+            return timedelta(seconds=time.clock_gettime(getattr(time, name)))
+    return timedelta(seconds=time.monotonic())
+
+
+def _boot_time(cache: Cache[Any, Any]) -> datetime:
+    """Return the store's time when ``_uptime`` was zero. A slow answer makes the result too early, never too late."""
+    estimates: list[datetime] = []
+    for _ in range(_CLOCK_SAMPLES):
+        [(now,)] = cache._rows("SELECT now()", writes=False)
+        estimates.append(now - _uptime())
+    return max(estimates)
+
+
+def _delete_older(cutoffs: Mapping[str, datetime], cache: Cache[Any, Any], keys: Sequence[str]) -> None:
+    """Delete each pair unless it was written after its cutoff."""
+    stored = {cache._stored_key(key): cutoffs[key] for key in keys}
+    source = f"FROM {cache._name} WHERE key = ANY(?)"
+    rows = cache._rows(f"SELECT key, key.updated_at, key.revision {source}", [list(stored)], writes=False)
+    if revisions := {key: revision for key, updated_at, revision in rows if updated_at <= stored[key]}:
+        # a pair that is written between the two statements has a higher revision than any of these
+        cache._rows(f"DELETE {source} AND key.revision <= ?", [list(revisions), max(revisions.values())])
+
+
+def _delete_where_possible(
+    cache: Cache[Any, Any], keys: Sequence[str], delete: Callable[[Cache[Any, Any], Sequence[str]], None]
+) -> None:
     """Skip keys that can never be deleted, because of damage or privileges. They would block every later operation."""
     try:
-        delete_keys(cache, keys)
+        delete(cache, keys)
     except errors.DatabaseError as e:
         if cache._home.is_damaged or not e.sqlstate.startswith(_PERMANENT):
             raise
         if len(keys) > 1:
             middle = len(keys) // 2
-            _delete_where_possible(cache, keys[:middle])
-            _delete_where_possible(cache, keys[middle:])
+            _delete_where_possible(cache, keys[:middle], delete)
+            _delete_where_possible(cache, keys[middle:], delete)

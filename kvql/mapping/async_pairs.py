@@ -13,7 +13,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mappin
 from datetime import timedelta
 from decimal import Decimal
 from functools import partial
-from typing import Any, Final, TypeVar, overload
+from typing import TYPE_CHECKING, Any, Final, TypeVar, cast, overload
 
 from kvql import ast, errors
 from kvql._async.connection import AsyncConnection
@@ -50,6 +50,9 @@ from kvql.values import Json, to_python
 from kvql.values.json_text import length_of
 from kvql.values.limits import INTEGER_MAX, LARGE_VALUE_BYTES_MAX
 from kvql.values.texts import shorten
+
+if TYPE_CHECKING:
+    from kvql.transport.wire import WireTransport
 
 T = TypeVar("T")
 PAGE_ROWS: Final = 500
@@ -339,7 +342,7 @@ class AsyncPairs(ABC, OfTypes[V, K]):
     async def popitem(self) -> tuple[K, V]:
         """Remove the pair with the smallest key, and return it."""
         absent: Any = object()
-        while rows := await self._rows("SHOW KEYS LIMIT 1", writes=False):
+        while rows := await self._call(_exactly, self._fetch_own, "SHOW KEYS LIMIT 1", (), False, writes=False):
             key = self._listed_key(rows[0][0])
             if (value := await self.pop(key, absent)) is not absent:  # otherwise another client was faster
                 return key, value
@@ -350,7 +353,7 @@ class AsyncPairs(ABC, OfTypes[V, K]):
         insert = _ADD.format(self.__key_column, self.__value_column, self.__value_column)
         text = self._stored_key(key)
         # not ``_stored``: a replica may have a key that no longer exists
-        while (stored := await self._call(self._read, text, writes=False)) is MISSING:
+        while (stored := await self._call(_exactly, self._read, text, writes=False)) is MISSING:
             if rows := await self._value_rows(insert, [text, self._encode(default)]):
                 return self._value_for(text, rows[0][0])
         return self._value_for(text, stored)
@@ -624,8 +627,11 @@ async def _fetch(
     keeps_json: bool = False,
     *,
     is_sorted: bool = False,
+    timeout: float | None = None,
 ) -> list[Row]:
-    cursor = await (_JsonCursor(connection) if keeps_json else connection).execute(statement, parameters)
+    cursor = await (_JsonCursor(connection) if keeps_json else connection).execute(
+        statement, parameters, timeout=timeout
+    )
     cursor.row_factory = None  # the program may have set one on the connection that it has borrowed
     rows = [] if cursor.columns is None else await cursor.fetchall()
     if (keeps_json and not rows) or is_sorted:
@@ -634,6 +640,23 @@ async def _fetch(
 
 
 _fetch_sorted: Final = partial(_fetch, is_sorted=True)
+
+
+async def catch_up(connection: AsyncConnection) -> None:
+    """Make this process's next reads see all commits so far, even with ``max_read_lag``.
+
+    Call this before a read that decides about a write. It only sends a request if several servers share the store.
+    """
+    client = connection._client
+    transport = cast("WireTransport", client._transport)
+    if not client.is_local and transport.reads_can_lag and connection.transaction_state == "none":
+        cursor = await connection.execute("SELECT 1")  # a query without a namespace is always exact
+        transport.note_revision(cursor.revision)
+
+
+async def _exactly(connection: AsyncConnection, read: Callable[..., Awaitable[T]], *arguments: Any) -> T:
+    await catch_up(connection)
+    return await read(connection, *arguments)
 
 
 def _warn_of_absent_fields(notices: Iterable[Notice]) -> None:

@@ -14,7 +14,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from datetime import timedelta
 from decimal import Decimal
 from functools import partial
-from typing import Any, Final, TypeVar, overload
+from typing import TYPE_CHECKING, Any, Final, TypeVar, cast, overload
 
 from kvql import ast, errors
 from kvql._sync.connection import Connection
@@ -51,6 +51,9 @@ from kvql.values import Json, to_python
 from kvql.values.json_text import length_of
 from kvql.values.limits import INTEGER_MAX, LARGE_VALUE_BYTES_MAX
 from kvql.values.texts import shorten
+
+if TYPE_CHECKING:
+    from kvql.transport.wire import WireTransport
 
 T = TypeVar("T")
 PAGE_ROWS: Final = 500
@@ -336,7 +339,7 @@ class Pairs(ABC, OfTypes[V, K]):
     def popitem(self) -> tuple[K, V]:
         """Remove the pair with the smallest key, and return it."""
         absent: Any = object()
-        while rows := self._rows("SHOW KEYS LIMIT 1", writes=False):
+        while rows := self._call(_exactly, self._fetch_own, "SHOW KEYS LIMIT 1", (), False, writes=False):
             key = self._listed_key(rows[0][0])
             if (value := self.pop(key, absent)) is not absent:  # otherwise another client was faster
                 return key, value
@@ -347,7 +350,7 @@ class Pairs(ABC, OfTypes[V, K]):
         insert = _ADD.format(self.__key_column, self.__value_column, self.__value_column)
         text = self._stored_key(key)
         # not ``_stored``: a replica may have a key that no longer exists
-        while (stored := self._call(self._read, text, writes=False)) is MISSING:
+        while (stored := self._call(_exactly, self._read, text, writes=False)) is MISSING:
             if rows := self._value_rows(insert, [text, self._encode(default)]):
                 return self._value_for(text, rows[0][0])
         return self._value_for(text, stored)
@@ -619,8 +622,9 @@ def _fetch(
     keeps_json: bool = False,
     *,
     is_sorted: bool = False,
+    timeout: float | None = None,
 ) -> list[Row]:
-    cursor = (_JsonCursor(connection) if keeps_json else connection).execute(statement, parameters)
+    cursor = (_JsonCursor(connection) if keeps_json else connection).execute(statement, parameters, timeout=timeout)
     cursor.row_factory = None  # the program may have set one on the connection that it has borrowed
     rows = [] if cursor.columns is None else cursor.fetchall()
     if (keeps_json and not rows) or is_sorted:
@@ -629,6 +633,23 @@ def _fetch(
 
 
 _fetch_sorted: Final = partial(_fetch, is_sorted=True)
+
+
+def catch_up(connection: Connection) -> None:
+    """Make this process's next reads see all commits so far, even with ``max_read_lag``.
+
+    Call this before a read that decides about a write. It only sends a request if several servers share the store.
+    """
+    client = connection._client
+    transport = cast("WireTransport", client._transport)
+    if not client.is_local and transport.reads_can_lag and connection.transaction_state == "none":
+        cursor = connection.execute("SELECT 1")  # a query without a namespace is always exact
+        transport.note_revision(cursor.revision)
+
+
+def _exactly(connection: Connection, read: Callable[..., T], *arguments: Any) -> T:
+    catch_up(connection)
+    return read(connection, *arguments)
 
 
 def _warn_of_absent_fields(notices: Iterable[Notice]) -> None:

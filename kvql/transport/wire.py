@@ -175,6 +175,11 @@ class WireTransport:
         self._wanted.set()
         return queued
 
+    @property
+    def reads_can_lag(self) -> bool:
+        """Whether several servers share the store, so that ``max_read_lag`` has an effect."""
+        return self._login.all_active
+
     def note_revision(self, revision: int) -> None:
         """Make all connections of this process see a revision from now on, as if it were one of their own writes."""
         if self._login.all_active:

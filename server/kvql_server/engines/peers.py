@@ -97,6 +97,10 @@ class PeerEngine(ManagedEngine, Protocol):
         """When the last successful confirmation began, by ``time.monotonic``. Snapshots show all earlier commits."""
 
     @property
+    def confirmation_age_s(self) -> float:
+        """The time since the last successful confirmation began, including any time that the machine was suspended."""
+
+    @property
     def is_answered(self) -> bool:
         """Whether the store answers this server. A server asks once a second, also without clients."""
 

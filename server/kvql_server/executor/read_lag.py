@@ -15,7 +15,6 @@ from __future__ import annotations
 
 from collections.abc import Collection
 from contextlib import closing
-from time import monotonic
 from typing import Final
 
 from kvql.errors import Error
@@ -96,7 +95,7 @@ def is_fresh(engine: PeerEngine, freshness: Freshness | None, lag_s: float) -> b
     """Return whether the server can answer a read with this lag on a connection without a new confirmation."""
     if freshness is None or not freshness.has_read or freshness.min_revision > engine.revision:
         return False
-    return monotonic() - engine.confirmed_s < lag_s and engine.failed is None
+    return engine.confirmation_age_s < lag_s and engine.failed is None
 
 
 async def confirm_unless_fresh(engine: PeerEngine, call: Call) -> None:

@@ -5,6 +5,7 @@ import os
 import shutil
 import subprocess
 import sys
+import time
 from contextlib import suppress
 from datetime import timedelta
 
@@ -142,6 +143,28 @@ def test_a_value_that_was_replaced_during_an_outage_does_not_return(server, monk
     wait_until(answers)
     kvql.django._close(backend._settings)
     assert found == {"d": "old"}
+
+
+@pytest.mark.parametrize("client_ahead_s", [-3600, 0, 3600])
+def test_a_delayed_deletion_spares_newer_values(tmp_path, backend, monkeypatch, client_ahead_s):
+    def lose_connection(*_):
+        raise kvql.errors.error("08006", "the connection was lost")
+
+    def fail_to_delete(*keys):
+        time.sleep(0.05)  # a value from the last round trip before a failure may survive
+        with monkeypatch.context() as patch, pytest.raises(kvql.OperationalError):
+            patch.setattr("kvql.django._retry_after_loss", lose_connection)
+            backend.delete_many(keys)
+
+    monkeypatch.setattr(time, "time", lambda: time.time_ns() / 1e9 + client_ahead_s)
+    other = kvql.django.Cache(tmp_path / "site", {})
+    backend.set_many({"session": "old", "page": "old"})
+    fail_to_delete("lock", "session", "page", "twice")
+    assert other.add("lock", "theirs")
+    other.set_many({"session": "new", "twice": "outdated by the second failure"})
+    fail_to_delete("twice")
+    kvql.django._close(other._settings)
+    assert backend.get_many(["lock", "session", "page", "twice"]) == {"lock": "theirs", "session": "new"}
 
 
 @pytest.mark.parametrize("is_async", [False, True])

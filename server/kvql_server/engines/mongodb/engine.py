@@ -227,6 +227,10 @@ class MongoEngine:
         return self.log.confirmed_s
 
     @property
+    def confirmation_age_s(self) -> float:
+        return (self.log.clock.steady() - self.log.confirmed_us) / 1_000_000
+
+    @property
     def is_answered(self) -> bool:
         return self.log.is_answered
 

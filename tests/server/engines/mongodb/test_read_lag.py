@@ -8,6 +8,7 @@ import http.client
 import json
 import ssl
 import threading
+import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from functools import partial
@@ -15,9 +16,14 @@ from functools import partial
 import psycopg
 import pytest
 import redis
+from kvql_server.engines import opening
+from kvql_server.executor import read_lag
+from kvql_server.request.work import Freshness
+from kvql_server.system.clock import SystemClock
 
 import kvql
 import kvql.aio
+import kvql.django
 from tests.server.engines.mongodb.confirmations import counting
 from tests.server.engines.mongodb.test_servers import fails, rows
 from tests.servers import ADMIN, PASSWORD, WAIT_S, TwoServers, wait_until
@@ -287,6 +293,56 @@ def test_one_caller_computes(servers):
         admin.execute("ALTER NAMESPACE results SET (max_read_lag = '1m')")
         list(threads.map(call, caches * 2))
     assert computed == [*range(10)]
+
+
+def test_a_dict_never_decides_about_a_write_from_a_stale_read(servers):
+    class Overriding(kvql.Store):
+        def get(self, key, default=None):
+            return super().get(key, default)
+
+    pool = kvql.ConnectionPool(url(servers[1:], "deciding"), autocommit=True, **login(servers))
+    with servers[0].connect("deciding") as other, Overriding(pool, "deciding") as subclass:
+        other.execute("ALTER NAMESPACE deciding SET (max_read_lag = '1m')")
+        for number, store in enumerate([subclass, subclass.open("deciding")] * 10):
+            store["k"] = "old"
+            assert store["k"] == "old"
+            other.execute("DELETE k")
+            assert store.setdefault("k", number) == number == store.pop("k")
+            other.execute("PUT k 'last'")
+            assert store.popitem() == ("k", "last")
+
+
+def test_django_never_decides_about_a_write_from_a_stale_read(servers):
+    other, backend = (kvql.django.Cache(url([one], ""), {"OPTIONS": login(servers)}) for one in servers)
+    other.clear()
+    with servers[0].connect() as admin:
+        admin.execute("ALTER NAMESPACE django SET (max_read_lag = '1m')")
+    for number in range(10):
+        backend.set("k", "old")
+        assert backend.get("k") == "old"
+        other.delete("k")
+        assert backend.get_or_set("k", number) == number
+        other.set("k", "newest")
+        assert backend.get("k", version=backend.incr_version("k")) == "newest"
+    for one in other, backend:
+        kvql.django._close(one._settings)
+
+
+def test_the_lag_includes_the_time_that_the_machine_was_suspended(mongodb):
+    async def main():
+        suspended_ns = 0
+        clock = SystemClock(steady=lambda: time.monotonic_ns() + suspended_ns)
+        engine = await opening.in_mongodb(mongodb.url("suspended"), clock)
+        freshness = Freshness()
+        freshness.has_read = True
+        await engine.current(time.monotonic())
+        before = read_lag.is_fresh(engine, freshness, 60)
+        suspended_ns = 61 * 10**9
+        after = read_lag.is_fresh(engine, freshness, 60)
+        await engine.close()
+        return before, after
+
+    assert asyncio.run(main()) == (True, False)
 
 
 def test_privileges_and_the_end_of_the_option(servers, confirmations):
