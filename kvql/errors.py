@@ -143,6 +143,8 @@ class Reason:
     """A write would exceed the store's ``max_bytes``."""
     UNDO_CONFLICT: Final = "undo_conflict"
     """An undo conflicts with later commits. The suggestion, if any, is the SQL to run instead."""
+    WRITE_LOCK_BUSY: Final = "write_lock_busy"
+    """In embedded mode, another thread or process still holds the write lock, and you have set no statement timeout."""
 
 
 class SentFacts(TypedDict, total=False):

@@ -109,14 +109,20 @@ class Store(AsyncPairs[V, K]):
         return other
 
     @overload
-    def queue(self, name: str, *, type: type[T], lease: float | timedelta = 30) -> Queue[T]: ...
+    def queue(
+        self, name: str, *, type: type[T], lease: float | timedelta = 30, timeout: float | timedelta | None = None
+    ) -> Queue[T]: ...
     @overload
-    def queue(self, name: str, *, type: object = None, lease: float | timedelta = 30) -> Queue[Any]: ...
-    def queue(self, name: str, *, type: Any = None, lease: float | timedelta = 30) -> Queue[Any]:
+    def queue(
+        self, name: str, *, type: object = None, lease: float | timedelta = 30, timeout: float | timedelta | None = None
+    ) -> Queue[Any]: ...
+    def queue(
+        self, name: str, *, type: Any = None, lease: float | timedelta = 30, timeout: float | timedelta | None = None
+    ) -> Queue[Any]:
         """Return the queue of jobs in the table ``name``, as ``kvql.Store.queue`` does. You need not await this."""
         from kvql.mapping.queues.awaitable import Queue
 
-        return Queue(self, name, type, lease)
+        return Queue(self, name, type, lease, timeout)
 
     def _call(self, work: Callable[..., Awaitable[T]], *arguments: Any, writes: bool = True) -> Coroutine[Any, Any, T]:
         return self._kvql_backend.run(work, *arguments, writes=writes)

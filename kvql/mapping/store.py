@@ -30,7 +30,7 @@ from kvql.mapping.backend import Backend
 from kvql.mapping.coding import coding_for
 from kvql.mapping.options import OpenOptions, ValueOptions, warn_of_no_effect, warn_of_unused
 from kvql.mapping.pairs import PAGE_ROWS as PAGE_ROWS
-from kvql.mapping.pairs import Pairs
+from kvql.mapping.pairs import Pairs, catch_up
 from kvql.mapping.values import MISSING, Coder, K, V, checked_namespace, checked_prefix, unchanged
 from kvql.pool import ConnectionPool
 from kvql.replica.one_state import Listed, Listing, Place, calling_place
@@ -363,19 +363,29 @@ class Store(Pairs[V, K], MutableMapping[K, V]):
         return other
 
     @overload
-    def queue(self, name: str, *, type: type[T], lease: float | timedelta = 30) -> Queue[T]: ...
+    def queue(
+        self, name: str, *, type: type[T], lease: float | timedelta = 30, timeout: float | timedelta | None = None
+    ) -> Queue[T]: ...
     @overload
-    def queue(self, name: str, *, type: object = None, lease: float | timedelta = 30) -> Queue[Any]: ...
-    def queue(self, name: str, *, type: Any = None, lease: float | timedelta = 30) -> Queue[Any]:
+    def queue(
+        self, name: str, *, type: object = None, lease: float | timedelta = 30, timeout: float | timedelta | None = None
+    ) -> Queue[Any]: ...
+    def queue(
+        self, name: str, *, type: Any = None, lease: float | timedelta = 30, timeout: float | timedelta | None = None
+    ) -> Queue[Any]:
         """Return the job queue in the table ``name``, creating the table if necessary.
 
         A queue is a table of its own, and doesn't depend on the store's namespace. ``type`` is the class of the jobs'
         values. If you omit it, they are converted in the same way as the store's values. ``lease`` is the default
         number of seconds after which a crashed worker's job becomes available again.
+
+        ``timeout`` is how many seconds a worker's loop waits for an unreachable server, or for the write lock in
+        embedded mode, before it raises an error (08006 or 55P03). By default, it waits indefinitely. An empty queue
+        never causes a timeout.
         """
         from kvql.mapping.queues.jobs import Queue
 
-        return Queue(self, name, type, lease)._open()
+        return Queue(self, name, type, lease, timeout)._open()
 
     if TYPE_CHECKING:
 
@@ -418,7 +428,8 @@ class Store(Pairs[V, K], MutableMapping[K, V]):
         cls = type(self)
         if cls.get is not Pairs.get and cls.setdefault is Store.setdefault and overrides.applies(self, Pairs.get):
             # with a connection, ``get`` does not read the replica, which may have a key that no longer exists
-            with self._kvql_backend.connection(writes=False), suppress(KeyError):
+            with self._kvql_backend.connection(writes=False) as connection, suppress(KeyError):
+                catch_up(connection)
                 if (value := self._get_by_override(key)) is not None:  # None may be the override's own default
                     return value
         return super().setdefault(key, default)
@@ -474,6 +485,7 @@ class Store(Pairs[V, K], MutableMapping[K, V]):
         if cls.__delitem__ is not Store.__delitem__ and overrides.is_built_on_del(cls.delete):
             return Pairs.delete(self, key)  # the subclass's operator would run twice, and might change the key again
         # a subclass that is older than our ``delete`` need not return whether the key existed
+        self._call(catch_up, writes=False)
         existed = (self._any_keys or isinstance(key, str)) and Pairs.contains(self, key)
         with overrides.inside(self, "delete"):
             answer: object = self.delete(key)

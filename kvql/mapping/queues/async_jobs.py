@@ -19,11 +19,19 @@ from kvql._async.connection import AsyncConnection
 from kvql._async.cursor import AsyncCursor
 from kvql.client.rows import Row
 from kvql.mapping.async_backend import AsyncBackend
-from kvql.mapping.async_pairs import _fetch  # sync: from kvql.mapping.pairs import _fetch
+from kvql.mapping.async_pairs import _fetch, catch_up  # sync: from kvql.mapping.pairs import _fetch, catch_up
 from kvql.mapping.cancellation import Cancellation
 from kvql.mapping.coding import _is_parameter
-from kvql.mapping.queues.leases import LOG, Lease, SweepSchedule, checked_delay, checked_lease, pause_after
-from kvql.mapping.queues.outages import PAUSE_S, OutageLog, is_outage
+from kvql.mapping.queues.leases import (
+    LOG,
+    Lease,
+    SweepSchedule,
+    checked_delay,
+    checked_lease,
+    checked_timeout_s,
+    pause_after,
+)
+from kvql.mapping.queues.outages import PAUSE_S, Outage, is_server_outage
 from kvql.mapping.queues.table import Host, JobTable
 from kvql.mapping.queues.tasks import AsyncKeeper, wait_for_job
 from kvql.mapping.queues.wrapping import unwrapped, wrapped
@@ -48,11 +56,17 @@ _RETRY_OR_EXPLAIN: Final = (
 _NO_ATTEMPT_LEFT: Final = "retry() was called, but no attempts are left"
 # A worker that reports a failure sets ``due`` to the time of that write. A later ``due`` is the end of a lease.
 _ABANDONED: Final = "tries >= max_tries AND due <= now() AND (error IS NULL OR due > key.updated_at)"
+_MARK_REPORTED: Final = "UPDATE {} SET due = key.updated_at" + _OWN + " AND due > key.updated_at"
+"""Keeps a dead job from looking abandoned. After the machine was paused, ``now()`` can be ahead of the commit time."""
 _LEASE_EXPIRED: Final = "the lease expired during the last attempt, so the worker may have crashed"
 _SWEPT_MAX: Final = 100
 _FOLDER_WAIT: Final = timedelta(seconds=1)
 """The longest wait of a loop in embedded mode, where a statement that is just beginning can miss a cancellation."""
 _GIVE_BACK: Final = "UPDATE {} SET due = now(), max_tries = max_tries + 1" + _OWN
+_LONG_WAIT_S: Final = 1.0
+_GRACE_S: Final = 0.5
+"""Leases can't be renewed while someone else holds the write lock. After a long wait for the lock, a worker gives the
+others this much time to renew their leases or finish their jobs, which would otherwise run twice."""
 
 
 class AsyncQueue(Generic[V]):
@@ -60,19 +74,35 @@ class AsyncQueue(Generic[V]):
 
     Iterating over the queue waits for jobs until you call ``stop`` or close the store. If the server is unreachable for
     more than 30 seconds, the loop logs a warning to the ``kvql.queue`` logger, and continues when the server is back.
-    Permanent errors, such as a revoked privilege, are raised.
+    In embedded mode, the loop and its jobs wait for the write lock in the same way. To limit these waits, pass
+    ``timeout`` to ``store.queue``. Permanent errors, such as a revoked privilege, are raised.
 
     To shut down, call ``stop`` and let the workers leave their loops before you close the store. Otherwise their jobs
     are treated as interrupted, just as they would be after a crash.
     """
 
-    def __init__(self, host: Host[AsyncBackend], name: str, kind: Any, lease: float | timedelta) -> None:
+    def __init__(
+        self,
+        host: Host[AsyncBackend],
+        name: str,
+        kind: Any,
+        lease: float | timedelta,
+        timeout: float | timedelta | None = None,
+    ) -> None:
         self.name = name
-        self._table = JobTable.of_type(host, name, kind)
+        self._table = JobTable.of_type(host, name, kind, checked_timeout_s(timeout))
         self._lease = checked_lease(lease)
         self._exists = False
         self._stop = Cancellation()
         self._sweeps = SweepSchedule(self._lease)
+
+    def __setstate__(self, state: dict[str, Any]) -> None:
+        vars(self).update(state)
+        if isinstance(state["_table"], str):  # it was pickled by 0.7.0
+            del vars(self)["_host"]
+            self._table = JobTable(state["_store"], self.name, state["_coding"])
+            self._stop = Cancellation()
+            self._sweeps = SweepSchedule(self._lease)
 
     def __repr__(self) -> str:
         return f"<queue {self.name!r} of {self._table.store!r}>"
@@ -81,15 +111,15 @@ class AsyncQueue(Generic[V]):
         await self._table.backend.run(self._create, writes=False)  # it is no write that deserves a warning
         return self
 
-    async def _create(self, connection: AsyncConnection) -> None:
+    async def _create(self, connection: AsyncConnection, timeout: float | None = None) -> None:
         """Create the table if it is missing. Look first, because a user with only WRITE may not even try."""
         look = f"EXPLAIN TAKE FROM {self._table.quoted_name}"
         try:
             if connection.transaction_state == "none":
-                await _fetch(connection, look, ())
+                await _fetch(connection, look, (), timeout=timeout)
             else:
                 async with connection.transaction():  # the error must not abort the caller's transaction
-                    await _fetch(connection, look, ())
+                    await _fetch(connection, look, (), timeout=timeout)
         except errors.Error as e:
             if e.sqlstate != errors.NO_SUCH_NAMESPACE:
                 e.span = None
@@ -97,7 +127,7 @@ class AsyncQueue(Generic[V]):
         else:
             self._found(connection)
             return
-        await connection.execute(f"CREATE QUEUE IF NOT EXISTS {self._table.quoted_name}")
+        await connection.execute(f"CREATE QUEUE IF NOT EXISTS {self._table.quoted_name}", timeout=timeout)
         self._found(connection)
 
     def _found(self, connection: AsyncConnection) -> None:
@@ -152,32 +182,37 @@ class AsyncQueue(Generic[V]):
         length = self._lease if lease is None else checked_lease(lease)
         return await self._take(length, waiting_time(timeout), Cancellation())
 
-    async def _take(self, lease: timedelta, wait: timedelta, stop: Cancellation) -> AsyncJob[V] | None:
+    async def _take(
+        self, lease: timedelta, wait: timedelta, stop: Cancellation, timeout: float | None = None
+    ) -> AsyncJob[V] | None:
+        """``timeout`` limits each statement, including its ``wait`` for a job."""
         backend = self._table.backend
         if wait:
-            rows = await wait_for_job(backend, self.name, wait, partial(self._take_on, lease), stop)
+            rows = await wait_for_job(backend, self.name, wait, partial(self._take_on, lease, timeout), stop, timeout)
         else:
-            rows = await backend.run(partial(self._take_on, lease), wait)
+            rows = await backend.run(partial(self._take_on, lease, timeout), wait)
         if not rows:
             return None
         number, stored, tries = rows[0]
         return AsyncJob(self._table, number, stored, tries, Lease(lease))
 
-    async def _take_on(self, lease: timedelta, connection: AsyncConnection, wait: timedelta) -> list[Any]:
+    async def _take_on(
+        self, lease: timedelta, timeout: float | None, connection: AsyncConnection, wait: timedelta
+    ) -> list[Any]:
         if not self._exists:
-            await self._create(connection)
+            await self._create(connection, timeout)
         if self._sweeps.is_due(is_idle=False):
-            await self._sweep(connection)
+            await self._sweep(connection, timeout)
         take = f"TAKE FROM {self._table.quoted_name} FOR ?"
         if wait:
-            rows = await _fetch(connection, f"{take} WAIT ?", [lease, wait], True)
+            rows = await _fetch(connection, f"{take} WAIT ?", [lease, wait], True, timeout=timeout)
         else:
-            rows = await _fetch(connection, take, [lease], True)
+            rows = await _fetch(connection, take, [lease], True, timeout=timeout)
         if not rows and self._sweeps.is_due(is_idle=True):
-            await self._sweep(connection)
+            await self._sweep(connection, timeout)
         return rows
 
-    async def _sweep(self, connection: AsyncConnection) -> None:
+    async def _sweep(self, connection: AsyncConnection, timeout: float | None) -> None:
         """Record and log the end of the jobs whose workers vanished during their last attempt."""
         if connection.transaction_state != "none":
             return
@@ -185,14 +220,17 @@ class AsyncQueue(Generic[V]):
         began_s = monotonic()
         try:
             # look first, because an UPDATE that reads the whole table would conflict with the other workers
-            found = await _fetch(connection, f"SELECT id FROM {table} WHERE {_ABANDONED} LIMIT {_SWEPT_MAX}", ())
+            found = await _fetch(
+                connection, f"SELECT id FROM {table} WHERE {_ABANDONED} LIMIT {_SWEPT_MAX}", (), timeout=timeout
+            )
             self._sweeps.note_sweep(began_s)
             for (number,) in found:
                 update = f"UPDATE {table} SET error = {_WITH_EARLIER} WHERE id = ? AND {_ABANDONED} RETURNING tries"
-                for (tries,) in await _fetch(connection, update, [_LEASE_EXPIRED, number]):
+                for (tries,) in await _fetch(connection, update, [_LEASE_EXPIRED, number], timeout=timeout):
+                    await _fetch(connection, _MARK_REPORTED.format(table), [number, tries], timeout=timeout)
                     _log_death(self.name, number, tries, _LEASE_EXPIRED)
         except errors.Error as e:
-            if e.sqlstate == errors.CANCELLED or is_outage(e, is_remote=self._table.backend.is_remote):
+            if e.sqlstate == errors.CANCELLED or is_server_outage(e, is_remote=self._table.backend.is_remote):
                 raise
             self._sweeps.note_sweep(began_s)  # the table may have no column ``error``, which must not stop its workers
 
@@ -220,18 +258,24 @@ class AsyncQueue(Generic[V]):
     async def __aiter__(self) -> AsyncIterator[AsyncJob[V]]:
         is_remote = self._table.backend.is_remote
         wait = self._sweeps.period if is_remote else _FOLDER_WAIT
-        outages = OutageLog(self.name)
+        timeout_s = self._table.timeout_s
+        # an outage is only noticed when an answer is overdue, so a short timeout needs short waits
+        wait_s = min(wait.total_seconds(), max(timeout_s / 10, 1))
+        outage = Outage(self.name, timeout_s, is_remote=is_remote)
         while not self._has_ended:
             try:
-                job = await self._take(self._lease, wait, self._stop)
+                if outage.is_waiting_for_lock:
+                    await self.__wait_for_lock(outage.begin_attempt())
+                    job = None
+                else:
+                    timeout = outage.begin_attempt(wait_s)
+                    job = await self._take(self._lease, timedelta(seconds=wait_s), self._stop, timeout)
             except errors.Error as e:
                 if self._has_ended:
                     return
-                if not is_outage(e, is_remote=is_remote):
-                    raise
-                await self._pause(outages.note_failure(e))
+                await self._pause(outage.note_failure(e))
                 continue
-            outages.note_success()
+            outage.note_success()
             if job is None:
                 continue
             job._survives_outages = True
@@ -239,6 +283,17 @@ class AsyncQueue(Generic[V]):
                 await job._give_back()
                 return
             yield job
+
+    async def __wait_for_lock(self, timeout: float | None) -> None:
+        """Wait for the write lock without taking a job, because running jobs may have lost their leases meanwhile."""
+
+        async def write_nothing(connection: AsyncConnection, _: timedelta) -> None:
+            if not self._exists:
+                await self._create(connection, timeout)
+            await connection.execute(_DONE.format(self._table.quoted_name), (0, -1), timeout=timeout)
+
+        await wait_for_job(self._table.backend, self.name, timedelta(), write_nothing, self._stop)
+        await self._pause(round(_GRACE_S / PAUSE_S))
 
     async def _pause(self, steps: int) -> None:
         for _ in range(steps):
@@ -268,6 +323,12 @@ class AsyncJob(Generic[V]):
         self._survives_outages = False
         """True for a job from a loop, which must go on even if the job can't be settled."""
         self._keeper: AsyncKeeper | None = None
+
+    def __setstate__(self, state: dict[str, Any]) -> None:
+        vars(self).update(state)
+        if "_table" not in state:  # it was pickled by 0.7.0
+            self._table = state["_queue"]._table
+            self._survives_outages = False
 
     def __repr__(self) -> str:
         return f"<job {self.id} of queue {self._table.name!r}, try {self.tries}>"
@@ -302,6 +363,9 @@ class AsyncJob(Generic[V]):
             rows = await self._settle(_RETRY, pause)
         if rows[0][0]:
             _log_death(self._table.name, self.id, self.tries, reason)
+            if not self._table.backend.is_in_transaction:
+                with suppress(errors.Error):  # at worst, the job's death is logged again
+                    await self._table.backend.run(self._execute, _MARK_REPORTED, ())
 
     async def _retry_with_error(self, statement: str, pause: timedelta, reason: str) -> list[Any]:
         try:
@@ -324,7 +388,7 @@ class AsyncJob(Generic[V]):
     async def _give_back(self) -> None:
         """Return the job without using up an attempt."""
         try:
-            await self._settle(_GIVE_BACK)
+            await self.__settle_once(_GIVE_BACK, ())
         except errors.Error as e:
             LOG.warning("could not settle job %s of queue %s: %s", self.id, self._table.name, e)
 
@@ -346,17 +410,42 @@ class AsyncJob(Generic[V]):
 
     async def _is_ours(self) -> bool:
         query = f"SELECT id FROM {self._table.quoted_name}{_OWN}"
+        await self._table.backend.run_urgently(catch_up)
         return bool(await self._table.backend.run_urgently(_fetch, query, (self.id, self.tries)))
 
     async def _settle(self, statement: str, *parameters: Any) -> list[Row]:
+        """Finish the job with a statement. Outside a transaction, keep trying while the write lock is busy."""
+        backend = self._table.backend
+        if backend.is_in_transaction or (backend.is_remote and not self._survives_outages):
+            return await self.__settle_once(statement, parameters)
+        outage = Outage(self._table.name, self._table.timeout_s, is_remote=backend.is_remote)
+        began_s = monotonic()
+        while True:
+            try:
+                rows = await self.__settle_once(statement, parameters, outage.begin_attempt())
+                break
+            except errors.Error as e:
+                if is_server_outage(e, is_remote=backend.is_remote):  # the connection has already waited and retried
+                    raise
+                outage.note_failure(e)
+        outage.note_success()
+        if not backend.is_remote and monotonic() - began_s > _LONG_WAIT_S:
+            await asyncio.sleep(_GRACE_S)
+        return rows
+
+    async def __settle_once(
+        self, statement: str, parameters: tuple[Any, ...], timeout: float | None = None
+    ) -> list[Row]:
         try:
             await self._stop_keeping()  # a later extension would conflict with the transaction, or replace a delay
-            return await self._table.backend.run(self._settle_on, statement, parameters)
+            return await self._table.backend.run(self._settle_on, statement, parameters, timeout)
         finally:
             self._keep()
 
-    async def _settle_on(self, connection: AsyncConnection, statement: str, parameters: tuple[Any, ...]) -> list[Row]:
-        rows = await self._change(connection, statement, parameters)
+    async def _settle_on(
+        self, connection: AsyncConnection, statement: str, parameters: tuple[Any, ...], timeout: float | None = None
+    ) -> list[Row]:
+        rows = await self._change(connection, statement, parameters, timeout)
         self._is_settled = True
         connection._on_rollback(self._unsettle)
         return rows
@@ -365,10 +454,12 @@ class AsyncJob(Generic[V]):
         self._is_settled = False
         self._keep()
 
-    async def _change(self, connection: AsyncConnection, statement: str, parameters: tuple[Any, ...]) -> list[Row]:
+    async def _change(
+        self, connection: AsyncConnection, statement: str, parameters: tuple[Any, ...], timeout: float | None = None
+    ) -> list[Row]:
         """Run a statement on the job's row, and return its rows. Raise 55000 if the job is no longer this worker's."""
         if not self._is_settled:
-            cursor = await self._execute(connection, statement, parameters)
+            cursor = await self._execute(connection, statement, parameters, timeout)
             cursor.row_factory = None  # the program may have set one on the connection of its transaction
             rows = [] if cursor.columns is None else await cursor.fetchall()
             if rows or cursor.rowcount > 0:
@@ -381,8 +472,11 @@ class AsyncJob(Generic[V]):
         hint = None if self._is_settled else "pass a longer lease, or work inside `async with job:`, which extends it"
         raise errors.error(errors.NOT_READY, message, hint=hint)
 
-    async def _execute(self, connection: AsyncConnection, statement: str, parameters: tuple[Any, ...]) -> AsyncCursor:
-        return await connection.execute(statement.format(self._table.quoted_name), (*parameters, self.id, self.tries))
+    async def _execute(
+        self, connection: AsyncConnection, statement: str, parameters: tuple[Any, ...], timeout: float | None = None
+    ) -> AsyncCursor:
+        text = statement.format(self._table.quoted_name)
+        return await connection.execute(text, (*parameters, self.id, self.tries), timeout=timeout)
 
     # ── the block ─────────────────────────────────────────────────────────────────────────────────────────────────
 
@@ -429,7 +523,7 @@ class AsyncJob(Generic[V]):
         backend = self._table.backend
         if failure.sqlstate == errors.NOT_READY or backend.is_closed:
             return True
-        return self._survives_outages and is_outage(failure, is_remote=backend.is_remote)
+        return self._survives_outages and is_server_outage(failure, is_remote=backend.is_remote)
 
     async def _end(self, e: BaseException | None) -> None:
         if self._is_settled:
@@ -439,7 +533,7 @@ class AsyncJob(Generic[V]):
         elif isinstance(e, Exception | SystemExit):  # a job that calls sys.exit must reach its limit, too
             await self.retry(pause_after(self.tries), e)
         else:  # Ctrl-C or a cancelled task, which is not the job's fault
-            await self._settle(_GIVE_BACK)
+            await self.__settle_once(_GIVE_BACK, ())
 
 
 def _log_death(queue: str, number: int, tries: int, reason: str) -> None:

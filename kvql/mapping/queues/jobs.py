@@ -22,9 +22,17 @@ from kvql.client.rows import Row
 from kvql.mapping.backend import Backend
 from kvql.mapping.cancellation import Cancellation
 from kvql.mapping.coding import _is_parameter
-from kvql.mapping.pairs import _fetch
-from kvql.mapping.queues.leases import LOG, Lease, SweepSchedule, checked_delay, checked_lease, pause_after
-from kvql.mapping.queues.outages import PAUSE_S, OutageLog, is_outage
+from kvql.mapping.pairs import _fetch, catch_up
+from kvql.mapping.queues.leases import (
+    LOG,
+    Lease,
+    SweepSchedule,
+    checked_delay,
+    checked_lease,
+    checked_timeout_s,
+    pause_after,
+)
+from kvql.mapping.queues.outages import PAUSE_S, Outage, is_server_outage
 from kvql.mapping.queues.table import Host, JobTable
 from kvql.mapping.queues.threads import Keeper, wait_for_job
 from kvql.mapping.queues.wrapping import unwrapped, wrapped
@@ -49,11 +57,17 @@ _RETRY_OR_EXPLAIN: Final = (
 _NO_ATTEMPT_LEFT: Final = "retry() was called, but no attempts are left"
 # A worker that reports a failure sets ``due`` to the time of that write. A later ``due`` is the end of a lease.
 _ABANDONED: Final = "tries >= max_tries AND due <= now() AND (error IS NULL OR due > key.updated_at)"
+_MARK_REPORTED: Final = "UPDATE {} SET due = key.updated_at" + _OWN + " AND due > key.updated_at"
+"""Keeps a dead job from looking abandoned. After the machine was paused, ``now()`` can be ahead of the commit time."""
 _LEASE_EXPIRED: Final = "the lease expired during the last attempt, so the worker may have crashed"
 _SWEPT_MAX: Final = 100
 _FOLDER_WAIT: Final = timedelta(seconds=1)
 """The longest wait of a loop in embedded mode, where a statement that is just beginning can miss a cancellation."""
 _GIVE_BACK: Final = "UPDATE {} SET due = now(), max_tries = max_tries + 1" + _OWN
+_LONG_WAIT_S: Final = 1.0
+_GRACE_S: Final = 0.5
+"""Leases can't be renewed while someone else holds the write lock. After a long wait for the lock, a worker gives the
+others this much time to renew their leases or finish their jobs, which would otherwise run twice."""
 
 
 class Queue(Generic[V]):
@@ -61,19 +75,35 @@ class Queue(Generic[V]):
 
     Iterating over the queue waits for jobs until you call ``stop`` or close the store. If the server is unreachable for
     more than 30 seconds, the loop logs a warning to the ``kvql.queue`` logger, and continues when the server is back.
-    Permanent errors, such as a revoked privilege, are raised.
+    In embedded mode, the loop and its jobs wait for the write lock in the same way. To limit these waits, pass
+    ``timeout`` to ``store.queue``. Permanent errors, such as a revoked privilege, are raised.
 
     To shut down, call ``stop`` and let the workers leave their loops before you close the store. Otherwise their jobs
     are treated as interrupted, just as they would be after a crash.
     """
 
-    def __init__(self, host: Host[Backend], name: str, kind: Any, lease: float | timedelta) -> None:
+    def __init__(
+        self,
+        host: Host[Backend],
+        name: str,
+        kind: Any,
+        lease: float | timedelta,
+        timeout: float | timedelta | None = None,
+    ) -> None:
         self.name = name
-        self._table = JobTable.of_type(host, name, kind)
+        self._table = JobTable.of_type(host, name, kind, checked_timeout_s(timeout))
         self._lease = checked_lease(lease)
         self._exists = False
         self._stop = Cancellation()
         self._sweeps = SweepSchedule(self._lease)
+
+    def __setstate__(self, state: dict[str, Any]) -> None:
+        vars(self).update(state)
+        if isinstance(state["_table"], str):  # it was pickled by 0.7.0
+            del vars(self)["_host"]
+            self._table = JobTable(state["_store"], self.name, state["_coding"])
+            self._stop = Cancellation()
+            self._sweeps = SweepSchedule(self._lease)
 
     def __repr__(self) -> str:
         return f"<queue {self.name!r} of {self._table.store!r}>"
@@ -82,15 +112,15 @@ class Queue(Generic[V]):
         self._table.backend.run(self._create, writes=False)  # it is no write that deserves a warning
         return self
 
-    def _create(self, connection: Connection) -> None:
+    def _create(self, connection: Connection, timeout: float | None = None) -> None:
         """Create the table if it is missing. Look first, because a user with only WRITE may not even try."""
         look = f"EXPLAIN TAKE FROM {self._table.quoted_name}"
         try:
             if connection.transaction_state == "none":
-                _fetch(connection, look, ())
+                _fetch(connection, look, (), timeout=timeout)
             else:
                 with connection.transaction():  # the error must not abort the caller's transaction
-                    _fetch(connection, look, ())
+                    _fetch(connection, look, (), timeout=timeout)
         except errors.Error as e:
             if e.sqlstate != errors.NO_SUCH_NAMESPACE:
                 e.span = None
@@ -98,7 +128,7 @@ class Queue(Generic[V]):
         else:
             self._found(connection)
             return
-        connection.execute(f"CREATE QUEUE IF NOT EXISTS {self._table.quoted_name}")
+        connection.execute(f"CREATE QUEUE IF NOT EXISTS {self._table.quoted_name}", timeout=timeout)
         self._found(connection)
 
     def _found(self, connection: Connection) -> None:
@@ -149,32 +179,35 @@ class Queue(Generic[V]):
         length = self._lease if lease is None else checked_lease(lease)
         return self._take(length, waiting_time(timeout), Cancellation())
 
-    def _take(self, lease: timedelta, wait: timedelta, stop: Cancellation) -> Job[V] | None:
+    def _take(
+        self, lease: timedelta, wait: timedelta, stop: Cancellation, timeout: float | None = None
+    ) -> Job[V] | None:
+        """``timeout`` limits each statement, including its ``wait`` for a job."""
         backend = self._table.backend
         if wait:
-            rows = wait_for_job(backend, self.name, wait, partial(self._take_on, lease), stop)
+            rows = wait_for_job(backend, self.name, wait, partial(self._take_on, lease, timeout), stop, timeout)
         else:
-            rows = backend.run(partial(self._take_on, lease), wait)
+            rows = backend.run(partial(self._take_on, lease, timeout), wait)
         if not rows:
             return None
         number, stored, tries = rows[0]
         return Job(self._table, number, stored, tries, Lease(lease))
 
-    def _take_on(self, lease: timedelta, connection: Connection, wait: timedelta) -> list[Any]:
+    def _take_on(self, lease: timedelta, timeout: float | None, connection: Connection, wait: timedelta) -> list[Any]:
         if not self._exists:
-            self._create(connection)
+            self._create(connection, timeout)
         if self._sweeps.is_due(is_idle=False):
-            self._sweep(connection)
+            self._sweep(connection, timeout)
         take = f"TAKE FROM {self._table.quoted_name} FOR ?"
         if wait:
-            rows = _fetch(connection, f"{take} WAIT ?", [lease, wait], True)
+            rows = _fetch(connection, f"{take} WAIT ?", [lease, wait], True, timeout=timeout)
         else:
-            rows = _fetch(connection, take, [lease], True)
+            rows = _fetch(connection, take, [lease], True, timeout=timeout)
         if not rows and self._sweeps.is_due(is_idle=True):
-            self._sweep(connection)
+            self._sweep(connection, timeout)
         return rows
 
-    def _sweep(self, connection: Connection) -> None:
+    def _sweep(self, connection: Connection, timeout: float | None) -> None:
         """Record and log the end of the jobs whose workers vanished during their last attempt."""
         if connection.transaction_state != "none":
             return
@@ -182,14 +215,17 @@ class Queue(Generic[V]):
         began_s = monotonic()
         try:
             # look first, because an UPDATE that reads the whole table would conflict with the other workers
-            found = _fetch(connection, f"SELECT id FROM {table} WHERE {_ABANDONED} LIMIT {_SWEPT_MAX}", ())
+            found = _fetch(
+                connection, f"SELECT id FROM {table} WHERE {_ABANDONED} LIMIT {_SWEPT_MAX}", (), timeout=timeout
+            )
             self._sweeps.note_sweep(began_s)
             for (number,) in found:
                 update = f"UPDATE {table} SET error = {_WITH_EARLIER} WHERE id = ? AND {_ABANDONED} RETURNING tries"
-                for (tries,) in _fetch(connection, update, [_LEASE_EXPIRED, number]):
+                for (tries,) in _fetch(connection, update, [_LEASE_EXPIRED, number], timeout=timeout):
+                    _fetch(connection, _MARK_REPORTED.format(table), [number, tries], timeout=timeout)
                     _log_death(self.name, number, tries, _LEASE_EXPIRED)
         except errors.Error as e:
-            if e.sqlstate == errors.CANCELLED or is_outage(e, is_remote=self._table.backend.is_remote):
+            if e.sqlstate == errors.CANCELLED or is_server_outage(e, is_remote=self._table.backend.is_remote):
                 raise
             self._sweeps.note_sweep(began_s)  # the table may have no column ``error``, which must not stop its workers
 
@@ -217,18 +253,24 @@ class Queue(Generic[V]):
     def __iter__(self) -> Iterator[Job[V]]:
         is_remote = self._table.backend.is_remote
         wait = self._sweeps.period if is_remote else _FOLDER_WAIT
-        outages = OutageLog(self.name)
+        timeout_s = self._table.timeout_s
+        # an outage is only noticed when an answer is overdue, so a short timeout needs short waits
+        wait_s = min(wait.total_seconds(), max(timeout_s / 10, 1))
+        outage = Outage(self.name, timeout_s, is_remote=is_remote)
         while not self._has_ended:
             try:
-                job = self._take(self._lease, wait, self._stop)
+                if outage.is_waiting_for_lock:
+                    self.__wait_for_lock(outage.begin_attempt())
+                    job = None
+                else:
+                    timeout = outage.begin_attempt(wait_s)
+                    job = self._take(self._lease, timedelta(seconds=wait_s), self._stop, timeout)
             except errors.Error as e:
                 if self._has_ended:
                     return
-                if not is_outage(e, is_remote=is_remote):
-                    raise
-                self._pause(outages.note_failure(e))
+                self._pause(outage.note_failure(e))
                 continue
-            outages.note_success()
+            outage.note_success()
             if job is None:
                 continue
             job._survives_outages = True
@@ -236,6 +278,17 @@ class Queue(Generic[V]):
                 job._give_back()
                 return
             yield job
+
+    def __wait_for_lock(self, timeout: float | None) -> None:
+        """Wait for the write lock without taking a job, because running jobs may have lost their leases meanwhile."""
+
+        def write_nothing(connection: Connection, _: timedelta) -> None:
+            if not self._exists:
+                self._create(connection, timeout)
+            connection.execute(_DONE.format(self._table.quoted_name), (0, -1), timeout=timeout)
+
+        wait_for_job(self._table.backend, self.name, timedelta(), write_nothing, self._stop)
+        self._pause(round(_GRACE_S / PAUSE_S))
 
     def _pause(self, steps: int) -> None:
         for _ in range(steps):
@@ -265,6 +318,12 @@ class Job(Generic[V]):
         self._survives_outages = False
         """True for a job from a loop, which must go on even if the job can't be settled."""
         self._keeper: Keeper | None = None
+
+    def __setstate__(self, state: dict[str, Any]) -> None:
+        vars(self).update(state)
+        if "_table" not in state:  # it was pickled by 0.7.0
+            self._table = state["_queue"]._table
+            self._survives_outages = False
 
     def __repr__(self) -> str:
         return f"<job {self.id} of queue {self._table.name!r}, try {self.tries}>"
@@ -299,6 +358,9 @@ class Job(Generic[V]):
             rows = self._settle(_RETRY, pause)
         if rows[0][0]:
             _log_death(self._table.name, self.id, self.tries, reason)
+            if not self._table.backend.is_in_transaction:
+                with suppress(errors.Error):  # at worst, the job's death is logged again
+                    self._table.backend.run(self._execute, _MARK_REPORTED, ())
 
     def _retry_with_error(self, statement: str, pause: timedelta, reason: str) -> list[Any]:
         try:
@@ -321,7 +383,7 @@ class Job(Generic[V]):
     def _give_back(self) -> None:
         """Return the job without using up an attempt."""
         try:
-            self._settle(_GIVE_BACK)
+            self.__settle_once(_GIVE_BACK, ())
         except errors.Error as e:
             LOG.warning("could not settle job %s of queue %s: %s", self.id, self._table.name, e)
 
@@ -343,17 +405,40 @@ class Job(Generic[V]):
 
     def _is_ours(self) -> bool:
         query = f"SELECT id FROM {self._table.quoted_name}{_OWN}"
+        self._table.backend.run_urgently(catch_up)
         return bool(self._table.backend.run_urgently(_fetch, query, (self.id, self.tries)))
 
     def _settle(self, statement: str, *parameters: Any) -> list[Row]:
+        """Finish the job with a statement. Outside a transaction, keep trying while the write lock is busy."""
+        backend = self._table.backend
+        if backend.is_in_transaction or (backend.is_remote and not self._survives_outages):
+            return self.__settle_once(statement, parameters)
+        outage = Outage(self._table.name, self._table.timeout_s, is_remote=backend.is_remote)
+        began_s = monotonic()
+        while True:
+            try:
+                rows = self.__settle_once(statement, parameters, outage.begin_attempt())
+                break
+            except errors.Error as e:
+                if is_server_outage(e, is_remote=backend.is_remote):  # the connection has already waited and retried
+                    raise
+                outage.note_failure(e)
+        outage.note_success()
+        if not backend.is_remote and monotonic() - began_s > _LONG_WAIT_S:
+            time.sleep(_GRACE_S)
+        return rows
+
+    def __settle_once(self, statement: str, parameters: tuple[Any, ...], timeout: float | None = None) -> list[Row]:
         try:
             self._stop_keeping()  # a later extension would conflict with the transaction, or replace a delay
-            return self._table.backend.run(self._settle_on, statement, parameters)
+            return self._table.backend.run(self._settle_on, statement, parameters, timeout)
         finally:
             self._keep()
 
-    def _settle_on(self, connection: Connection, statement: str, parameters: tuple[Any, ...]) -> list[Row]:
-        rows = self._change(connection, statement, parameters)
+    def _settle_on(
+        self, connection: Connection, statement: str, parameters: tuple[Any, ...], timeout: float | None = None
+    ) -> list[Row]:
+        rows = self._change(connection, statement, parameters, timeout)
         self._is_settled = True
         connection._on_rollback(self._unsettle)
         return rows
@@ -362,10 +447,12 @@ class Job(Generic[V]):
         self._is_settled = False
         self._keep()
 
-    def _change(self, connection: Connection, statement: str, parameters: tuple[Any, ...]) -> list[Row]:
+    def _change(
+        self, connection: Connection, statement: str, parameters: tuple[Any, ...], timeout: float | None = None
+    ) -> list[Row]:
         """Run a statement on the job's row, and return its rows. Raise 55000 if the job is no longer this worker's."""
         if not self._is_settled:
-            cursor = self._execute(connection, statement, parameters)
+            cursor = self._execute(connection, statement, parameters, timeout)
             cursor.row_factory = None  # the program may have set one on the connection of its transaction
             rows = [] if cursor.columns is None else cursor.fetchall()
             if rows or cursor.rowcount > 0:
@@ -378,8 +465,11 @@ class Job(Generic[V]):
         hint = None if self._is_settled else "pass a longer lease, or work inside `with job:`, which extends it"
         raise errors.error(errors.NOT_READY, message, hint=hint)
 
-    def _execute(self, connection: Connection, statement: str, parameters: tuple[Any, ...]) -> Cursor:
-        return connection.execute(statement.format(self._table.quoted_name), (*parameters, self.id, self.tries))
+    def _execute(
+        self, connection: Connection, statement: str, parameters: tuple[Any, ...], timeout: float | None = None
+    ) -> Cursor:
+        text = statement.format(self._table.quoted_name)
+        return connection.execute(text, (*parameters, self.id, self.tries), timeout=timeout)
 
     # ── the block ─────────────────────────────────────────────────────────────────────────────────────────────────
 
@@ -424,7 +514,7 @@ class Job(Generic[V]):
         backend = self._table.backend
         if failure.sqlstate == errors.NOT_READY or backend.is_closed:
             return True
-        return self._survives_outages and is_outage(failure, is_remote=backend.is_remote)
+        return self._survives_outages and is_server_outage(failure, is_remote=backend.is_remote)
 
     def _end(self, e: BaseException | None) -> None:
         if self._is_settled:
@@ -434,7 +524,7 @@ class Job(Generic[V]):
         elif isinstance(e, Exception | SystemExit):  # a job that calls sys.exit must reach its limit, too
             self.retry(pause_after(self.tries), e)
         else:  # Ctrl-C or a cancelled task, which is not the job's fault
-            self._settle(_GIVE_BACK)
+            self.__settle_once(_GIVE_BACK, ())
 
 
 def _log_death(queue: str, number: int, tries: int, reason: str) -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+import math
 import time
 from datetime import timedelta
 from typing import Final
@@ -77,3 +78,10 @@ def checked_lease(given: float | timedelta) -> timedelta:
     if not (lease := checked_delay(given, "lease")):
         raise ValueError("lease must be longer than 0")
     return lease
+
+
+def checked_timeout_s(given: float | timedelta | None) -> float:
+    """Return a queue's timeout in seconds, which is infinite for None."""
+    if given is None or given == math.inf:
+        return math.inf
+    return checked_delay(given, "timeout").total_seconds()

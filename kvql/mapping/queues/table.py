@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from typing import Any, Generic, Protocol, TypeVar
 
 from kvql.language.names import in_quotes
@@ -21,7 +22,7 @@ class Host(Protocol[B]):
 class JobTable(Generic[B]):
     """``B`` is the type of the store's backend, which differs between threads and asyncio."""
 
-    def __init__(self, store: Host[B], name: str, coding: Coding) -> None:
+    def __init__(self, store: Host[B], name: str, coding: Coding, timeout_s: float = math.inf) -> None:
         if not isinstance(name, str):
             raise TypeError(f"the name of a queue must be str, not {type(name).__name__}")
         self.store = store
@@ -29,14 +30,17 @@ class JobTable(Generic[B]):
         self.name = name
         self.quoted_name = in_quotes(name)
         self.coding = coding.at(Place(Holder.QUEUE, name))
+        self.timeout_s = timeout_s
+        """How long workers wait during an outage."""
         self.has_error_column: bool | None = None
         """None until it is needed. A table that CREATE QUEUE didn't make can lack this column."""
 
     @classmethod
-    def of_type(cls, store: Host[B], name: str, kind: object) -> JobTable[B]:
+    def of_type(cls, store: Host[B], name: str, kind: object, timeout_s: float) -> JobTable[B]:
         """``kind`` is the argument ``type`` of ``store.queue``."""
-        return cls(store, name, store._kvql_coding_for(kind))
+        return cls(store, name, store._kvql_coding_for(kind), timeout_s)
 
     def __reduce__(self) -> tuple[Any, ...]:
         """Let queues and jobs be sent to other processes, where the copy of the store has its own backend."""
-        return JobTable, (self.store, self.name, self.coding)
+        # the timeout is passed as state instead of an argument, so that 0.8.0 can load the pickle too
+        return JobTable, (self.store, self.name, self.coding), {"timeout_s": self.timeout_s}

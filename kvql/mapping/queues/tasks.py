@@ -28,8 +28,12 @@ async def wait_for_job(
     timeout: timedelta,
     take: Callable[[AsyncConnection, timedelta], Awaitable[T]],
     stop: Cancellation,
+    connect_s: float | None = None,
 ) -> T:
-    """Call ``take`` with the time for which it may wait, as ``threads.wait_for_job`` does."""
+    """Call ``take`` with the time for which it may wait, as ``threads.wait_for_job`` does.
+
+    ``connect_s`` has no effect, because tasks share a connection instead of opening new ones.
+    """
     if backend.is_remote or backend.is_in_transaction:
         return await backend.run_waiting(lambda connection: take(connection, timeout), stop)
     loop = asyncio.get_running_loop()

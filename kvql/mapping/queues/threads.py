@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import threading
 import time
 from collections.abc import Callable
@@ -29,13 +30,25 @@ _POLLING: Final[WeakValueDictionary[tuple[int, int, str], threading.RLock]] = We
 """The lock of the worker that polls, by process, store and queue. It ends with the last waiter."""
 
 
+class Host:
+    """The queues and jobs that 0.7.0 pickled contain an instance of this class."""
+
+
 def wait_for_job(
-    backend: Backend, queue: str, timeout: timedelta, take: Callable[[Connection, timedelta], T], stop: Cancellation
+    backend: Backend,
+    queue: str,
+    timeout: timedelta,
+    take: Callable[[Connection, timedelta], T],
+    stop: Cancellation,
+    connect_s: float | None = None,
 ) -> T:
-    """Call ``take`` with the time for which it may wait. ``stop`` and closing the store end the wait with an error."""
+    """Call ``take`` with the time for which it may wait. ``stop`` and closing the store end the wait with an error.
+
+    ``connect_s`` limits the attempts to open a new connection to an absent server.
+    """
     backend.check_write()
     if backend.is_remote or backend.target.kind == "memory" or backend.is_in_block:
-        return _take(backend, timeout, take, stop)
+        return _take(backend, timeout, take, stop, connect_s)
     # In a folder, a statement waits by polling. So one worker of a queue does that, and the others sleep.
     ends_s = time.monotonic() + timeout.total_seconds()
     polling = _POLLING.setdefault((process.current(), id(backend), queue), threading.RLock())
@@ -49,9 +62,16 @@ def wait_for_job(
             polling.release()
 
 
-def _take(backend: Backend, timeout: timedelta, take: Callable[[Connection, timedelta], T], stop: Cancellation) -> T:
+def _take(
+    backend: Backend,
+    timeout: timedelta,
+    take: Callable[[Connection, timedelta], T],
+    stop: Cancellation,
+    connect_s: float | None = None,
+) -> T:
+    ends_s = time.monotonic() + (connect_s or math.inf)
     with (
-        backend.connection(gives_up=lambda: stop.is_set) as connection,
+        backend.connection(gives_up=lambda: stop.is_set or time.monotonic() >= ends_s) as connection,
         backend.waiting(connection),
         stop.calling(partial(cancel_wait, connection)),
     ):
