@@ -28,6 +28,7 @@ from kvql_server.request.work import Freshness
 from kvql_server.sql.costing import expressions_of
 from kvql_server.sql.expressions.decoding import nodes_with
 from kvql_server.sql.expressions.library import functions
+from kvql_server.sql.expressions.trees import CASTS
 from kvql_server.sql.planning.opening import reads_catalog
 from kvql_server.transaction import Transaction
 
@@ -76,7 +77,7 @@ def namespaces_of(request: pb.Request, lane: Lane) -> Collection[str]:
 def _looks_elsewhere(query: pb.SelectCommand) -> bool:
     """Return whether a query calls a function that can see more than its arguments, such as ``pg_table_size``."""
     for expression in expressions_of(query):
-        for node in nodes_with(expression, (pb.OP_CALL, pb.OP_CAST)) if expression.names else ():
+        for node in nodes_with(expression, (pb.OP_CALL, *CASTS)) if expression.names else ():
             function = functions.find(node.name)
             if reads_catalog(node) or (function is not None and function.takes_call):
                 return True

@@ -17,6 +17,7 @@ from kvql.values.sql_types import ENUM_KEY
 from kvql_server.catalog.records import FORMULA, Index, Namespace, View, formula_in
 from kvql_server.request.contents import messages_in
 from kvql_server.sql.expressions.decoding import nodes_with
+from kvql_server.sql.expressions.trees import CASTS
 
 
 def of_types(names: Iterable[str]) -> dict[int, EnumType]:
@@ -31,7 +32,7 @@ def of_formulas(formulas: Iterable[str], kind: Any = pb.Expression) -> dict[int,
     for data in map(b64decode, filter(None, formulas)):
         for message in messages_in(kind.FromString(data)) if ENUM_KEY.encode() in data else ():
             if type(message) is pb.Expression:
-                names += [cast.name for cast in nodes_with(message, (pb.OP_CAST,))]
+                names += [cast.name for cast in nodes_with(message, CASTS)]
             elif type(message) is pb.FieldDefinition:
                 names.append(message.type)
     return of_types(names)
@@ -74,7 +75,7 @@ def with_enum(record: Namespace, old: EnumType, new: EnumType) -> Namespace:
         root = kind.FromString(b64decode(stored))
         for message in messages_in(root):
             if type(message) is pb.Expression:
-                for cast in nodes_with(message, (pb.OP_CAST,)):
+                for cast in nodes_with(message, CASTS):
                     message.names[cast.step.argument] = type_name(cast.name)
             elif type(message) is pb.FieldDefinition:
                 message.type = type_name(message.type)

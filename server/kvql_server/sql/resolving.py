@@ -34,6 +34,7 @@ from kvql_server.request.contents import messages_in
 from kvql_server.request.context import Call
 from kvql_server.request.search_path import NO_SESSION, OWN_SCHEMA, USUAL
 from kvql_server.sql.expressions.decoding import nodes_of, nodes_with
+from kvql_server.sql.expressions.trees import CASTS, without_casts
 from kvql_server.transaction import Transaction
 
 _CREATED: Final[dict[type, str]] = {
@@ -248,7 +249,7 @@ class Resolver:
             message.type = await self.type(message.type)
         elif type(message) is pb.Expression and message.names:
             places: dict[str, int] = {}
-            for cast in nodes_with(message, (pb.OP_CAST,)):
+            for cast in nodes_with(message, CASTS):
                 if cast.name not in places:
                     await self._call.work.turn()
                     places[cast.name] = self._add_name(message, cast.step.argument, await self.type(cast.name))
@@ -276,9 +277,7 @@ class Resolver:
         constants = list(decode_values(expression.constants, intervals=True))
         for node in list(nodes_of(expression)):
             if node.op == pb.OP_CALL and node.name in _OF_SEQUENCES and node.children:
-                argument = node.children[0]
-                while argument.op == pb.OP_CAST:
-                    argument = argument.children[0]
+                argument = without_casts(node.children[0], with_sizes=True)
                 if type(argument.value) is str and not argument.value.isdigit():
                     name = await self.name(".".join(parts_in(argument.value, folds=self._call.dialect.folds_names)))
                     constants[argument.step.argument] = spelt(f"{schema_of(name)}.{own_name(name)}")
@@ -288,7 +287,7 @@ class Resolver:
     async def _row_type(self, expression: pb.Expression) -> None:
         """Resolve the table in ``json_populate_record(NULL::t, …)``."""
         for node in list(nodes_of(expression, with_values=False)):
-            if "_populate_record" in node.name and node.children and (cast := node.children[0]).op == pb.OP_CAST:
+            if "_populate_record" in node.name and node.children and (cast := node.children[0]).is_cast:
                 table = await self.name(".".join(parts_in(cast.name)))
                 cast.step.argument = self._add_name(expression, cast.step.argument, spelt(table))
 

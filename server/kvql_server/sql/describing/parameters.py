@@ -17,7 +17,7 @@ from kvql_server.sql.expressions.items import FILTER, HAS_OPERAND, WITHIN_GROUP,
 from kvql_server.sql.expressions.library import functions
 from kvql_server.sql.expressions.library.operand_types import OperandType, common, of_type
 from kvql_server.sql.expressions.library.signatures import ALTERNATIVE, Parameter
-from kvql_server.sql.expressions.trees import SUBQUERY, Node, Nodes, of_slot, reduced, without_casts
+from kvql_server.sql.expressions.trees import CASTS, SUBQUERY, Node, Nodes, of_slot, reduced, without_casts
 from kvql_server.sql.expressions.weights import COMPARISONS
 from kvql_server.sql.operators.base import Context
 
@@ -140,7 +140,7 @@ def _common(operands: Operands) -> SqlType | None:
 def _wanted(node: Node, operands: Operands) -> Operands:
     """Return the types that the first operands of an operator have if they are parameters."""
     op, count, alike = node.op, len(operands), _common(operands)
-    if op == pb.OP_CAST:
+    if op in CASTS:
         return [named(node.name)]
     if op in (pb.OP_AND, pb.OP_OR, pb.OP_NOT):
         return [BOOL] * count
@@ -183,7 +183,7 @@ def _names_members(node: Node, sql: SqlType | None) -> bool:
     """Return whether the operand after ``-`` is removed from JSON. A text from a row can be a time instead."""
     if sql is None or (sql.element or sql).category != "S":
         return False
-    return sql.element is not None or (node.op == pb.OP_CAST and without_casts(node).op == pb.OP_CONSTANT)
+    return sql.element is not None or (node.is_cast and without_casts(node).op == pb.OP_CONSTANT)
 
 
 def _is_choice(node: Node) -> bool:

@@ -1,7 +1,7 @@
 """Translate expressions to Python code.
 
-``translate`` passes once over a tree, from the leaves to the root. It gives each node an ``Item`` with its type and its
-code. The type follows from those of the children (see ``result_types``), and never changes afterwards.
+The ``binder`` calls ``generate`` for each node, after its operands. The result is an ``Item`` with the node's type and
+code. The type follows from those of the operands (see ``result_types``), and never changes afterwards.
 
 The generated code contains no text of a request: names are looked up in fixed tables, constants are bound to variables,
 and the rest comes from templates. So expressions of the same form have the same code, which Python compiles only once
@@ -33,6 +33,7 @@ from kvql_server.request.context import Call
 from kvql_server.sql.context import sql_context
 from kvql_server.sql.costing import count_steps
 from kvql_server.sql.expressions import (
+    binder,
     calls,
     conditions,
     own_order,
@@ -60,19 +61,10 @@ from kvql_server.sql.expressions.library.operand_types import (
 )
 from kvql_server.sql.expressions.library.readings import OF_FIELD
 from kvql_server.sql.expressions.library.types import class_of
-from kvql_server.sql.expressions.metering import ROW_BYTES_MAX, Operands, operand_bytes_max
+from kvql_server.sql.expressions.metering import ROW_BYTES_MAX, operand_bytes_max
 from kvql_server.sql.expressions.scope import ARRAY, FIELDS, Columns, Found, Scope, source_of
-from kvql_server.sql.expressions.trees import (
-    QUERIES,
-    WILDCARDS,
-    Node,
-    Reference,
-    Slot,
-    blamed,
-    mark_negated,
-    of_slot,
-    reduced,
-)
+from kvql_server.sql.expressions.trees import CASTS, QUERIES, WILDCARDS, Node, Reference, blamed, mark_negated, of_slot
+from kvql_server.sql.expressions.typed_tree import Bindings
 from kvql_server.sql.expressions.weights import COMPARISONS, is_heavy, long
 from kvql_server.sql.expressions.writer import CodeWriter
 
@@ -230,6 +222,10 @@ class Builder(CodeWriter):
         made.bytes_max = operand_bytes_max(call)
         return made
 
+    def scratch(self) -> Builder:
+        """Return a builder with the same names and rules, whose code and notices are thrown away."""
+        return Builder(self.scope, self.now, self._steps_left, user=self.user, rules=self.rules)
+
     def constant(self, value: Any, kind: Type | None = None) -> Item:
         """Return the Python code for a constant. If its value is NULL, ``kind`` is its type. For all other values,
         ``kind`` is ignored."""
@@ -294,17 +290,17 @@ class Builder(CodeWriter):
         finally:
             self.clause, self.writes = before
 
-    def new_value(self, root: Node, *, converts: Field | bool | None = None) -> Item:
+    def new_value(self, root: Node, bindings: Bindings | None = None, *, converts: Field | bool | None = None) -> Item:
         """Translate the right side of an assignment. Its result can be ``Glued``. ``converts`` is the declared
-        field, which reads a text as its own type."""
-        items: dict[Node, Item] = {}
+        field, which reads a text as its own type. ``bindings`` gets the typed nodes."""
+        bindings = {} if bindings is None else bindings
         results = _results(root)
         self._new_values, self.has_glue = set(results), False
         try:
-            item = self._whole(root, items)
+            item = self._whole(root, bindings)
         finally:
             self._new_values, self.is_new_value = set(), False
-        texts = [items[node] for node in results if _is_written_text(items[node], self.proposed)]
+        texts = [bindings[node].item for node in results if _is_written_text(bindings[node].item, self.proposed)]
         if isinstance(converts, Field):
             item = self.for_field(item, converts)
         item = traps.stored(self, item)
@@ -334,40 +330,28 @@ class Builder(CodeWriter):
             self.constants.is_reusable &= not mark_negated(nodes)
         return nodes[-1]
 
-    def _whole(self, root: Node, items: dict[Node, Item] | None = None) -> Item:
-        item = self.translate(root, items=items)
+    def _whole(self, root: Node, bindings: Bindings | None = None) -> Item:
+        item = binder.bind(self, root, bindings).item
         if self.clause in ("SET", "ON CONFLICT") and not root.children:
             self._may_be_text([item])
         return self.placed(item, "bool") if self.clause == "WHERE" else item
 
-    def translate(self, root: Node, keys: Slot | None = None, items: dict[Node, Item] | None = None) -> Item:
-        """Translate a tree without aggregates to Python code. The result knows for which values of the slot ``keys`` it
-        can be TRUE. ``items`` gets the code of each node."""
-        operands = Operands(self)
+    def translate(self, root: Node) -> Item:
+        """Bind a tree without aggregates, and return only its Python code."""
+        return binder.bind(self, root).item
 
-        def item_of(node: Node, children: list[Item]) -> Item:
-            if len(children) > 1 and node.op not in WILDCARDS:  # these know their operands by their code
-                continues_chain = bool(children[0].parts) and node.op in values.ARITHMETIC
-                children = operands.counted(children, continues_chain=continues_chain)
-            self.step, self.steps = node.at, self.steps + 1
-            self.is_negated, self.is_new_value = node.is_negated, node in self._new_values
-            try:
-                item = self._of_view(node, children) if node.view_rules else self.applied(node, children)
-            except Error as e:
-                raise blamed(e, node) from None
-            if keys is not None and node.plain is keys:
-                item.is_key = True
-            if node.at and item.code:
-                self._remember(item, node.at)
-            if items is not None:
-                items[node] = item
-            operands.add(node, item)
-            return item
-
-        item = reduced(root, item_of, operands.enter)
-        if item.is_star or item.rows:
-            raise malformed("* is not a value")
-        self.settle(item)
+    def generate(self, node: Node, operands: list[Item]) -> Item:
+        """Translate one node of the statement. Its errors, now and for later rows, get the position of the node."""
+        self.step = node.at
+        self.steps += 1
+        self.is_negated = node.is_negated
+        self.is_new_value = node in self._new_values
+        try:
+            item = self._of_view(node, operands) if node.view_rules else self.applied(node, operands)
+        except Error as e:
+            raise blamed(e, node) from None
+        if node.at and item.code:
+            self._remember(item, node.at)
         return item
 
     def _of_view(self, node: Node, children: list[Item]) -> Item:
@@ -415,7 +399,7 @@ class Builder(CodeWriter):
         self.heavy = self.heavy or is_heavy(op, item, children)
         item = self.shallow(item)
         item.needs_rows = self.needs_rows
-        if op == pb.OP_CAST:
+        if op in CASTS:
             item.is_cast_text = item.type.only is Type.TEXT and Type.TEXT in children[0].types
         if item.is_constant:
             self._count_constant(item, children)

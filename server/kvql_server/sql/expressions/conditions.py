@@ -24,7 +24,17 @@ from kvql_server.sql.expressions.comparands import (
     row_of,
 )
 from kvql_server.sql.expressions.constants import EVERYWHERE
-from kvql_server.sql.expressions.items import HAS_ESCAPE, INSENSITIVE, NEGATED, PIECE, WIDE, Item, deepest, malformed
+from kvql_server.sql.expressions.items import (
+    HAS_ESCAPE,
+    INSENSITIVE,
+    NEGATED,
+    PIECE,
+    WIDE,
+    Comparison,
+    Item,
+    deepest,
+    malformed,
+)
 from kvql_server.sql.expressions.items import negated as _negated
 from kvql_server.sql.expressions.library import operators
 from kvql_server.sql.expressions.library.like import Like
@@ -76,9 +86,19 @@ def logic(builder: Builder, step: pb.Step, items: list[Item]) -> Item:
     return Item(code, 1, TRUTH_TYPE, path, test=builder.function(f" return {test}"), mismatch=never)
 
 
+def _comparison(op: int, operands: Sequence[Item], *, is_negated: bool = False) -> Comparison | None:
+    """Describe an operator for the typed tree, if it compares its first operand with constants. Call ``meet`` first."""
+    subject, *others = operands
+    constants = [item.known for item in others if item.known is not None]
+    if subject.known is not None or len(constants) < len(others):
+        return None
+    return Comparison(op, subject.type, constants, is_negated)
+
+
 def compare(builder: Builder, step: pb.Step, operands: list[Item]) -> Item:
     op: int = step.op
     a, b = meet(builder, operands, is_ordered=op in _ORDERINGS)
+    comparison = _comparison(_MIRRORED[op], (b, a)) if a.is_constant else _comparison(op, (a, b))
     if op in _ORDERINGS:
         a, b = own_order.comparable(builder, (a, b))
     if a.is_constant and not b.is_constant:
@@ -115,14 +135,14 @@ def compare(builder: Builder, step: pb.Step, operands: list[Item]) -> Item:
     depth, same = deepest((a, b), 5), str if b.kind is Quoted else b.kind
     may_be_date = checked is not str or (op not in _ORDERINGS and doubts.reads_times(builder, a, [b]))
     if (same is not int and same is not str) or may_be_date:
-        return Item(call(a.code), depth, TRUTH_TYPE, path, mismatch=wrong)
+        return Item(call(a.code), depth, TRUTH_TYPE, path, mismatch=wrong, comparison=comparison)
     # compare values of the same type directly in Python, because this is faster than a function call
     python = "!=" if op == pb.OP_NE else "==" if op == pb.OP_EQ else operator
     is_timed = op in _ORDERINGS and check != "{0}"
     left = builder.name("t")
     direct = check.format(f"{left} {python} {b.code}", left) if is_timed else f"{left} {python} {b.code}"
     both = f"{direct} if type({left} := {a.code}) is {same.__name__} else {call(left)}"
-    return Item(f"({both})", depth, TRUTH_TYPE, path, test=f"({both} is True)", mismatch=wrong)
+    return Item(f"({both})", depth, TRUTH_TYPE, path, test=f"({both} is True)", mismatch=wrong, comparison=comparison)
 
 
 def _kept(builder: Builder, check: str, code: str) -> tuple[str, str]:
@@ -159,15 +179,18 @@ def refuse(builder: Builder, wrong: Error | None) -> None:
 def distinct(builder: Builder, step: pb.Step, operands: list[Item]) -> Item:
     a, b = meet(builder, operands)
     wrong = mismatch(builder, a, [b])
+    comparison = _comparison(step.op, (a, b), is_negated=bool(step.flags & NEGATED))
     code = equality(builder, "same", (a, b), negated=not step.flags & NEGATED)
     if step.flags & NEGATED:
-        return Item(code, deepest((a, b), 4), TRUTH_TYPE, mismatch=wrong)
+        return Item(code, deepest((a, b), 4), TRUTH_TYPE, mismatch=wrong, comparison=comparison)
     refuse(builder, wrong)
-    return Item(f"(not {code})", deepest((a, b), 5), TRUTH_TYPE)
+    return Item(f"(not {code})", deepest((a, b), 5), TRUTH_TYPE, comparison=comparison)
 
 
 def between(builder: Builder, step: pb.Step, operands: list[Item]) -> Item:
-    value, low, high = operands = [*own_order.comparable(builder, meet(builder, operands, is_ordered=True))]
+    operands = meet(builder, operands, is_ordered=True)
+    comparison = _comparison(pb.OP_BETWEEN, operands)
+    value, low, high = operands = [*own_order.comparable(builder, operands)]
     path = EVERYWHERE
     if value.is_key and low.known is not None and high.known is not None and not depends_on_row(operands):
         path = builder.constants.derive(access_path.between, low.known, high.known)
@@ -177,7 +200,9 @@ def between(builder: Builder, step: pb.Step, operands: list[Item]) -> Item:
     operands, checked = doubts.computed(builder, pb.OP_BETWEEN, operands, is_negated=bool(step.flags & NEGATED))
     first, variable = _kept(builder, check, operands[0].code)
     code = check.format(f"between({arguments(builder, operands, first)}, skipped, {row_of(builder, value)})", variable)
-    return _negated(step, Item(checked(code), deepest(operands, 4), TRUTH_TYPE, path, mismatch=wrong))
+    return _negated(
+        step, Item(checked(code), deepest(operands, 4), TRUTH_TYPE, path, mismatch=wrong, comparison=comparison)
+    )
 
 
 def _group_keys(*values: Any) -> frozenset[Hashable]:
@@ -188,6 +213,7 @@ def in_(builder: Builder, step: pb.Step, operands: list[Item]) -> Item:
     if len(operands) < 2:
         raise malformed("IN needs items")
     operand, *items = operands = meet(builder, operands)
+    comparison = _comparison(pb.OP_IN, operands)
     wrong = mismatch(builder, operand, items)
     if step.flags & NEGATED:
         refuse(builder, wrong)
@@ -199,7 +225,7 @@ def in_(builder: Builder, step: pb.Step, operands: list[Item]) -> Item:
     constants = [i.known for i in items if i.known is not None]
     if len(constants) < len(items) or operand.kind is Quoted:
         code = equality(builder, "among", operands, negated=is_negated)
-        return _negated(step, Item(code, depth, TRUTH_TYPE, mismatch=wrong))
+        return _negated(step, Item(code, depth, TRUTH_TYPE, mismatch=wrong, comparison=comparison))
     keys = builder.variable(builder.constants.derive(_group_keys, *constants))
     check, path = doubts.equality(builder, operands, is_negated=is_negated), EVERYWHERE
     (kept, *_), checked = doubts.computed(builder, pb.OP_EQ, operands, is_negated=is_negated)
@@ -209,7 +235,7 @@ def in_(builder: Builder, step: pb.Step, operands: list[Item]) -> Item:
     elif operand.is_key:
         path = builder.constants.derive(access_path.texts, *constants)
     code = check.format(f"among_keys({searched}, {keys}, {any(i.kind is type(None) for i in items)})", variable)
-    return _negated(step, Item(checked(code), depth, TRUTH_TYPE, path, mismatch=wrong))
+    return _negated(step, Item(checked(code), depth, TRUTH_TYPE, path, mismatch=wrong, comparison=comparison))
 
 
 def starts_with(builder: Builder, step: pb.Step, operands: list[Item]) -> Item:

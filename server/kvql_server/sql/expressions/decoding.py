@@ -13,7 +13,7 @@ from typing import Final
 from kvql.protocol.codec import decode_values
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.sql.expressions.items import FILTER, HAS_ELSE, HAS_ESCAPE, HAS_OPERAND, OR_FIELD, VIEW_RULES, malformed
-from kvql_server.sql.expressions.trees import NAMED, NO_OPERANDS, Node, blamed
+from kvql_server.sql.expressions.trees import CASTS, NAMED, NO_OPERANDS, Node, blamed
 
 _ONE: Final = frozenset({
     pb.OP_NOT, pb.OP_IS_NULL, pb.OP_IS_MISSING, pb.OP_NEGATE, pb.OP_PLUS, pb.OP_FIELD, pb.OP_SORT, pb.OP_EACH,
@@ -32,7 +32,7 @@ def operands(step: pb.Step) -> int:
         return 1
     if op == pb.OP_CALL:
         return arity + bool(flags & FILTER) + step.clauses
-    if op == pb.OP_CAST:
+    if op in CASTS:
         return arity or 1
     if op in (pb.OP_AND, pb.OP_OR, pb.OP_JSON_ARRAY, pb.OP_WINDOW, pb.OP_FRAME_END):
         return arity

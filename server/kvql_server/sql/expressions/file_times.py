@@ -104,7 +104,7 @@ def kept_as_written(slots: Sequence[Slot], fields: Sequence[Field | None], names
 def _positions_of_times(node: Node, operands: Sequence[Item]) -> Sequence[int]:
     if node.op in (pb.OP_ADD, pb.OP_SUBTRACT):
         return range(len(operands))
-    if node.op == pb.OP_CAST:
+    if node.is_cast:
         sql = named(node.name)
         return [0] if sql.stored is Type.TIMESTAMP or sql.name == "time" else []
     function = functions.find(node.name) if node.op == pb.OP_CALL and node.value is None else None

@@ -55,6 +55,17 @@ class Subscripts(NamedTuple):
     """For each dimension, the first and the last subscript. The first is None unless it is a slice."""
 
 
+class Comparison(NamedTuple):
+    """A comparison of one operand with constants, after all conversions. ``5 < n`` becomes ``n > 5``, and ``= ANY``
+    with a constant array becomes IN."""
+
+    operator: int
+    type: OperandType
+    """The type as which the operand is compared. It differs from the operand's own type if that needs a cast."""
+    constants: Sequence[Known[Any]]
+    is_negated: bool = False
+
+
 @dataclass(slots=True)
 class Item:
     """An operand of an expression: the Python code that computes it, and what is known about its value before any row
@@ -97,6 +108,7 @@ class Item:
     """For the rows of a subquery after IN, ANY or ALL: an operand with the types of each column."""
     mismatch: Error | None = None
     """For a condition that is never TRUE because of its types: the error that says so."""
+    comparison: Comparison | None = None
 
     # other forms of the code
     test: str = ""
@@ -187,7 +199,8 @@ def negated(step: pb.Step, item: Item) -> Item:
     condition unchanged."""
     if not step.flags & NEGATED:
         return item
-    return Item(f"negation({item.code})", item.depth + 1, TRUTH_TYPE)
+    comparison = item.comparison and item.comparison._replace(is_negated=True)
+    return Item(f"negation({item.code})", item.depth + 1, TRUTH_TYPE, comparison=comparison)
 
 
 def malformed(why: str) -> Error:

@@ -9,10 +9,9 @@ from __future__ import annotations
 
 from base64 import b64decode, b64encode
 from collections.abc import Callable, Sequence
-from dataclasses import replace
 from datetime import timedelta
-from functools import lru_cache, partial
-from typing import Any, Final, TypeAlias
+from functools import lru_cache
+from typing import Any, Final
 
 from kvql import errors
 from kvql.errors import Error
@@ -23,32 +22,30 @@ from kvql.values import to_interval_micros
 from kvql.values.sql_types import named
 from kvql_server.catalog.records import Field
 from kvql_server.sql.costing import count_steps, uses
+from kvql_server.sql.expressions import binder, canonical
 from kvql_server.sql.expressions.builder import Builder
+from kvql_server.sql.expressions.canonical import Form, Forms
+from kvql_server.sql.expressions.constants import Known
 from kvql_server.sql.expressions.decoding import nodes_of, tree_of
-from kvql_server.sql.expressions.items import AS_WRITTEN, NEGATED
+from kvql_server.sql.expressions.items import AS_WRITTEN
 from kvql_server.sql.expressions.library import implicit, types
 from kvql_server.sql.expressions.library.arrays import texts_in
 from kvql_server.sql.expressions.library.casts import TRUTHS
 from kvql_server.sql.expressions.library.environment import Rules
-from kvql_server.sql.expressions.library.ordering import group_key
-from kvql_server.sql.expressions.restrictions import MIRRORED, Condition, Restriction
+from kvql_server.sql.expressions.restrictions import Condition, Restriction
 from kvql_server.sql.expressions.scope import Scope
-from kvql_server.sql.expressions.trees import Node, reduced
+from kvql_server.sql.expressions.trees import CASTS, terms_of
+from kvql_server.sql.expressions.typed_tree import TypedNode
 
 STEPS_MAX: Final = 100
 _ALLOWED: Final = frozenset({
     pb.OP_CONSTANT, pb.OP_COLUMN, pb.OP_FIELD, pb.OP_AND, pb.OP_OR, pb.OP_NOT, pb.OP_EQ, pb.OP_NE, pb.OP_LT, pb.OP_LE,
     pb.OP_GT, pb.OP_GE, pb.OP_IN, pb.OP_BETWEEN, pb.OP_STARTS_WITH, pb.OP_IS_NULL, pb.OP_IS_MISSING, pb.OP_DISTINCT,
 })  # fmt: skip
-_IN_TABLES: Final = _ALLOWED | {pb.OP_CAST, pb.OP_ANY, pb.OP_JSON_ARRAY}
+_IN_TABLES: Final = _ALLOWED | CASTS | {pb.OP_ANY, pb.OP_JSON_ARRAY}
 """pg_dump writes constants with casts, and IN as ``= ANY (ARRAY[…])``."""
 _COMPUTING: Final = frozenset(pb.Op.values()) - _IN_TABLES
 _ORDERINGS: Final = frozenset({pb.OP_LT, pb.OP_LE, pb.OP_GT, pb.OP_GE, pb.OP_BETWEEN, pb.OP_ANY})
-_TEXTS: Final = ("text", "varchar", "character varying")
-
-Term: TypeAlias = tuple[Any, ...]
-"""A part of a condition as nested tuples. Parts with the same meaning, such as ``a = 1`` and ``1.0 = value.a``, are
-usually equal."""
 
 
 def only_compares(where: pb.Expression) -> bool:
@@ -198,12 +195,28 @@ def column_of(formula: str, fields: tuple[Field, ...], dialect: Dialect) -> Fiel
 # ── which queries can use it ──────────────────────────────────────────────────────────────────────────────────────
 
 
-def terms(where: pb.Expression | Condition, scope: Scope, found: Sequence[Restriction] = ()) -> frozenset[Term]:
+def bind_stored(stored: str, scope: Scope, rules: Rules) -> TypedNode:
+    """Return the typed tree of the condition or an expression of an index, as a query with these rules reads it."""
+    builder = Builder(scope, 0, STEPS_MAX, rules=rules)
+    builder.is_lenient = True
+    return binder.bind(builder, tree_of(decoded(stored)))
+
+
+def with_all_constants(where: Condition) -> Condition:
+    """Return a condition that has every constant which ``terms`` reads, so that a prepared statement renews it."""
+    constants: list[Known[Any]] = []
+    forms = Forms(Scope(""), constants.append)
+    for term in where.terms:
+        forms.of(term)
+    return where.with_constants(constants)
+
+
+def terms(where: Condition, scope: Scope, found: Sequence[Restriction] = ()) -> frozenset[Form]:
     """Return the terms that are TRUE for each pair that satisfies a condition. ``found`` are the restrictions in it: a
     field that is compared with a constant is not NULL."""
-    condition = where if isinstance(where, Condition) else Condition.of(nodes_of(where)[-1:])
-    implied = [(pb.OP_IS_NULL, NEGATED, ("value", one.path)) for one in found if one.written.operator != pb.OP_IS_NULL]
-    return frozenset([*implied, *[reduced(one, partial(_term, condition, scope)) for one in condition.terms]])
+    forms = Forms(scope, lambda known: where.constants[where.places[known]])
+    compared = [canonical.column("value", one.path) for one in found if one.written.operator != pb.OP_IS_NULL]
+    return frozenset([*map(canonical.not_null, compared), *map(forms.of, where.terms)])
 
 
 @lru_cache(maxsize=1024)
@@ -218,47 +231,33 @@ def keeps_meaning(condition: str, fields: tuple[Field, ...], dialect: Dialect, r
     return not any(text.lower() in TRUTHS or any(map(str.isdigit, text)) for text in texts)
 
 
-def holds(condition: str, scope: Scope, known: frozenset[Term]) -> bool:
+def holds(condition: str, fields: tuple[Field, ...], rules: Rules, known: frozenset[Form]) -> bool:
     """Return whether a query with the terms ``known`` needs only pairs that belong to the partial index, provided that
     its condition ``keeps_meaning``."""
+    required = _required_terms(condition, fields, rules)
+    return required is not None and required <= known
+
+
+@lru_cache(maxsize=1024)
+def _required_terms(condition: str, fields: tuple[Field, ...], rules: Rules) -> frozenset[Form] | None:
+    """Return the terms of the condition of an index, or None if no query can use the index."""
     if not only_compares(decoded(condition)):
-        return False
+        return None
     if reads_array_text(condition) and not tree_of(decoded(condition)).step.flags & AS_WRITTEN:
-        return False  # release 0.2 has declared it, and MongoDB still has the entries of its meaning then
+        return None  # release 0.2 has declared it, and MongoDB still has the entries of its meaning then
     names = {name.casefold() for name in decoded(condition).names}
     is_ordering = uses(decoded(condition), _ORDERINGS)
-    if is_ordering and any(one.name.casefold() in names and has_other_order(one) for one in scope.fields):
-        return False  # earlier releases compared such values as texts, and MongoDB still has their entries
-    return terms(decoded(condition), replace(scope, has_clocks=False)) <= known
+    if is_ordering and any(one.name.casefold() in names and has_other_order(one) for one in fields):
+        return None  # earlier releases compared such values as texts, and MongoDB still has their entries
+    scope = Scope("", fields, has_clocks=False)
+    try:
+        return frozenset(map(Forms(scope).of, terms_of(bind_stored(condition, scope, rules))))
+    except Error:
+        return None
 
 
-def always_holds(condition: str, scope: Scope, where: Condition) -> bool:
+def always_holds(condition: str, fields: tuple[Field, ...], where: Condition) -> bool:
     """Return whether ``holds`` is true whichever constants the query gets, as for ``tries < max_tries``."""
-    return not decoded(condition).constants.types and holds(condition, scope, terms(where, scope))
-
-
-def _is_text(term: Term, scope: Scope) -> bool:
-    """Return whether a term is a constant or a column that a cast to text leaves as it is."""
-    columns = [("value", (field.name,)) for field in scope.fields if field.type in _TEXTS]
-    return term in columns or (term[0] == "constant" and type(term[1]) is str)
-
-
-def _term(where: Condition, scope: Scope, node: Node, children: list[Term]) -> Term:
-    step, op = node.step, node.op
-    if op == pb.OP_CONSTANT:
-        return "constant", group_key(where.constants[where.places[node]])
-    if op == pb.OP_COLUMN:
-        found = scope.find(node.parts) if node.reference is None else node.reference.found
-        return ("other",) if found.clock else (found.column, found.path)
-    if op == pb.OP_FIELD and children[0][0] == "value":
-        return "value", (*children[0][1], node.name)
-    if op not in _IN_TABLES:
-        return ("other",)
-    if op == pb.OP_CAST:
-        is_plain = len(children) == 1 and node.name.lower() in _TEXTS and _is_text(children[0], scope)
-        return children[0] if is_plain else (op, node.name, *children)
-    if op == pb.OP_ANY:
-        return op, step.flags & ~AS_WRITTEN, step.argument, *children
-    if op in MIRRORED and children[0][0] == "constant":
-        op, children = MIRRORED[op], children[::-1]
-    return op, step.flags & ~AS_WRITTEN, *children
+    if decoded(condition).constants.types:
+        return False
+    return holds(condition, fields, where.rules, terms(where, Scope("", fields)))

@@ -20,12 +20,12 @@ from kvql_server.sql.expressions.library.environment import Rules
 from kvql_server.sql.expressions.library.operand_types import of_type
 from kvql_server.sql.expressions.plain_columns import family_of
 from kvql_server.sql.expressions.scope import Found, Scope
-from kvql_server.sql.expressions.trees import Node, walk
+from kvql_server.sql.expressions.trees import CASTS, Node, walk
 from kvql_server.sql.expressions.weights import COMPARISONS
 
 _LOGIC: Final = (pb.OP_AND, pb.OP_OR, pb.OP_NOT)
 _TESTS: Final = COMPARISONS | {pb.OP_IN, pb.OP_BETWEEN, pb.OP_STARTS_WITH, pb.OP_IS_NULL, pb.OP_IS_MISSING}
-_OPERANDS: Final = (pb.OP_COLUMN, pb.OP_CONSTANT, pb.OP_CAST, pb.OP_JSON_ARRAY, pb.OP_FIELD)
+_OPERANDS: Final = (pb.OP_COLUMN, pb.OP_CONSTANT, pb.OP_JSON_ARRAY, pb.OP_FIELD, *CASTS)
 _OF_SESSION: Final = (Type.TIMESTAMP, Type.INTERVAL, Type.BYTES)
 """The types whose casts depend on the settings of a session."""
 _CONSTANTS: Final[dict[str, tuple[type, ...]]] = {
@@ -62,7 +62,7 @@ def _is_portable(test: Node, scope: Scope, first: Rules, second: Rules) -> bool:
     if any(found.clock or found.column not in ("key", "value") for found in names):
         return False
     columns = list(map(_column_type, names))
-    casts = [named(one.name) for one in operands if one.op == pb.OP_CAST]
+    casts = [named(one.name) for one in operands if one.is_cast]
     if first.dialect is second.dialect and all(
         (sql.element or sql).stored not in _OF_SESSION for sql in columns + casts
     ):

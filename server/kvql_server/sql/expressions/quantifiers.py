@@ -12,7 +12,7 @@ from kvql.values import Type
 from kvql.values.sql_types import OF_STORED
 from kvql_server.sql.expressions import comparands, conditions, doubts, own_order
 from kvql_server.sql.expressions.constants import Known
-from kvql_server.sql.expressions.items import EVERY, Item, deepest, malformed
+from kvql_server.sql.expressions.items import EVERY, Comparison, Item, deepest, malformed
 from kvql_server.sql.expressions.library import arrays, readings, types
 from kvql_server.sql.expressions.library.array_items import of_item
 from kvql_server.sql.expressions.library.operand_types import FIELD_TYPE, TRUTH_TYPE, of_type
@@ -64,7 +64,8 @@ def quantified(builder: Builder, step: pb.Step, operands: list[Item]) -> Item:
     if listed and is_membership and len(listed) > _LISTED_MAX and _are_exact(builder, values[0], listed):
         builder.is_special, keys = True, builder.bind(frozenset(map(group_key, listed)))
         code = f"among_keys({values[0].code}, {keys}, {None in listed})"
-        return Item(f"negation({code})" if every else code, values[0].depth + 2, TRUTH_TYPE)
+        as_list = Comparison(pb.OP_IN, values[0].type, [Known("", one) for one in listed], every)
+        return Item(f"negation({code})" if every else code, values[0].depth + 2, TRUTH_TYPE, comparison=as_list)
     ordered = _item_with_own_order(builder, op, values[0], among)
     if listed and ordered is None and (is_membership or len(listed) <= _WRITTEN_OUT_MAX):
         return _written_out(builder, comparison, values[0], listed, every, is_membership)

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Hashable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import TYPE_CHECKING, Any, Final, Protocol, Self, TypeVar
 
 from kvql.errors import Error
 from kvql.language.names import USER
@@ -28,6 +28,7 @@ if TYPE_CHECKING:
     from kvql_server.sql.expressions.builder import Builder
 
 T = TypeVar("T")
+N = TypeVar("N", bound="_Tree")
 AGGREGATE, WINDOW, ROWS, SUBQUERY, VOLATILE, EFFECT = (1 << bit for bit in range(6))
 """Kinds of nodes that a planner treats specially. ROWS is a function that returns rows, and a VOLATILE function has
 another result each time. With EFFECT, a user can tell how often it is called, as for ``nextval``."""
@@ -39,9 +40,20 @@ EACH_STEPS: Final = MEMBER_STEPS | {pb.OP_EACH, pb.OP_EACH_FIELD, pb.OP_EACH_IND
 """The operators of a path from its first ``[*]`` on."""
 WILDCARDS: Final = EACH_STEPS | {pb.OP_FOR, pb.OP_ITEM}
 FIELDS: Final = frozenset({pb.OP_FIELD, pb.OP_EACH_FIELD})
-NAMED: Final = FIELDS | {pb.OP_COLUMN, pb.OP_CALL, pb.OP_CAST, pb.OP_FOR, pb.OP_ITEM}
+CASTS: Final = frozenset({pb.OP_CAST})
+NAMED: Final = FIELDS | CASTS | {pb.OP_COLUMN, pb.OP_CALL, pb.OP_FOR, pb.OP_ITEM}
 NO_OPERANDS: Final = STARS | QUERIES | {pb.OP_CONSTANT, pb.OP_COLUMN}
 _COLUMN: Final = pb.Step(op=pb.OP_COLUMN, arity=1)
+
+
+class _Tree(Protocol):
+    """A node before or after binding."""
+
+    @property
+    def op(self) -> int: ...
+
+    @property
+    def children(self) -> Sequence[Self]: ...
 
 
 @dataclass(slots=True, eq=False)
@@ -127,6 +139,11 @@ class Node:
     @property
     def op(self) -> int:
         return self.step.op
+
+    @property
+    def is_cast(self) -> bool:
+        """Whether the node is a cast to the type ``name``. Only the binder can tell what the cast does to values."""
+        return self.step.op in CASTS
 
     @property
     def is_open_start(self) -> bool:
@@ -237,7 +254,7 @@ class Nodes:
         same step and children."""
         step, children, value = node.step, node.children, node.peek()
         if step.op == pb.OP_CONSTANT:
-            own = type(value), _spelling(value)
+            own = type(value), spelling_of(value)
         elif step.op not in NAMED and step.op not in QUERIES:
             own = step.argument
         elif own is None and node.kind & VOLATILE:
@@ -280,6 +297,10 @@ class Nodes:
         name = sql.key
         if (sql.element or sql).name == "bpchar":
             name = "bpchar[]" if sql.element else "bpchar"
+        return self.cast_to(node, name)
+
+    def cast_to(self, node: Node, name: str) -> Node:
+        """Return ``node::name``."""
         return self.operator(pb.OP_CAST, [node], name)
 
     def converted(self, slot: Slot, convert: Callable[[Any], Any], name: str) -> Node:
@@ -299,7 +320,7 @@ class Nodes:
         return terms[0] if len(terms) == 1 else self.operator(op, terms)
 
 
-def _spelling(value: Any) -> str | bytes:
+def spelling_of(value: Any) -> str | bytes:
     """Return what tells a constant from others of its type, such as 1.0 from 1.00. A long one is not copied, because
     a statement can use it thousands of times."""
     if isinstance(value, str | bytes):
@@ -316,7 +337,7 @@ def _summed(node: Node) -> Node:
     return node
 
 
-def walk(roots: Iterable[Node], enters: Callable[[Node], object]) -> Iterator[Node]:
+def walk(roots: Iterable[N], enters: Callable[[N], object]) -> Iterator[N]:
     """Yield nodes from the top and from the left. Yield the children of a node only if ``enters`` is true for it."""
     waiting = [*roots][::-1]
     while waiting:
@@ -326,10 +347,10 @@ def walk(roots: Iterable[Node], enters: Callable[[Node], object]) -> Iterator[No
             waiting += reversed(node.children)
 
 
-def reduced(root: Node, combine: Callable[[Node, list[T]], T], enters: Callable[[Node], object] = bool) -> T:
+def reduced(root: N, combine: Callable[[N, list[T]], T], enters: Callable[[N], object] = bool) -> T:
     """Call ``combine`` with each node and the results for its children, and return the result for the root. The
     children of a node count only if ``enters`` is true for it."""
-    order: list[tuple[Node, int]] = []
+    order: list[tuple[N, int]] = []
     waiting = [root]
     while waiting:
         node = waiting.pop()
@@ -353,15 +374,16 @@ def rebuilt(root: Node, enters: Callable[[Node], object], change: Callable[[Node
     return reduced(root, changed, enters)
 
 
-def terms_of(node: Node, op: int = pb.OP_AND) -> list[Node]:
+def terms_of(node: N, op: int = pb.OP_AND) -> list[N]:
     """Return the parts of a condition that are joined by ``op``."""
     return [one for one in walk([node], lambda one: one.op == op) if one.op != op]
 
 
-def without_casts(node: Node) -> Node:
-    """Return the operand inside any casts whose types have no arguments."""
-    while node.op == pb.OP_CAST and len(node.children) == 1:
-        [node] = node.children
+def without_casts(node: Node, *, with_sizes: bool = False) -> Node:
+    """Return the operand that is written inside casts, such as the name in ``'s'::regclass``. Its value may differ from
+    that of ``node``. A cast such as ``varchar(5)`` is removed only ``with_sizes``."""
+    while node.is_cast and (with_sizes or len(node.children) == 1):
+        node = node.children[0]
     return node
 
 

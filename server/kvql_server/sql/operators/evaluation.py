@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import AsyncIterator, Callable, Iterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, Iterator, Sequence
 from itertools import islice
 from typing import TYPE_CHECKING, Any, Final
 
@@ -13,11 +13,12 @@ from kvql_server.engines.base import Page
 from kvql_server.request import time_slices
 from kvql_server.request.memory import WIDE_CELLS, row_bytes_max, weight
 from kvql_server.request.work import PIECE_ROWS
-from kvql_server.sql.expressions import Item
+from kvql_server.sql.expressions import Item, binder
 from kvql_server.sql.expressions.generated import cells, counted
 from kvql_server.sql.expressions.library.readings import Quoted
 from kvql_server.sql.expressions.metering import BATCH_BYTES, Meter, may_be_long, row_too_large
 from kvql_server.sql.expressions.trees import EFFECT, Node, Slot
+from kvql_server.sql.expressions.typed_tree import Bindings
 from kvql_server.sql.operators import batches
 from kvql_server.sql.operators.base import Context, columnar
 from kvql_server.sql.operators.batches import BATCH_ROWS, WEIGHED_ROWS, Batch
@@ -31,14 +32,14 @@ WHOLE: Final = "the whole expression"
 _STEPS_FEW: Final = 16
 
 
-def _steps_in_sets(parts: Mapping[Node, Item]) -> int:
+def _steps_in_sets(parts: Bindings) -> int:
     """Return the number of steps in lists of constants after IN. They cost nothing for each row, which looks its value
     up in a set."""
     total = 0
-    for node in parts:
+    for node in parts.values():
         if node.op == pb.OP_IN:
             operand, *items = node.children
-            if parts[operand].kind is not Quoted and all(parts[item].is_constant for item in items):
+            if operand.item.kind is not Quoted and all(item.constant is not None for item in items):
                 total += sum([1 + len(item.children) for item in items])
     return total
 
@@ -56,9 +57,8 @@ class Evaluator:
         """All expressions, also those that are not used."""
         self._rules = builder.rules
         steps, extra, builder.heavy = builder.steps, builder.extra, False
-        self.parts: dict[Node, Item] = {}
-        """The code of each node."""
-        self.items: list[Item] = [builder.translate(node, items=self.parts) for node in nodes]
+        self.parts: Bindings = {}
+        self.items: list[Item] = [binder.bind(builder, node, self.parts).item for node in nodes]
         self.heavy, self.steps, self.extra = builder.heavy, builder.steps - steps, builder.extra - extra
         if self.steps > _STEPS_FEW:
             self.steps = max(1, self.steps - _steps_in_sets(self.parts))

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import itertools
-from collections.abc import AsyncIterator, Iterable, Iterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Iterable, Iterator, Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final
 
@@ -14,14 +14,14 @@ from kvql_server.catalog.records import Index
 from kvql_server.engines.base import Order, Page
 from kvql_server.request.memory import Overflow
 from kvql_server.request.time_slices import single
-from kvql_server.sql.expressions import Item, access_path
+from kvql_server.sql.expressions import access_path, binder
 from kvql_server.sql.expressions.constants import EVERYWHERE, Known
 from kvql_server.sql.expressions.fields import shown
 from kvql_server.sql.expressions.library import implicit, twins
-from kvql_server.sql.expressions.plain_columns import uncast
 from kvql_server.sql.expressions.restrictions import Condition
 from kvql_server.sql.expressions.scope import Found
 from kvql_server.sql.expressions.trees import Node, Slot
+from kvql_server.sql.expressions.typed_tree import Bindings
 from kvql_server.sql.operators import tables
 from kvql_server.sql.operators.base import Batches, Context, Operator, chained, columnar
 from kvql_server.sql.operators.batches import ONE_ROW, Batch
@@ -76,8 +76,8 @@ class Scan(Operator):
         """With ``ordered_by``: counts the rows that have reached the sort."""
         self.conditions: Sequence[Node] = ()
         """The conditions without subqueries that are checked for each pair."""
-        self.items: Mapping[Node, Item] = {}
-        """The code of their nodes."""
+        self.bindings: Bindings = {}
+        """Their typed nodes."""
         self.where = _ALWAYS
         """The condition for which an index is chosen."""
         self.is_plain = False
@@ -115,7 +115,7 @@ class Scan(Operator):
     def field_of(self, node: Node) -> Found | None:
         """Return the meaning of an expression, if it names the value of these pairs or one of its fields. A file's
         times do not count, because an index has them as texts."""
-        found = uncast(node).field if self.entries in node.slots else None
+        found = binder.unwrapped(node, self.context.builder.rules).field if self.entries in node.slots else None
         return None if found is None or found.path in self.table.times else found
 
     @property

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from contextlib import suppress
 from copy import copy
 from functools import partial, reduce
@@ -15,17 +15,19 @@ from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
 from kvql.values.sql_types import named
 from kvql_server.catalog.records import BY_MEMBERS, Index, formula_in
-from kvql_server.sql.expressions import Builder, Item, member_terms
+from kvql_server.sql.expressions import Builder, binder, member_terms
 from kvql_server.sql.expressions.access_path import EMPTY, FULL, Path, compared, intersect
 from kvql_server.sql.expressions.constants import EVERYWHERE, Known
 from kvql_server.sql.expressions.index_terms import sortable_terms
 from kvql_server.sql.expressions.items import EVERY, NEGATED
 from kvql_server.sql.expressions.library import implicit
 from kvql_server.sql.expressions.library.types import class_of
-from kvql_server.sql.expressions.plain_columns import compare_as_stored, uncast
+from kvql_server.sql.expressions.partial import with_all_constants
+from kvql_server.sql.expressions.plain_columns import compare_as_stored
 from kvql_server.sql.expressions.restrictions import Condition
 from kvql_server.sql.expressions.scope import Found, type_of_field
 from kvql_server.sql.expressions.trees import SUBQUERY, Node, walk
+from kvql_server.sql.expressions.typed_tree import Bindings, TypedNode
 from kvql_server.sql.operators import tables
 from kvql_server.sql.operators.rows import Filter
 from kvql_server.sql.operators.sorting import Sort
@@ -65,7 +67,7 @@ def narrowed(scan: Scan, conditions: Sequence[Node]) -> tuple[float, float]:
     """Estimate how many pairs ``read`` reads for conditions, and how many of them pass. The values of constants do not
     count."""
     size, by_column = max(1, scan.table.size), dict[int, tuple[Node, list[Node]]]()
-    conditions = implied.simplified(scan.context.nodes, conditions)
+    conditions = implied.simplified(scan.context, conditions)
     for one in conditions:
         columns = [child for child in one.children if child.slots]
         if len(columns) == 1 and not one.step.flags & (NEGATED | EVERY) and one.op in COMPARISONS:
@@ -82,7 +84,7 @@ def narrowed(scan: Scan, conditions: Sequence[Node]) -> tuple[float, float]:
         read, rows = min(read, size * part) if is_sought else read, rows * part
     known = [one for _, used in by_column.values() for one in used]
     for either in [one for one in conditions if one.op == pb.OP_OR]:
-        parts = [[one for one in part if one.op != pb.OP_OR] for part in implied.branches(scan.context.nodes, either)]
+        parts = [[one for one in part if one.op != pb.OP_OR] for part in implied.branches(scan.context, either)]
         each = [narrowed(scan, one) for one in parts]
         if parts and (found := sum([own for own, _ in each])) < read / 8:
             read, rows = found, min(rows, found)
@@ -127,7 +129,8 @@ def read(scan: Scan, conditions: Sequence[Node]) -> Flow:
     plain = [one for one in conditions if not one.contains & SUBQUERY]
     scan.conditions = plain
     has_subqueries = len(plain) < len(conditions)
-    decided = choose_keys(scan, context.builder, plain)
+    of_keys: Bindings = {}
+    decided = choose_keys(scan, context.builder, plain, of_keys)
     conditions = [one for one in conditions if one not in decided]
     compared_with = [found for one in conditions for found in _with_subquery(one) if _needs_no_cast(scan, *found)]
     subquery = next((one for column, one in compared_with if column.plain is scan.keys), None)
@@ -138,16 +141,18 @@ def read(scan: Scan, conditions: Sequence[Node]) -> Flow:
         from kvql_server.sql.planning import list_items
 
         list_items.by_positions(scan, plain, compared_with)
+    bindings = next((one.condition.parts for one in flow.last.stream()[1:2] if isinstance(one, Filter)), {})
     if table.record.indexes:
-        scan.items = next((one.condition.parts for one in flow.last.stream()[1:2] if isinstance(one, Filter)), {})
-        scan.where = condition_of(scan, plain if scan.path.keys is None else (), scan.items)
+        scan.items = bindings
+        typed = [bindings.get(one) or of_keys[one] for one in plain] if scan.path.keys is None else []
+        scan.where = condition_of(scan, typed)
     if subquery is None and plain and scan.given is None and table.is_current and scan.path.keys is None:
         if choose_index(scan, scan.where):
             flow.last.size = min(flow.last.size, narrowed(scan, plain)[1])
-        elif implied.simplified(context.nodes, plain) != plain:
+        elif implied.simplified(context, plain) != plain:
             choose_unchecked(scan, plain)
         choose_branches(scan, plain)
-        left = [one for one in conditions if one in plain]
+        left = [bindings[one] for one in conditions if one in plain]
         if left and table.can_push and not scan.searches and scan.path.keys is None:
             scan.pushed = pushdown.of_condition(Condition.of(left, context.builder.rules))
     if has_subqueries:
@@ -182,11 +187,13 @@ def may_seek(scan: Scan) -> bool:
     return table.is_current and bool(table.record.indexes)
 
 
-def choose_keys(scan: Scan, builder: Builder, conditions: Sequence[Node]) -> set[Node]:
+def choose_keys(
+    scan: Scan, builder: Builder, conditions: Sequence[Node], bindings: Bindings | None = None
+) -> set[Node]:
     """Let a scan read only the keys that conditions allow. Return the conditions that need no further check."""
     constants, paths, decided = builder.constants, list[Known[Path]](), set[Node]()
     for one in [one for one in conditions if scan.keys in one.slots or not one.slots]:
-        item = builder.translate(one, scan.keys)
+        item = binder.bind(builder, one, bindings, scan.keys).item
         known = item.known if item.kind in (bool, type(None)) else None
         path = item.path if known is None else constants.derive(_all_or_none, known)
         if path is not EVERYWHERE:
@@ -211,14 +218,17 @@ def has_formulas(scan: Scan) -> bool:
     return any(formula_in(path) for index in scan.table.record.indexes for path in index.paths)
 
 
-def condition_of(scan: Scan, conditions: Sequence[Node], items: Mapping[Node, Item]) -> Condition:
-    record, where = scan.table.record, _of_fields(scan, conditions, items)
+def condition_of(scan: Scan, conditions: Sequence[TypedNode]) -> Condition:
+    record = scan.table.record
+    where = _of_fields(scan, conditions)
+    if any(index.condition for index in record.indexes):
+        where = with_all_constants(where)
     of_members = [one for one in record.indexes if one.method and member_terms.listed(one, record.fields)]
     if not (of_members and conditions):
         return where
     from kvql_server.sql.reading.members import with_members
 
-    where = with_members(record, where, items, of_members)
+    where = with_members(record, where, of_members)
     if scan.context.transaction.abilities.has_local_indexes:
         return where
     # an engine that stores the entries still has those that an earlier release has made
@@ -228,13 +238,14 @@ def condition_of(scan: Scan, conditions: Sequence[Node], items: Mapping[Node, It
     return where._replace(members=[one for one in where.members if one not in outdated])
 
 
-def _of_fields(scan: Scan, conditions: Sequence[Node], items: Mapping[Node, Item]) -> Condition:
+def _of_fields(scan: Scan, conditions: Sequence[TypedNode]) -> Condition:
     record, rules = scan.table.record, scan.context.builder.rules
-    if not (has_formulas(scan) or any(node.name == "->>" for node in items)):
-        return Condition.of(conditions, rules, items)
+    nodes = list(walk(conditions, bool))
+    if not (has_formulas(scan) or any(one.node.name == "->>" for one in nodes)):
+        return Condition.of(conditions, rules)
     from kvql_server.sql.reading.formulas import indexed
 
-    return Condition.of(conditions, rules, items, indexed(record, items, rules))
+    return Condition.of(conditions, rules, indexed(record, nodes, rules))
 
 
 def choose_index(scan: Scan, where: Condition, most: int = FOUND_MAX) -> bool:
@@ -253,16 +264,14 @@ def choose_unchecked(scan: Scan, conditions: Sequence[Node], most: int = FOUND_M
     """Choose keys or an index by conditions that are checked elsewhere."""
     builder = copy(scan.context.builder)  # this code never runs, so it must leave no notices
     builder.notes, builder.compared, builder.unquoted, builder.places = [], set(), {}, {}
-    conditions = implied.simplified(scan.context.nodes, conditions)
+    conditions = implied.simplified(scan.context, conditions)
     with suppress(Error):  # ``key`` has stricter rules than a column that only contains the keys
         choose_keys(scan, builder, conditions)
         if scan.path.keys is not None:
             scan.lookup = scan.pushed = None
         elif scan.table.record.indexes and scan.table.is_current:
-            items, known = {**scan.items}, scan.where.terms if scan.where.rules == builder.rules else ()
-            for one in conditions:
-                builder.translate(one, items=items)
-            where = condition_of(scan, [*conditions, *known], items)
+            known = scan.where.terms if scan.where.rules == builder.rules else ()
+            where = condition_of(scan, [*[binder.bind(builder, one) for one in conditions], *known])
             if not choose_index(scan, where, most) and scan.lookup is None:
                 scan.where = where  # ORDER BY may still use it
 
@@ -270,7 +279,7 @@ def choose_unchecked(scan: Scan, conditions: Sequence[Node], most: int = FOUND_M
 def choose_branches(scan: Scan, conditions: Sequence[Node]) -> None:
     """If a scan reads all pairs, look for an OR for whose every branch keys or an index find few."""
     for either in [one for one in conditions if scan.table.record.indexes and not one.contains]:
-        parts, branches = implied.branches(scan.context.nodes, either), list[Scan]()
+        parts, branches = implied.branches(scan.context, either), list[Scan]()
         if not (scan.is_whole and parts):
             continue
         for part in parts:
@@ -373,7 +382,7 @@ def has_one_spelling(field: Found | None) -> bool:
 
 def is_never_null(scan: Scan, node: Node) -> bool:
     """Return whether a column is declared NOT NULL, or a condition of the scan compares it."""
-    node = uncast(node)
+    node = binder.unwrapped(node, scan.context.builder.rules)
     declared = node.reference and node.reference.found.declared
     compared = [one.children[0].identity for one in scan.conditions if one.op in COMPARISONS and not one.step.flags]
     return bool(declared and declared.not_null) or node.identity in compared

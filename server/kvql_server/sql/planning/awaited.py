@@ -6,9 +6,11 @@ from collections.abc import Sequence
 from typing import Final
 
 from kvql.v1 import kvql_pb2 as pb
+from kvql_server.sql.expressions import binder
 from kvql_server.sql.expressions.plain_columns import compare_as_stored
 from kvql_server.sql.expressions.restrictions import MIRRORED, Condition
 from kvql_server.sql.expressions.trees import SUBQUERY, Node, Slot, terms_of, walk
+from kvql_server.sql.expressions.typed_tree import Bindings
 from kvql_server.sql.operators.awaited import Awaited
 from kvql_server.sql.operators.sources import OneRow, Scan
 from kvql_server.sql.planning.flow import Flow
@@ -21,11 +23,14 @@ def of_conditions(scan: Scan, conditions: Sequence[Node]) -> Awaited | None:
     """Return the comparisons with subqueries by which an index could narrow a scan."""
     reader = _Operands(scan)
     terms = [reader.skeleton(one, 0) for one in conditions if one.contains == SUBQUERY]
-    where = Condition.of([one for one in terms if one is not None], scan.context.builder.rules)
+    builder = scan.context.builder.scratch()
+    bindings: Bindings = {}
+    where = Condition.of([binder.bind(builder, one, bindings) for one in terms if one is not None], builder.rules)
     comparisons = [*filter(None, where.written), *where.implied]
     if not comparisons:
         return None
-    return Awaited(reader.flow.last, [reader.slots[node] for node in where.places], comparisons)
+    slots = {bindings[node].constant: slot for node, slot in reader.slots.items() if node in bindings}
+    return Awaited(reader.flow.last, [slots[constant] for constant in where.places], comparisons)
 
 
 class _Operands:

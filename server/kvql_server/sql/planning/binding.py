@@ -1,4 +1,4 @@
-"""Resolve each name in the tree of an expression, and plan each subquery."""
+"""Resolve each name in the tree of an expression, and plan each subquery. ``expressions.binder`` adds the types."""
 
 from __future__ import annotations
 
@@ -212,7 +212,7 @@ class Binder:
         node.children = [_not_all(child, names) for child in children]
         if step.op == pb.OP_CONSTANT:
             if self.parameter is not None and (parameter := self.parameter(node)) is not None:
-                if parameter.op == pb.OP_CAST:
+                if parameter.is_cast:
                     self._typed_parameters.add(parameter)
                 return parameter
             if step.arity and not (known := self._builder.constants.given(step.arity, node.value)).is_fixed:
@@ -230,7 +230,7 @@ class Binder:
         elif step.op == pb.OP_IN and self._dialect_of(node).resolves_overloads:
             _mark_rowless_items(node)
             if not node.view_rules:  # the new nodes would have the rules of the statement
-                long_lists.to_array(self._nodes, node)
+                long_lists.to_array(self._nodes, node, self._builder.rules)
         elif step.op == pb.OP_CALL:
             node.kind = _kind(node, takes_numbers=self._takes_numbers)
             self.volatile += bool(node.kind & VOLATILE)

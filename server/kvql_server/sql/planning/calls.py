@@ -513,7 +513,7 @@ def _finish(flow: Flow, calls: Sequence[Call]) -> None:
             check = sql_arrays.bound(sql_arrays.accumulated, sql, context.builder.rules)
             node = nodes.converted(call.result, check, "accumulated")
         elif call.name == "sum" and context.dialect.resolves_overloads and _is_small(call.arguments[0]):
-            node = nodes.operator(pb.OP_CAST, [nodes.of_slot(call.result)], "int8")
+            node = nodes.cast_to(nodes.of_slot(call.result), "int8")
         else:
             continue
         flow.known[call.node.identity] = context.results[call.node.identity] = flow.slots([node])[0]
@@ -580,7 +580,7 @@ def _with_distances(flow: Flow, order: Node) -> Node:
     if wider is None:
         return order
     nodes = flow.context.nodes
-    return nodes.operator(pb.OP_SORT, [nodes.operator(pb.OP_CAST, order.children, wider)], flags=order.step.flags)
+    return nodes.operator(pb.OP_SORT, [nodes.cast_to(order.children[0], wider)], flags=order.step.flags)
 
 
 def _frame(flow: Flow, window: Node, keys: Sequence[SortKey]) -> Frame:

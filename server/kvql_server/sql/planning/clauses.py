@@ -16,10 +16,11 @@ from kvql.language.names import CLOCKS, exact, short, sql_path, sql_table
 from kvql.result import WarningNotice
 from kvql.support.records import NamedTuple
 from kvql.v1 import kvql_pb2 as pb
-from kvql.values import INTEGER_MAX, sql_types
+from kvql.values import INTEGER_MAX
 from kvql_server.request import expiry
 from kvql_server.sql.costing import count_steps, expressions_of, starts, total_steps, uses
 from kvql_server.sql.expressions import encoding, whole_rows
+from kvql_server.sql.expressions.binder import preview
 from kvql_server.sql.expressions.comparands import note
 from kvql_server.sql.expressions.constants import Known
 from kvql_server.sql.expressions.decoding import calls_without_window, lone, nodes_with
@@ -27,6 +28,7 @@ from kvql_server.sql.expressions.items import AS_WRITTEN, PLACE, malformed
 from kvql_server.sql.expressions.library import functions
 from kvql_server.sql.expressions.library.functions import Aggregate, RowFunction
 from kvql_server.sql.expressions.trees import AGGREGATE, ROWS, STARS, VOLATILE, WINDOW, Node, Reference, blamed, walk
+from kvql_server.sql.operators.base import Context
 from kvql_server.sql.operators.rows import Limit
 from kvql_server.sql.operators.sources import Scan
 from kvql_server.sql.planning.binding import Aliases, refuse
@@ -259,7 +261,7 @@ class ClauseBinder:
         if not sets or not self._context.dialect.resolves_overloads:
             return [{keys[at].identity for at in one} for one in sets]
         # for PostgreSQL, a column and its cast to its own type are one key
-        meant = [_without_idle_cast(key).identity for key in keys]
+        meant = [_without_redundant_cast(self._context, key).identity for key in keys]
         spellings: dict[int, set[int]] = {}
         for identity, key in zip(meant, keys, strict=True):
             spellings.setdefault(identity, set()).add(key.identity)
@@ -544,17 +546,9 @@ class ClauseBinder:
         return [whole_rows.as_record(nodes, node) if self._context.dialect.has_records else node]
 
 
-def _without_idle_cast(node: Node) -> Node:
-    """Return the column of a cast that gives it the type that it has. Return any other node as it is."""
-    if node.op != pb.OP_CAST or (column := node.children[0].reference) is None:
-        return node
-    own = (column.slot.type if column.columns is None else column.found.type).sql
-    wanted = sql_types.find(node.name)
-    if own is None or wanted is None or own.name != wanted.name:
-        return node
-    if "bpchar" in own.name and not own.arguments and "bpchar" not in node.name:
-        return node  # ``char`` means ``char(1)``
-    return node.children[0] if own.arguments == tuple([one.value for one in node.children[1:]]) else node
+def _without_redundant_cast(context: Context, node: Node) -> Node:
+    typed = preview(context.builder, node) if node.is_cast else None
+    return node.children[0] if typed is not None and typed.cast is not None and typed.cast.is_redundant else node
 
 
 def _is_constant_array(node: Node) -> bool:

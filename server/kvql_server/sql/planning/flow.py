@@ -141,8 +141,8 @@ class Flow:
     def filter(self, conditions: Sequence[Node], name: str = "filter") -> None:
         """Keep the rows for which all conditions are TRUE. Those with subqueries are checked last, one by one."""
         if self.context.dialect.infers_literal_types:
-            cast = partial(self.context.nodes.operator, pb.OP_CAST, name="bool")
-            conditions = [cast([one]) if one.value_type is str else one for one in conditions]
+            cast = self.context.nodes.cast_to
+            conditions = [cast(one, "bool") if one.value_type is str else one for one in conditions]
         plain = [one for one in conditions if not one.contains & SUBQUERY]
         for terms in [plain, *[[one] for one in conditions if one.contains & SUBQUERY]]:
             if terms:
@@ -230,7 +230,7 @@ class Flow:
             and arguments[0] in self.context.quoted
         ):
             nodes = self.context.nodes
-            arguments[:1] = self.slots([nodes.operator(pb.OP_CAST, [nodes.of_slot(arguments[0])], "jsonb")])
+            arguments[:1] = self.slots([nodes.cast_to(nodes.of_slot(arguments[0]), "jsonb")])
         types = [slot.type for slot in arguments]
         if function.takes_call:
             function = for_request(self.context.builder, function)

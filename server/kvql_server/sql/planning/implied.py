@@ -10,16 +10,19 @@ from collections.abc import Sequence
 
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
+from kvql_server.sql.expressions import binder
 from kvql_server.sql.expressions.items import NEGATED
 from kvql_server.sql.expressions.restrictions import BRANCHES_MAX
-from kvql_server.sql.expressions.trees import Node, Nodes, terms_of
+from kvql_server.sql.expressions.trees import Node, terms_of
+from kvql_server.sql.operators.base import Context
 
 
-def simplified(nodes: Nodes, conditions: Sequence[Node]) -> list[Node]:
-    return [one if one.contains else _simplified(nodes, one) for one in conditions]
+def simplified(context: Context, conditions: Sequence[Node]) -> list[Node]:
+    return [one if one.contains else _simplified(context, one) for one in conditions]
 
 
-def _simplified(nodes: Nodes, node: Node) -> Node:
+def _simplified(context: Context, node: Node) -> Node:
+    nodes = context.nodes
     sides, is_negated = node.children, node.step.flags & NEGATED
     flag = (sides[0] if node.op == pb.OP_NOT else node).field
     if flag is not None and flag.declared is not None and flag.type.only is Type.BOOLEAN:
@@ -29,9 +32,9 @@ def _simplified(nodes: Nodes, node: Node) -> Node:
         return nodes.operator(pb.OP_EQ, sides[0].children)
     if node.op == pb.OP_DISTINCT and is_negated:
         column, other = sides if sides[0].slots else sides[::-1]
-        given = other.children[0] if other.op == pb.OP_CAST and other.children[0].value_type in (int, str) else other
-        if given.op == pb.OP_CONSTANT:
-            is_null = given.value_type is type(None)
+        given = None if other.slots else binder.preview(context.builder, other)
+        if given is not None and given.constant is not None:
+            is_null = given.constant.kind is type(None)
             return nodes.operator(pb.OP_IS_NULL, [column]) if is_null else nodes.operator(pb.OP_EQ, sides)
     if node.op == pb.OP_IN and not is_negated and all(one.field for one in sides[1:]):
         # items of different types would convert each other
@@ -41,7 +44,7 @@ def _simplified(nodes: Nodes, node: Node) -> Node:
     return node
 
 
-def branches(nodes: Nodes, condition: Node) -> list[list[Node]]:
+def branches(context: Context, condition: Node) -> list[list[Node]]:
     """Return the branches of an OR, each as the terms that AND joins. Return none for other conditions."""
-    parts = [part for one in simplified(nodes, terms_of(condition, pb.OP_OR)) for part in terms_of(one, pb.OP_OR)]
-    return [simplified(nodes, terms_of(part)) for part in parts] if 1 < len(parts) <= BRANCHES_MAX else []
+    parts = [part for one in simplified(context, terms_of(condition, pb.OP_OR)) for part in terms_of(one, pb.OP_OR)]
+    return [simplified(context, terms_of(part)) for part in parts] if 1 < len(parts) <= BRANCHES_MAX else []

@@ -24,10 +24,11 @@ from kvql.support.records import NamedTuple
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
 from kvql_server.catalog.records import Index
-from kvql_server.sql.expressions import Item, doubts, own_order
+from kvql_server.sql.expressions import binder, doubts, own_order
 from kvql_server.sql.expressions.library import casts
 from kvql_server.sql.expressions.library.types import class_of
 from kvql_server.sql.expressions.trees import SUBQUERY, VOLATILE, Node, Slot, terms_of, walk
+from kvql_server.sql.expressions.typed_tree import Bindings
 from kvql_server.sql.operators.base import Context, Operator
 from kvql_server.sql.operators.join_keys import GuardedKeys
 from kvql_server.sql.operators.joined_dates import JoinedDates
@@ -48,10 +49,6 @@ _TINY: Final = 32
 """A source with at most so many rows is joined early if it removes rows, and the others have far more."""
 _STARTS_MAX: Final = 4
 """The number of the smallest sources that are tried as the first one."""
-_SAFE: Final = frozenset({
-    pb.OP_EQ, pb.OP_NE, pb.OP_LT, pb.OP_LE, pb.OP_GT, pb.OP_GE, pb.OP_IN, pb.OP_BETWEEN, pb.OP_IS_NULL,
-})  # fmt: skip
-_OF_CONSTANTS: Final = frozenset({pb.OP_CONSTANT, pb.OP_CAST, pb.OP_ADD, pb.OP_SUBTRACT})
 
 
 @dataclass(slots=True, eq=False)
@@ -214,7 +211,11 @@ class Joiner:
                 if either.slots <= unit.slots or either.slots.isdisjoint(unit.slots):
                     continue
                 own = [
-                    [one for one in terms if one.slots <= unit.slots and one.identity not in known and _is_safe(one)]
+                    [
+                        one
+                        for one in terms
+                        if one.slots <= unit.slots and one.identity not in known and _is_safe(self._context, one)
+                    ]
                     for terms in branches
                 ]
                 if all(own):
@@ -346,8 +347,8 @@ class Joiner:
         join = HashJoin(left.last, right.last, slots, on)
         builder = self._context.builder
         for link, one in zip(links, on, strict=True):
-            items = self._check(link.condition)
-            operands = [items[node] for node in (link.known, link.own) if node in items]
+            bindings = self._check(link.condition)
+            operands = [bindings[node].item for node in (link.known, link.own) if node in bindings]
             if len(operands) == 2 and doubts.compares_computed_texts(operands, builder.rules.dialect):
                 check = doubts.of_computed(builder, pb.OP_EQ, operands)
                 check = check.for_outer_join() if is_outer else check
@@ -367,12 +368,12 @@ class Joiner:
         slots = dict(zip(computed, guarded.added, strict=True))
         return [slots.get(key) or flow.slots([key])[0] for key in keys]
 
-    def _check(self, condition: Node) -> dict[Node, Item]:
-        """Translate a condition that a join replaces, for its errors and notices. Return the code of its nodes."""
-        items: dict[Node, Item] = {}
+    def _check(self, condition: Node) -> Bindings:
+        """Bind a condition that a join replaces, for its errors and notices."""
+        bindings: Bindings = {}
         if not condition.contains & SUBQUERY:
-            self._context.builder.translate(condition, items=items)
-        return items
+            binder.bind(self._context.builder, condition, bindings)
+        return bindings
 
     def _test(self, conditions: Sequence[Node]) -> Test | None:
         if not conditions:
@@ -397,20 +398,13 @@ def _needs_partner(conditions: Sequence[Node], slots: frozenset[Slot]) -> bool:
     )
 
 
-def _is_safe(condition: Node) -> bool:
-    """Return whether a condition compares a declared column with constants. So it cannot fail for any row, and may be
-    checked for rows that the statement itself would not check."""
-    if condition.op not in _SAFE or condition.contains or not condition.children:
-        return False
-    column, *others = condition.children
-    field = column.field
+def _is_safe(context: Context, condition: Node) -> bool:
+    """Return whether a condition may be checked for rows that the statement itself would not check."""
+    field = condition.children[0].field if condition.children else None
     if field is None or field.declared is None or len(field.type.stored) > 1:
-        return False
-    return all(map(_is_constant, others))
-
-
-def _is_constant(node: Node) -> bool:
-    return not node.slots and all(one.op in _OF_CONSTANTS for one in walk([node], bool))
+        return False  # a row with another type could cause a notice
+    typed = binder.preview(context.builder, condition)
+    return typed is not None and not typed.can_fail
 
 
 def _is_costly(condition: Node) -> bool:
@@ -451,7 +445,7 @@ def _either(conditions: Sequence[Node], unit: Unit) -> dict[_Link, Index]:
                 for link in _links(terms, unit.slots)
                 if _is_alike(link) and (index := unit.index_for(link.own))
             ]
-            for terms in implied.branches(scan.context.nodes, condition)
+            for terms in implied.branches(scan.context, condition)
         ]
         if found and all(found):
             return dict([first for first, *_ in found])

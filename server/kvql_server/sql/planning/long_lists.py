@@ -7,8 +7,10 @@ from collections.abc import Container
 from typing import Final
 
 from kvql.v1 import kvql_pb2 as pb
-from kvql.values.sql_types import SQL_TYPES, spelling
+from kvql_server.sql.expressions import binder
 from kvql_server.sql.expressions.items import EVERY, NEGATED
+from kvql_server.sql.expressions.library.environment import Rules
+from kvql_server.sql.expressions.library.types import class_of
 from kvql_server.sql.expressions.plain_columns import family_of
 from kvql_server.sql.expressions.trees import Node, Nodes
 
@@ -16,23 +18,22 @@ _ITEMS_MIN: Final = 1001
 """The items of a shorter array become constants again (``quantifiers``)."""
 _DESCRIBED_MAX: Final = 50
 """The number of parameters of one type in a list that a description looks at."""
-_BITS: Final = {"int2": 15, "int4": 31, "int8": 63}
 
 
-def to_array(nodes: Nodes, node: Node) -> None:
+def to_array(nodes: Nodes, node: Node, rules: Rules) -> None:
     """Change ``id IN (1, 2, …)`` to ``id = ANY ('{1,2,…}'::bigint[])``, under PostgreSQL's rules."""
     column, *items = node.children
     field = column.field
     if len(items) < _ITEMS_MIN or not (field and field.declared) or family_of(field.type) != "int8":
         return
-    numbers = list(map(_integer, items))
+    numbers = [_integer(item, rules) for item in items]
     if None in numbers:
         return
     text = nodes.constant("{" + ",".join(map(str, numbers)) + "}")
     is_negated = node.step.flags & NEGATED
     comparison, flags = (pb.OP_NE, EVERY) if is_negated else (pb.OP_EQ, 0)
     node.step = pb.Step(op=pb.OP_ANY, argument=comparison, flags=flags, arity=1)
-    node.children = [column, nodes.operator(pb.OP_CAST, [text], "bigint[]")]
+    node.children = [column, nodes.cast_to(text, "bigint[]")]
 
 
 def shorten(node: Node, typed: Container[Node]) -> None:
@@ -51,7 +52,7 @@ def shorten(node: Node, typed: Container[Node]) -> None:
 def _casts(item: Node, typed: Container[Node]) -> tuple[str, ...]:
     """Return the types through which a parameter of a known type passes. Return none for any other item."""
     names = []
-    while item.op == pb.OP_CAST and len(item.children) == 1:
+    while item.is_cast and len(item.children) == 1:
         names.append(item.name)
         if item in typed:
             return tuple(names)
@@ -59,15 +60,11 @@ def _casts(item: Node, typed: Container[Node]) -> tuple[str, ...]:
     return ()
 
 
-def _integer(item: Node) -> int | None:
-    """Return the value of an integer constant, also inside casts that cannot fail."""
-    bits = _BITS["int8"]
-    while item.op == pb.OP_CAST and len(item.children) == 1:
-        sql = SQL_TYPES.get(spelling(item.name))
-        bits = min(bits, _BITS.get(sql.name, -1) if sql else -1)
-        [item] = item.children
+def _integer(item: Node, rules: Rules) -> int | None:
+    """Return the value of an integer constant, also inside casts to integers that keep it."""
+    item, casts = binder.casts_around(item, rules) if item.children else (item, [])
     # a kept plan pays only once for each constant, and an array would tie it to their values
     if item.op != pb.OP_CONSTANT or item.value_type is not int or item.known is not None:
         return None
     value: int = item.value
-    return value if value.bit_length() <= bits else None
+    return value if all(class_of(cast.target).plain is int and cast.keeps_number(value) for cast in casts) else None

@@ -114,7 +114,7 @@ def _value(context: Context, node: Node, kind: object) -> Known[Any]:
     item = context.builder.translate(node)
     if _plain_kind(item.type) is not kind:
         return null
-    is_cast = node.op == pb.OP_CAST and node.children[0].op == pb.OP_CONSTANT
+    is_cast = node.is_cast and node.children[0].op == pb.OP_CONSTANT
     if item.is_constant or not is_cast or context.describes or context.is_prepared:
         return item.known or null
     try:

@@ -28,7 +28,7 @@ from kvql_server.sql.expressions import encoding
 from kvql_server.sql.expressions.decoding import nodes_with
 from kvql_server.sql.expressions.library import functions
 from kvql_server.sql.expressions.library.types import class_of
-from kvql_server.sql.expressions.trees import Node
+from kvql_server.sql.expressions.trees import CASTS, Node
 from kvql_server.sql.history import as_of
 from kvql_server.sql.operators.listings import Listing
 from kvql_server.sql.operators.tables import Table
@@ -210,7 +210,7 @@ async def opened(
 
 async def load_if_needed(transaction: Transaction, call: Call, expressions: Iterable[pb.Expression]) -> None:
     """Read the catalog if a function or a cast needs it."""
-    if any(reads_catalog(node) for one in expressions for node in nodes_with(one, (pb.OP_CALL, pb.OP_CAST))):
+    if any(reads_catalog(node) for one in expressions for node in nodes_with(one, (pb.OP_CALL, *CASTS))):
         await load_catalog(transaction, call)
 
 

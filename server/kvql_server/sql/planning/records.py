@@ -58,7 +58,7 @@ async def with_definitions(transaction: Transaction, call: Call, source: pb.Sour
 
 
 def _is_null_of_table(node: Node) -> bool:
-    return node.op == pb.OP_CAST and node.children[0].op == pb.OP_CONSTANT and node.children[0].value is None
+    return node.is_cast and node.children[0].op == pb.OP_CONSTANT and node.children[0].value is None
 
 
 def _caster(definition: pb.FieldDefinition, rules: Rules) -> Conversion | None:

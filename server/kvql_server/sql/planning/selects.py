@@ -6,7 +6,6 @@ from collections.abc import Sequence
 from typing import Final
 
 from kvql.support.records import NamedTuple
-from kvql.v1 import kvql_pb2 as pb
 from kvql_server.sql.expressions.access_path import FULL
 from kvql_server.sql.expressions.library.types import class_of
 from kvql_server.sql.expressions.plain_columns import family_of
@@ -389,7 +388,7 @@ def _by_name(flow: Flow, slot: Slot) -> Slot:
     sql, nodes = slot.type.declared, flow.context.nodes
     if sql is None or not class_of(sql.element or sql).names_objects:
         return slot
-    [shown] = flow.slots([nodes.operator(pb.OP_CAST, [nodes.of_slot(slot)], "text")])
+    [shown] = flow.slots([nodes.cast_to(nodes.of_slot(slot), "text")])
     flow.context.before_names[shown] = slot
     return shown
 

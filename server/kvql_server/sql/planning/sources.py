@@ -208,7 +208,7 @@ class From:
         if len(arguments) == 1:
             arguments.append(nodes.constant(int.from_bytes(os.urandom(4))))
             self._context.builder.constants.is_reusable = False  # the next execution needs another seed
-        numbers = [nodes.operator(pb.OP_CAST, [one], "float8") for one in arguments]
+        numbers = [nodes.cast_to(one, "float8") for one in arguments]
         side.group.conditions.append(nodes.operator(pb.OP_CALL, [table.key, *numbers], "in_sample"))
 
     def _computed(self, computed: Computed, name: str) -> Plan:

@@ -10,7 +10,9 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 
 from kvql.support.records import NamedTuple
 from kvql.values import Type
-from kvql_server.sql.expressions.plain_columns import compare_as_stored, uncast
+from kvql_server.sql.expressions import binder
+from kvql_server.sql.expressions.library.environment import OWN
+from kvql_server.sql.expressions.plain_columns import compare_as_stored
 from kvql_server.sql.expressions.trees import SUBQUERY, VOLATILE, Node, Nodes, Slot, rebuilt
 from kvql_server.sql.operators.aggregation import Aggregate
 from kvql_server.sql.operators.base import Operator
@@ -162,7 +164,7 @@ def _column(nodes: Nodes, sources: Mapping[Slot, Node], node: Node) -> Node:
     while (outer := node.reference) is not None and not outer.found.clock and outer.slot in sources:
         source = sources[outer.slot]
         if outer.slot.type.only is Type.TEXT:  # a narrower integer would refuse some literals
-            source = uncast(source)
+            source = binder.unwrapped(source, OWN)  # the dialects agree on casts between texts
         inner, field = source.reference, source.field
         if inner is None or (
             inner.columns is not None and (field is None or field.type.stored != outer.slot.type.stored)

@@ -21,6 +21,7 @@ from kvql_server.sql.expressions.fields import shown
 from kvql_server.sql.expressions.library import casts, twins
 from kvql_server.sql.expressions.library.types import class_of
 from kvql_server.sql.expressions.member_terms import is_sorted, letter
+from kvql_server.sql.expressions.own_order import sortable
 from kvql_server.sql.expressions.restrictions import Condition, Restriction, Written, restricted
 from kvql_server.transaction import Transaction
 
@@ -255,7 +256,7 @@ def repeated(record: Namespace, where: Condition, lookup: Lookup, ordering: Orde
 
     if lookup.choice is not None:
         return same_members
-    if index.condition and not partial.always_holds(index.condition, Scope("", record.fields), where):
+    if index.condition and not partial.always_holds(index.condition, record.fields, where):
         return anew  # whether a partial index has all pairs depends on the constants
     used = [r.written for r in where.restrictions() if r.path in index.paths[: count + 1]]
     is_ranged = len(used) > count
@@ -297,7 +298,7 @@ def _for_plain(
         own = one.field.type
         if casts.is_read_raw(own.declared, one.rules):
             return general
-        if any(one.casts) or (kind is None and (one.casts or own.is_member or Type.TEXT not in own.stored)):
+        if kind is None and (one.field.as_json or own.is_member or Type.TEXT not in own.stored or sortable(own)):
             return general
         tests += [(at, kind or (None if one in first else int), kind is None) for at in one.places]
     places, has_others = [one.places[0] for one in first], rest and not declared.get(rest[0].field.path)
@@ -368,11 +369,11 @@ def _usable(record: Namespace, where: Condition, found: Sequence[Restriction]) -
     """Return the indexes that contain all pairs with a condition. ``found`` are the restrictions in the condition."""
     if not any(index.condition or index.nulls_equal for index in record.indexes):
         return record.indexes
-    scope = Scope("", record.fields)
-    known = partial.terms(where, scope, found)
+    has_partial = any(index.condition for index in record.indexes)
+    known = partial.terms(where, Scope("", record.fields), found) if has_partial else frozenset()
 
     def is_complete(index: Index) -> bool:
-        if not partial.holds(index.condition, scope, known):
+        if not partial.holds(index.condition, record.fields, where.rules, known):
             return False
         return partial.keeps_meaning(index.condition, record.fields, dialect_of(index), where.rules)
 

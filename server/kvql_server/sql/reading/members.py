@@ -6,9 +6,8 @@ several ways, such as ``'{1}'`` with a number or a text, the search covers all o
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
-from copy import copy
 from functools import partial
 from itertools import islice
 from typing import Any, Final, NamedTuple, TypeAlias
@@ -24,9 +23,11 @@ from kvql_server.sql.expressions.fields import MISSING
 from kvql_server.sql.expressions.index_terms import UNTIL, part
 from kvql_server.sql.expressions.library import array_items, arrays, casts
 from kvql_server.sql.expressions.library.ordering import json_python
+from kvql_server.sql.expressions.library.readings import read as read_beside
 from kvql_server.sql.expressions.member_terms import SCALARS, has_members
 from kvql_server.sql.expressions.restrictions import Condition, Members, Ranges, Written, equality_of, restricted
-from kvql_server.sql.expressions.trees import Node, walk
+from kvql_server.sql.expressions.trees import walk
+from kvql_server.sql.expressions.typed_tree import TypedNode
 from kvql_server.sql.reading import formulas
 
 _CHOICES_MAX: Final = 8
@@ -54,77 +55,71 @@ _Choices: TypeAlias = Callable[[_Place, Any], list[Ranges]]
 """Takes one reading of a constant, and returns some searches. Each finds all pairs that satisfy the condition."""
 
 
-def with_members(record: Namespace, where: Condition, items: Mapping[Node, Item], usable: Sequence[Index]) -> Condition:
-    """Add the searches that the indexes ``usable`` have for a condition. ``items`` has the code of its nodes."""
-    places = {**where.places}
-    constants = [*where.constants]
-    computed = {**where.computed}
+def with_members(record: Namespace, where: Condition, usable: Sequence[Index]) -> Condition:
+    """Add the searches that the indexes ``usable`` have for a condition."""
     members: list[Members] = []
-    calls = [one for one in where.terms if one.op == pb.OP_CALL and one.name in _OPERATORS and one in items]
-    indexed = formulas.of_indexes(record, usable, items, where.rules, has_members) if calls else {}
+    calls = [one for one in where.terms if one.op == pb.OP_CALL and one.node.name in _OPERATORS]
+    indexed = formulas.of_indexes(record, usable, list(walk(calls, bool)), where.rules, has_members) if calls else {}
     for call in calls:
-        operands = _operands(call, items)
+        operands = _operands(call)
         if operands is None:
             continue
         subject, constant = operands
-        known, array = items[constant].known, _array_type(items[subject])
-        if known is None or not _are_compared_as_stored(call, items[subject], items[constant], items[call]):
+        known, array = constant.item.known, _array_type(subject.item)
+        if known is None or not _are_compared_as_stored(call, subject.item, constant.item, call.item):
             continue
-        paths = [path for path in (indexed.get(subject), _path_of(record, subject, items)) if path is not None]
+        paths = [path for path in (indexed.get(subject), _path_of(record, subject)) if path is not None]
         found = [(index, place) for path in paths for index, place in _places(record, usable, path)]
         if found:
-            own = copy(constant)
-            computed[own] = known
-            places[own] = len(constants)
-            constants.append(known.peek())
-            read = _itself if call.name in _OF_NAME else partial(_readings, array, items[subject].type.element)
+            where = where.with_constants([known])
+            read = _itself if call.node.name in _OF_NAME else partial(_readings, array, subject.item.type.element)
             for index, place in found:
-                members.append(Members(index, partial(_searches, _OPERATORS[call.name], read, place, places[own])))
+                members.append(
+                    Members(index, partial(_searches, _OPERATORS[call.node.name], read, place, where.places[known]))
+                )
     for written in where.written:
         if written is not None and written.operator in (pb.OP_EQ, pb.OP_IN) and _is_json(record, written.field.path):
             found = _places(record, usable, written.field.path)
             members += [Members(index, partial(_equal, written, place)) for index, place in found]
     for term in where.terms:
-        if (array_path := _searched_array(record, term, items)) is None:
+        if (array_path := _searched_array(record, term)) is None:
             continue
-        own, known = copy(term.children[0]), items[term.children[0]].known
+        known = term.children[0].constant
         assert known is not None
-        computed[own] = known
-        places[own] = len(constants)
-        constants.append(known.peek())
-        equality = equality_of(array_path, places[own], where.rules)
+        where = where.with_constants([known])
+        equality = equality_of(array_path, where.places[known], where.rules)
         for index, place in _places(record, usable, array_path):
             # an index on items.sku has nothing of items[*].sku
             if len(place.names) >= _names_in_items(term.children[1]):
                 members.append(Members(index, partial(_among, equality, place)))
-    return where._replace(places=places, constants=constants, computed=computed, members=members)
+    return where._replace(members=members)
 
 
 # ── the operands ──────────────────────────────────────────────────────────────────────────────────────────────────
 
 
-def _operands(call: Node, items: Mapping[Node, Item]) -> tuple[Node, Node] | None:
+def _operands(call: TypedNode) -> tuple[TypedNode, TypedNode] | None:
     """Return the operand whose members are sought, and the one that names them."""
-    if len(call.children) != 2 or not all(one in items for one in call.children):
+    if len(call.children) != 2:
         return None
     first, second = call.children
-    is_reversed = call.name == "<@" or (call.name == "&&" and not first.slots)
+    is_reversed = call.node.name == "<@" or (call.node.name == "&&" and not first.node.slots)
     return (second, first) if is_reversed else (first, second)
 
 
-def _searched_array(record: Namespace, term: Node, items: Mapping[Node, Item]) -> _Path | None:
+def _searched_array(record: Namespace, term: TypedNode) -> _Path | None:
     """Return the field in ``constant IN field``, if its items are compared as they are stored."""
-    if term.op != pb.OP_ANY or term.step.argument != pb.OP_EQ or term.step.flags or len(term.children) != 2:
+    if term.op != pb.OP_ANY or term.node.step.argument != pb.OP_EQ or term.node.step.flags or len(term.children) != 2:
         return None
-    if not all(one in items for one in (term, *term.children)) or items[term].is_special:
+    if term.item.is_special:
         return None
-    constant, array = [items[one] for one in term.children]
+    constant, array = [one.item for one in term.children]
     sql = constant.type.sql
     if constant.kind not in SCALARS or (sql is not None and not constant.is_given and not has_members(sql.array)):
         return None
     if array.type.element is not None and array.type.element.stored not in constant.types:
         return None
-    return _path_of(record, term.children[1], items, through_items=True)
+    return _path_of(record, term.children[1], through_items=True)
 
 
 def _array_type(item: Item) -> SqlType | None:
@@ -132,14 +127,14 @@ def _array_type(item: Item) -> SqlType | None:
     return sql.sized(()) if sql is not None and sql.element is not None else None
 
 
-def _are_compared_as_stored(call: Node, subject: Item, constant: Item, result: Item) -> bool:
+def _are_compared_as_stored(call: TypedNode, subject: Item, constant: Item, result: Item) -> bool:
     """Return whether an operator leaves the items of its subject as they are."""
     own, given = _array_type(subject), _array_type(constant)
     if subject.type.array_of is not None and not has_members(subject.type.array_of.array):
         return False
     if Type.JSON not in subject.types or (own is not None and not has_members(own)):
         return False
-    if given is None or given.element is None or call.name not in _OF_ARRAYS:
+    if given is None or given.element is None or call.node.name not in _OF_ARRAYS:
         return True
     if own is None or own.element is None:
         return not result.is_special  # otherwise the subject may be cast to the type of the constant
@@ -147,31 +142,31 @@ def _are_compared_as_stored(call: Node, subject: Item, constant: Item, result: I
     return is_integer or given.element.name in (own.element.name, "text", "varchar")
 
 
-def _path_of(record: Namespace, node: Node, items: Mapping[Node, Item], *, through_items: bool = False) -> _Path | None:
+def _path_of(record: Namespace, operand: TypedNode, *, through_items: bool = False) -> _Path | None:
     """Return the field that an operand is, such as ``meta.tags`` for ``meta -> 'tags'``."""
     names: list[str] = []
     while True:
-        if through_items and node.op == pb.OP_EACH_FIELD:
-            names.insert(0, node.name)
-        elif (name := _last_name(node, items)) is not None:
+        if through_items and operand.op == pb.OP_EACH_FIELD:
+            names.insert(0, operand.node.name)
+        elif (name := _last_name(operand)) is not None:
             names.insert(0, name)
-        elif not (through_items and node.op in (pb.OP_EACH, pb.OP_EACH_ITEMS)):  # a term has no positions
+        elif not (through_items and operand.op in (pb.OP_EACH, pb.OP_EACH_ITEMS)):  # a term has no positions
             break
-        node = node.children[0]
-    if (found := node.field) is None or not _is_json(record, path := (*found.path, *names)):
+        operand = operand.children[0]
+    if (found := operand.node.field) is None or not _is_json(record, path := (*found.path, *names)):
         return None
     return path
 
 
-def _names_in_items(node: Node) -> int:
+def _names_in_items(operand: TypedNode) -> int:
     """Return the number of names that follow ``[*]`` in a path."""
-    return sum(one.op == pb.OP_EACH_FIELD for one in walk([node], bool))
+    return sum(one.op == pb.OP_EACH_FIELD for one in walk([operand], bool))
 
 
-def _last_name(node: Node, items: Mapping[Node, Item]) -> str | None:
-    if node.op == pb.OP_FIELD:
-        return node.name
-    if not formulas.is_subscript(node) or (step := items.get(node.children[1])) is None or step.kind is not str:
+def _last_name(operand: TypedNode) -> str | None:
+    if operand.op == pb.OP_FIELD:
+        return operand.node.name
+    if not formulas.is_subscript(operand.node) or (step := operand.children[1].item).kind is not str:
         return None
     name: str = step.value
     return None if arrays.POSITION.fullmatch(name) else name
@@ -239,7 +234,9 @@ def _equal(written: Written, place: _Place, constants: Sequence[Any]) -> list[Ra
 
 def _among(equality: Written, place: _Place, constants: Sequence[Any]) -> list[Ranges]:
     """Return the search for an array with an item that satisfies ``equality``. A text can spell such an array."""
-    return [sorted({*ranges, _spelt(place)}) for ranges in _equal(equality, place, constants)]
+    [at] = equality.places
+    sought = read_beside(constants[at], equality.field.type)
+    return [sorted({*ranges, _spelt(place)}) for ranges in _equal(equality._replace(places=[0]), place, [sought])]
 
 
 def _spelt(place: _Place) -> tuple[str, str]:

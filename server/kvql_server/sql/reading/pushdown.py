@@ -15,8 +15,8 @@ from kvql_server.engines.peers import Grouping, Test
 from kvql_server.sql.expressions import own_order
 from kvql_server.sql.expressions.fields import shown
 from kvql_server.sql.expressions.library import casts
-from kvql_server.sql.expressions.library.readings import OF_FIELD, Types
-from kvql_server.sql.expressions.restrictions import Condition, is_misleading, values_of
+from kvql_server.sql.expressions.library.readings import OF_FIELD, Quoted, Types
+from kvql_server.sql.expressions.restrictions import Condition, is_misleading
 
 _CONSTANTS_MAX, _TESTS_MAX = 1000, 8
 _OPERATORS: Final[dict[int, tuple[Literal["in", "lt", "lte", "gt", "gte"], ...]]] = {
@@ -60,12 +60,15 @@ def of_condition(where: Condition) -> Pushed | None:
     """Return the tests with which a condition begins, or None if it begins with something else."""
     tests: list[Test] = []
     for one in where.written:
-        constants = tuple(values_of(one, where.constants)) if one and one.operator in _OPERATORS else ()
+        values = [where.constants[at] for at in one.places] if one and one.operator in _OPERATORS else []
+        # a test lets values of other types pass, so it needs only the first meaning of a quoted constant
+        constants = tuple([str(value) if type(value) is Quoted else value for value in values])
         kinds = set(map(type, constants))
         is_plain = kinds in ({int}, {str}) and len(tests) < _TESTS_MAX
         if (
             one is None
             or not is_plain
+            or one.field.as_json
             or len(constants) > _CONSTANTS_MAX
             or (_OPERATORS[one.operator] != ("in",) and own_order.sortable(one.field.type))
             or casts.normal_when_read(one.field.type.declared, where.rules)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Hashable, Mapping, Sequence
+from collections.abc import Callable, Hashable, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
@@ -27,6 +27,7 @@ from kvql_server.sql.expressions.restrictions import MIRRORED
 from kvql_server.sql.expressions.runtime import ttl_of
 from kvql_server.sql.expressions.scope import FIELDS, type_of_field
 from kvql_server.sql.expressions.trees import VOLATILE, Node, Reference
+from kvql_server.sql.expressions.typed_tree import Bindings
 from kvql_server.sql.vectors.by_rows import ByRows, Make, Spent, operands, scratch
 from kvql_server.sql.vectors.dictionary import exact
 from kvql_server.sql.vectors.kernels import Kernel, calls, choice, jsons
@@ -64,10 +65,15 @@ Operand = tuple[Term, Item]
 
 
 class Program:
-    """Makes the terms for some expressions. ``items`` has the code of each of their nodes, which knows its types."""
+    """Makes the terms for some expressions, from their typed nodes."""
 
-    def __init__(self, items: Mapping[Node, Item], builder: Builder, work: Work, spent: Spent) -> None:
-        self._items, self._now, self._user, self._work, self._spent = {**items}, builder.now, builder.user, work, spent
+    def __init__(self, bindings: Bindings, builder: Builder, work: Work, spent: Spent) -> None:
+        self._items = {node: typed.item for node, typed in bindings.items()}
+        self._casts = {node: typed.cast for node, typed in bindings.items() if typed.cast is not None}
+        self._now = builder.now
+        self._user = builder.user
+        self._work = work
+        self._spent = spent
         self._rules = builder.rules
         self._watches_summaries = builder.watches_summaries
 
@@ -156,7 +162,7 @@ class Program:
     def _converted(self, node: Node) -> Node:
         """Return a node whose constant operands are those that PostgreSQL's rules have made."""
         item, children = self._items[node], [*node.children]
-        if not item.converted:
+        if not item.converted or node in self._casts:
             return node
         for at, constant in item.converted.items():
             children[at] = replace(children[at])
@@ -203,7 +209,11 @@ class Program:
             return values.declared(builder, given[0], declared)
 
         operand = field, Item("", type=FIELD_TYPE)
-        kernel = None if casts.normal_when_read(found.type.declared, self._rules) else choice.of_cast(declared.type)
+        kernel = (
+            None
+            if casts.normal_when_read(found.type.declared, self._rules)
+            else choice.of_cast(sql_types.named(declared.type))
+        )
         return self._call(declared.type, ("declared", declared.type), [operand], converted, kernel)
 
     def _time_to_live(self, reference: Reference) -> Term:
@@ -258,7 +268,11 @@ class Program:
         show = json_scalars.text_function(document.type, self._rules)
         operand = field, Item("", type=FIELD_TYPE)
         return self._call(
-            "->>", show, [operand], lambda builder, given: _text(builder, given[0], show), choice.of_cast("text")
+            "->>",
+            show,
+            [operand],
+            lambda builder, given: _text(builder, given[0], show),
+            choice.of_cast(sql_types.named("text")),
         )
 
     def _choice(self, node: Node, below: Callable[..., Term]) -> Term:
@@ -315,34 +329,36 @@ class Program:
 
             both = [(below(child), self._items[child]) for child in inner.children]
             return self._call(node.name, what, [*both, *rest], rounded, choice.of_rounded_quotient(rounding))
-        if node.op == pb.OP_CAST and inner.op == pb.OP_CALL and (field := self._field(inner, below)) is not None:
+        if node in self._casts and inner.op == pb.OP_CALL and (field := self._field(inner, below)) is not None:
             show = json_scalars.text_function(self._items[inner.children[0]].type, self._rules)
 
             def cast(builder: Builder, given: list[Item]) -> Item:
                 return builder.applied(node, [_text(builder, given[0], show), *given[1:]])
 
             operand = field, Item("", type=FIELD_TYPE)
-            return self._call(f"::{node.name}", (*what, show), [operand, *rest], cast, choice.of_shown_cast(node.name))
+            kernel = choice.of_shown_cast(self._casts[node].target)
+            return self._call(f"::{node.name}", (*what, show), [operand, *rest], cast, kernel)
         return None
 
     def _operator(self, node: Node, given: Sequence[Operand]) -> Call:
         step, name, items = node.step, node.name, [item for _, item in given]
         constants = self._constants(node, items)
         kernel: Kernel | None = None
-        if constants is not None and step.op == pb.OP_ANY:
+        cast = self._casts.get(node)
+        if cast is not None:
+            kernel = choice.of_cast(cast.target)
+        elif constants is not None and step.op == pb.OP_ANY:
             kernel = choice.of_quantifier(step, constants, self._work, is_key=items[0].names_key)
         elif constants is not None and step.op == pb.OP_CALL:
             kernel = _kernel_of(node).make(name, constants)
         elif constants is not None and not (step.op in SEARCHES and self._spent.only_own_rows):
-            kernel = choice.of_operator(step, name, constants, len(items), self._work)
+            kernel = choice.of_operator(step, constants, len(items), self._work)
         if kernel is not None and constants is not None:
             kernel = _doubting(kernel, node, items, constants, self._rules.dialect)
-        if kernel is not None and step.op == pb.OP_CAST and self._keeps_null(items[0]):
+        if kernel is not None and cast is not None and self._keeps_null(items[0]):
             kernel = jsons.of_numbers(kernel)
         shown = (
-            f"::{sql_types.shown(name)}"
-            if step.op == pb.OP_CAST
-            else name or _NAMES.get(step.op) or pb.Op.Name(step.op)[3:]
+            f"::{sql_types.shown(name)}" if cast is not None else name or _NAMES.get(step.op) or pb.Op.Name(step.op)[3:]
         )
         function = functions.find(name) if step.op == pb.OP_CALL else None
         reads_clock = function is not None and function.reads_clock(len(items))

@@ -276,11 +276,10 @@ class Loops:
 
     def _lookup(self, scan: Scan) -> str:
         """Return the code that finds the part of an index to read."""
-        code, lookup, constants = self._code, scan.lookup, self._code.translate()
+        code = self._code
+        lookup = scan.lookup
         assert lookup is not None
-        known = [
-            scan.where.computed.get(node) or constants.given(node.step.arity, node.peek()) for node in scan.where.places
-        ]
+        known = list(scan.where.places)
         if all(one.is_fixed for one in known):
             return code.bind(lookup)
         again = index_choice.repeated(scan.table.record, scan.where, lookup, scan.ordered_by)

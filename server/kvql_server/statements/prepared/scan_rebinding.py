@@ -6,13 +6,12 @@ the estimates, and rejects the plan if they differ too much.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from functools import partial
 from typing import Any, Final
 
 from kvql.errors import Error
 from kvql_server.engines.errors import Unusual
-from kvql_server.sql.expressions.constants import Known
 from kvql_server.sql.operators.sources import Scan
 from kvql_server.sql.reading import index_choice
 from kvql_server.sql.reading.index_choice import FOUND_MAX, Lookup
@@ -41,10 +40,7 @@ class Searches:
     def __init__(self, scan: Scan, found: list[tuple[object, str, Any]], transaction: Transaction) -> None:
         self._scan = scan
         where = scan.where
-        self._constants: Sequence[Known[Any]] = [
-            where.computed.get(node) or node.known or Known("", where.constants[at])
-            for node, at in where.places.items()
-        ]
+        self._constants = list(where.places)
         self._is_fixed = all(known.is_fixed for known in self._constants)
         self._lookup: _Again | None = None
         self._later: list[tuple[Callable[[Lookup | None], None], _Again]] = []

@@ -33,7 +33,7 @@ from kvql_server.sql.expressions.access_path import FULL, Path, intersect, point
 from kvql_server.sql.expressions.decoding import tree_of
 from kvql_server.sql.expressions.items import NEGATED
 from kvql_server.sql.expressions.library.types import class_of
-from kvql_server.sql.expressions.trees import STARS, Node, terms_of
+from kvql_server.sql.expressions.trees import STARS, Node, Nodes, terms_of
 from kvql_server.sql.functions.history import AFFECTED_BY, Affected
 from kvql_server.sql.reading.row_keys import key_of
 from kvql_server.statements.read.history_columns import ERASED, FIELDS, KEY, TOTALS
@@ -231,7 +231,7 @@ def _comparisons(terms: list[Node], column: str) -> Iterator[tuple[int, Node]]:
 
 def _constant(builder: Builder, operand: Node, column: str) -> int | None:
     if column == "time":
-        operand = Node(pb.Step(op=pb.OP_CAST), [operand], name="timestamptz")
+        operand = Nodes().cast_to(operand, "timestamptz")
     value = _value(builder, operand)
     if column == "time" and isinstance(value, datetime):
         return to_micros(value)

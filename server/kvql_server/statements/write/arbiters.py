@@ -2,11 +2,19 @@
 
 from __future__ import annotations
 
+from base64 import b64encode
+from contextlib import suppress
+from functools import lru_cache
+
 from kvql import errors
-from kvql.language.dialects import dialect_of
+from kvql.language.dialects import KVQL, POSTGRES, Dialect, dialect_of
 from kvql.v1 import kvql_pb2 as pb
-from kvql_server.catalog.records import Index, Namespace, formula_in
-from kvql_server.sql.expressions import Scope, partial, shapes
+from kvql_server.catalog.records import Field, Index, Namespace, formula_in
+from kvql_server.sql.costing import count_steps, uses
+from kvql_server.sql.expressions import Scope, canonical, partial
+from kvql_server.sql.expressions.canonical import Form, Forms
+from kvql_server.sql.expressions.library.environment import Rules
+from kvql_server.sql.expressions.trees import QUERIES
 
 
 def of(request: pb.Request, namespace: str, record: Namespace) -> tuple[bool, list[Index]]:
@@ -23,10 +31,8 @@ def of(request: pb.Request, namespace: str, record: Namespace) -> tuple[bool, li
         columns = [scope.find(name.split(".")) for name in conflict.target if name]
         if [one.column for one in columns] == ["key"] and not conflict.target_expressions:
             return True, []
-        parts = {(one.column, one.path) for one in columns} | {
-            shapes.of(one, scope) for one in conflict.target_expressions
-        }
-        found = [one for one in uniques if _parts_of(one, scope) == parts and _covers(one, conflict, scope)]
+        parts = {canonical.column(one.column, one.path) for one in columns}
+        found = [one for one in uniques if _is_named(one, parts, conflict, scope)]
     else:  # in a namespace without constraints, a unique index must be named
         found = (
             uniques if record.constraints or command.resolution or dialect_of(request).conflicts_on_any_index else []
@@ -43,17 +49,47 @@ def of(request: pb.Request, namespace: str, record: Namespace) -> tuple[bool, li
     return not is_named or len(others) < len(found), others
 
 
-def _parts_of(index: Index, scope: Scope) -> set[partial.Term]:
-    return {
-        shapes.of(partial.decoded(formula), scope) if (formula := formula_in(path)) else ("value", path)
-        for path in index.paths
-    }
+def _is_named(index: Index, columns: set[Form], conflict: pb.OnConflict, scope: Scope) -> bool:
+    """Return whether the target of ON CONFLICT names an index. ``columns`` are the plain columns in the target."""
+    if _matches(index, columns, conflict, scope, scope.dialect):
+        return True
+    if conflict.target_expressions or conflict.HasField("target_where"):
+        # the index may come from a dump or another port, with casts that only the other dialect adds by itself
+        with suppress(errors.Error):
+            return _matches(index, columns, conflict, scope, POSTGRES if scope.dialect is KVQL else KVQL)
+    return False
 
 
-def _covers(index: Index, conflict: pb.OnConflict, scope: Scope) -> bool:
-    """Return whether an index has all rows that satisfy the WHERE after the target."""
+def _matches(index: Index, columns: set[Form], conflict: pb.OnConflict, scope: Scope, dialect: Dialect) -> bool:
+    def of_target(expression: pb.Expression) -> Form:
+        return _form(_encoded(expression), scope.namespace, tuple(scope.fields), dialect)
+
+    def of_index(stored: str) -> Form | None:
+        with suppress(errors.Error):  # it is valid only in its own dialect
+            return _form(stored, scope.namespace, tuple(scope.fields), dialect)
+        return None
+
+    parts = {of_index(own) if (own := formula_in(path)) else canonical.column("value", path) for path in index.paths}
+    if parts != columns.union(map(of_target, conflict.target_expressions)):
+        return False
     if not index.condition or not conflict.HasField("target_where"):
         return not index.condition
-    if partial.holds(index.condition, scope, partial.terms(conflict.target_where, scope, ())):
-        return True
-    return shapes.implies(shapes.of(conflict.target_where, scope), shapes.of(partial.decoded(index.condition), scope))
+    # a partial index must have all rows that satisfy the WHERE after the target
+    required = of_index(index.condition)
+    return required is not None and canonical.implies(of_target(conflict.target_where), required)
+
+
+def _encoded(target: pb.Expression) -> str:
+    """Check an expression in the target, and return it in the form in which the catalog stores those of an index."""
+    if count_steps(target) > partial.STEPS_MAX:
+        message = f"a target of ON CONFLICT has at most {partial.STEPS_MAX} operators and operands"
+        raise errors.error(errors.TOO_COMPLEX, message)
+    if uses(target, QUERIES):
+        raise errors.error(errors.NOT_SUPPORTED, "cannot use subquery in index expression")
+    return b64encode(target.SerializeToString()).decode()
+
+
+@lru_cache(maxsize=64)
+def _form(stored: str, table: str | None, fields: tuple[Field, ...], dialect: Dialect) -> Form:
+    scope = Scope(table, fields, dialect=dialect)
+    return Forms(scope, is_loose=True).of(partial.bind_stored(stored, scope, Rules(dialect)))

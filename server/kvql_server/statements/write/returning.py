@@ -8,7 +8,6 @@ from typing import Any, Final
 
 from kvql import errors
 from kvql.protocol.codec import encode_rows
-from kvql.v1 import kvql_pb2 as pb
 from kvql.values.limits import LARGE_VALUE_BYTES_MAX
 from kvql_server.engines.base import Entry
 from kvql_server.request.memory import Memory, weight
@@ -115,4 +114,4 @@ def _shown(context: Context, node: Node) -> Item:
     is_passed_on = written is not None and written.is_inside
     if is_passed_on or sql is None or not class_of(sql.element or sql).names_objects:
         return item
-    return context.builder.translate(context.nodes.operator(pb.OP_CAST, [node], "text"))
+    return context.builder.translate(context.nodes.cast_to(node, "text"))

@@ -295,8 +295,10 @@ def test_a_value_that_needs_another_plan_gets_one(con, plannings, text, usual, o
 
 
 def test_a_planner_that_reads_a_constant_ties_the_plan_to_it(con, plannings, monkeypatch):
-    def without_two(nodes, conditions):
-        return [nodes.constant(False) if one.children and one.children[-1].value == 2 else one for one in conditions]
+    def without_two(context, conditions):
+        return [
+            context.nodes.constant(False) if one.children and one.children[-1].value == 2 else one for one in conditions
+        ]
 
     monkeypatch.setattr(implied, "simplified", without_two)
     text = "SELECT count(*) FROM pets WHERE owner = $1"

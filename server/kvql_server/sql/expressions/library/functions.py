@@ -7,7 +7,7 @@ functions by their names: add a field here instead. ``docs/internals/recipes.md`
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import KW_ONLY, dataclass, field, replace
 from functools import partial
 from typing import TYPE_CHECKING, Any, ClassVar, Final, ParamSpec, Self, TypeVar
@@ -227,11 +227,13 @@ class Scalar(Function):
     postgres_type: str = ""
     """The type of the result under PostgreSQL's rules, if the signature has another one."""
 
-    def is_same(self, other: Scalar, arguments: Sequence[OperandType]) -> bool:
-        """Return whether two functions give the same results for arguments of these types, as aliases always do."""
+    def identity(self, arguments: Sequence[OperandType]) -> Hashable:
+        """Return a key that is equal for functions with the same results for arguments of these types."""
         fitting = self.fitting(arguments)
-        rules = [(one.translate, one.postgres, one.postgres_type) for one in (self, other)]
-        return bool(fitting) and fitting == other.fitting(arguments) and rules[0] == rules[1]
+        if not fitting or any(one.compute is None for one in fitting):
+            return self.name
+        signatures = tuple([(one.compute, *map(id, one.parameters)) for one in fitting])
+        return signatures, self.translate, self.postgres, self.postgres_type
 
 
 @dataclass(slots=True, eq=False, kw_only=True)

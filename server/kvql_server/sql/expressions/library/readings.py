@@ -18,7 +18,7 @@ from kvql.errors import Error
 from kvql.values import Json, Type, parse_timestamp, type_of
 from kvql.values.json_text import JSON_NULL
 from kvql_server.sql.expressions.library import arrays, casts
-from kvql_server.sql.expressions.library.operand_types import ANY_TYPE, FIELD_TYPE, VALUE_TYPE, OperandType, exactly
+from kvql_server.sql.expressions.library.operand_types import ANY_TYPE, FIELD_TYPE, VALUE_TYPE, OperandType
 
 if TYPE_CHECKING:
     from kvql_server.sql.expressions.library.operators import Skipped
@@ -84,12 +84,6 @@ def read(value: Any, beside: OperandType) -> Any:
     if kind is float and Type.FLOAT not in types and Type.DECIMAL in types and math.isfinite(value):
         return Decimal(repr(value))
     return value
-
-
-def read_all(constants: Sequence[Any], beside: OperandType) -> list[Any]:
-    """Return what the constants of one operator mean beside a field. If one is a time, all texts are times."""
-    has_time = datetime in map(type, constants)
-    return [read(value, exactly(Type.TIMESTAMP) if has_time and type(value) is str else beside) for value in constants]
 
 
 def may_change(kind: type | None, beside: OperandType) -> bool:

@@ -10,13 +10,13 @@ from typing import TYPE_CHECKING, Any, Final
 
 from kvql import errors
 from kvql.errors import Error
-from kvql.language.extensions import check_not_text_search
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type, zones
-from kvql.values.sql_types import SQL_TYPES, VECTORS, SqlType, find, named, spelling
+from kvql.values.sql_types import SQL_TYPES, VECTORS, SqlType
 from kvql.values.times import difference
 from kvql_server.sql.expressions import comparands, conditions, values
 from kvql_server.sql.expressions.calls import call
+from kvql_server.sql.expressions.cast_rules import target_of
 from kvql_server.sql.expressions.items import (
     AS_NAME,
     AS_WRITTEN,
@@ -115,16 +115,9 @@ def translated(builder: Builder, step: pb.Step, name: str, operands: list[Item],
     elif step.op == pb.OP_CALL:
         item = calls.translated(builder, name.lower(), operands, own)
     elif step.op == pb.OP_CAST and all(one.kind is int for one in operands[1:]):
-        if find(name) is None:
-            check_not_text_search(spelling(name))
-            raise errors.error("42704", f'type "{name[:64]}" does not exist')
-        is_one_character = spelling(name).removesuffix("[]") in ("char", "character")
-        sizes = [one.value for one in operands[1:]] or ([1] if is_one_character else [])
-        is_real = spelling(name) == "float" and sizes and sizes[0] <= 24
-        item, used = (
-            _written_cast(builder, operands[0], SQL_TYPES["float4"] if is_real else named(name, sizes)),
-            operands,
-        )
+        target = target_of(name, tuple([one.value for one in operands[1:]]), is_postgres=True)
+        item = _written_cast(builder, operands[0], target)
+        used = operands
     elif step.op == pb.OP_FIELD:
         item = jsons.field_of_record(builder, sql_of(operands[0]), name, own(operands))
     else:

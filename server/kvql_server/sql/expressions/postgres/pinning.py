@@ -10,14 +10,14 @@ from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json
 from kvql.values.sql_types import SqlType
 from kvql_server.catalog.records import Field
-from kvql_server.sql.expressions import encoding
+from kvql_server.sql.expressions import binder, encoding
 from kvql_server.sql.expressions.builder import Builder
 from kvql_server.sql.expressions.decoding import nodes_of
 from kvql_server.sql.expressions.items import Item
 from kvql_server.sql.expressions.library import types
 from kvql_server.sql.expressions.library.environment import Rules
 from kvql_server.sql.expressions.postgres import conversions
-from kvql_server.sql.expressions.trees import Node
+from kvql_server.sql.expressions.typed_tree import Bindings
 
 
 def pinned(builder: Builder, expression: pb.Expression, field: Field | None, *, has_zone: bool) -> pb.Expression:
@@ -25,13 +25,14 @@ def pinned(builder: Builder, expression: pb.Expression, field: Field | None, *, 
 
     Only sessions of the PostgreSQL port have a zone. Without ``has_zone``, moments stay as they are written, so that a
     copy of a definition equals the original."""
-    nodes, items = nodes_of(expression), dict[Node, Item]()
-    result = builder.translate(nodes[-1], items=items)
+    nodes = nodes_of(expression)
+    bindings: Bindings = {}
+    result = binder.bind(builder, nodes[-1], bindings).item
     if field is not None:
         builder.for_field(result, field)
     values = []
     for node in [one for one in nodes if one.op == pb.OP_CONSTANT]:
-        item = items[node]
+        item = bindings[node].item
         sql = None if item.known is None else builder.literal_types.get(item.known)
         values.append(fixed_text(builder, item, sql, has_zone=has_zone) or node.value)
     return encoding.with_constants(expression, values)

@@ -53,7 +53,7 @@ class AssignmentCheck:
         self._target = target
         if value is not None and value.op == pb.OP_FOR:
             value = value.children[1]
-        is_cast = value is not None and value.op == pb.OP_CAST  # this shows that the new type is meant
+        is_cast = value is not None and value.is_cast  # this shows that the new type is meant
         self._keeps_documents = target.column == "value" and not is_upsert and not is_cast
         self._from_one = [positions.from_one(one) for one in subscripts if one.counts_from_one]
         self._dotted = [(at, _as_member(step)) for at, step in enumerate(target.path) if resembles_path(step)]

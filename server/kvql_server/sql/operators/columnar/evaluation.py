@@ -4,16 +4,16 @@ from __future__ import annotations
 
 import math
 from collections import Counter
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from typing import Any, cast
 
 import numpy as np
 
 from kvql_server.engines.columns.growing import Array
 from kvql_server.request import time_slices
-from kvql_server.sql.expressions import Item
 from kvql_server.sql.expressions.fields import LOOKS_MAX
 from kvql_server.sql.expressions.trees import Node
+from kvql_server.sql.expressions.typed_tree import Bindings
 from kvql_server.sql.operators.base import Context
 from kvql_server.sql.operators.batches import Batch
 from kvql_server.sql.vectors.by_rows import Spent, TooLong
@@ -32,13 +32,13 @@ class Terms:
     """The terms of some expressions. Their methods also return the numbers of the doubtful rows, or return None if the
     code for single rows should compute all rows."""
 
-    def __init__(self, context: Context, nodes: Sequence[Node], items: Mapping[Node, Item], slow: Counter[str]) -> None:
+    def __init__(self, context: Context, nodes: Sequence[Node], bindings: Bindings, slow: Counter[str]) -> None:
         self._work, self._nodes, self._slow = context.work, nodes, slow
         room = math.inf if context.work.held is None else context.work.held.left
         self._spent = context.spent = context.spent or Spent(
             context.transaction.user, only_own_rows=context.hides_pairs, room=room
         )
-        self._program, self._size = Program(items, context.builder, context.work, self._spent), len(items)
+        self._program, self._size = Program(bindings, context.builder, context.work, self._spent), len(bindings)
         self._terms: list[Term] | None = None
         self._is_too_long = False
 

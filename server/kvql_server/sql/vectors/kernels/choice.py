@@ -12,7 +12,7 @@ import numpy as np
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
 from kvql.values.intervals import DAY
-from kvql.values.sql_types import named
+from kvql.values.sql_types import SqlType
 from kvql_server.request.work import Work
 from kvql_server.sql.expressions.items import EVERY, INSENSITIVE, NEGATED
 from kvql_server.sql.expressions.library import casts
@@ -340,8 +340,7 @@ _CASTS: Final[dict[Type, Kernel]] = {
 COMPARING: Final = frozenset({*comparisons.TESTS, pb.OP_BETWEEN, pb.OP_DISTINCT, pb.OP_IN})
 
 
-def of_cast(name: str) -> Kernel | None:
-    sql = named(name)
+def of_cast(sql: SqlType) -> Kernel | None:
     return DATE_OF if sql.name == "date" else None if casts.is_spelt(sql) else _CASTS.get(sql.stored)
 
 
@@ -369,9 +368,10 @@ def of_widening(target: Type) -> Kernel:
     return pure(widened)
 
 
-def of_shown_cast(name: str) -> Kernel | None:
+def of_shown_cast(sql: SqlType) -> Kernel | None:
     """Return the kernel for a cast of a field that ``->>`` has turned into a text."""
-    kernel, target = of_cast(name), named(name).stored
+    kernel = of_cast(sql)
+    target = sql.stored
     if kernel is None or target not in (Type.INTEGER, Type.DECIMAL, Type.FLOAT):
         return kernel
 
@@ -390,7 +390,7 @@ def of_rounded_quotient(rounding: str) -> Kernel:
     return pure(partial(numbers.rounded_quotient, rounding))
 
 
-def of_operator(step: pb.Step, name: str, constants: dict[int, Any], count: int, work: Work) -> Kernel | None:
+def of_operator(step: pb.Step, constants: dict[int, Any], count: int, work: Work) -> Kernel | None:
     """Return the kernel of a step with ``count`` operands. ``constants`` has the values of the constant ones, by their
     indexes."""
     op: Any = step.op
@@ -407,8 +407,6 @@ def of_operator(step: pb.Step, name: str, constants: dict[int, Any], count: int,
     elif op in searches.SEARCHES and len(others) == count - 1:
         pattern = searches.pattern_of(step, others)
         kernel = None if pattern is None else _Search(pattern, in_lower_case=bool(step.flags & INSENSITIVE))
-    elif op == pb.OP_CAST:
-        return of_cast(name)
     else:
         return _OPERATORS.get(op)
     return _not(kernel) if kernel is not None and step.flags & NEGATED else kernel

@@ -170,4 +170,4 @@ def _type_of(node: Node, scope: Scope) -> str:
     """Return the type of a cast or a column, and an empty text for other nodes."""
     if node.op == pb.OP_COLUMN and (field := scope.find(node.parts).declared) is not None:
         return field.type
-    return node.name if node.op == pb.OP_CAST else ""
+    return node.name if node.is_cast else ""

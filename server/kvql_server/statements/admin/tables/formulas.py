@@ -24,7 +24,7 @@ from kvql_server.sql.expressions.library.environment import Rules
 from kvql_server.sql.expressions.library.functions import Scalar
 from kvql_server.sql.expressions.library.operand_types import ANY_TYPE, exactly
 from kvql_server.sql.expressions.partial import decoded
-from kvql_server.sql.expressions.trees import QUERIES, Node, reduced
+from kvql_server.sql.expressions.trees import QUERIES, Node, reduced, without_casts
 from kvql_server.statements.admin.tables.schema import Schema
 
 STEPS_MAX: Final = 1_000
@@ -120,10 +120,10 @@ def _growth(node: Node, operands: list[float]) -> float:
 def _is_quick_search(search: Node) -> bool:
     """Return whether a search has a constant pattern or list, for which its time grows only with the text."""
     if search.op == pb.OP_ANY:
-        is_list = all(not one.children for one in map(_uncast, _uncast(search.children[-1]).children))
-        is_constant = is_list and _uncast(search.children[-1]).op in (pb.OP_CONSTANT, pb.OP_JSON_ARRAY)
+        is_list = all(not one.children for one in map(without_casts, without_casts(search.children[-1]).children))
+        is_constant = is_list and without_casts(search.children[-1]).op in (pb.OP_CONSTANT, pb.OP_JSON_ARRAY)
         return is_constant and search.step.argument not in (pb.OP_LIKE, pb.OP_MATCH)
-    pattern = _uncast(search.children[1]).value
+    pattern = without_casts(search.children[1]).value
     if type(pattern) is not str:
         return False
     if search.op == pb.OP_LIKE:  # Python itself must search for a piece with _ between two %
@@ -131,12 +131,6 @@ def _is_quick_search(search: Node) -> bool:
     from kvql_server.sql.expressions.library import pattern_rules
 
     return pattern_rules.is_quick(pattern, bool(search.step.flags & INSENSITIVE))
-
-
-def _uncast(node: Node) -> Node:
-    while node.op == pb.OP_CAST and len(node.children) == 1:
-        node = node.children[0]
-    return node
 
 
 def _refused(what: str, why: str) -> errors.Error:

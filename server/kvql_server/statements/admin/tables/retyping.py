@@ -24,6 +24,7 @@ from kvql_server.sql.expressions.library.assigning import is_assignable
 from kvql_server.sql.expressions.library.ordering import json_python
 from kvql_server.sql.expressions.partial import decoded
 from kvql_server.sql.expressions.scope import type_of_field
+from kvql_server.sql.expressions.trees import without_casts
 from kvql_server.statements.admin.tables import column_changes, columns, constraints, fields, formulas, sequences, views
 from kvql_server.statements.admin.tables.schema import INVALID_DEFINITION, Schema, field_of
 
@@ -79,9 +80,7 @@ def _is_cast(scope: Scope, old: Field, action: pb.Alteration) -> bool:
     """Return whether an action only casts the column's own values."""
     if not action.HasField("using"):
         return True
-    node = tree_of(action.using)
-    while node.op == pb.OP_CAST:
-        node = node.children[0]
+    node = without_casts(tree_of(action.using), with_sizes=True)
     return node.op == pb.OP_COLUMN and scope.find(node.parts).declared == old
 
 

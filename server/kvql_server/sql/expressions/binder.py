@@ -1,0 +1,107 @@
+"""Bind an expression: turn its tree into a ``typed_tree``.
+
+The binder passes once over the tree, from the leaves to the root. For each node, it applies the rule of the operator
+(``Builder.generate``), which adds implicit casts, folds constants, and gives the node its type and its code. The facts
+in the typed tree and the code for rows therefore come from the same decisions, and can't disagree.
+
+In a planned statement, ``planning.binding`` has resolved the names before. Otherwise, the builder's scope does that.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from kvql.errors import Error
+from kvql.values.sql_types import find
+from kvql_server.sql.expressions import values, view_parts
+from kvql_server.sql.expressions.cast_rules import Cast, target_of
+from kvql_server.sql.expressions.items import malformed
+from kvql_server.sql.expressions.library.environment import Rules
+from kvql_server.sql.expressions.library.operand_types import ANY_TYPE, OperandType, of_type
+from kvql_server.sql.expressions.metering import Operands
+from kvql_server.sql.expressions.trees import WILDCARDS, Node, Slot, reduced
+from kvql_server.sql.expressions.typed_tree import Bindings, TypedNode
+
+if TYPE_CHECKING:
+    from kvql_server.sql.expressions.builder import Builder
+
+
+def bind(builder: Builder, root: Node, bindings: Bindings | None = None, keys: Slot | None = None) -> TypedNode:
+    """Return the typed tree of an expression without aggregates, and add all its nodes to ``bindings``.
+
+    The code of a condition knows for which values of the slot ``keys`` it can be TRUE."""
+    waiting = Operands(builder)
+
+    def bind_node(node: Node, children: list[TypedNode]) -> TypedNode:
+        op = node.op
+        has_inferred_type = node.reference is not None and node.reference.found.seen is not None
+        operands = []
+        for child in children:
+            operands.append(child.item)
+            has_inferred_type |= child.has_inferred_type
+        if len(operands) > 1 and op not in WILDCARDS:  # these know their operands by their code
+            continues_chain = bool(operands[0].parts) and op in values.ARITHMETIC
+            operands = waiting.counted(operands, continues_chain=continues_chain)
+
+        item = builder.generate(node, operands)
+        if keys is not None and node.plain is keys:
+            item.is_key = True
+        waiting.add(node, item)
+
+        typed = TypedNode(node, op, children, item, None, has_inferred_type)
+        if node.is_cast:
+            rules = view_parts.rules_in(builder, node.view_rules) if node.view_rules else builder.rules
+            source = ANY_TYPE if has_inferred_type else operands[0].type
+            typed.cast = _resolve_cast(node, source, tuple([one.value for one in operands[1:]]), rules)
+        if bindings is not None:
+            bindings[node] = typed
+        return typed
+
+    typed = reduced(root, bind_node, waiting.enter)
+    if typed.item.is_star or typed.item.rows:
+        raise malformed("* is not a value")
+    builder.settle(typed.item)
+    return typed
+
+
+def preview(builder: Builder, root: Node) -> TypedNode | None:
+    """Bind an expression whose place in the plan isn't known yet. This adds no code or notices to the statement.
+
+    Return None if the expression is invalid or needs a plan. Rely only on the types of its constants, because a
+    prepared statement runs again with other values."""
+    if root.contains:
+        return None
+    try:
+        return bind(builder.scratch(), root)
+    except Error:
+        return None
+
+
+def casts_around(root: Node, rules: Rules) -> tuple[Node, list[Cast]]:
+    """Resolve only the casts at the top of an expression, which is much faster than binding all of it.
+
+    Return the operand inside them, and the casts from the innermost one outwards."""
+    nodes = []
+    while root.is_cast and find(root.name) is not None and all(one.value_type is int for one in root.children[1:]):
+        nodes.append(root)
+        root = root.children[0]
+    field = root.field
+    source = field.type if field is not None and field.declared is not None else ANY_TYPE
+    casts: list[Cast] = []
+    for node in reversed(nodes):
+        if casts:
+            source = of_type(casts[-1].target)
+        casts.append(_resolve_cast(node, source, tuple([one.value for one in node.children[1:]]), rules))
+    return root, casts
+
+
+def unwrapped(root: Node, rules: Rules) -> Node:
+    """Return the column inside transparent casts, such as ``slug::text``. Return any other expression as it is."""
+    if not root.is_cast:
+        return root
+    operand, casts = casts_around(root, rules)
+    return operand if all(cast.is_transparent for cast in casts) else root
+
+
+def _resolve_cast(node: Node, source: OperandType, sizes: tuple[int, ...], rules: Rules) -> Cast:
+    return Cast(source, target_of(node.name, sizes, is_postgres=rules.dialect.resolves_overloads), rules)
