@@ -13,6 +13,7 @@ from functools import cache
 from typing import Any, Final, TypeVar
 
 from kvql import ast, errors
+from kvql.compiler.loose_operators import CHAIN_OPERATORS, proper_node
 from kvql.language import node_fields
 from kvql.language.full_names import PUBLIC, BesideWith
 from kvql.language.names import QUOTED_NAME, exact, is_metadata, listed, part, short
@@ -26,7 +27,6 @@ _COMPARISONS: Final = (
     "=", "<>", "<", "<=", ">", ">=", "~", "~*", "!~", "!~*", "^=", "IS DISTINCT FROM", "IS NOT DISTINCT FROM", "LIKE",
     "NOT LIKE", "ILIKE", "NOT ILIKE",
 )  # fmt: skip
-_CHAIN_OPERATORS: Final = ("+", "-", "*", "/", "%", "^", *sorted(ast.OPERATORS))
 _REFERENTIAL_ACTIONS: Final = ("", "CASCADE", "RESTRICT", "SET NULL", "SET DEFAULT")
 _OVERRIDING: Final = ("", "SYSTEM", "USER")
 _OBJECTS: Final = ("TABLE", "VIEW", "MATERIALIZED VIEW", "SEQUENCE", "INDEX", "SCHEMA", "TYPE")
@@ -125,6 +125,8 @@ def _corrected(node: Any) -> Node:
         node = changed(node, **{name: value})
     if cls in _NOT_EMPTY and not getattr(node, _NOT_EMPTY[cls]):
         raise TypeError(f"{cls.__name__}.{_NOT_EMPTY[cls]} must not be empty")
+    if cls is ast.Compare and node.operator not in _COMPARISONS and (proper := proper_node(node)) is not node:
+        return _corrected(proper)
     for rule in _rules(cls):
         node = rule(node)
     checked: Node = node
@@ -209,8 +211,8 @@ def _column_part(text: str) -> str:
 
 def _chain(node: ast.Chain) -> Any:
     for operator, _ in node.rest:
-        if operator not in _CHAIN_OPERATORS:
-            choices = " ".join(_CHAIN_OPERATORS)
+        if operator not in CHAIN_OPERATORS:
+            choices = " ".join(CHAIN_OPERATORS)
             raise TypeError(f"an operator in Chain.rest must be one of {choices}, not {short(operator)!r}")
     return node if node.rest else _corrected(node.first)
 
