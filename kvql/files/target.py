@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping, Sequence
+from functools import cached_property
 from typing import Any, Final
 
 from kvql import ast, errors
@@ -15,6 +16,8 @@ from kvql.files.description import Description
 from kvql.files.host import Session
 from kvql.files.pages import Findings
 from kvql.language.dialects import KVQL
+from kvql.language.full_names import full_name
+from kvql.language.generated_names import sequence_name
 from kvql.language.names import TABLE_NAME, likely_meant, listed, sql_table
 from kvql.node import found
 from kvql.values import display
@@ -74,6 +77,16 @@ class Target:
     def noun(self) -> str:
         """The word for one of the things that it contains."""
         return "row" if self.found.fields or self.planned.fields else "pair"
+
+    @cached_property
+    def own_sequences(self) -> set[str]:
+        """The names that mean a sequence of this table, including aliases such as ``orders_id_seq``."""
+        if self.definition is not None:
+            self.prepare([])  # the file's word isn't enough, because a sequence is renamed if its name is taken
+        owned = reading.read(self._session, self.name).owned_sequences if self.exists else {}
+        aliases = {sequence_name(self.name, column) for column in owned.values()}
+        listed = self._session.run("SELECT schemaname, sequencename FROM pg_sequences").rows
+        return owned.keys() | (aliases - {full_name(*row) for row in listed})
 
     def plan(self, definition: Definition | None) -> None:
         """Choose the definition for a namespace that does not exist yet."""

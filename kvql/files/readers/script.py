@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from contextlib import suppress
 from itertools import chain
 from typing import Any, Final, cast
 
@@ -17,6 +18,7 @@ from kvql.files.positions import Positions
 from kvql.files.source import Source
 from kvql.files.target import Target
 from kvql.files.writes import Statement
+from kvql.language.full_names import written_name
 from kvql.language.names import KEY
 from kvql.node import changed, found
 from kvql.parser import Parsed
@@ -53,8 +55,9 @@ def statements(source: Source, options: Options, target: Target, reject: Reject)
             elif not isinstance(statement, _PAIRS) or getattr(statement, "namespace", None) or _reads(parsed):
                 message = "only PUT, UPSERT and INSERT without a namespace are imported"
                 reject(origin, errors.error(errors.NOT_SUPPORTED, message))
-            elif _sets_sequence(parsed):
-                reject(origin, errors.error(errors.NOT_SUPPORTED, "an imported statement cannot call setval"))
+            elif _sets_other_sequence(parsed, target):
+                message = "an imported statement can only call setval on a sequence that belongs to its table"
+                reject(origin, errors.error(errors.NOT_SUPPORTED, message))
             else:
                 if nulls:
                     statement = _with_nulls(statement, nulls, table)
@@ -105,11 +108,32 @@ def _reads(parsed: Parsed) -> bool:
     return bool(has_subquery or statement.select or statement.returning)
 
 
-def _sets_sequence(parsed: Parsed) -> bool:
-    """Return whether an INSERT calls ``setval``, which could change another table's sequence. PUT and UPSERT can't."""
+def _sets_other_sequence(parsed: Parsed, target: Target) -> bool:
+    """Return whether an INSERT calls ``setval`` on what may be another table's sequence. PUT and UPSERT can't."""
     # searching the text first spares most statements the walk through their trees
     may_call = isinstance(parsed.statement, ast.Insert) and "setval" in parsed.text.lower()
-    return may_call and any(call.name.lower().endswith("setval") for call in found(parsed.statement, ast.Call))
+    calls = found(parsed.statement, ast.Call) if may_call else []
+    return any(call.name.lower().endswith("setval") and not _is_on_own_sequence(call, target) for call in calls)
+
+
+def _is_on_own_sequence(call: ast.Call, target: Target) -> bool:
+    argument = call.arguments[0] if call.arguments else None
+    if isinstance(argument, ast.Cast) and argument.type.name.lower() == "regclass":
+        argument = argument.operand
+    match argument:
+        case ast.Literal(value=str(text)):
+            return _unambiguous_name(text) in target.own_sequences
+        case ast.Call(name="pg_get_serial_sequence", arguments=(ast.Literal(value=str(text)), _)):
+            return _unambiguous_name(text) == target.name
+    return False
+
+
+def _unambiguous_name(text: str) -> str | None:
+    """Return the name that a string means, unless it is invalid or its meaning depends on the dialect."""
+    with suppress(errors.Error):
+        if (name := written_name(text)) == written_name(text, folds=False):
+            return name
+    return None
 
 
 def _keys(statement: _Write) -> list[Any]:

@@ -10,6 +10,7 @@ from kvql.language.dialects import Dialect
 from kvql.language.full_names import written_name
 from kvql.language.functions import Volatility
 from kvql.values import Type
+from kvql_server.request.sequence_aliases import TAKEN_ALIAS
 from kvql_server.sql.context import sql_context
 from kvql_server.sql.expressions.library import functions
 from kvql_server.sql.expressions.library.functions import Help, Scalar, define
@@ -75,7 +76,10 @@ _define(
 
 
 def currval(call: Call, sequence: Any) -> int:
-    return _taken(call, name := _name(call, sequence), f'currval of sequence "{name}"')
+    name = _name(call, sequence)
+    if name not in call.lane.taken and not call.dialect.folds_names:
+        name = call.lane.taken.get(TAKEN_ALIAS + name, name)
+    return _taken(call, name, f'currval of sequence "{name}"')
 
 
 _define(

@@ -27,6 +27,7 @@ from kvql_server.request.context import Call
 from kvql_server.request.errors import Restart
 from kvql_server.request.memory import Memory
 from kvql_server.request.pages import Pages, pages_of
+from kvql_server.request.sequence_aliases import TAKEN_ALIAS, real_name
 from kvql_server.sql.expressions.index_terms import part
 from kvql_server.sql.reading.row_keys import key_of
 from kvql_server.statements import formats
@@ -165,7 +166,7 @@ async def fill(transaction: Transaction, call: Call, name: str, column: list[Any
         column[:], _ = await change(call.engine, transaction.user, take)
     else:
         column[:] = await take(transaction)
-    call.lane.taken |= {name: counter.sequence.last(counter.last or 0), "": name}
+    call.lane.taken |= {name: counter.sequence.last(counter.last or 0), "": name, _alias_key(counter.sequence): name}
 
 
 def take_directly(
@@ -183,7 +184,12 @@ def take_directly(
         raise Unusual
     io.taken[name] = last
     io.taken[""] = name
+    io.taken[f"{TAKEN_ALIAS}{sequence.table}_{sequence.column}_seq"] = name  # ``_alias_key``, without its call
     return numbers
+
+
+def _alias_key(sequence: Sequence) -> str:
+    return f"{TAKEN_ALIAS}{sequence.table}_{sequence.column}_seq"
 
 
 class _Wanted(Exception):
@@ -193,7 +199,8 @@ class _Wanted(Exception):
 class Numbers:
     """The counters of one attempt to run a statement."""
 
-    def __init__(self, transaction: Transaction, call: Call, allowed: list[str]) -> None:
+    def __init__(self, transaction: Transaction, call: Call, allowed: dict[str, str]) -> None:
+        """``allowed`` maps each name that the statement may use to the real name of its sequence."""
         self._transaction, self._call, self._allowed = transaction, call, allowed
         self._counters: dict[str, Counter] = {}
 
@@ -207,12 +214,12 @@ class Numbers:
     def _loaded(self, name: str) -> Counter:
         if name not in self._allowed:
             raise _Wanted(name)
-        return self._counters[name]
+        return self._counters[self._allowed[name]]
 
     def next(self, name: str) -> int:
-        [number] = self._loaded(name).take(1)
-        self._call.lane.taken[name] = number
-        self._call.lane.taken[""] = name
+        counter = self._loaded(name)
+        [number] = counter.take(1)
+        self._call.lane.taken |= {counter.name: number, "": counter.name, _alias_key(counter.sequence): counter.name}
         return number
 
     def set(self, name: str, number: int, *, is_called: bool) -> None:
@@ -230,7 +237,7 @@ class Numbers:
             raise errors.error(errors.OVERFLOW, message)
         counter.last = number if is_called else formats.counter_before(self._call.engine, counter.sequence, number)
         if is_called:
-            self._call.lane.taken[name] = number
+            self._call.lane.taken |= {counter.name: number, _alias_key(counter.sequence): counter.name}
 
     async def store(self) -> bool:
         """Write the counters. Return False if another session has changed one."""
@@ -269,13 +276,13 @@ async def _allow(transaction: Transaction, call: Call, name: str) -> None:
 
 async def run(statement: Callable[..., Awaitable[Result]], transaction: Transaction, call: Call) -> Result:
     """Carry out a statement whose expressions may change sequences, and compute all its rows."""
-    allowed, taken, checks = list[str](), dict(call.lane.taken), transaction.checks
+    allowed, taken, checks = dict[str, str](), dict(call.lane.taken), transaction.checks
     mark, reads = transaction.writes.mark(), transaction.guards.mark()
     try:
         tries = call.settings.conflict_retries_max
         while tries >= 0:
             numbers = call.lane.numbers = Numbers(transaction, call, allowed)
-            for name in allowed:
+            for name in allowed.values():
                 await numbers.load(name)
             try:
                 result = await whole(await statement(transaction, call), call)
@@ -283,8 +290,9 @@ async def run(statement: Callable[..., Awaitable[Result]], transaction: Transact
                     return result
                 tries -= 1
             except _Wanted as wanted:
-                await _allow(transaction, call, *wanted.args)
-                allowed += wanted.args
+                [name] = wanted.args
+                allowed[name] = await real_name(transaction, call, name)
+                await _allow(transaction, call, allowed[name])
             for _ in transaction.writes.back_to(mark):
                 await call.work.pause()
             checks.forget()
