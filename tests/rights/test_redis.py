@@ -105,3 +105,20 @@ def without_passwords(here: Here, monkeypatch: pytest.MonkeyPatch) -> Door:
     """Serve Redis clients, and accept any password."""
     monkeypatch.setattr(here.service, "check_password", lambda user, *_: here.service.user(user))
     return Door(here, RedisServer(here.service, listen("127.0.0.1", 0), None, 1_000))
+
+
+async def test_a_repeated_del_cannot_remove_a_key_that_is_only_readable() -> None:
+    async with serving("admin", "ann") as here:
+        door = Door(here, RedisServer(here.service, listen("127.0.0.1", 0), None, 10))
+        admin = await door.log_in("admin")
+        await admin("MSET", "a1", "1", "a2", "1", "a3", "1", "b1", "1")
+        await admin("KVQL", "GRANT READ ON NAMESPACE main TO ann")
+        await admin("KVQL", "GRANT WRITE ON NAMESPACE main WHERE KEY LIKE 'a%' TO ann")
+        ann = await door.log_in("ann")
+        # the later commands take the fast path
+        replies = [await ann("DEL", key) for key in ("a1", "a2", "a3", "b1")]
+        value = await admin("GET", "b1")
+        door.close()
+        door.server.close()
+    assert (replies[:3], value) == ([1, 1, 1], b"1")
+    assert "NOPERM" in replies[3]

@@ -4,11 +4,13 @@ import os
 from pathlib import Path
 
 import pytest
+from kvql_shell.exits import Misuse
 from kvql_shell.main import main
 from kvql_shell.scripts import preview
 
 import kvql
-from kvql.client import connect
+from kvql import errors
+from kvql.client import Client, connect
 from tests.servers import PASSWORD
 from tests.shell.subcommands.test_copy_command import ask
 
@@ -72,6 +74,8 @@ def test_a_preview_shows_what_the_real_run_changes(run, words, script):
         ("VACUUM", "remove this statement to preview the rest"),
         ("CANCEL 1", "CANCEL cannot run in a preview"),
         ("SELECT pg_terminate_backend(1)", "pg_terminate_backend cannot run in a preview"),
+        ("SELECT pg_cancel_backend(1)", "pg_cancel_backend cannot run in a preview"),
+        ("SELECT pg_stat_statements_reset()", "pg_stat_statements_reset cannot run in a preview"),
         ("BEGIN; PUT c 1", "the script ended inside a transaction"),
         ("BEGIN; BEGIN", "already a transaction in progress"),
         (DEFER + "COMMIT; INSERT INTO users VALUES (3, 'cy')", "foreign key"),
@@ -84,6 +88,55 @@ def test_a_preview_stops_at_what_it_cannot_do(run, script, words):
     assert (code, changes(printed), history()) == (3, [], before)
     assert words in said
     assert ask("./shop", "SELECT nextval('tickets')") == [(1,)]
+
+
+def test_an_initially_deferred_constraint_fails_as_in_the_real_run(run):
+    ask("./shop", "CREATE TABLE notes (author integer REFERENCES users DEFERRABLE INITIALLY DEFERRED)")
+    for options in (["--preview"], []):
+        code, printed, said = run("./shop", *options, "-c", "INSERT INTO notes VALUES (3)")
+        assert (code, changes(printed), "foreign key" in said) == (3, [], True)
+
+
+def test_a_commit_leaves_later_constraints_deferred(run):
+    ask("./shop", "CREATE TABLE notes (author integer REFERENCES users DEFERRABLE INITIALLY DEFERRED)")
+    script = "BEGIN; COMMIT; BEGIN; INSERT INTO notes VALUES (3); INSERT INTO users VALUES (3, 'cy'); COMMIT"
+    assert run("./shop", "--preview", "-c", script)[0] == 0
+
+
+@pytest.mark.parametrize(
+    ("script", "commits"),
+    [
+        ("PUT b 1; GET b; DRY RUN PUT c 1", 1),
+        ("BEGIN; PUT b 1; PUT c 1; GET b; COMMIT; BEGIN; GET b; COMMIT", 1),
+        ("PUT b 1; BEGIN; PUT c 1; ROLLBACK", 1),
+        ("PUT b 1; IMPORT FROM 'users.csv' INTO users", 2),
+    ],
+)
+def test_the_commits_of_the_real_run_are_counted_for_the_row_limit(run, monkeypatch, script, commits):
+    Path("users.csv").write_text("id,name\n5,eve\n")
+    counts = []
+    monkeypatch.setattr(preview, "print_changes", lambda *_, commits: counts.append(commits))
+    assert (run("./shop", "--preview", "-c", script)[0], counts) == (0, [commits])
+
+
+def test_a_server_without_previews_runs_nothing(run, monkeypatch):
+    def refuse(_):
+        raise errors.error(errors.INVALID, "unknown transaction command")
+
+    monkeypatch.setattr("kvql_server.executor.transactions.control._start_preview", refuse)
+    code, _, said = run("./shop", "--preview", "-c", "SELECT setval('tickets', 50)")
+    assert (code, "doesn't support --preview" in said) == (3, True)
+    assert ask("./shop", "SELECT nextval('tickets')") == [(1,)]
+
+
+def test_a_preview_needs_a_transaction_that_can_be_rolled_back(monkeypatch):
+    with connect(":memory:") as client:
+        with pytest.raises(kvql.Error) as refused:
+            preview.start(client)
+        assert refused.value.sqlstate == errors.NO_TRANSACTION
+        monkeypatch.setattr(Client, "foreign", "a Redis server")
+        with pytest.raises(Misuse, match="Redis"):
+            preview.begin(client)
 
 
 def test_a_new_sequence_can_be_set(run):
@@ -111,7 +164,7 @@ def test_a_preview_writes_no_file_and_creates_no_store(run):
     assert sorted(os.listdir()) == ["shop", "users.csv"]
 
 
-@pytest.mark.parametrize("more", [("--continue",), ("--format", "raw")])
+@pytest.mark.parametrize("more", [("--continue",), ("--format", "raw"), ("--format", "kvql")])
 def test_options_that_do_not_fit_are_refused(run, more):
     assert run("./shop", "--preview", "-c", "PUT b 1", *more)[0] == 1
 

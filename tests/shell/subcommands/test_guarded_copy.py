@@ -4,12 +4,14 @@ import json
 import os
 import re
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 from kvql_shell.main import main
-from kvql_shell.subcommands import copy_command
+from kvql_shell.subcommands import copy_command, copy_guard
 from kvql_shell.subcommands.key_sample import KEYS_MAX
 
+from kvql import ast, errors
 from kvql.client import connect
 from tests.servers import PASSWORD
 from tests.shell.subcommands.test_copy_command import ask
@@ -85,6 +87,105 @@ def test_a_change_after_the_review_stops_the_copy(copy, prod, hotfix, words):
     assert (code, history()) == (3, before)
     assert words in said
     assert copy(*RELEASE, "--if-revision", revision, "--dry-run")[0] == 3
+
+
+@pytest.mark.parametrize(
+    ("hotfix", "words"),
+    [
+        ("DROP VIEW v", "v was dropped"),
+        ("CREATE OR REPLACE VIEW v AS SELECT 2 AS n", "v was altered"),
+        ("CREATE VIEW new AS SELECT 2 AS n", "new was created"),
+        ("INSERT INTO other VALUES ('b', 1)", "changed keys in other: b"),
+    ],
+)
+def test_a_copy_of_everything_guards_each_view_and_namespace(copy, hotfix, words):
+    common = ("PUT a 1", "INSERT INTO other VALUES ('a', 1)", "CREATE VIEW v AS SELECT 1 AS n")
+    ask("./staging", *common, "CREATE VIEW new AS SELECT 1 AS n")
+    [(revision, *_)] = ask("./prod", *common, "SHOW HISTORY LIMIT 1")
+    before = ask("./prod", hotfix, "SHOW HISTORY")
+    code, _, said = copy("./staging", "./prod", "--all", "--replace", "--if-revision", str(revision))
+    assert (code, history()) == (3, before)
+    assert words in said
+
+
+@pytest.fixture
+def target():
+    with connect(":memory:") as client:
+        client.run("PUT a 1")
+        yield client
+
+
+@pytest.mark.parametrize(
+    ("names", "change"),
+    [(["main"], "ALTER TABLE t RENAME TO u"), (["main"], "DROP TABLE t PURGE"), (["main", "new"], "DROP TABLE t")],
+)
+def test_a_change_to_an_unrelated_table_is_ignored(target, names, change):
+    target.run("CREATE VIEW v AS SELECT 1")
+    revision = target.run("CREATE TABLE t (n int)").revision
+    target.run(change)
+    copy_guard.check_unchanged(target, revision, names, ["v"])
+    target.run("ALTER NAMESPACE main SET (max_keys = 9)")
+    target.run("PUT b 1")
+    with pytest.raises(errors.Error, match=r"\d: main was altered; changed keys in main: b\n"):
+        copy_guard.check_unchanged(target, revision, names, ["v"])
+
+
+def test_the_next_revision_cannot_have_been_reviewed(target):
+    with pytest.raises(errors.Error, match="has no revision"):
+        copy_guard.check_unchanged(target, target.run("PUT b 1").revision + 1, ["main"], [])
+
+
+def test_a_failed_comparison_keeps_its_error(target, monkeypatch):
+    run = target.run
+
+    def fail_to_compare(statement, *parameters):
+        if isinstance(statement, ast.ShowDiff):
+            raise errors.error(errors.CANCELLED, "the statement took too long")
+        return run(statement, *parameters)
+
+    monkeypatch.setattr(target, "run", fail_to_compare)
+    with pytest.raises(errors.Error) as failed:
+        copy_guard.check_unchanged(target, run("PUT b 1").revision, ["main"], [])
+    assert failed.value.sqlstate == errors.CANCELLED
+
+
+@pytest.mark.parametrize(
+    ("source", "existing"),
+    [
+        ("CREATE TABLE t (id int PRIMARY KEY, n int NOT NULL)", "CREATE TABLE t (id int PRIMARY KEY, n int)"),
+        ("CREATE VIEW t AS SELECT 1 AS n", "CREATE VIEW t AS SELECT 2 AS n"),
+    ],
+)
+def test_a_strict_copy_into_another_definition_changes_nothing(copy, source, existing):
+    ask("./staging", "PUT a 1", source)
+    before = ask("./prod", existing, "SHOW HISTORY")
+    assert copy("./staging", "./prod", "--all", "--strict")[0] == 3
+    assert history() == before
+
+
+@pytest.mark.parametrize(
+    ("options", "words"),
+    [
+        ("--exit-code", "needs --dry-run"),
+        ("--follow --dry-run", "makes many commits"),
+        ("--follow --strict", "makes many commits"),
+        ("--dry-run --format raw", "cannot show differences"),
+        ("--dry-run --format kvql", "cannot show differences"),
+        ("--all", "a file is one namespace"),
+        ("--follow", "a file is one namespace"),
+    ],
+)
+def test_contradictory_options_create_no_store(copy, options, words):
+    code, _, said = copy(*RELEASE, *options.split())
+    assert (code, os.listdir()) == (1, ["new.json"])
+    assert words in said
+
+
+@pytest.mark.parametrize("options", [["--all"], ["--strict"], ["--if-revision", "0"]])
+def test_a_redis_cannot_be_the_target_of_a_guarded_copy(copy, prod, monkeypatch, options):
+    monkeypatch.setattr(copy_command, "_open_target", lambda *_: SimpleNamespace(foreign="a Redis server"))
+    code, _, said = copy("./prod", "./redis", *options)
+    assert (code, f"{options[0]} cannot copy into a Redis" in said) == (1, True)
 
 
 def test_a_history_that_is_too_short_stops_the_copy(copy, prod):

@@ -74,3 +74,28 @@ def test_pg_dump_is_partial_only_on_request(port, con, user):
     assert done.returncode == 0 and "FROM notes" in done.stdout.replace("public.", ""), done.stderr
     done = dump("--enable-row-security")
     assert done.returncode == 0 and "ann\t1" in done.stdout and "bob" not in done.stdout, done.stderr
+
+
+@pytest.mark.long
+def test_a_user_locks_only_the_rows_that_the_user_may_write(con, user):
+    con.execute(f'{PREFIX}; GRANT READ ON NAMESPACE notes TO "user"')
+    with user.transaction():
+        assert len(user.execute("SELECT k FROM notes FOR UPDATE").fetchall()) == 2
+        with con.transaction():
+            assert con.execute("SELECT k FROM notes FOR UPDATE SKIP LOCKED").fetchall() == [("bob",)]
+
+
+@pytest.mark.long
+def test_a_user_listens_only_to_channels_with_the_prefix(con, user):
+    con.execute(PREFIX)
+    user.execute("USE notes")
+    user.execute("LISTEN ann")
+    with pytest.raises(InsufficientPrivilege):
+        user.execute("LISTEN bob")
+
+
+@pytest.mark.long
+def test_a_user_sees_no_sessions_of_others(con, user):
+    query = "SELECT DISTINCT usename FROM pg_stat_activity ORDER BY 1"
+    assert con.execute(query).fetchall() == [("admin",), ("user",)]
+    assert user.execute(query).fetchall() == [("user",)]

@@ -89,6 +89,29 @@ def test_only_the_owner_and_administrators_see_it(store):
     assert ann.refusal("SELECT * FROM t").sqlstate == "3F000"
 
 
+@pytest.mark.parametrize("later", ["ALTER TABLE t RENAME TO old", "DROP TABLE t; RESTORE NAMESPACE t AS old"])
+def test_the_former_name_of_a_table_does_not_open_it_to_others(store, later):
+    ann, bob = [store.session(add_user(store.engine, name)) for name in ("ann", "bob")]
+    query = f"SELECT * FROM {created(store, ann)}"
+    ann(later)
+    assert ann(query) == store(query) == ROWS
+    assert bob.refusal(query).sqlstate == "3F000"
+    ann("GRANT READ ON NAMESPACE old WHERE KEY LIKE 'x%' TO bob")
+    assert bob.refusal(query).sqlstate == "3F000"
+
+
+def test_a_renamed_view_is_not_a_former_table(store):
+    store("CREATE VIEW t AS SELECT 1; ALTER VIEW t RENAME TO old")
+    assert store.first.refusal(f"SELECT * FROM t AS OF REVISION {store.revision - 1}").sqlstate == "3F000"
+
+
+def test_a_former_table_without_that_history_is_an_error(store):
+    source = created(store)
+    store("ALTER NAMESPACE t SET (history = '0s'); DELETE FROM t; ALTER TABLE t RENAME TO old")
+    error = store.first.refusal(f"SELECT * FROM {source}")
+    assert (error.sqlstate, "was called t" in error.hint) == ("72000", True)
+
+
 def test_a_view_never_reads_an_earlier_table(store):
     source = created(store)
     store(RECREATE)

@@ -71,3 +71,18 @@ async def test_a_present_or_other_hash_stays(purge, tmp_path, commands, notice):
     _, notices = await purge(commands, f"key.type <> 'HASH' AND {BY_FIELD}")
     assert notice in notices
     assert holders(tmp_path, "x" * 9000)
+
+
+@pytest.mark.parametrize(
+    ("commands", "is_doubtful"),
+    [
+        (["MULTI", "DEL h", GROW, "EXEC"], True),
+        (["MULTI", "DEL h", "RPUSH h a", "HSET other a 1", "EXEC"], True),
+        ([GROW.replace("HSET h", "HSET g"), "RENAME g h"], False),
+        (["SET h text", "MULTI", "DEL h", GROW, "EXEC"], True),
+    ],
+)
+async def test_a_value_that_a_collection_has_replaced_stays(purge, tmp_path, commands, is_doubtful):
+    _, notices = await purge(commands, "key.type IN ('HASH', 'LIST')")
+    assert ("or other rows: key h" in notices) == is_doubtful
+    assert holders(tmp_path, "ann@example.org")

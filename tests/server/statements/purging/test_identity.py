@@ -209,3 +209,37 @@ def test_a_row_that_has_passed_on_its_unique_value_is_reported(store, replacing)
     store(f"BEGIN; {replacing} INTO t VALUES (5, 'a@b', 'Anne'); COMMIT; PURGE FROM t WHERE id = 5")
     assert len(warnings(store)) == 1
     assert versions(store) == [(1, "Ann")]
+
+
+@pytest.mark.parametrize(
+    ("key", "change"),
+    [
+        ("REFERENCES p ON UPDATE CASCADE DEFAULT 'ann'", "UPDATE p SET id = 'eve'; UPDATE t SET name = 'Eve'"),
+        ("GENERATED ALWAYS AS (lower(name)) STORED", "UPDATE t SET name = 'Eve'"),
+    ],
+)
+def test_a_key_that_changes_indirectly_is_followed_or_reported(store, is_older, key, change):
+    store(f"""CREATE TABLE p (id text PRIMARY KEY); INSERT INTO p VALUES ('ann');
+        CREATE TABLE t (id text PRIMARY KEY {key}, name text); INSERT INTO t (name) VALUES ('Ann')""")
+    # because of these statements, the commit could also have replaced one row by another
+    replacement = "INSERT INTO t (name) VALUES ('Ann'); DELETE FROM t WHERE id = 'ann'"
+    store(f"BEGIN; {change}; INSERT INTO p VALUES ('ann') ON CONFLICT DO NOTHING; {replacement}; COMMIT")
+    store("PURGE FROM t WHERE id = 'eve'")
+    assert bool(warnings(store)) == is_older
+    assert versions(store) == ([("ann", "Ann")] if is_older else [])
+
+
+def test_a_deleted_row_with_the_same_unique_value_is_reported(store):
+    store(f"{TABLE}; ALTER TABLE t ADD UNIQUE (name); INSERT INTO t VALUES ('old', 'Ann', 'free')")
+    store("BEGIN; DELETE FROM t; INSERT INTO t VALUES ('new', 'Ann', 'paid'); COMMIT; PURGE FROM t WHERE id = 'new'")
+    assert "key old" in warnings(store)[0]
+    assert versions(store) == [("old", "Ann")]
+
+
+def test_a_row_that_was_restored_and_edited_in_one_commit_is_reported(store):
+    insertion = store.revision_of(f"{TABLE}; INSERT INTO t VALUES ('ann', 'Ann', 'free')")
+    store("ALTER TABLE t ADD n int DEFAULT 1; DELETE FROM t")
+    store(f"BEGIN; RESTORE FROM t AS OF REVISION {insertion + 1}; UPDATE t SET plan = 'paid'; COMMIT")
+    store("PURGE FROM t WHERE plan = 'paid'")
+    assert "key ann" in warnings(store)[0]
+    assert ("ann", "Ann") in versions(store)
