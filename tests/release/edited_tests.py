@@ -22,10 +22,13 @@ _ABOUT_THE_RELEASE = "tests/kvql/test_released.py::test_the_changelog_and_the_up
 _RETIRED_MARK = re.compile(rb"^ *@pytest\.mark\.(quick|sampled)\(\d+\).*\n", re.MULTILINE)
 """Release 0.7.0 chose the cases to run with these marks. Removing one is not an edit of the test."""
 _MOVED = {
+    b"own._backend.": b"own._kvql_backend.",
+    b"stock._backend.": b"stock._kvql_backend.",
+    b"backend._open().revision": b"backend._run(lambda pairs: pairs.revision)",
     b"from kvql_server.executor import taking": b"from kvql_server.executor.commands import taking",
     b"kvql_server.request.context.time": b"kvql_server.request.work.time",
 }
-"""The private modules of the server that the release's tests patch, and where they are now."""
+"""The private names that the release's tests use, and where they are now."""
 
 
 def _released(path):
