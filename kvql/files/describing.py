@@ -5,9 +5,10 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any, Final
 
+from kvql.files.column_types import value_types
 from kvql.files.pages import Texts
 from kvql.protocol.inputs import Input
-from kvql.values import Json, Type, type_of
+from kvql.values import Json, Type
 from kvql.values.date_texts import DATE, TIMESTAMP
 
 _COLUMNS: Final = ("kind", "name", "value")
@@ -17,18 +18,14 @@ _OF_TIMES: Final = {DATE: "text (dates)", TIMESTAMP: "text (timestamps)"}
 def described(rows: Input) -> Input:
     """Return a row for each column with the types of its values, as a query sees them, and one with the count."""
     message = rows.message
-    types: dict[str, set[Type]] = {name: set() for name in message.columns}
-    for piece in rows.pieces:
-        for name, found in types.items():
-            found.update(map(type_of, {type(value): value for value in piece.values(name)}.values()))
+    types = value_types(rows)
     times = {message.columns[one.column]: _OF_TIMES.get(one.kind, "text (times of day)") for one in message.times}
     out = [("field", name, times.get(name) or _shown(found)) for name, found in types.items()]
     return Input(message.name, _COLUMNS, [_Rows([*out, ("count", "rows", str(message.size))])])
 
 
 def _shown(types: set[Type]) -> str:
-    hidden = {Type.NULL, Type.INTEGER} if Type.DECIMAL in types else {Type.NULL}
-    return " or ".join([kind.name.lower() for kind in sorted(types - hidden)]) or "NULL"
+    return " or ".join([kind.name.lower() for kind in sorted(types)]) or "NULL"
 
 
 class _Rows:

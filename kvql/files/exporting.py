@@ -402,7 +402,7 @@ class _Export:
             )
         # IMPORT finds out by itself whether the keys need keys = 'text'
         lost = {"options": [name for name in self._description.options if name != "keys"]}
-        lost["declared columns"] = [short(name) for name in self._description.fields]
+        lost["column definitions"] = [short(name) for name in self._description.fields]
         lost["constraints"] = [short(name) for name in self._description.constraints]
         lost["indexes"] = [short(name) for name in self._description.indexes]
         if parts := [f"{what} ({listed(names)})" for what, names in lost.items() if names]:

@@ -7,10 +7,12 @@ from typing import Any, Final, NamedTuple
 
 from kvql import ast, errors
 from kvql.errors import Error
+from kvql.files.column_notices import ColumnNotice
 from kvql.files.options import Options
 from kvql.files.pages import NAME, BuiltObjects, Findings, Origin, Page
 from kvql.language.names import KEY, RESERVED, VALUE, exact, listed, nearest, quoted, short, sql_name
 from kvql.node import found, replaced
+from kvql.result import Notice
 from kvql.values import Json, display
 
 _LOOKED_AT: Final = 20_000
@@ -217,7 +219,8 @@ def note_dotted(names: Sequence[str], findings: Findings) -> None:
     if dotted:
         message = f"the name of column {short(dotted[0])} contains a dot"
         message += f", and so do {len(dotted) - 1:,} more" if len(dotted) > 2 else ""
-        findings.note(message, f"in a query, write it in double quotes: {short(quoted(dotted[0]))}")
+        notice = Notice(message, f"in a query, write it in double quotes: {short(quoted(dotted[0]))}")
+        findings.note_columns([ColumnNotice(tuple(dotted), notice)])
 
 
 def _filled(key: ast.Expression, cells: dict[tuple[str, ...], Any]) -> Any:

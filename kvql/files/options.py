@@ -4,19 +4,23 @@ from __future__ import annotations
 
 import codecs
 from collections.abc import Callable, Collection, Mapping, Sequence
-from dataclasses import dataclass, field
-from typing import Any, Final, NamedTuple
+from dataclasses import dataclass, field, replace
+from typing import Any, Final, NamedTuple, TypeVar
 
 from kvql import ast, errors
 from kvql.errors import Error
 from kvql.files.pages import ROW_LENGTH_MAX
 from kvql.language.names import exact, listed, nearest
-from kvql.values import Json, literal
+from kvql.values import Json, literal, quote
 from kvql.values.date_texts import converter
 from kvql.values.sql_types import TYPE_NAMES
 from kvql.values.types import Type
 
+_T = TypeVar("_T")
+
 ALL_COLUMNS: Final = "*"
+_PER_COLUMN: Final = ("null", "decimal", "date_format")
+"""Like ``types``, these options accept an object with a value for each column."""
 ALIGNED: Final = "spaces"
 """The delimiter of a file whose columns are aligned by spaces."""
 AUTOMATIC: Final = "auto"
@@ -66,6 +70,9 @@ class Options:
     generate_keys: bool | None = None
     hive_partitioning: bool | None = None
     filename: bool = False
+    typed: bool | None = None
+    of_columns: Mapping[str, Mapping[str, Any]] = field(default_factory=dict)
+    """For each column that has its own values for the options in ``_PER_COLUMN``: these options."""
     is_for_query: bool = False
     """Whether the request names the columns that are times, so that their cells need not be converted."""
     placement: Placement | None = None
@@ -74,6 +81,35 @@ class Options:
     """Set by COPY: ``CSV_CELLS`` or ``TEXT_CELLS``. If it is empty, the cells are read as IMPORT reads them."""
     row_length_max: int = ROW_LENGTH_MAX
     """IMPORT raises it for a namespace with large values. It is not an option of the language."""
+
+    def for_column(self, name: str, names: Collection[str] = ()) -> Options:
+        """Return the options that apply to one of the columns ``names``."""
+        own = _entry(self.of_columns, name, names)
+        if own is None:
+            return self
+        if "null" in own:  # a column's markers add to those of the file
+            own = {**own, "null": own["null"] | (self.null or frozenset())}
+        return replace(self, **own)
+
+    def type_of(self, name: str) -> Type | None:
+        """Return the type that the option ``types`` gives a column."""
+        return _entry(self.types, name, ()) or self.types.get(ALL_COLUMNS)
+
+    @property
+    def has_date_format(self) -> bool:
+        return bool(self.date_format) or any(own.get("date_format") for own in self.of_columns.values())
+
+
+def _entry(by_name: Mapping[str, _T], name: str, names: Collection[str]) -> _T | None:
+    """Look up a column. A key may differ in case, unless it is exactly the name of another column."""
+    if name in by_name:
+        return by_name[name]
+    return next((value for key, value in by_name.items() if key.lower() == name.lower() and key not in names), None)
+
+
+def clause(option: str, value: str, column: str | None = None) -> str:
+    """Return the WITH clause that a hint suggests. With ``column``, the option applies only to this column."""
+    return f"WITH ({option} = {quote(value) if column is None else Json.dump({column: value}).text})"
 
 
 class _Wrong(Exception):
@@ -182,7 +218,7 @@ _READERS: Final[dict[str, tuple[Callable[[Any], Any], str]]] = {
     "header": (_header, "true, false, or the number of its rows"),
     "skip": (_skip, "the number of lines above the header"),
     "encoding": (_encoding, "the name of an encoding, such as 'windows-1252'"),
-    "null": (_null, """a text such as 'NA', or a list such as ["NA", "-"]"""),
+    "null": (_null, """a text such as 'NA', a list such as ["NA", "-"], or for one column, {"price": "NA"}"""),
     "decimal": (_decimal, "',' or '.'"),
     "date_format": (_date_format, "a pattern such as 'DD/MM/YYYY', 'MM/DD/YYYY' or '%d %b %Y'; 'auto'; or ''"),
     "types": (_types, """the types of columns, such as {"zip": "text"}, or 'text' for all"""),
@@ -195,11 +231,11 @@ _READERS: Final[dict[str, tuple[Callable[[Any], Any], str]]] = {
     "comment": (_comment, "the start of a comment, such as '#', or '' for none"),
     "layout": (_one_of(*LAYOUTS), "'members', 'record', 'columns' or 'arrays'"),
     **dict.fromkeys(("fill", "row_names", "totals", "merged", "generate_keys"), (_switch, "true or false")),
-    **dict.fromkeys(("hive_partitioning", "filename", "bare"), (_switch, "true or false")),
+    **dict.fromkeys(("hive_partitioning", "filename", "typed", "bare"), (_switch, "true or false")),
 }
 """For each option, the function that reads its value, and what the value must be."""
 OF_QUERIES: Final = tuple([name for name in _READERS if name != "bare"])
-OF_IMPORT: Final = tuple([name for name in OF_QUERIES if name not in ("hive_partitioning", "filename")])
+OF_IMPORT: Final = tuple([name for name in OF_QUERIES if name not in ("hive_partitioning", "filename", "typed")])
 
 
 def read(nodes: Sequence[ast.Option], allowed: Collection[str] = OF_IMPORT) -> Options:
@@ -218,7 +254,13 @@ def read(nodes: Sequence[ast.Option], allowed: Collection[str] = OF_IMPORT) -> O
         if isinstance(node.value, ast.Column):  # a word without quotes
             value = ".".join(map(exact, node.value.parts))
         try:
-            values[name] = reader(value)
+            if name in _PER_COLUMN and type(value) is Json and type(members := value.load()) is dict:
+                each = {column: reader(Json.dump(own) if type(own) is list else own) for column, own in members.items()}
+                values[name] = each.pop(ALL_COLUMNS, None)
+                for column, own in each.items():
+                    values.setdefault("of_columns", {}).setdefault(column, {})[name] = own
+            else:
+                values[name] = reader(value)
         except (_Wrong, Error):
             shown = "" if value is None else f": {literal(value)[:60]}"
             message = f"invalid value for option {name}{shown}"
@@ -226,6 +268,20 @@ def read(nodes: Sequence[ast.Option], allowed: Collection[str] = OF_IMPORT) -> O
     if values.get("delimiter", ",") in (values.get("quote"), values.get("escape")):
         raise errors.error(errors.INVALID, "the delimiter must differ from the quote and the escape")
     return Options(**values)
+
+
+def name_of(node: ast.Option) -> str:
+    return node.name.text.lower()
+
+
+def by_column(node: ast.Option) -> dict[str, Any]:
+    """Return the value of ``types`` or another option for columns in its general form, an object."""
+    name = name_of(node)
+    chosen = read([node], OF_QUERIES)
+    if name == "types":
+        return {column: kind.name.lower() for column, kind in chosen.types.items()}
+    each = {ALL_COLUMNS: getattr(chosen, name)} | {column: own[name] for column, own in chosen.of_columns.items()}
+    return {column: sorted(own) if name == "null" else own for column, own in each.items() if own is not None}
 
 
 def check_used(nodes: Sequence[ast.Option], used: Collection[str], form: str) -> None:

@@ -9,6 +9,7 @@ from typing import Any, Final, NamedTuple, Protocol, TypeAlias
 
 from kvql import errors
 from kvql.errors import Error
+from kvql.files.column_notices import ColumnNotice, summarised
 from kvql.result import Notice, WarningNotice
 from kvql.values import Json
 from kvql.values.date_texts import TimeForm
@@ -132,6 +133,8 @@ class Findings:
     times: dict[str, TimeForm] = field(default_factory=dict)
     """The columns whose texts are dates or times."""
     notices: list[Notice] = field(default_factory=list)
+    of_columns: list[ColumnNotice] | None = None
+    """For a query, the notices about columns. Otherwise it is None, and these are in ``notices`` too."""
     has_names: bool = False
     """Whether the rows are the members of an object. Their names are then in the column ``NAME``."""
     has_values: bool = False
@@ -145,6 +148,12 @@ class Findings:
 
     def note(self, message: str, hint: str | None = None) -> None:
         self.notices.append(Notice(message, hint))
+
+    def note_columns(self, notices: Sequence[ColumnNotice]) -> None:
+        if self.of_columns is None:
+            self.notices += summarised(notices)
+        else:
+            self.of_columns += notices
 
     def warn(self, message: str, hint: str | None = None) -> None:
         """Add a notice that rows or values may be lost or misread."""

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import glob
 import os
-from collections.abc import Iterator, Sequence
+from collections.abc import Container, Hashable, Iterator, Sequence
 from contextlib import ExitStack
-from dataclasses import replace
+from dataclasses import dataclass, field, replace
 from typing import Any, Final
 
 from kvql import ast, errors
@@ -15,6 +15,7 @@ from kvql.compiler.parameters import text_of
 from kvql.compiler.sources import parts_of, unquoted
 from kvql.errors import Error, Reason
 from kvql.files import formats
+from kvql.files.column_types import declare_numbers, typed_source
 from kvql.files.host import STANDARD_INPUT, Host
 from kvql.files.reading import Active, DataFile
 from kvql.language.names import VALUE, exact, listed, quoted, short
@@ -29,8 +30,35 @@ from kvql.values.date_texts import TimeForm
 _NOTICES_MAX: Final = 20
 """The maximum number of notices about the files of a pattern, besides those about their rejected rows."""
 _REJECTED: Final = ".rejected.jsonl"
+_UNTYPED: Final = Notice(
+    "the columns that come from the file get the type any, so their values aren't checked",
+    "to declare the types that DESCRIBE shows, add WITH (typed = true)",
+).about(reason=Reason.UNTYPED_COLUMNS)
 _FILENAME: Final = "filename"
 _NUMBERS: Final = {"integer": "number", "decimal": "number"}
+
+
+@dataclass(slots=True)
+class _Opened:
+    """The files of one source. A statement may read the same source several times."""
+
+    name: str
+    source: ast.File
+    """The source as a hint prints it: with its first alias, and with values instead of parameters."""
+    files: dict[str, DataFile]
+    rows: Input
+    named: set[int] = field(default_factory=set)
+    """The indexes of the columns that the statement may read."""
+
+    @property
+    def typed(self) -> bool | None:
+        return next(iter(self.files.values())).options.typed
+
+    @property
+    def used(self) -> set[str]:
+        if self.source.is_described:
+            return {name for file in self.files.values() for name in file.names}
+        return {self.rows.message.columns[at] for at in self.named}
 
 
 class Files:
@@ -39,21 +67,29 @@ class Files:
     def __init__(self, host: Host, statement: ast.Statement, parameters: Given, *, is_local: bool) -> None:
         self._closing = ExitStack()
         self._host, self._given, self._whole = replace(host), Parameters.of(parameters), statement
-        self._inputs: dict[ast.File, tuple[Input, set[int]]] = {}
+        self._inputs: dict[ast.File, _Opened] = {}
         self._with_value: set[ast.File] = set()
         """The sources that got the column ``value``, which ``*`` leaves out."""
         self.notices: list[Notice] = []
-        self._is_one, self._is_local = len(found(statement, ast.File)) == 1, is_local
+        self.identities: dict[Notice, Hashable] = {}
+        """For each notice, a key that is the same in all statements, although their hints and prefixes differ."""
+        self._date_hints: list[str | None] = []
+        self._is_one = len(found(statement, ast.File)) == 1
         try:
             self.statement: Any = replaced(statement, ast.File, self._opened)
             if self._with_value:
-                widened = [self._inputs[one][0] for one in self._with_value]
+                widened = [self._inputs[one].rows for one in self._with_value]
                 self.statement = _without_value_in_stars(self.statement, widened)
-            for rows, named in self._inputs.values():
+            divides = any(operator == "/" for chain in found(statement, ast.Chain) for operator, _ in chain.rest)
+            for opened in self._inputs.values():
+                self._add_notices(opened)
+                rows = opened.rows
+                if divides and not (opened.typed or opened.source.is_described):
+                    declare_numbers(rows.message, list(opened.files.values()), opened.used)
                 if is_local:
                     rows.lend()
                 else:
-                    rows.pack(sorted(named))
+                    rows.pack(range(len(rows.message.columns)) if opened.typed else sorted(opened.named))
         except BaseException:
             self.close()
             raise
@@ -74,28 +110,42 @@ class Files:
 
     def explain(self, error: Error) -> None:
         """Give the error for an unreadable date the hint about the files' dates, because an error has no notices."""
-        hints = [one.hint for one in self.notices if phrases.shows_option(one.hint, "date_format")]
-        if hints and error.reason == Reason.INVALID_TIME:
-            error.hint = f"if it is a date of the file: {hints[0]}"
+        if self._date_hints and error.reason == Reason.INVALID_TIME:
+            error.hint = f"if it is a date of the file: {self._date_hints[0]}"
 
-    def _opened(self, node: ast.File) -> ast.File:
+    def _add_notices(self, opened: _Opened) -> None:
+        notices = _notices(opened.files, opened.name, opened.used)
+        if opened.typed is None and not opened.source.is_described and _copies_columns(self._whole):
+            notices.insert(0, (None, _UNTYPED))
+        is_obvious = self._is_one and list(opened.files) == [opened.name]
+        for path, notice in notices:
+            message = notice.message if is_obvious or path is None else f"{path}: {notice.message}"
+            shown = notice._replace(message=message, hint=_in_source(notice.hint, opened.source))
+            self.notices.append(shown)
+            self.identities[shown] = os.path.abspath(path or opened.name), notice
+            if phrases.shows_option(notice.hint, "date_format"):
+                self._date_hints.append(shown.hint)
+
+    def _opened(self, node: ast.File) -> ast.File | ast.Derived:
         plain = ast.File(node.path, node.format, node.options, is_described=node.is_described)
         plain = replaced(plain, ast.Param, lambda param: ast.Literal(self._given.get(param), span=param.span))
         name = text_of(plain.path, self._given, "the name of a file")
         if plain not in self._inputs:
-            self._inputs[plain] = self._input(plain, name, node), set()
-        rows, named = self._inputs[plain]
-        columns, stem = rows.message.columns, _stem(name)
+            self._inputs[plain] = self._input(plain, name, node)
+        opened = self._inputs[plain]
+        columns, stem = opened.rows.message.columns, _stem(name)
         has_name = stem.isidentifier() and stem.lower() not in map(str.lower, columns)
         alias = node.alias or (ast.Name(stem) if has_name else None)
-        if not self._is_local:
-            named.update(_named(self._whole, node, alias, columns))
-        opened: ast.File = changed(node, alias=alias, rows=rows)
-        return opened
+        opened.named.update(_named(self._whole, node, alias, columns))
+        ready: ast.File = changed(node, alias=alias, rows=opened.rows)
+        if opened.typed and not node.is_described:
+            return typed_source(ready, list(opened.files.values()))
+        return ready
 
-    def _input(self, node: ast.File, name: str, written: ast.File) -> Input:
+    def _input(self, node: ast.File, name: str, written: ast.File) -> _Opened:
         """Open the files of a source. ``node`` has the values of the parameters, and ``written`` the parameters."""
         files, active = dict[str, DataFile](), Active()
+        source = changed(node, alias=written.alias, columns=written.columns)
         for path in matches(self._host, node.path, name):
             try:
                 file = DataFile(
@@ -103,12 +153,12 @@ class Files:
                 )
             except Error as e:
                 e.message = e.message if path == STANDARD_INPUT else phrases.with_path(e.message, path)
+                e.hint = _in_source(e.hint, source)
                 e.hint = e.hint or (unquoted(node) if e.sqlstate == errors.NO_SUCH_FILE else None)
                 raise e.at(node.path.span) from None
             files[path] = self._closing.enter_context(file)
             if path != name:
                 file.rest()
-        self.notices += _notices(files, name, is_alone=self._is_one)
         names = list(dict.fromkeys([column for file in files.values() for column in file.names])) or ["column1"]
         pieces: list[Piece] = [piece for file in files.values() for piece in file.pieces]
         if added := _constants(files, name, names):
@@ -130,11 +180,29 @@ class Files:
         rows = Input("standard input" if name == STANDARD_INPUT else safe(name), names, pieces)
         for column, form in _times(list(files.values())).items():
             rows.declare_times(column, *form)
+        opened = _Opened(name, source, files, rows)
+        if node.is_described or opened.typed:
+            declare_numbers(rows.message, list(files.values()), set(names))
         if node.is_described:
             from kvql.files.describing import described
 
-            return described(rows)
-        return rows
+            opened.rows = described(rows)
+        return opened
+
+
+def _in_source(hint: str | None, source: ast.File) -> str | None:
+    if hint is None:
+        return None
+    from kvql.files.source_hints import in_source  # it loads the printer, which most queries don't need
+
+    return in_source(hint, source)
+
+
+def _copies_columns(statement: ast.Statement) -> bool:
+    """Return whether a statement creates a table with columns that get no type from a cast or a function."""
+    if not isinstance(statement, ast.CreateNamespace) or statement.select is None:
+        return False
+    return any(isinstance(item.expression, ast.Star | ast.Column) for item in statement.select.items)
 
 
 def _constants(files: dict[str, DataFile], name: str, columns: Sequence[str]) -> dict[str, list[Any]]:
@@ -246,25 +314,31 @@ def matches(host: Host, operand: ast.Operand, name: str) -> list[str]:
     return sorted(set(paths))
 
 
-def _notices(files: dict[str, DataFile], name: str, *, is_alone: bool) -> list[Notice]:
-    """Return the notices about the files of one source. Each names its file, unless the statement has only this one."""
-    if list(files) == [name] and is_alone:
-        return files[name].notices
-    out = [one._replace(message=f"{path}: {one.message}") for path, file in files.items() for one in file.notices]
-    if len(out) > _NOTICES_MAX:
+def _notices(files: dict[str, DataFile], name: str, used: Container[str]) -> list[tuple[str | None, Notice]]:
+    """Return the notices about the files of one source, each with its path, or with None if it is about several."""
+    out: list[tuple[str | None, Notice]] = [
+        (path, one) for path, file in files.items() for one in file.notices_for(used)
+    ]
+    if len(files) > 1 and len(out) > _NOTICES_MAX:
+        hidden = [notice for _, notice in out[_NOTICES_MAX:]]
         rejecting = [path for path, file in files.items() if file.rejected]
         rows = f"; {sum([file.rejected for file in files.values()]):,} rows were rejected in {listed(rejecting)}"
-        more = f"{name}: {len(out) - _NOTICES_MAX:,} more notices{rows if rejecting else ''}"
-        kind = WarningNotice if any(one.severity == "WARNING" for one in out[_NOTICES_MAX:]) else Notice
-        out[_NOTICES_MAX:] = [kind(more, "to see those of a file, name it alone")]
-    return [*out, *_differences({path: file for path, file in files.items() if file.types and file.count})]
+        kind = WarningNotice if any(one.severity == "WARNING" for one in hidden) else Notice
+        more = kind(
+            f"{name}: {len(hidden):,} more notices{rows if rejecting else ''}", "to see those of a file, name it alone"
+        )
+        out[_NOTICES_MAX:] = [(None, more.about(reason=Reason.ROWS_REJECTED) if rejecting else more)]
+    tables = {path: file for path, file in files.items() if file.types and file.count}
+    return [*out, *[(None, notice) for notice in _differences(tables, used)]]
 
 
-def _differences(tables: dict[str, DataFile]) -> Iterator[Notice]:
-    """Yield notices about the first column that some files lack, and the first whose type differs between them."""
+def _differences(tables: dict[str, DataFile], used: Container[str]) -> Iterator[Notice]:
+    """Yield notices about the first used column that some files lack, and the first whose type differs between them."""
     kinds: dict[str, dict[str, str]] = {}
     for path, file in tables.items():
         for column, kind in file.types.items():
+            if column not in used:
+                continue
             own = kinds.setdefault(column, {})
             if kind != "NULL":
                 own.setdefault(_NUMBERS.get(kind, kind), path)
@@ -295,7 +369,25 @@ def _named(statement: ast.Statement, node: ast.File, alias: ast.Name | None, col
     )
     if has_star or node.columns or [own] in paths or any(step.natural for step in steps):
         return range(len(columns))
+    words = _words(paths, steps)
+    return [at for at, column in enumerate(columns) if column.lower() in words]
+
+
+def used_fields(statement: ast.Statement, columns: Sequence[str]) -> set[str]:
+    """Return the columns that a statement may read if a file's rows are the values of a namespace."""
+    paths = _paths(statement)
+    steps = found(statement, ast.JoinStep)
+    has_star = any(type(item.expression) is ast.Star for item in found(statement, ast.Item))
+    reads_values = isinstance(statement, ast.Get | ast.ShowData | ast.Describe | ast.Export) and not paths
+    if has_star or reads_values or any(path[-1] == VALUE for path in paths) or any(step.natural for step in steps):
+        return set(columns)
+    words = _words(paths, steps)
+    return {column for column in columns if column.lower() in words}
+
+
+def _words(paths: Sequence[Sequence[str]], steps: Sequence[ast.JoinStep]) -> set[str]:
+    """Return everything in these names and joins that may be the name of a column, in lower case."""
     words = {"array", *[word for path in paths for word in path]}
     words.update([name.text.lower() for step in steps for name in step.using])
     words.update([".".join(path[-2:]) for path in paths])
-    return [at for at, column in enumerate(columns) if column.lower() in words]
+    return words

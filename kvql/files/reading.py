@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Container, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
 from dataclasses import replace
 from typing import Any, Final
 
 from kvql import ast, errors
 from kvql.files import formats, options
+from kvql.files.column_notices import ColumnNotice, summarised
 from kvql.files.host import Host
 from kvql.files.keys import Keys, names_in, note_dotted
 from kvql.files.options import Options
@@ -16,9 +17,10 @@ from kvql.files.pages import ABSENT, Column, Findings, Part, QueryPage, Rows, fi
 from kvql.files.rejected import Rejected
 from kvql.files.source import Source
 from kvql.language.names import KEY, VALUE
+from kvql.result import Notice
 from kvql.values import Json, Type
 
-_OF_ROWS: Final = ("strict", "generate_keys", "hive_partitioning", "filename")
+_OF_ROWS: Final = ("strict", "generate_keys", "hive_partitioning", "filename", "typed")
 _OF_TABLES: Final = (*_OF_ROWS, "header", "skip", "null", "decimal", "date_format", "types", "totals")
 _OF_TEXTS: Final = ("delimiter", "encoding", "escape_formulas", "quote", "escape", "comment", "fill", "row_names")
 _OPTIONS: Final = {
@@ -106,7 +108,10 @@ class DataFile:
         active: Active | None = None,
     ) -> None:
         """Read the file once. ``as_pairs`` says that queries will see the rows as the pairs that IMPORT would write."""
-        findings, self._active = Findings(), active or Active()
+        self.column_notices: list[ColumnNotice] = []
+        """The notices about single columns. ``notices`` has those about the whole file."""
+        findings = Findings(of_columns=self.column_notices)
+        self._active = active or Active()
         self._last: tuple[Part, QueryPage] | None = None
         with ExitStack() as ending:
             statement = ast.Import(path=path, format=format, options=tuple(options))
@@ -121,6 +126,7 @@ class DataFile:
             self.types, self.notices, self.rejected = findings.types, findings.notices, rejected.count
             self.format, self.times, self.hive_partitioning = form, findings.times, chosen.hive_partitioning
             self.shows_name = chosen.filename
+            self.options = chosen
             self.pieces = [Piece(self, part) for part in parts if part.size]
             self.count = sum(map(len, self.pieces))
             if not self.count:
@@ -137,6 +143,11 @@ class DataFile:
                 note_dotted(self.names, findings)
             rejected.note(findings)
             self._ending = ending.pop_all()
+
+    def notices_for(self, used: Container[str]) -> list[Notice]:
+        """Return the notices for a statement that uses these columns. Rejected rows come last, next to the result."""
+        notices = [*self.notices, *summarised([one for one in self.column_notices if one.concerns(used)])]
+        return sorted(notices, key=lambda notice: notice.reason == errors.Reason.ROWS_REJECTED)
 
     def page(self, part: Part) -> QueryPage:
         other, self._active.file = self._active.file, self

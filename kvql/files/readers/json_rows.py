@@ -98,7 +98,7 @@ class JsonRows:
         self._text_fields = [name for name, kind in declared.items() if kind is Type.TEXT]
         timed = [name for name, kind in declared.items() if kind is Type.TIMESTAMP]
         self._has_declared_times = bool(timed) and options.date_format is None
-        self._times = MemberTimes(options.date_format, [*key_names, *self._text_fields], timed)
+        self._times = MemberTimes(options, [*key_names, *self._text_fields], timed)
         self._changes: dict[str, list[int]] = {}
         """For each kind of change, the number of rows that have it, and the line of the first one."""
         self._remarks = Remarks(source.check)
@@ -172,12 +172,12 @@ class JsonRows:
     def _pages(self) -> Iterator[_Objects]:
         """JSON has its own types, so its documents are imported as they are unless ``date_format`` is given, or
         the table has columns for times."""
-        if self._options.date_format or self._has_declared_times:
+        if self._options.has_date_format or self._has_declared_times:
             self._source.passes = 2
             try:
                 deque(self._surveyed(), maxlen=0)
             except Error:
-                if self._options.date_format:  # otherwise the rows before the mistake are written first
+                if self._options.has_date_format:  # otherwise the rows before the mistake are written first
                     raise
             self._times.decide(self._findings, is_for_query=self._options.is_for_query)
             self._findings, self._arrays, self._seen = Findings(), None, 0  # the notices must not be repeated

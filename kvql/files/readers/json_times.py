@@ -8,10 +8,13 @@ from typing import Any, Final
 
 import msgspec
 
+from kvql.files.column_notices import ColumnNotice
+from kvql.files.options import Options, clause
 from kvql.files.pages import ABSENT, Findings
 from kvql.files.readers.blocks import Block, Row
-from kvql.files.types.times import Times, TimeSurvey
+from kvql.files.types.times import Times, TimeSurvey, note_unused_formats
 from kvql.language.names import KEY, short
+from kvql.result import Notice, WarningNotice
 from kvql.values import date_texts, quote
 from kvql.values.date_texts import Converter
 
@@ -23,10 +26,10 @@ _encode: Final = msgspec.json.Encoder().encode
 class MemberTimes:
     """Looks at the rows of a file, and then decides which members are converted."""
 
-    def __init__(self, date_format: str | None, kept: Collection[str], declared: Collection[str]) -> None:
+    def __init__(self, options: Options, kept: Collection[str], declared: Collection[str]) -> None:
         """The members ``kept`` are never converted. Those that are ``declared`` as dates or timestamps always are."""
         self._declared = set(map(str.lower, declared))
-        self._format, self._given = date_format, date_texts.converter(date_format or "")
+        self._options = options
         self._surveys: dict[str, TimeSurvey] = {}
         self._others = {KEY, *kept}
         self._examples: dict[str, str] = {}
@@ -34,22 +37,29 @@ class MemberTimes:
         self._misfits: dict[str, str] = {}
         self.converters: dict[str, Converter] = {}
 
+    def _format(self, name: str) -> str | None:
+        return self._options.for_column(name).date_format
+
+    def _given(self, name: str) -> Converter | None:
+        return date_texts.converter(self._format(name) or "")
+
     def watched(self) -> list[str]:
         """Return the members whose further values must be looked at."""
         return [name for name, survey in self._surveys.items() if name in self._examples or not survey.is_settled]
 
     def look_at(self, rows: Sequence[dict[str, Any]], names: Collection[str]) -> None:
         """Look at rows, which have the members ``names``."""
-        for name in names if self._format != "" else ():
-            if name not in self._surveys and name not in self._others:
+        for name in names:
+            if name not in self._surveys and name not in self._others and self._format(name) != "":
                 self._consider(name, rows)
         for name in self.watched():
             self.look_at_member(name, [row.get(name, ABSENT) for row in rows])
 
     def _consider(self, name: str, rows: Sequence[dict[str, Any]]) -> None:
         count = 0
+        given = self._given(name)
         for text in filter(None, (_text(row[name]) for row in rows if name in row)):
-            if date_texts.parts_of(text) or (self._given and self._given(text)):
+            if date_texts.parts_of(text) or (given and given(text)):
                 self._surveys[name] = TimeSurvey()
                 return
             if (count := count + 1) == _SAMPLE_ROWS:
@@ -61,27 +71,28 @@ class MemberTimes:
         lines = b"\n".join(members).replace(b"\\/", b"/").replace(b"null", b"").translate(None, b'"' + ABSENT)
         cells = lines.decode(errors="replace").split("\n")
         self._surveys[name].look_at(Block(len(cells), lambda _: cells, lambda at: Row(at, "", ())), 0)
-        for cell in filter(None, dict.fromkeys(cells)) if self._given else ():
-            assert self._given is not None
-            (self._examples if self._given(cell) else self._misfits).setdefault(name, cell)
+        if given := self._given(name):
+            for cell in filter(None, dict.fromkeys(cells)):
+                (self._examples if given(cell) else self._misfits).setdefault(name, cell)
 
     def decide(self, findings: Findings, *, is_for_query: bool) -> None:
         """Add the notices. Without a ``date_format``, undeclared members stay as they are."""
+        is_alone = len(self._surveys) == 1 and not self._options.of_columns
         for name, survey in self._surveys.items():
-            times = self._as_given(name) if name in self._examples else survey.decide(name)
+            times = self._as_given(name) if name in self._examples else survey.decide(name, is_alone=is_alone)
             if name.lower() in self._declared and not times.is_doubtful:
                 times = times._replace(notice="")
-            elif not self._format:
-                times = times.as_written(name, is_for_query=is_for_query)
+            elif not self._format(name):
+                times = times.as_written(name, is_for_query=is_for_query, is_alone=is_alone)
             if times.notice:
-                tell = findings.warn if times.is_doubtful else findings.note
-                tell(times.notice, times.hint or "to keep them, add WITH (date_format = '')")
+                severity = WarningNotice if times.is_doubtful else Notice
+                hint = times.hint or f"to keep them, add {clause('date_format', '', None if is_alone else name)}"
+                findings.note_columns([ColumnNotice((name,), severity(times.notice, hint))])
             if times.form is not None:
                 findings.times[name] = times.form
             if times.convert is not None:
                 self.converters[name] = times.convert
-        if self._given is not None and not self._examples:
-            findings.note(f"no column has only dates of the format {quote(self._format or '')}")
+        note_unused_formats(self._options, self._examples, findings)
 
     def _as_given(self, name: str) -> Times:
         if name in self._misfits:
@@ -89,7 +100,7 @@ class MemberTimes:
                 f"column {short(name)} stays text: {quote(short(self._misfits[name]))} is not a date of this format"
             )
             return Times(notice=notice, hint="correct it, or name another date_format", is_doubtful=True)
-        return Times(date_texts.form_of(self._format or "", self._examples[name]), self._given)
+        return Times(date_texts.form_of(self._format(name) or "", self._examples[name]), self._given(name))
 
     def converted(self, name: str, members: Sequence[Any]) -> Sequence[Any]:
         """Return the JSON texts of one member, with its dates converted."""

@@ -14,6 +14,7 @@ import msgspec
 
 from kvql import errors
 from kvql.errors import Error
+from kvql.files.column_notices import ColumnNotice
 from kvql.files.columns import NULL, Written, numbers_of, objects, written_texts
 from kvql.files.pages import (
     ABSENT,
@@ -31,6 +32,7 @@ from kvql.files.pages import (
 from kvql.files.parquet import Machine, converted_errors, opened
 from kvql.files.source import Source
 from kvql.language.names import VALUE, short
+from kvql.result import WarningNotice
 from kvql.support.packages import install_hint
 from kvql.values import Json, as_json
 from kvql.values.date_texts import TimeForm
@@ -70,7 +72,8 @@ class ParquetRows:
         findings.times = {name: TimeForm(kind, spelling=types[name]) for name, kind in self._file.times.items()}
         for name in self._file.rounded:
             message = f"column {short(name)} has decimals of more than 38 digits, which DuckDB rounds to floats"
-            findings.warn(message, f"to read them exactly, {install_hint('pyarrow')}")
+            notice = WarningNotice(message, f"to read them exactly, {install_hint('pyarrow')}")
+            findings.note_columns([ColumnNotice((name,), notice)])
         self._kinds = findings.types = types
         if len(self._kinds) < len(self._file.columns):
             raise errors.error(errors.DUPLICATE_COLUMN, f"{source.name}: several columns have the same name")

@@ -69,7 +69,7 @@ class SettingsRows:
 
 def _for_query(batch: list[Setting]) -> CheckedPage:
     lines = "\n".join([f'{{"key": {as_json(one.key)}, "value": {one.json}}}' for one in batch])
-    return CheckedPage(lines.encode, len(batch), MemberTimes("", [], []))
+    return CheckedPage(lines.encode, len(batch), MemberTimes(Options(date_format=""), [], []))
 
 
 def _text_of(source: Source, form: str, encoding: str | None, findings: Findings) -> str:

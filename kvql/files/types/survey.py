@@ -11,16 +11,18 @@ from typing import Final, NamedTuple
 from kvql import errors
 from kvql.errors import Error
 from kvql.files import formulas
-from kvql.files.options import ALL_COLUMNS, AUTOMATIC, Options
+from kvql.files.column_notices import ColumnNotice
+from kvql.files.options import ALL_COLUMNS, AUTOMATIC, Options, clause
 from kvql.files.pages import Findings
 from kvql.files.readers.blocks import EMPTY_TEXT, Block, SheetText
 from kvql.files.readers.table import Table
 from kvql.files.types import numbers
 from kvql.files.types.columns import Column, Reading
 from kvql.files.types.numbers import NEEDS, SPACES, Spelling
-from kvql.files.types.times import Times, TimeSurvey
+from kvql.files.types.times import Times, TimeSurvey, note_unused_formats
 from kvql.language.names import KEY, counted, listed, nearest, quoted, short
-from kvql.values import Json, Type, date_texts, quote
+from kvql.result import Notice, WarningNotice
+from kvql.values import Json, Type, date_texts
 from kvql.values.texts import NULL_MARKERS, shorten
 
 _TEXT, _MISSING, _BOOLEAN, _JSON = "text", "missing", "boolean", "json"
@@ -30,7 +32,6 @@ _BY_DIGITS: Final = re.compile(r"\s*[\[{]|.*[0-9][eE][-+]?[0-9]{3}").match
 _PROTECTED: Final = re.compile(f"'['{re.escape(formulas.SIGNS)}]").search
 _SURELY_TEXT: Final = 200
 """A column is not looked at any more if it has so many texts, and they are most of its cells."""
-_NOTICES_MAX: Final = 10
 
 
 class _Example(NamedTuple):
@@ -41,10 +42,22 @@ class _Example(NamedTuple):
         return f"{shorten(self.cell)} in line {self.line}"
 
 
+class _Rules:
+    """What the options say about the cells of one column."""
+
+    def __init__(self, options: Options) -> None:
+        self.options = options
+        self.convert = date_texts.converter(options.date_format or "")
+        self.nulls = options.null or frozenset()
+        self.markers = NULL_MARKERS if options.null is None or any(options.null) else frozenset[str]()
+        self.needs_digits = self.convert is not None or any(map(str.isdigit, "".join(self.nulls)))
+
+
 @dataclass(slots=True)
 class _Counts:
     """How many cells of a column are of each sort, and the first one of each."""
 
+    rules: _Rules
     of: Counter[Hashable] = field(default_factory=Counter)
     examples: dict[Hashable, _Example] = field(default_factory=dict)
     is_plain: bool = True
@@ -88,20 +101,23 @@ class Survey:
     def __init__(self, table: Table, options: Options, findings: Findings, delimiter: str) -> None:
         """``delimiter`` is empty for a sheet."""
         self._table, self._options, self._findings, self._delimiter = table, options, findings, delimiter
-        self._convert = date_texts.converter(options.date_format or "")
-        self._nulls = options.null or frozenset()
-        self._markers = NULL_MARKERS if options.null is None or any(options.null) else frozenset[str]()
-        self._needs_digits = self._convert is not None or any(map(str.isdigit, "".join(self._nulls)))
+        for name in options.of_columns:
+            _column_called(name, table.names)
         self._escaped = [table.escaped_names, 1] if table.escaped_names else []
         self._formulas: list[int] = []
-        self._counts = [_Counts() for _ in table.names]
-        self._times = [TimeSurvey(self._nulls) for _ in table.names]
+        self._counts = [_Counts(_Rules(options.for_column(name, table.names))) for name in table.names]
+        self._times = [TimeSurvey(seen.rules.nulls) for seen in self._counts]
 
     def columns(self, declared: Mapping[str, Type], key: str | None) -> dict[str, Column]:
         """Say how to convert each column that is not left out. ``key`` names the column whose cells are the keys."""
         table, options, findings, counts = self._table, self._options, self._findings, self._counts
         self._marks = self._decimal_marks(counts)
-        self._notes: dict[str, list[tuple[str, str | None]]] = {}
+        self._notes: list[ColumnNotice] = []
+        # If only one column depends on an option, its hint needn't name the column.
+        timed = [survey.has_times or _CONVERTED in seen.of for survey, seen in zip(self._times, counts, strict=True)]
+        self._has_one_time = sum(timed) < 2 and not options.of_columns
+        marked = [bool(seen.spellings - {Spelling.WHOLE}) for seen in counts]
+        self._has_one_mark = sum(marked) < 2 and not options.of_columns
         given = _given(table.names, options.types, declared)
         columns: dict[str, Column] = {}
         key = key if key is None or key in table.names else {n.lower(): n for n in table.names}.get(key.lower())
@@ -121,11 +137,13 @@ class Survey:
                 )
             else:
                 reading = self._found(name, seen, self._times[at])
-            columns[name] = Column(at, name, reading._replace(has_formulas=seen.has_formulas), options)
+            columns[name] = Column(at, name, reading._replace(has_formulas=seen.has_formulas), seen.rules.options)
             findings.types[name] = reading.kind.name.lower() if seen.of or seen.has_empty_text or kind else "NULL"
         self._tell({table.names[at]: at + 1 for at in table.unnamed if counts[at].of})
-        if self._convert is not None and not any(one.reading.date is self._convert for one in columns.values()):
-            findings.note(f"no column has only dates of the format {quote(options.date_format or '')}")
+        dated = [one for one in columns.values() if one.reading.date is not None]
+        note_unused_formats(
+            options, [one.name for one in dated if one.reading.date is counts[one.at].rules.convert], findings
+        )
         return columns
 
     # ── counting ──────────────────────────────────────────────────────────────────────────────────────────────────
@@ -139,7 +157,7 @@ class Survey:
                 self._count(block, at, seen)
                 if not self._delimiter:
                     _look_for_texts(block, at, seen)
-            if len(block) and _TEXT in seen.examples and self._options.date_format != "":
+            if len(block) and _TEXT in seen.examples and seen.rules.options.date_format != "":
                 self._times[at].look_at(block, at)
 
     def _look_for_formulas(self, block: Block) -> None:
@@ -154,11 +172,11 @@ class Survey:
                     found[0] += len(rows)
 
     def _count(self, block: Block, at: int, seen: _Counts) -> None:
-        cells = {} if self._needs_digits else block.shapes(at)
+        cells = {} if seen.rules.needs_digits else block.shapes(at)
         if not cells or any(map(_BY_DIGITS, cells)):
             cells = Counter(block.column(at))
         joined = "\n".join(cells) + "\n"
-        seen.is_plain &= not self._nulls and joined.count("\n") == len(cells) and bool(numbers.are_plain(joined))
+        seen.is_plain &= not seen.rules.nulls and joined.count("\n") == len(cells) and bool(numbers.are_plain(joined))
         seen.nans += cells.get("NaN", 0)
         new: set[tuple[Hashable, str | None]] = set()
         for cell, count in cells.items():
@@ -181,10 +199,10 @@ class Survey:
     def _sort(self, written: str, seen: _Counts) -> tuple[Hashable, str | None]:
         """Return what a cell looks like, or None if it is NULL in any column. For a number, also return its unit."""
         cell = written.strip(SPACES)
-        if not cell or cell == EMPTY_TEXT or written in self._nulls or cell in self._nulls:
-            seen.has_empty_text |= bool(written) and written not in self._nulls
+        if not cell or cell == EMPTY_TEXT or written in seen.rules.nulls or cell in seen.rules.nulls:
+            seen.has_empty_text |= bool(written) and written not in seen.rules.nulls
             return None, None
-        if self._convert is not None and self._convert(cell) is not None:
+        if seen.rules.convert is not None and seen.rules.convert(cell) is not None:
             return _CONVERTED, None
         number, unit = (cell, "") if (spelling := numbers.spelling(cell)) else numbers.without_unit(cell)
         if spelling is not None or (unit and (spelling := numbers.spelling(number))):
@@ -193,7 +211,7 @@ class Survey:
         return self._sort_of_text(written, cell, seen), None
 
     def _sort_of_text(self, written: str, cell: str, seen: _Counts) -> str:
-        if cell in self._markers:
+        if cell in seen.rules.markers:
             return _MISSING
         if len(cell) <= 5 and cell.lower() in ("true", "false"):
             return _BOOLEAN
@@ -225,7 +243,9 @@ class Survey:
     def _mark(self, seen: _Counts) -> str | None:
         """Return the decimal mark of a column, or None if neither the column nor the file shows it."""
         point, comma = seen.count({Spelling.POINT, Spelling.COMMAS}), seen.of[Spelling.COMMA]
-        if self._options.decimal is None and (point or comma):
+        if seen.rules.options.decimal is not None:
+            return seen.rules.options.decimal
+        if point or comma:
             return "," if comma > point and "," in self._marks else "."
         if len(self._marks) == 1:
             return next(iter(self._marks))
@@ -234,44 +254,47 @@ class Survey:
     def _found(self, name: str, seen: _Counts, survey: TimeSurvey) -> Reading:
         sorts = set(+seen.of) - {_MISSING}
         if sorts == {_CONVERTED}:
-            self._findings.times[name] = date_texts.form_of(self._options.date_format or "", seen.example(sorts).cell)
-            return Reading(Type.TEXT, self._missing(name, seen), date=self._convert)
+            self._findings.times[name] = date_texts.form_of(
+                seen.rules.options.date_format or "", seen.example(sorts).cell
+            )
+            return Reading(Type.TEXT, self._missing(name, seen), date=seen.rules.convert)
         if sorts == {_BOOLEAN}:
             return Reading(Type.BOOLEAN, self._missing(name, seen))
         if sorts == {_JSON} and not seen.of[_MISSING]:
             return Reading(Type.JSON)
-        if 2 * seen.of[_TEXT] > seen.count(sorts) and _CONVERTED not in sorts and any(times := survey.decide(name)):
+        may_be_times = 2 * seen.of[_TEXT] > seen.count(sorts) and _CONVERTED not in sorts
+        if may_be_times and any(times := survey.decide(name, is_alone=self._has_one_time)):
             self._note_markers(name, seen)
-            return self._of_times(name, times)
+            return self._of_times(name, seen, times)
         mark = self._mark(seen)
         good = self._numbers(seen, mark)
         if sorts and sorts <= good:
             if doubt := _doubt(seen):
                 hint = f"to read them as numbers, add {_types(name, 'decimal')}"
-                self._note("code", f"column {short(name)} stays text: {doubt}", hint)
+                self._note(name, "code", f"column {short(name)} stays text: {doubt}", hint)
                 return Reading(Type.TEXT)
             return self._of_numbers(name, seen, mark)
         self._note_text(name, seen, sorts, good)
         return Reading(Type.TEXT)
 
-    def _of_times(self, name: str, times: Times) -> Reading:
-        if self._options.date_format != AUTOMATIC:
-            is_for_query = self._options.is_for_query
-            times = times.with_zeros(name) if times.unpadded else times.as_written(name, is_for_query=is_for_query)
+    def _of_times(self, name: str, seen: _Counts, times: Times) -> Reading:
+        if seen.rules.options.date_format != AUTOMATIC:
+            if times.unpadded:
+                times = times.with_zeros(name)
+            else:
+                times = times.as_written(name, is_for_query=self._options.is_for_query, is_alone=self._has_one_time)
         if times.form is not None:
             self._findings.times[name] = times.form
         if times.notice:
             hint = times.hint or f"to keep them, add {_types(name, 'text')}"
-            self._note("unsorted" if times.is_doubtful else "date", times.notice, hint)
+            self._note(name, "unsorted" if times.is_doubtful else "date", times.notice, hint)
         return Reading(Type.TEXT, date=times.convert)
 
     def _note_markers(self, name: str, seen: _Counts) -> None:
         if seen.of[_MISSING]:
             example = seen.example({_MISSING})
             message = f"column {short(name)} has dates or times, but {example} is a text, unless a date column takes it"
-            nulls = Json.dump([*sorted(self._nulls), short(example.cell)]).text
-            hint = f"if it means NULL, add WITH (null = {nulls if self._nulls else shorten(example.cell)})"
-            self._note("date", message, hint)
+            self._note(name, "date", message, self._null_hint(name, seen, example))
 
     def _numbers(self, seen: _Counts, mark: str | None) -> set[Hashable]:
         """Return the sorts of cells that are numbers in this column."""
@@ -293,11 +316,11 @@ class Survey:
         if mark is None and Spelling.DOT_THREE in spellings and self._delimiter != ",":
             example = seen.example({Spelling.DOT_THREE})
             message = f"the point in column {short(name)} is read as a decimal point, as in {example}"
-            self._note("mark", message, "if it separates thousands, add WITH (decimal = ',')")
-        if self._options.decimal is None and (marked := spellings & _MARKED[mark or "."]):
+            self._note(name, "mark", message, f"if it separates thousands, add {self._mark_clause(name, ',')}")
+        if seen.rules.options.decimal is None and (marked := spellings & _MARKED[mark or "."]):
             what = "a decimal comma" if mark == "," else "a decimal point, and commas between thousands"
             message = f"column {short(name)} is read with {what}, as in {seen.example(marked)}"
-            self._note("mark", message, f"if this is wrong, add {_types(name, 'text')}")
+            self._note(name, "mark", message, f"if this is wrong, add {_types(name, 'text')}")
         if mark is not None and spellings - {Spelling.WHOLE}:
             self._findings.options.setdefault("decimal", mark)
         thousands = {Spelling.DOT_THREE, Spelling.DOTS} if mark == "," else {Spelling.COMMA_THREE, Spelling.COMMAS}
@@ -306,99 +329,134 @@ class Survey:
         if unit:
             what = "percent sign" if unit == "%" else f"currency {unit}"
             self._note(
-                "unit", f"column {short(name)} is read as numbers without the {what}, as in {seen.units[unit]}", hint
+                name,
+                "unit",
+                f"column {short(name)} is read as numbers without the {what}, as in {seen.units[unit]}",
+                hint,
             )
         elif seen.stored_as_text:
             self._note(
-                "unit", f"column {short(name)} has texts that are read as numbers, such as {seen.stored_as_text}", hint
+                name,
+                "unit",
+                f"column {short(name)} has texts that are read as numbers, such as {seen.stored_as_text}",
+                hint,
             )
         is_plain = seen.is_plain and (mark != "," or spellings == {Spelling.WHOLE})
         return Reading(kind, self._missing(name, seen), mark or ".", is_plain=is_plain, unit=unit)
 
     def _forced(self, name: str, seen: _Counts, kind: Type, survey: TimeSurvey) -> Reading:
         if kind in (Type.TEXT, Type.BYTES):
-            return Reading(kind, date=self._convert if kind is Type.TEXT and seen.of[_CONVERTED] else None)
+            return Reading(kind, date=seen.rules.convert if kind is Type.TEXT and seen.of[_CONVERTED] else None)
         mark = self._mark(seen)
         if mark is None and Spelling.COMMA_THREE in seen.spellings and kind is not Type.INTEGER:
             message = f"column {short(name)}: the comma in {seen.example({Spelling.COMMA_THREE})} has two meanings"
-            raise errors.error(errors.BAD_CAST, message, hint=_WHICH_MARK)
+            raise errors.error(errors.BAD_CAST, message, hint=self._which_mark(name))
         if mark is None and kind is Type.INTEGER and Spelling.DOT_THREE in seen.spellings and self._delimiter == ";":
             mark = ","
         if self._options.placement is not None and kind in (Type.INTEGER, Type.DECIMAL, Type.FLOAT):
             self._note_changed_numbers(name, seen, mark)
-        times = survey.decide(name) if kind is Type.TIMESTAMP and self._convert is None else Times()
-        date = self._convert or times.convert
+        detects_format = kind is Type.TIMESTAMP and seen.rules.convert is None
+        times = survey.decide(name, is_alone=self._has_one_time) if detects_format else Times()
+        date = seen.rules.convert or times.convert
         return Reading(kind, self._missing(name, seen), mark or ".", date, is_given=True, date_hint=times.hint)
 
     def _note_changed_numbers(self, name: str, seen: _Counts, mark: str | None) -> None:
         """Report the signs that COPY takes off the numbers of a column, and the marks whose meaning it guesses."""
         hint = "to accept only plain numbers, add (FORMAT csv)"
         if unit := max(seen.units, default=""):
-            self._note("unit", f"column {short(name)} is read without the {unit}, as in {seen.units[unit]}", hint)
-        if self._options.decimal is None and (marked := seen.spellings & _MARKED[mark or "."]):
+            self._note(name, "unit", f"column {short(name)} is read without the {unit}, as in {seen.units[unit]}", hint)
+        if seen.rules.options.decimal is None and (marked := seen.spellings & _MARKED[mark or "."]):
             what = "a decimal comma" if mark == "," else "commas between thousands"
-            self._note("unit", f"column {short(name)} is read with {what}, as in {seen.example(marked)}", hint)
+            self._note(name, "unit", f"column {short(name)} is read with {what}, as in {seen.example(marked)}", hint)
 
     def _missing(self, name: str, seen: _Counts) -> frozenset[str]:
         if count := seen.of[_MISSING]:
             verb = "is" if count == 1 else "are"
             message = f"{counted(count, 'cell')} of column {short(name)} {verb} read as NULL, such as"
             hint = f"to keep such cells, add {_types(name, 'text')}"
-            self._note("null", f"{message} {seen.example({_MISSING})}", hint)
-        return self._markers - seen.values if count else frozenset()
+            self._note(name, "null", f"{message} {seen.example({_MISSING})}", hint)
+        return seen.rules.markers - seen.values if count else frozenset()
 
     def _note_text(self, name: str, seen: _Counts, sorts: set[Hashable], numeric: set[Hashable]) -> None:
         """Say why a column stays text, if most of its cells look like something else."""
         total, shown = seen.count(sorts), short(name)
         if sorts and sorts - numeric == {Spelling.COMMA_THREE}:
             example = seen.example({Spelling.COMMA_THREE})
-            self._note("text", f"column {shown} stays text: the comma in {example} has two meanings", _WHICH_MARK)
+            self._note(
+                name,
+                "text",
+                f"column {shown} stays text: the comma in {example} has two meanings",
+                self._which_mark(name),
+            )
             return
-        if Spelling.COMMA in sorts and sorts <= set(Spelling) and self._options.decimal is None and not sorts & numeric:
+        if (
+            Spelling.COMMA in sorts
+            and sorts <= set(Spelling)
+            and seen.rules.options.decimal is None
+            and not sorts & numeric
+        ):
             message = f"column {shown} stays text: {seen.example({Spelling.COMMA})} may be a list or a number"
-            self._note("text", message, _WHICH_MARK)
+            self._note(name, "text", message, self._which_mark(name))
             return
         for good, what in ((numeric, "number"), ({_BOOLEAN}, "boolean"), ({_CONVERTED}, "date"), ({_JSON}, "JSON")):
             if total and 2 * seen.count(good) >= total and (odd := sorts - good):
                 count, example = seen.count(odd), seen.example(odd)
                 cells = f"{example} is not" if count == 1 else f"{count:,} cells such as {example} are not"
-                nulls = Json.dump([*sorted(self._nulls), short(example.cell)]).text
-                hint = f"if it means NULL, add WITH (null = {nulls if self._nulls else shorten(example.cell)})"
+                hint = self._null_hint(name, seen, example)
                 if what == "number" and odd & set(NEEDS):
-                    hint = _WHICH_MARK
+                    hint = self._which_mark(name)
                 elif what == "number" and numbers.as_json(example.cell, ".") is not None:
                     kind = "integer" if example.cell.isdigit() and seen.spellings == {Spelling.WHOLE} else "decimal"
                     hint = f"if it is a number, add {_types(name, kind)}"
-                self._note("text", f"column {shown} stays text: {cells} {_OF_SORT[what]}", hint)
+                self._note(name, "text", f"column {shown} stays text: {cells} {_OF_SORT[what]}", hint)
                 return
 
     # ── notices ───────────────────────────────────────────────────────────────────────────────────────────────────
 
-    def _note(self, topic: str, message: str, hint: str | None) -> None:
-        self._notes.setdefault(topic, []).append((message, hint))
+    def _null_hint(self, name: str, seen: _Counts, example: _Example) -> str:
+        """Suggest a marker for this column only, because the same word may be a real value in another."""
+        if len(example.cell) > _MARKER_LENGTH_MAX:
+            return f"if the column is meant as text, add {_types(name, 'text')}"
+        common = self._options.null or frozenset()
+        markers: dict[str, str | list[str]] = {ALL_COLUMNS: sorted(common)} if common else {}
+        markers |= {column: sorted(own["null"]) for column, own in self._options.of_columns.items() if "null" in own}
+        earlier = sorted(seen.rules.nulls - common)
+        markers[name] = [*earlier, example.cell] if earlier else example.cell
+        return f"if it means NULL, add WITH (null = {Json.dump(markers).text})"
+
+    def _mark_clause(self, name: str, mark: str) -> str:
+        return clause("decimal", mark, None if self._has_one_mark else name)
+
+    def _which_mark(self, name: str) -> str:
+        choices = " or ".join([self._mark_clause(name, mark) for mark in ",."])
+        return f"say which mark stands before the decimals: {choices}"
+
+    def _note(self, name: str, topic: str, message: str, hint: str | None) -> None:
+        severity = WarningNotice if topic in _DOUBTFUL else Notice
+        self._notes.append(ColumnNotice((name,), severity(message, hint), _OF_TOPIC[topic]))
 
     def _tell(self, unnamed: dict[str, int]) -> None:
-        note = self._findings.note
-        for topic, notes in self._notes.items():
-            tell = self._findings.warn if topic in _DOUBTFUL else note
-            for message, hint in notes[:_NOTICES_MAX]:
-                tell(message, hint)
-            if len(notes) > _NOTICES_MAX:
-                tell(f"{_OF_TOPIC[topic]} in {counted(len(notes) - _NOTICES_MAX, 'more column')}")
+        def note(columns: Iterable[str], message: str, hint: str | None = None) -> None:
+            self._notes.append(ColumnNotice(tuple(columns), Notice(message, hint)))
+
+        names = self._table.names
         if "" in unnamed:
             message = f"column {unnamed['']} has no name in the header, so its field has the empty name: value['']"
-            note(message, f"to use it as the key, add KEY column{unnamed['']}")
+            note([""], message, f"to use it as the key, add KEY column{unnamed['']}")
         elif unnamed:
-            note(f"columns without a name in the header are called {listed(list(unnamed))}")
+            note(unnamed, f"columns without a name in the header are called {listed(list(unnamed))}")
+        with_formulas = [name for name, seen in zip(names, self._counts, strict=True) if seen.has_formulas]
+        hint = "to keep it, add WITH (escape_formulas = false)"
         if self._formulas:
             count, line = self._formulas
             message = f'a formula such as ="007" was read as its text in {counted(count, "cell")}'
-            note(f"{message}, {'first ' * (count > 1)}in line {line}", "to keep it, add WITH (escape_formulas = false)")
+            note(with_formulas, f"{message}, {'first ' * (count > 1)}in line {line}", hint)
         if self._escaped:
             count, line = self._escaped
             message = f"the apostrophe before a formula was removed from {counted(count, 'cell')}"
-            hint = "to keep it, add WITH (escape_formulas = false)"
-            note(f"{message}, {'first ' * (count > 1)}in line {line}", hint)
+            columns = names if self._table.escaped_names else with_formulas
+            note(columns, f"{message}, {'first ' * (count > 1)}in line {line}", hint)
+        self._findings.note_columns(self._notes)
 
 
 _MARKED: Final = {
@@ -406,7 +464,7 @@ _MARKED: Final = {
     ",": {Spelling.COMMA, Spelling.COMMA_THREE, Spelling.DOT_THREE, Spelling.DOTS},
 }
 """For each decimal mark, the spellings about which the user gets a notice."""
-_WHICH_MARK: Final = "say which mark stands before the decimals: WITH (decimal = ',') or WITH (decimal = '.')"
+_MARKER_LENGTH_MAX: Final = 80
 _OF_TOPIC: Final = {
     "mark": "points or commas are read in the same way",
     "null": "cells are read as NULL",
@@ -450,7 +508,17 @@ def _doubt(seen: _Counts) -> str | None:
 
 
 def _types(name: str, kind: str) -> str:
-    return f"WITH (types = {Json.dump({short(name): kind}).text})"
+    return clause("types", kind, name)
+
+
+def _column_called(name: str, names: Sequence[str]) -> str:
+    """Return the column that an option names, perhaps in another case. Raise an error if there is none."""
+    own = name if name in names else next((one for one in names if one.lower() == name.lower()), None)
+    if own is None:
+        near = nearest(name, names)
+        hint = f"did you mean {quoted(near)}?" if near else f"the columns are {listed(names)}"
+        raise errors.error(errors.UNKNOWN_COLUMN, f"the file has no column {short(name)}", hint=hint)
+    return own
 
 
 def _given(
@@ -460,12 +528,8 @@ def _given(
     lower = {name.lower(): name for name in reversed(names)}
     out: dict[str, tuple[str, Type | None]] = {}
     for name, kind in sorted(types.items(), key=lambda item: item[0] != ALL_COLUMNS):
-        own = name if name in names else lower.get(name.lower())
-        if own is None and name != ALL_COLUMNS:
-            near = nearest(name, names)
-            hint = f"did you mean {quoted(near)}?" if near else f"the columns are {listed(names)}"
-            raise errors.error(errors.UNKNOWN_COLUMN, f"the file has no column {short(name)}", hint=hint)
-        out |= {one: (one, kind) for one in (names if own is None else [own])}
+        is_for_all = name == ALL_COLUMNS and name not in names
+        out |= {one: (one, kind) for one in (names if is_for_all else [_column_called(name, names)])}
     for name, kind in declared.items():
         own = name if name in names else lower.get(name.lower())
         if own is not None:

@@ -8,11 +8,12 @@ from __future__ import annotations
 
 import re
 from collections import Counter
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from functools import lru_cache, partial
 from typing import Final, NamedTuple
 
-from kvql.files.options import AUTOMATIC
+from kvql.files.options import AUTOMATIC, Options, clause
+from kvql.files.pages import Findings
 from kvql.files.readers.blocks import EMPTY_TEXT, Block
 from kvql.language.names import short
 from kvql.values import TIMES_AS_WRITTEN, date_texts, quote
@@ -44,7 +45,7 @@ class Times(NamedTuple):
     unpadded: str = ""
     """One of the dates, if they begin with the year and some lack a leading zero."""
 
-    def as_written(self, name: str, *, is_for_query: bool) -> Times:
+    def as_written(self, name: str, *, is_for_query: bool, is_alone: bool = True) -> Times:
         """Return the decision without the conversion. A query leaves that to the server; a namespace has only texts."""
         if self.form is None or self.convert is None:
             return self
@@ -52,7 +53,7 @@ class Times(NamedTuple):
         if is_for_query:
             return Times(form)
         notice = f"the dates or times of column {short(name)} are kept as written"
-        hint = f"to convert them to ISO 8601, add WITH (date_format = {quote(AUTOMATIC)})"
+        hint = f"to convert them to ISO 8601, add {clause('date_format', AUTOMATIC, None if is_alone else name)}"
         if self.is_sorted:
             return Times(form, notice=f"{notice}; in a store, write constants in the same way", hint=hint)
         return Times(form, notice=f"{notice}, and do not sort by time", hint=hint, is_doubtful=True)
@@ -62,6 +63,16 @@ class Times(NamedTuple):
         start = f"column {short(name)} has dates such as {shorten(self.unpadded)}"
         form = self.as_written(name, is_for_query=True).form
         return Times(form, _with_zeros, f"{start}; they get leading zeros, so that they sort by time")
+
+
+def note_unused_formats(options: Options, converted: Collection[str], findings: Findings) -> None:
+    """Report each pattern in the option ``date_format`` that fits none of the ``converted`` columns."""
+    if date_texts.converter(options.date_format or "") and not converted:
+        findings.note(f"no column has only dates of the format {quote(options.date_format or '')}")
+    for name, own in options.of_columns.items():
+        pattern = own.get("date_format", "")
+        if date_texts.converter(pattern) and name.lower() not in map(str.lower, converted):
+            findings.note(f"no column called {short(name)} has only dates of the format {quote(pattern)}")
 
 
 def _with_zeros(cell: str) -> str | None:
@@ -190,14 +201,18 @@ class TimeSurvey:
         offsets = set(first if are_equal else _OFFSETS(lines))
         self._zones |= {offset.replace(":", "").ljust(5, "0").replace("-0000", _UTC) for offset in offsets}
 
-    def decide(self, name: str) -> Times:
-        """Return what to do with the column of this name."""
-        if not self._example or not self.is_possible:
+    @property
+    def has_times(self) -> bool:
+        return bool(self._example) and self.is_possible
+
+    def decide(self, name: str, *, is_alone: bool = True) -> Times:
+        """Return what to do with the column of this name. ``is_alone`` says that no other column has times."""
+        if not self.has_times:
             return Times()
         if 2 * self._sorts[_CLOCK] > self._sorts.total():
             return self._of_clocks(name)
         if cause := self._ambiguity():
-            return self._of_ambiguous_dates(name, cause)
+            return self._of_ambiguous_dates(name, cause, None if is_alone else name)
         start = f"column {short(name)} has dates such as {shorten(self._example)}"
         order = self._orders[0] if self._sorts[_YEAR_LAST] else ""
         spelling = f"{sorted(self._gaps)} {sorted(self._zones)} {self._has_seconds} {self._is_iso}"
@@ -225,7 +240,7 @@ class TimeSurvey:
             return "the day or the month may come first"
         return "their years have two digits" if self._has_short_years else ""
 
-    def _of_ambiguous_dates(self, name: str, cause: str) -> Times:
+    def _of_ambiguous_dates(self, name: str, cause: str, scope: str | None) -> Times:
         """Leave the cells as they are, and suggest the values of ``date_format`` that would convert them."""
         is_order_known = not self._sorts[_YEAR_LAST] or len(self._orders) == 1
         example = (self._short_year_example if is_order_known else self._year_last_example) or self._example
@@ -234,7 +249,7 @@ class TimeSurvey:
         if len(spellings) > 1:  # date_format only converts a column in which every date matches
             hint = "the column mixes date formats; convert each format with to_date(text, template)"
         elif forms:
-            hint = "to convert them, add " + " or ".join([f"WITH (date_format = {quote(form)})" for form in forms])
+            hint = "to convert them, add " + " or ".join([clause("date_format", form, scope) for form in forms])
         elif self._orders:
             hint = "to convert them, set the date_format option to a pattern that matches them"
         else:

@@ -6,7 +6,7 @@ import io
 import os
 import sys
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Final, TextIO, cast
 
 from kvql import ast, errors
@@ -17,6 +17,7 @@ from kvql.result import Notice, Result
 from kvql.span import Position
 from kvql.support.visible import safe_data
 from kvql.values.texts import shorten
+from kvql_shell.display.file_notices import FileNotices
 from kvql_shell.render import PEOPLE, Format, Row, Style, screen, write_rows
 from kvql_shell.render.messages import changes, footer, message
 
@@ -61,6 +62,7 @@ class Output:
     """The first notice which meant that an answer may be wrong, since ``--strict`` has last looked."""
     declared_types: bool = False
     """Whether the formats for programs show dates as those for people do."""
+    file_notices: FileNotices = field(default_factory=FileNotices)
 
     @classmethod
     def standard(
@@ -237,7 +239,10 @@ class Output:
         if self.doubt is None and any(doubts([notice], statement)):
             self.doubt = notice.message
         hint = [f"HINT: {notice.hint}"] if notice.hint else []
-        self.info(errors.join_lines(f"NOTICE: {notice.message}", *hint), screen.YELLOW)
+        if notice.reason == errors.Reason.ROWS_REJECTED:
+            self.info(errors.join_lines(f"WARNING: {notice.message}", *hint), screen.RED)
+        else:
+            self.info(errors.join_lines(f"NOTICE: {notice.message}", *hint), screen.YELLOW)
 
     def error(self, error: Error, where: str | None = None, first: Position | None = None) -> None:
         """Write an error and the line in which it occurred. Mark the place in the line with a caret (^).

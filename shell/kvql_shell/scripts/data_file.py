@@ -4,15 +4,17 @@ from __future__ import annotations
 
 import os
 import re
-import shlex
 import unicodedata
 from contextlib import ExitStack
+from functools import cache, partial
 from pathlib import PurePath
 from typing import TYPE_CHECKING, Final, cast
 
 from kvql import ast, errors
 from kvql.errors import Error, Reason
 from kvql.files import formats
+from kvql.files.column_notices import ColumnNotice, summarised
+from kvql.files.column_types import declare_numbers
 from kvql.files.host import Host
 from kvql.files.reading import DataFile
 from kvql.files.source import PACKED_ENDINGS, Source
@@ -20,7 +22,8 @@ from kvql.language.names import counted
 from kvql.parser import parse
 from kvql.protocol import phrases
 from kvql.protocol.inputs import Input
-from kvql.result import Result
+from kvql.result import Notice, Result
+from kvql.v1 import kvql_pb2 as pb
 from kvql.values import NAMESPACE_LENGTH_MAX, quote
 from kvql_shell.exits import Misuse
 from kvql_shell.interrupt import Interrupt
@@ -53,6 +56,13 @@ def _typed(namespace: str) -> str:
     return namespace if isinstance(query, ast.Select) and query.source is not None else f'"{namespace}"'
 
 
+def _number_columns(file: DataFile, namespace: str) -> pb.Input:
+    """Return an input without rows that tells the store how to divide the fields of the file's namespace."""
+    message = pb.Input(namespace=namespace, columns=file.names)
+    declare_numbers(message, [file], set(file.names))
+    return message
+
+
 class Opened:
     """A file whose rows are the pairs of a namespace, in the store in memory of ``client``."""
 
@@ -63,6 +73,8 @@ class Opened:
         self._file: DataFile | None = None
         self._times: dict[str, TimeForm] = {}
         self._columns: list[str] = []
+        self._unreported: list[ColumnNotice] = []
+        """The notices about columns that no statement has used yet."""
         self._closing = ExitStack()
         self._stamp = self._stamp_now()
         name = ast.Name(namespace_of(path))
@@ -82,21 +94,21 @@ class Opened:
                     raise KeyboardInterrupt from None
                 e.message = e.message.replace(place, path)
                 e.message = phrases.with_path(e.message, path)
-                e.hint = "; ".join(filter(None, [e.hint, self._options_hint([e.hint])])) or None
+                e.hint = self._with_source(e.hint)
                 raise
             host.detach()
         self.store = cast("LocalTransport", client._transport).interpose(
-            lambda one: FileStore(one, name.text, rows, self._columns, self._times)
+            lambda one: FileStore(one, name.text, rows, self._columns, self._times, self._numbers)
         )
-        self.store.rejections = [notice for notice in result.notices if notice.reason == Reason.ROWS_REJECTED]
-        self.store.has_just_told = is_script
         notices = list(result.notices)
         if source.is_pipe:  # its copy was read with FORMAT, so the reader did not know of the guess
             notices += formats.doubts(source, as_given, form, False, lambda: self._columns)
+        notices = [notice._replace(hint=self._with_source(notice.hint)) for notice in notices]
+        self.store.rejections = [notice for notice in notices if notice.reason == Reason.ROWS_REJECTED]
+        self.store.has_just_told = is_script
         for notice in notices:
             output.notice(notice)
-        if hint := self._options_hint([notice.hint for notice in notices]):
-            output.info(f"HINT: {hint}")
+        output.file_notices.of_target = self.column_notices
         self.banner = f"{counted(result.row_count, 'row')} of {safe(path)} in memory, as namespace {_typed(name.text)}"
         self._revision = self._revision_now()
 
@@ -105,11 +117,17 @@ class Opened:
         file = DataFile(host, statement.path, statement.format, as_pairs=True)
         self._times = file.times
         self._columns = file.names
+        self._unreported = file.column_notices
+        self._numbers = cache(partial(_number_columns, file, self._client.namespace))
         if file.key is not None or not file.count:
             from kvql.files.importing import import_file
 
+            self._numbers()  # this needs the open file
             file.close()
-            return None, import_file(host, statement, is_opening=True).result
+            result = import_file(host, statement, is_opening=True).result
+            later = summarised(self._unreported)
+            result.notices = [notice for notice in result.notices if notice not in later]
+            return None, result
         self._file, rows = file, Input(safe(self.path), file.names, file.pieces)
         rows.message.namespace = self._client.namespace
         rows.lend()
@@ -133,16 +151,27 @@ class Opened:
             raise Misuse(f"{self.path} is a file; to run its statements: kvql run {self.path} TARGET")
         return form
 
-    def _options_hint(self, hints: list[str | None]) -> str | None:
-        """Say where the user can give an option, if one of the hints names one."""
-        clauses = {clause for hint in hints for clause in phrases.file_clauses(hint)}
+    def column_notices(self, statement: ast.Statement | None = None) -> list[Notice]:
+        """Return the notices about the columns that a statement uses, or about all. Each is returned only once."""
+        if not self._unreported:
+            return []
+        from kvql.files.querying import used_fields
+
+        used = self._columns if statement is None else used_fields(statement, self._columns)
+        due = [one for one in self._unreported if one.concerns(used)]
+        self._unreported = [one for one in self._unreported if not one.concerns(used)]
+        return [notice._replace(hint=self._with_source(notice.hint)) for notice in summarised(due)]
+
+    def _with_source(self, hint: str | None) -> str | None:
+        """Show where to write the options that a hint suggests, because the target itself can't have any."""
+        clauses = phrases.file_clauses(hint)
         if not clauses:
-            return None
-        needs_import = "KEY" in clauses
-        file = f"FROM {quote(self.path)} WITH (…)"
-        statement = f"IMPORT {file}; SELECT …" if needs_import else f"SELECT … {file}"
-        shown = shlex.quote(statement) if re.search(r'["$`\\!]', statement) else f'"{statement}"'
-        return f"options belong to IMPORT and FROM: kvql :memory: -c {shown}"
+            return hint
+        if "KEY" in clauses:
+            return f"{hint} (after IMPORT FROM {quote(self.path)}, with :memory: as the target)"
+        from kvql.files.source_hints import in_source
+
+        return f"{in_source(hint, ast.File(ast.Literal(self.path)))} after FROM"
 
     def report_changes(self, output: Output) -> None:
         """Print a notice if statements have changed the store since the last call, because the file stays as it is."""

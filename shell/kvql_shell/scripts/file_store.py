@@ -43,12 +43,17 @@ class FileStore:
         rows: Input | None,
         columns: Sequence[str],
         times: Mapping[str, TimeForm],
+        numbers: Callable[[], pb.Input],
     ) -> None:
         self._store, self.namespace, self.rows = store, namespace, rows
         self.spelling = Spelling(namespace, columns)
         forms = [pb.TimeColumn(column=at, **form._asdict()) for at, form in enumerate(times.values())]
         self.times = pb.Input(namespace=namespace, columns=list(times), times=forms) if times else None
         """An input without rows, which makes statements compare the file's dates by time."""
+        self.numbers = numbers
+        """Returns a similar input with the types of the numbers. The first call may have to read the file."""
+        self.has_divided = False
+        """Whether a statement has had a division. Any later one may then read it through a view."""
         self.rejections: list[Notice] = []
         """The notices about rejected rows, which each query of the namespace repeats."""
         self.has_just_told = False
@@ -69,6 +74,7 @@ class FileStore:
             check()
         session = self._store.session()
         try:
+            self.numbers()  # once the rows are imported, the file may change
             before, refused = 0, list[tuple[int, Error]]()
             for piece in () if self.rows is None else self.rows.pieces:
                 documents = piece.documents()
@@ -125,9 +131,15 @@ class _Session:
             rows = None
         if store.times is not None and command in _WITH_QUERIES:
             request = _with_input(request, store.times)
+        store.has_divided = store.has_divided or any(map(_divides, messages(request)))
+        if store.has_divided and (command in _WITH_QUERIES or request.create_namespace.HasField("select")):
+            request = _with_input(request, store.numbers())
         self._session.on_commit = self.on_commit
         results = self._session.execute(request)
         result = results[-1]
+        if any(one.table == store.namespace and one.total > one.deleted for one in result.changes) and not request.mode:
+            # The write may have put decimals into these columns, so they are untyped fields from now on.
+            store.numbers().ClearField("integer_columns")
         if rows is not None and command == "namespaces" and not request.mode:
             result.rows = [(*row[:2], rows.message.size) if row[0] == store.namespace else row for row in result.rows]
         elif rows is not None and counts and _reads(request, store.namespace):
@@ -164,6 +176,10 @@ def _with_input(request: pb.Request, given: pb.Input) -> pb.Request:
     request.language = max(request.language, 3)
     request.inputs.append(given)
     return request
+
+
+def _divides(part: Any) -> bool:
+    return isinstance(part, pb.Expression) and any(step.op == pb.OP_DIVIDE for step in part.steps)
 
 
 def _is_in_file(part: Any) -> bool:

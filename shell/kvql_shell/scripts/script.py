@@ -158,6 +158,10 @@ class Runner(runner.Runner):
     # ── statements ────────────────────────────────────────────────────────────────────────────────────────────────
 
     def refusal(self, statement: ast.Statement) -> Error | None:
+        # Every statement passes here before it runs, even in a pipeline.
+        if (of_target := self.output.file_notices.of_target) is not None:
+            for notice in of_target(statement):
+                self.output.notice(notice)
         return self.output.refusal(statement)
 
     def step(self, item: Parsed, rest: Iterator[Parsed]) -> None:

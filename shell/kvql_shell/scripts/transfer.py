@@ -71,7 +71,9 @@ def with_files(runner: Runner, statement: ast.Statement) -> Iterator[ast.Stateme
         files = Files(host, statement, runner.parameters, is_local=runner.client.is_local)
     with files:
         for notice in files.notices:
-            runner.output.notice(notice)
+            is_due = runner.ask is None or runner.output.file_notices.is_due(files.identities[notice], notice)
+            if is_due or (runner.is_strict and notice.severity == "WARNING"):
+                runner.output.notice(notice)
         yield files.statement
 
 

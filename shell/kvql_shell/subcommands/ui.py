@@ -35,6 +35,8 @@ def run(serve: Callable[..., None], session: Session, file: str | None, output: 
     name, is_first = redact(session.access.target.text), True
     if file is not None:
         session.file = Opened(file, session.client, output)
+        for notice in session.file.column_notices():
+            output.notice(notice)
         output.info(f"{session.file.banner}; changes do not reach the file")
         name = f"{os.path.basename(file)} (in memory)"
 

@@ -267,7 +267,7 @@ def test_json_says_what_it_loses(client: Client) -> None:
     types = "FLOAT becomes DECIMAL, BYTES becomes TEXT, DECIMAL becomes INTEGER"
     assert copied(client, "a.jsonl") == [f"1 pair would lose the time to live; other types of values: {types}"]
     client.run("CREATE NAMESPACE shop (a integer) WITH (max_keys = 5)")
-    lost = "the file does not contain the options (max_keys) and the declared columns (a) of the table"
+    lost = "the file does not contain the options (max_keys) and the column definitions (a) of the table"
     assert told(client, "EXPORT shop TO 'a.json'") == [lost]
 
 

@@ -44,7 +44,7 @@ def test_numbers_and_booleans(load: Importer, cells: str, values: list[Any], not
         ("713752e1|220145e3", ""),
         ("DE|NA|FR", ""),
         ("1.2.10|10.0.0.1", ""),
-        ("1|2|unknown", "'unknown' in line 4 is not a number\nif it means NULL, add WITH (null = 'unknown')"),
+        ("1|2|unknown", '\'unknown\' in line 4 is not a number\nif it means NULL, add WITH (null = {"c": "unknown"})'),
         ("1,200|15", "the comma in '1,200' in line 2 has two meanings"),
         ("1.5|2.5|3,5", "WITH (decimal = ',') or WITH (decimal = '.')"),
         ("1|2|1e+999999999", "stays text"),
@@ -133,7 +133,7 @@ def test_no_invalid_date_format_is_suggested(load: Importer, cell: str) -> None:
 
 
 def test_the_hint_for_a_second_marker_keeps_the_first(load: Importer) -> None:
-    assert 'WITH (null = ["-", "?"])' in load(table("1|2|-|?"), "WITH (null = '-')").notices
+    assert 'WITH (null = {"*": ["-"], "c": "?"})' in load(table("1|2|-|?"), "WITH (null = '-')").notices
 
 
 def test_declared_fields_decide(load: Importer) -> None:

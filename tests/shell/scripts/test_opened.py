@@ -54,11 +54,11 @@ def test_the_namespace_is_named_after_the_file(path: str, name: str) -> None:
 @pytest.mark.long
 def test_doubtful_cells_and_rejected_rows_get_notices_and_no_file(kvql: Kvql, tmp_path: Path) -> None:
     (tmp_path / "a.csv").write_text("id,n\n1,1\n2,2\n3,x3\n4,4,4\n")
-    done = kvql("a.csv", "--no-header", "-c", "SELECT count(*)")
+    done = kvql("a.csv", "--no-header", "-c", "SELECT count(n)")
     assert done.stdout == "3\n"
     assert "'x3' in line 4" in done.stderr
     assert "1 row was rejected: line 5" in done.stderr
-    assert "options belong to IMPORT" in done.stderr
+    assert """'a.csv' WITH (null = {"n": "x3"}) after FROM""" in done.stderr
     assert [path.name for path in tmp_path.iterdir()] == ["a.csv"]
 
 

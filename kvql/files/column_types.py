@@ -1,0 +1,121 @@
+"""Find the types of a file's columns, for DESCRIBE, for division and for the option ``typed``.
+
+A cell keeps the type of its spelling, so a decimal column can contain the integer 7 next to the decimal 7.50.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Collection, Sequence
+from typing import Final
+
+from kvql import ast
+from kvql.files.pages import Fragments
+from kvql.files.reading import DataFile
+from kvql.language.names import in_quotes
+from kvql.node import changed
+from kvql.protocol.inputs import Input
+from kvql.v1 import kvql_pb2 as pb
+from kvql.values import Type, date_texts, type_of
+from kvql.values.date_texts import DATE, TIMESTAMP
+from kvql.values.texts import NULL_MARKERS
+
+_FRACTIONAL: Final = ("decimal", "float")
+_DECIMAL_CELL: Final = re.compile(rb"\0-?[0-9]+[.eE]")
+_SQL_NAMES: Final = {
+    Type.BOOLEAN: "boolean",
+    Type.INTEGER: "integer",
+    Type.DECIMAL: "numeric",
+    Type.FLOAT: "float8",
+    Type.TEXT: "text",
+    Type.TIMESTAMP: "timestamptz",
+    Type.JSON: "jsonb",
+}
+
+
+def declare_numbers(message: pb.Input, files: Sequence[DataFile], names: Collection[str]) -> None:
+    """Tell the server which of these columns divide as decimals, and which as integers."""
+    decimals = {name for file in files for name in _decimal_columns(file, names)}
+    for at, name in enumerate(message.columns):
+        if name in decimals:
+            message.decimal_columns.append(at)
+        elif name in names and all(file.types.get(name) != "json" for file in files):
+            message.integer_columns.append(at)
+
+
+def _decimal_columns(file: DataFile, names: Collection[str]) -> set[str]:
+    if file.types:
+        return {name for name in names if file.types.get(name) in _FRACTIONAL}
+    # JSON has no column types, so look at the values.
+    found: set[str] = set()
+    for piece in file.pieces:
+        undecided = [name for name in names if name not in found]
+        for name, column in zip(undecided, piece.columns(undecided), strict=True):
+            assert isinstance(column, Fragments)
+            if _DECIMAL_CELL.search(b"\0" + b"\0".join(column.texts)):
+                found.add(name)
+    return found
+
+
+def value_types(rows: Input) -> dict[str, set[Type]]:
+    """Read all rows, and return the types in each column, without NULL. Integers among decimals count as decimals."""
+    message = rows.message
+    types: dict[str, set[Type]] = {name: set() for name in message.columns}
+    for piece in rows.pieces:
+        for name, found in types.items():
+            found.update(map(type_of, {type(value): value for value in piece.values(name)}.values()))
+    for at, found in enumerate(types.values()):
+        found.discard(Type.NULL)
+        if Type.INTEGER in found and (Type.DECIMAL in found or at in message.decimal_columns):
+            found.remove(Type.INTEGER)
+            found.add(Type.DECIMAL)
+    return types
+
+
+def typed_source(node: ast.File, files: Sequence[DataFile]) -> ast.Derived:
+    """Return a subquery that casts each column of an opened file to its type.
+
+    CREATE TABLE … AS then declares these types, even on an older server. A column with values of several types isn't
+    cast, and so becomes ``any``.
+    """
+    rows: Input = node.rows
+    times = {rows.message.columns[one.column]: one for one in rows.message.times}
+    items = []
+    for name, types in value_types(rows).items():
+        column: ast.Expression = ast.Column((in_quotes(name),))
+        sql = _SQL_NAMES.get(files[0].options.type_of(name) or Type.NULL)
+        if sql is None and len(types) == 1:
+            sql = _SQL_NAMES[min(types)]
+        if sql == "integer" and not _fits_32_bits(rows, name):
+            sql = "bigint"
+        cast = _as_times(rows, times[name], column) if name in times and types == {Type.TEXT} else None
+        if cast is None and sql is not None:
+            cast = ast.Cast(column, ast.TypeName(sql))
+        items.append(ast.Item(cast or column, ast.Name(name)))
+    inner = changed(node, alias=None, columns=())
+    return ast.Derived(ast.Select(tuple(items), source=inner), node.alias, node.columns, span=node.span)
+
+
+def _fits_32_bits(rows: Input, name: str) -> bool:
+    return all(-(2**31) <= value < 2**31 for piece in rows.pieces for value in piece.values(name) if value)
+
+
+def _as_times(rows: Input, form: pb.TimeColumn, column: ast.Expression) -> ast.Cast | None:
+    """Return the cast of a column of dates or timestamps, or None if it would lose a cell."""
+    if form.kind not in (DATE, TIMESTAMP):
+        return None
+    markers: set[str] = set()
+    has_clocks = has_zones = False
+    for piece in rows.pieces:
+        for cell in set(piece.values(rows.message.columns[form.column])) - {None}:
+            if not cell.strip() or cell.strip() in NULL_MARKERS:
+                markers.add(cell)  # as in IMPORT, a date column reads these as NULL
+            elif date_texts.as_iso(cell, form.order) and "year" in (parts := date_texts.parts_of(cell.strip()) or {}):
+                has_clocks |= "hour" in parts
+                has_zones |= "zone" in parts
+            else:
+                return None
+    if markers:
+        is_time = ast.In(ast.Cast(column, ast.TypeName("text")), tuple(map(ast.Literal, sorted(markers))), negated=True)
+        column = ast.Case(None, ((is_time, column),))
+    return ast.Cast(column, ast.TypeName("timestamptz" if has_zones else "timestamp" if has_clocks else "date"))

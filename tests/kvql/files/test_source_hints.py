@@ -1,0 +1,56 @@
+"""A hint about a file prints a source that runs, and that changes only the column that the hint is about."""
+
+import pytest
+
+import kvql
+
+pytestmark = pytest.mark.filterwarnings("ignore::kvql.ResultWarning")
+
+
+@pytest.fixture
+def con(tmp_path):
+    with kvql.connect(":memory:", files=tmp_path, autocommit=True) as connection:
+        yield connection
+
+
+def suggested(con, source, column):
+    """Return the first source in the hint about a column."""
+    [notice] = con.execute(f"SELECT {column} FROM {source}").notices
+    return notice.hint[notice.hint.index("'a.") :].split(" or 'a.")[0]
+
+
+@pytest.mark.parametrize(
+    "source",
+    ["'a.csv'", "'a.csv' f", "read_csv('a.csv', header = true)", "'a.csv' WITH (null = 'gone', skip = 0) AS f"],
+)
+def test_null_markers_add_up_and_stay_in_their_column(con, tmp_path, source):
+    (tmp_path / "a.csv").write_text("n,status\n1,Open\n2,Closed\n3,it's (off)\nClosed,Open\nit's (off),Open\n")
+    source = suggested(con, suggested(con, source, "n"), "n")
+    cursor = con.execute(f"SELECT sum(n), count(status) FROM {source}")
+    assert (cursor.fetchall(), cursor.notices) == ([(6, 5)], [])
+
+
+@pytest.mark.parametrize(
+    ("name", "text", "expected"),
+    [
+        ("a.csv", "a;b\n1.200;1.300\n", "(1200, Decimal('1.300'))"),
+        ("a.csv", "a,b\n01/02/2026,03/04/2026\n", "('2026-02-01', '03/04/2026')"),
+        ("a.jsonl", '{"a": "01/02/2026", "b": "03/04/2026"}\n', "('2026-02-01', '03/04/2026')"),
+    ],
+)
+def test_other_hints_stay_in_their_column_too(con, tmp_path, name, text, expected):
+    (tmp_path / name).write_text(text)
+    source = suggested(con, f"'{name}'", "a")
+    assert repr(tuple(con.execute(f"FROM {source}").fetchone())) == expected
+
+
+def test_a_hint_keeps_the_types_of_other_columns(con, tmp_path):
+    (tmp_path / "a.csv").write_text("a,b\n1,2\nNA,3\n")
+    source = suggested(con, "'a.csv' WITH (types = 'b text')", "a")
+    assert con.execute(f"FROM {source}").fetchall() == [("1", "2"), ("NA", "3")]
+
+
+def test_an_option_for_a_missing_column_is_an_error(con, tmp_path):
+    (tmp_path / "a.csv").write_text("price,b\n1,2\n")
+    with pytest.raises(kvql.Error, match="no column prize"):
+        con.execute("""FROM 'a.csv' WITH (null = {"prize": "x"})""")
