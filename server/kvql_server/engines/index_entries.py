@@ -6,7 +6,7 @@ import re
 from collections import OrderedDict
 from collections.abc import Callable, Hashable, Sequence
 from sys import maxsize
-from typing import Any, Final, Literal
+from typing import Any, Final, Literal, Protocol
 
 from kvql.support.records import NamedTuple
 from kvql_server.engines.index_guards import IndexUnchanged
@@ -145,13 +145,23 @@ class Found(NamedTuple):
         return [(start, self.rest + "\0")] if search.order == "first" else [(self.rest, end)]
 
 
+class Pending(Protocol):
+    """The temporary files of a new index that was built on disk, and isn't saved yet."""
+
+    def find_duplicate(self) -> None:
+        """Set ``Index.duplicates`` and ``Index.twice`` if the index is unique, and two pairs have the same term now."""
+
+    def discard(self) -> None:
+        """Remove the files, because the index won't be committed."""
+
+
 class Index:
     """One index of a namespace."""
 
     __slots__ = (
         "_distinct", "_forgotten", "_noted", "_recent", "bytes", "complete", "conversion", "definition", "duplicates",
-        "enforced", "entries", "is_kept", "is_stored", "name", "namespace", "searches", "term", "twice", "unique",
-        "users",
+        "enforced", "entries", "is_kept", "is_stored", "name", "namespace", "pending", "searches", "term", "twice",
+        "unique", "users",
     )  # fmt: skip
 
     def __init__(self, namespace: str, definition: Definition, revision: int) -> None:
@@ -166,6 +176,7 @@ class Index:
         """Whether the index contains all pairs of its namespace."""
         self.is_stored = False
         """Whether ``entries`` reads files, and has only the entries of recently changed pairs in memory."""
+        self.pending: Pending | None = None
         self.enforced = False
         """Whether commits fail that would give two pairs the same term."""
         self.is_kept = False

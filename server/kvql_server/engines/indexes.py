@@ -161,6 +161,8 @@ class Indexes:
         """End the use of an index by a transaction that wanted to create it. If the catalog does not contain the index,
         remove it."""
         index.users -= 1
+        if index.pending is not None and not (index.is_kept or index.users):
+            index.pending.discard()
         self._drop_unused(index)
 
     def declare(self, namespace: str, definitions: Collection[Definition]) -> None:
@@ -254,6 +256,8 @@ class Indexes:
             return False
         if isinstance(guard, IndexUnchanged):
             return index.unchanged(guard)
+        if index.pending is not None:
+            index.pending.find_duplicate()
         if index.duplicates and not guard.is_known:
             return False
         if index.definition.conversion is not None:  # the rows of this commit have the new layout

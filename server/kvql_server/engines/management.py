@@ -12,6 +12,7 @@ from kvql_server.engines.row_layouts import Scrub
 
 if TYPE_CHECKING:
     from kvql_server.engines.direct_reads import Direct
+    from kvql_server.engines.index_builds import IndexBuilder
 
 
 class History(Protocol):
@@ -178,6 +179,10 @@ def sampling(engine: Engine) -> Sampling | None:
     return cast(Sampling, engine) if engine.abilities.has_layers else None
 
 
+def index_builder(engine: Engine) -> IndexBuilder | None:
+    return cast("_Parts", engine).index_builder if engine.abilities.has_layers else None
+
+
 class FileReading(Protocol):
     """Reads files in threads. A commit never waits for them: it blocks if it needs a pair from a file."""
 
@@ -293,6 +298,7 @@ class _Parts(Protocol):
     """The objects behind some abilities. An engine has each only if it has the ability."""
 
     fetcher: FileReading
+    index_builder: IndexBuilder
     runner: Pacing
     sharing: Sharing
 

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import math
 import time
-from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Sequence
+from contextlib import contextmanager
 from contextvars import copy_context
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final, TypeVar
@@ -277,6 +278,19 @@ class Work:
         """Give a statement whose writes spill more time, unless somebody has chosen its limit."""
         if self.limit_s == _DEFAULTS.statement_timeout_s:
             self._deadline_s = max(self._deadline_s, min(self._end_s, self.begun_s + SPILLING_S))
+
+    @contextmanager
+    def untimed(self) -> Iterator[None]:
+        """Don't count the time inside this context toward any deadline. The request can still be cancelled."""
+        deadline_s = self._deadline_s
+        paused_s = time.monotonic()
+        self._deadline_s = math.inf
+        try:
+            yield
+        finally:
+            spent_s = time.monotonic() - paused_s
+            self._deadline_s = deadline_s + spent_s
+            self._end_s += spent_s
 
     def page_done(self) -> None:
         """Start the timeout of an export again. Call this when a page of pairs was read or sent."""

@@ -71,6 +71,7 @@ class Transaction:
     __slots__ = (
         "_closed",
         "_indexes",
+        "created_indexes",
         "digest",
         "failed",
         "failure",
@@ -99,6 +100,8 @@ class Transaction:
         self.reading = Reading(self.names, self.snapshots, self.writes, self.guards, user)
         self.writing = Writing(self.reading, read_only, is_block)
         self._indexes: IndexUse | None = None
+        self.created_indexes: list[Index] = []
+        """The indexes that the commit has created. Pass them to ``IndexUse.save_created``."""
         self.digest: ReadDigest | None = None
         """What the client has read. It is None unless the client can write after it has seen a result."""
         self.user = user
@@ -355,6 +358,7 @@ class Transaction:
         finally:
             if built:
                 self.indexes.end_building(built, committed=type(outcome) is int)
+                self.created_indexes = built
         if not isinstance(outcome, Duplicate):
             return outcome
         if work is not None:

@@ -24,7 +24,7 @@ from kvql_server.engines.index_entries import (
     term_of,
 )
 from kvql_server.engines.index_guards import dropping, sharing
-from kvql_server.engines.management import file_reading
+from kvql_server.engines.management import file_reading, index_builder
 from kvql_server.engines.sorted_texts import SortedTexts
 from kvql_server.engines.unique import Check
 from kvql_server.transaction.interfaces import Decided
@@ -33,6 +33,7 @@ from kvql_server.transaction.scratch import lightened
 from kvql_server.transaction.write_set import PAGE_WRITES
 
 if TYPE_CHECKING:
+    from kvql_server.engines.index_builds import BuildRequest
     from kvql_server.engines.indexes import Fetch
     from kvql_server.transaction.own_index import OwnIndex
 
@@ -316,10 +317,12 @@ class IndexUse:
 
     # ── creating indexes ──────────────────────────────────────────────────────────────────────────────────────
 
-    async def build(self, namespace: str, definition: Definition, pause: base.Pause) -> Index:
+    async def build(self, request: BuildRequest) -> Index:
         """Create an index, and add all pairs of the namespace. It is removed again unless the transaction commits. A
         unique index must have no duplicates when the transaction commits."""
-        storage = self._names.storage(namespace)
+        storage = request.namespace
+        definition = request.definition
+        pause = request.work.turn
         own = self._writes.of(storage)
         is_bulk = not isinstance(own, dict) and len(own) > UNBUILT_WRITES
         if is_bulk and self._engine.abilities.has_local_indexes:  # the bulk commit builds it, in little memory
@@ -333,7 +336,10 @@ class IndexUse:
 
         if not self._engine.abilities.has_local_indexes:  # the commit adds the entries of its own writes
             definition = definition._replace(term=of_unchanged)
-        index = await self._engine.indexes.build(storage, definition, pause)
+        builder = index_builder(self._engine)
+        index = None if builder is None else await builder.build(request)
+        if index is None:
+            index = await self._engine.indexes.build(storage, definition, pause)
         is_building = False
         self.built.append(index)
         is_rewritten = bool(self._writes.of(storage)) or storage in self._writes.cleared
@@ -387,6 +393,11 @@ class IndexUse:
         for index in built:
             index.is_kept = index.is_kept or committed
             self._engine.indexes.release(index)
+
+    async def save_created(self, created: list[Index]) -> None:
+        """Wait until new indexes are on disk. Call this after the commit, once the catalog has declared them."""
+        if (builder := index_builder(self._engine)) is not None:
+            await builder.save_committed(created)
 
     # ── unique indexes ────────────────────────────────────────────────────────────────────────────────────────
 

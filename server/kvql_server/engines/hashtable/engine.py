@@ -5,7 +5,7 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator, Iterable, Iterator, Sequence
 from time import monotonic
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any, TypeVar, cast
 
 from msgspec.structs import replace
 
@@ -16,6 +16,7 @@ from kvql_server.engines.disk import manifest
 from kvql_server.engines.disk.files import MeasuredFiles
 from kvql_server.engines.hashtable.saving.room import WORTH_BYTES
 from kvql_server.model.statement_lines import without_facts
+from kvql_server.system.cached import cached
 
 if TYPE_CHECKING:
     from kvql_server.engines.bulk import Bulk
@@ -26,6 +27,7 @@ if TYPE_CHECKING:
     from kvql_server.engines.hashtable.upkeep import Runner
     from kvql_server.engines.hashtable.upkeep.bulk import Host
     from kvql_server.engines.hashtable.wal import WriteAheadLog
+    from kvql_server.engines.index_builds import IndexBuilder
     from kvql_server.engines.interests import Interest
     from kvql_server.engines.row_layouts import Scrub
 
@@ -237,6 +239,13 @@ class HashTableEngine:
 
         host: Host | None = self.runner.bulk_host()
         return None if host is None else await commit(bulk, host)
+
+    @cached
+    def index_builder(self) -> IndexBuilder:
+        """Only an engine with layers has one."""
+        from kvql_server.engines.hashtable.upkeep import indexes
+
+        return indexes.IndexBuilder(cast("indexes.Host", self.runner))
 
     def expire_due(self) -> bool:
         if self.sharing is None:

@@ -39,7 +39,7 @@ class IndexedPairs:
         table = self._store.tables.get(namespace)
         if table is None:
             return []
-        self._store.want(table, whole=True)
+        self._store.want(table)
         return list(table.entries) if table.in_layers is None else _stored_keys(table, self._store.threads)
 
     def add_bytes(self, namespace: str, size: int) -> None:

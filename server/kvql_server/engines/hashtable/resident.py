@@ -88,6 +88,10 @@ class Resident:
         """The oldest layers that were too new for an open snapshot."""
         self._ahead: dict[str, Stack] = {}
         """The newer layers on which the tables of bulk commits lie."""
+        self._newest = self.stack
+        """The newest layers whose commits are all in the tables. They may have indexes that ``stack`` lacks."""
+        self.staged: dict[Index, Stack] = {}
+        """The layers of new indexes that aren't saved yet. The tables must not move past their revisions."""
         self._wanted: dict[str, None] = {}
         """The namespaces that the worker should load."""
         self._loads: dict[Table, TableLoad] = {}
@@ -309,9 +313,33 @@ class Resident:
         return StoredEntries(stack, table, index, [], may_read=not self._store.threads.is_on)
 
     def _stack_with(self, table: Table, index: Index) -> Stack | None:
-        stack = self._ahead.get(table.name, self.stack)
-        is_valid = index.is_kept and table.born <= stack.revision and section_name(index) in stack.sections
-        return stack if is_valid else None
+        """Return layers that have an index. They may be newer than the table's own, because its unsaved keys then
+        still include all keys that have changed since."""
+        own = self._ahead.get(table.name, self.stack)
+        candidates = [own, self._newest] if index.is_kept else []
+        if index in self.staged:
+            candidates.append(self.staged[index])
+        for stack in candidates:
+            if (
+                table.born <= stack.revision
+                and own.revision <= stack.revision
+                and section_name(index) in stack.sections
+            ):
+                return stack
+        return None
+
+    def offer(self, stack: Stack) -> None:
+        """Let new indexes use these layers, even while an old snapshot keeps the tables from moving onto them."""
+        if stack.revision <= self._store.revision:
+            self._newest = stack
+
+    def lacks_index(self) -> bool:
+        """Return whether a declared index would have to be built, because no known layers have it."""
+        return any(
+            not index.complete and self._stack_with(table, index) is None
+            for table in self._store.tables.values()
+            for index in table.indexes.values()
+        )
 
     def reads_unique(self, writes: Iterable[base.Write]) -> bool:
         """Return whether the check of unique indexes for these writes may read layers."""
@@ -360,7 +388,8 @@ class Resident:
         store = self._store
         if stack is self.stack or stack.revision < self.stack.revision or store.backlog is not None:
             return
-        newest = min(store.revision, store.readers.oldest)
+        self.offer(stack)
+        newest = min(store.revision, store.readers.oldest, *[staged.revision for staged in self.staged.values()])
         if stack.revision > newest:  # if long snapshots overlap, the newest layers may always be too new
             self._waiting = stack = self._waiting or stack
             if stack.revision > newest:

@@ -144,7 +144,10 @@ class Autocommit(Scope):
         if self.key is not None:
             self.key.committed()
         call.work.saw(outcome)
-        if retention.follow(call, transaction.writes.of(SYSTEM_NAMESPACE).values()):
+        has_purged = retention.follow(call, transaction.writes.of(SYSTEM_NAMESPACE).values())
+        if transaction.created_indexes:
+            await transaction.indexes.save_created(transaction.created_indexes)
+        if has_purged:
             await on_demand.dropped.finish_purge(call)
         result.revision = outcome
         if has_writes:

@@ -228,7 +228,10 @@ async def _commit(call: Call) -> Result:
             return await _commit_again(call, key)
         raise await _conflict(outcome, transaction, call)
     call.work.saw(outcome)
-    if retention.follow(call, catalog):
+    has_purged = retention.follow(call, catalog)
+    if transaction.created_indexes:
+        await transaction.indexes.save_created(transaction.created_indexes)
+    if has_purged:
         await on_demand.dropped.finish_purge(call)
     return Result(revision=outcome, committed=outcome if has_writes else 0)
 

@@ -10,7 +10,7 @@ from __future__ import annotations
 import gc
 import time
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import closing, suppress
+from contextlib import closing, contextmanager, suppress
 from copy import copy
 from functools import partial
 from itertools import chain
@@ -171,6 +171,9 @@ class LocalSession:
         try:
             if command in ("pop", "update_rows") and wait_ms_of(request):
                 return [self._pop(request, work, waits)]
+            if command == "create_index":
+                with self._creating_index(request, work, waits):
+                    return [step(self._executor.execute(request, self._lane, self._principal, work))]
             self._enter(request, command, work, waits)
             was_purging = command in _MAY_PURGE and command != "drop_namespace" and shared.has_due(0)
             try:
@@ -199,6 +202,28 @@ class LocalSession:
     def _allow_pauses(self, query: pb.Request, work: LocalWork) -> None:
         """Let other threads run during a query, unless it locks rows or reads a foreign store, which has no MVCC."""
         work.may_pause = not query.locks_rows and self._shared.foreign is None
+
+    @contextmanager
+    def _creating_index(self, request: pb.Request, work: Work, waits: bool) -> Iterator[None]:
+        """Do what ``_enter`` does for a CREATE INDEX. If it needn't block writers, build the index before that."""
+        from kvql_server.frontends.local.concurrent_index import building_ahead
+
+        command = request.create_index
+        enter = partial(self._enter, request, "create_index", work)
+        try:
+            if self.in_transaction or request.mode or (command.unique and not command.concurrently):
+                enter(waits)
+                yield
+                return
+            self._enter(request, "select", work)
+            call = self._executor.call(request, self._lane, self._principal, work)
+            with building_ahead(self._shared, call, enter, waits=waits):
+                yield
+        except base.EngineError as e:
+            raise _engine_error(e) from e
+        finally:
+            if work.revision:
+                self._shared.sync(work.revision)
 
     def _pop(self, request: pb.Request, work: Work, waits: bool) -> Result:
         """Repeat a POP or TAKE until it gets a row, or its WAIT ends. Between two attempts, others can write."""
@@ -641,6 +666,10 @@ class LocalSession:
                 results.append(self._pop(single.request, work, waits=True))
                 continue
             command = single.request.WhichOneof("command")
+            if command == "create_index":
+                with self._creating_index(single.request, work, waits=True):
+                    results.append(step(text.carry_out(self._executor, single, self._lane, self._principal, work)))
+                continue
             self._enter(single.request, command, work)
             if command in _QUERIES:
                 self._allow_pauses(single.request, work)

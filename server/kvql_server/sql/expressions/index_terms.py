@@ -137,7 +137,10 @@ def _many_terms(
 
 
 def _parts(column: list[Any]) -> list[str]:
-    if set(map(type, column)) == {int} and min(column) >= 0 and max(column) < 2**63:
+    kinds = set(map(type, column))
+    if kinds == {str} and max(map(len, column)) <= LENGTH_MAX and "".join(column).isprintable():
+        return [TEXT + text for text in column]
+    if kinds == {int} and min(column) >= 0 and max(column) < 2**63:
         return [_BEFORE_DIGITS[len(text)] + text.rstrip("0") if text != "0" else part(0) for text in map(str, column)]
     return list(map(part, column))
 

@@ -19,6 +19,7 @@ from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog.auth import of_view
 from kvql_server.catalog.records import FORMULA, NAMESPACE, Field, Index, Namespace, decode_entry, formula_in
 from kvql_server.engines.base import SYSTEM_NAMESPACE
+from kvql_server.engines.index_builds import BuildRequest
 from kvql_server.engines.index_entries import Index as BuiltIndex
 from kvql_server.request import time_slices
 from kvql_server.request.context import Call
@@ -39,8 +40,26 @@ COLUMNS_MAX: Final = 32
 async def create(transaction: Transaction, call: Call) -> Result:
     """Carry out ``CREATE [UNIQUE] INDEX [IF NOT EXISTS] [name] ON ns (field, …)``. Other requests run while the index
     is built."""
-    schema, command = Schema(transaction, call), call.request.create_index
-    record = await schema.own(namespace := command.namespace)
+    schema = Schema(transaction, call)
+    record = await schema.own(call.request.create_index.namespace)
+    index = await _new_index(schema, record)
+    return schema.result() if index is None else await _add(schema, record, index)
+
+
+async def build_request(transaction: Transaction, call: Call) -> BuildRequest | None:
+    """Return what a CREATE INDEX would build, or None if it would be skipped. This changes nothing."""
+    schema = Schema(transaction, call)
+    namespace = call.request.create_index.namespace
+    record = await schema.own(namespace)
+    index = await _new_index(schema, record)
+    return None if index is None else _request_for(transaction, call, namespace, index, record.fields)
+
+
+async def _new_index(schema: Schema, record: Namespace) -> Index | None:
+    """Check a CREATE INDEX, and return the record of its index. Return None if IF NOT EXISTS applies."""
+    call = schema.call
+    command = call.request.create_index
+    namespace = command.namespace
     if record.view is not None:
         raise of_view(namespace)
     if command.method and command.unique:
@@ -63,7 +82,7 @@ async def create(transaction: Transaction, call: Call) -> Result:
         if known is not None and (command.name or command.if_not_exists):
             error = errors.error(errors.DUPLICATE_INDEX, f"index {known.name} {phrases.ALREADY_EXISTS}")
             schema.skip(error, allowed=command.if_not_exists)
-            return schema.result()
+            return None
         if command.name:
             check_name(command.name, "index")
         if any(one.name == command.name and one.check for one in record.constraints):
@@ -74,16 +93,24 @@ async def create(transaction: Transaction, call: Call) -> Result:
         and await schema.with_index(beside(namespace, command.name))
     ):
         schema.skip(taken(command.name), allowed=command.if_not_exists)
-        return schema.result()
+        return None
     if sum([not index.constraint for index in record.indexes]) >= INDEXES_MAX:
         raise errors.error(errors.LIMIT, f"a namespace has at most {INDEXES_MAX} indexes")
-    needs_id = record.fields or index.method or not transaction.abilities.has_local_indexes
-    index = msgspec.structs.replace(
+    needs_id = record.fields or index.method or not schema.transaction.abilities.has_local_indexes
+    return msgspec.structs.replace(
         index,
         name=command.name or new_name(schema, namespace, record, index),
         id=index_id(index) if needs_id else "",
         postgres=bool(condition or has_formula) and schema.dialect.postgres,
     )
+
+
+async def _add(schema: Schema, record: Namespace, index: Index) -> Result:
+    """Build the index of a CREATE INDEX, and add it to the record of its namespace."""
+    transaction = schema.transaction
+    call = schema.call
+    command = call.request.create_index
+    namespace = command.namespace
     await build(transaction, call, namespace, index, record.fields)
     record = await _newest(transaction, namespace, record)
     schema.put(namespace, msgspec.structs.replace(record, indexes=(*record.indexes, index)))
@@ -95,7 +122,7 @@ async def create(transaction: Transaction, call: Call) -> Result:
     lists_members = bool(member_terms.listed(index, record.fields))
     if command.method not in ("", "hash") and not lists_members:
         notices.append(f"an ordinary index was created in place of USING {short(command.method)}")
-    if has_formula and not (index.unique or lists_members):
+    if any(map(formula_in, index.paths)) and not (index.unique or lists_members):
         notices.append("queries use only the texts, integers and jsonb among the expressions of an index")
     return Result(notices=list(map(Notice, notices)))
 
@@ -130,10 +157,16 @@ async def build(transaction: Transaction, call: Call, namespace: str, index: Ind
     if index.nulls_equal:
         formats.require(call.engine, formats.INDEX_CLAUSES)
     await time_slices.expiry(call)  # expired pairs do not count as duplicates
-    wanted = definition(index, fields, transaction.conversion(namespace))
-    built = await transaction.indexes.build(namespace, wanted, call.work.turn)
+    built = await transaction.indexes.build(_request_for(transaction, call, namespace, index, fields))
     if built.duplicates:
         raise await _duplicated(transaction, namespace, built)
+
+
+def _request_for(
+    transaction: Transaction, call: Call, namespace: str, index: Index, fields: tuple[Field, ...]
+) -> BuildRequest:
+    wanted = definition(index, fields, transaction.conversion(namespace))
+    return BuildRequest(transaction.storage(namespace), wanted, call.work, call.temporary_file)
 
 
 async def drop(transaction: Transaction, call: Call) -> Result:

@@ -361,6 +361,8 @@ class Layer(Pieces):
         """By the offsets of their parts, as far as they were read."""
         self._lone: dict[int, bool] = {}
         """The results of ``_has_lone_pairs``, by the offsets of the parts."""
+        self.pins = 0
+        """The number of index builds that read this layer without a snapshot. They need it to stay open."""
         self.is_old = not self.directory.number
         """Whether it is of an older format, and so may have any size and all namespaces."""
 

@@ -121,7 +121,7 @@ class Stack:
                     Level(map(self._slice, level.slices), is_index=is_index, drains=level.drains)
                     for level in section.levels
                 ]
-                self._put(section.name, Stored(section.totals, section.revision, levels))
+                self.put(section.name, Stored(section.totals, section.revision, levels))
         except LookupError:
             raise Damaged(holder.path, holder.directory_at, "the map names a part that does not exist") from None
 
@@ -131,7 +131,8 @@ class Stack:
         rows = mapped.rows or (part.first, part.last, 0, part.keys, layer.lengths[part.offset])
         return Slice(layer, part, *rows, mapped.dead)
 
-    def _put(self, name: str, stored: Stored) -> None:
+    def put(self, name: str, stored: Stored) -> None:
+        """Add or replace a section. Only do this while the stack is being assembled."""
         self.sections[name] = stored
         if INDEX in name:
             self.indexes.setdefault(namespace_of(name), set()).add(name)
@@ -150,7 +151,7 @@ class Stack:
                 self._note_dropped(name, [layer for layer, _ in parts[name]], time)
             for index in self.indexes.pop(name, ()):
                 if index in last.sections:
-                    self._put(index, self.sections[index])
+                    self.put(index, self.sections[index])
                 else:  # it lacks these changes
                     self._drop(index, time)
             if section.replaced_at is not None:
@@ -169,7 +170,7 @@ class Stack:
         if replaces:
             self.uncounted.setdefault(namespace_of(name), time)
         slices = [Slice.of(layer, part, time if replaces else None) for layer, part in parts]
-        self._put(name, Stored(section.totals, revision, stacked(self.parts(name), slices, is_index=INDEX in name)))
+        self.put(name, Stored(section.totals, revision, stacked(self.parts(name), slices, is_index=INDEX in name)))
 
     def _drop(self, name: str, time: int) -> None:
         self._note_dropped(name, [one.layer for one in slices_of(self.sections.pop(name).levels)], time)

@@ -182,13 +182,14 @@ def storable(table: Table, stored: Container[str], *, builds: bool) -> dict[str,
         section_name(index): index
         for index in table.indexes.values()
         if index.is_kept and index.definition.form
-        if section_name(index) in stored or index.complete or (builds and table.in_layers is None)
+        if section_name(index) in stored
+        or (index.pending is None and (index.complete or (builds and table.in_layers is None)))
     }
 
 
 def add_whole(writer: Output, name: str, entries: list[str]) -> Section:
     """Write all entries of an index."""
-    return _add(writer, Section(name, _totals(NO_PAIRS, entries, ()), True), entries, set())
+    return _add(writer, Section(name, adjusted_totals(NO_PAIRS, entries, ()), True), entries, set())
 
 
 def add_changes(
@@ -213,7 +214,7 @@ def add_changes(
     for index, before in zip(indexes, old, strict=True):
         name = section_name(index)
         after = {entry for page in pages() for entry in entries_for(index, zip(*page, strict=True))}
-        totals = _totals(stack.totals(name), after, before)
+        totals = adjusted_totals(stack.totals(name), after, before)
         sections.append(_add(writer, Section(name, totals, False), threads.sort(list(before ^ after)), before))
     return sections
 
@@ -229,7 +230,8 @@ def _stored_pairs(stack: Stack, table: Table, keys: list[str]) -> Iterator[list[
         yield [pair for pair in zip(found, entries, strict=True) if pair[0] in wanted]
 
 
-def _totals(earlier: Totals, added: Iterable[str], removed: Iterable[str]) -> Totals:
+def adjusted_totals(earlier: Totals, added: Iterable[str], removed: Iterable[str]) -> Totals:
+    """Return the totals of an index after some entries were added and others removed."""
     count, size = earlier.pairs, earlier.bytes
     for sign, entries in ((1, added), (-1, removed)):
         lengths = list(map(len, entries))

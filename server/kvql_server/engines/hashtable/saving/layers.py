@@ -69,6 +69,8 @@ class LayerSaver:
         """The size of the log if ``merges.free_spare`` has failed to save it, or else 0."""
         self.unfinished: BulkLayer | None = None
         """The bulk commit whose files must stay, although MANIFEST does not name them yet."""
+        self.index_copies: dict[str, set[str]] = {}
+        """Likewise, the names of the layers of each index that is being built."""
         self.gradual: GradualStep | None = None
         """The unfinished step of merging. It is dropped when ``stack`` changes."""
         self.history_time: Callable[[], int] = wal.clock.now
@@ -214,7 +216,7 @@ class LayerSaver:
         erases = erases or bool(unsaved.erasures)
         try:
             with self.merger.output(self.stack, changes.revision, changes.now) as output:
-                output.reserve = self._reserve_layer
+                output.reserve = self.reserve_layer
                 layers = output.finish(changes.write(output), self.folder.manifest.layers)
                 history = self.keeper.save(unsaved, erases=erases, layer_bytes=output.written)
         finally:
@@ -265,7 +267,7 @@ class LayerSaver:
         about = bulk.transaction
         meta = Meta(self.wal.clock.now(), about.user, about.comment, about.statements, about.origin)
         layer = BulkLayer(self.folder, self.store, self.stack, bulk, meta, self.keeper.bulk(meta.time))
-        layer.writer.reserve = self._reserve_layer
+        layer.writer.reserve = self.reserve_layer
         return layer
 
     # ── MANIFEST ──────────────────────────────────────────────────────────────────────────────────────────────
@@ -313,6 +315,7 @@ class LayerSaver:
     def unlisted(self) -> list[str]:
         """Return the names of the files that the store no longer needs."""
         spared = set() if self.unfinished is None else self.unfinished.names
+        spared.update(*self.index_copies.values())
         names = recovery.unlisted(self.folder.files, self.folder.path, self.folder.manifest)
         return [name for name in names if name not in spared]
 
@@ -342,7 +345,7 @@ class LayerSaver:
 
     # ── disk space ────────────────────────────────────────────────────────────────────────────────────────────
 
-    def _reserve_layer(self, written: int, size: int) -> None:
+    def reserve_layer(self, written: int, size: int) -> None:
         """Make room for ``size`` more bytes of a save or a bulk commit, or raise OSError."""
         while (missing := written + size - self.room.for_saves(written)) > 0:
             if not self.keeper.space.give_way(missing):

@@ -103,6 +103,19 @@ class SharedAccess:
     @contextmanager
     def tending(self) -> Iterator[None]:
         self._following.close_retired()
+        is_new = self._sharing.is_new
         self._sharing.is_new = False
+        if is_new and not (self._following.lock.is_alone or self._sharing.read_only or self.has_older_programs):
+            self._remove_abandoned_layers()
         yield
         self._sharing.report_layers()
+
+    def _remove_abandoned_layers(self) -> None:
+        """Remove the layers that a killed process was writing. Recovery only does this if the folder isn't in use."""
+        if not any(name.startswith("layer-") for name in self._following.saver.unlisted()):
+            return
+        with self.changing(saves=False) as may_change:
+            if may_change:
+                saver = self._following.saver
+                saver.folder.files.sync_folder(saver.folder.path)  # or a power loss could bring back an older MANIFEST
+                saver.remove_unlisted(keeps_log=True)

@@ -59,7 +59,8 @@ class Following:
         """Functions that get the new parts."""
         self.retired: list[tuple[Store, list[Layer]]] = []
         """Earlier stores that open snapshots still read."""
-        self._has_new_catalog = False
+        self.has_new_catalog = False
+        """Whether the last ``catch_up`` may have changed the catalog."""
         self._opened_in = copy_context()  # it has the budget that the user has chosen
         self._swap(loaded, lock)
 
@@ -83,7 +84,7 @@ class Following:
         """Apply the log up to this position. If that fails half-way, the next call reads the whole store again."""
         seen = self.seen
         self.seen = LOST
-        self._has_new_catalog = False
+        self.has_new_catalog = False
         try:
             if min(seen, word) < 0 or self.wal.failed is not None:
                 raise Gap
@@ -95,17 +96,17 @@ class Following:
                 lock = ProgramLock(lock.folder, read_only=True, wait_s=lock.wait_s)
             self.reload(self.wal.folder.files, lock, salvages_layer=salvages_layer)
             word = self.seen
-            self._has_new_catalog = True
+            self.has_new_catalog = True
         self._announce(word)
 
     def announce_all(self) -> None:
         """Report that the catalog may have changed in any way, as after a reload."""
-        self._has_new_catalog = True
+        self.has_new_catalog = True
         self._announce(self.seen)
 
     def _announce(self, word: int) -> None:
         """Report a new catalog, and then count the log as read up to this position."""
-        if self._has_new_catalog and self.on_catalog is not None:
+        if self.has_new_catalog and self.on_catalog is not None:
             self.seen = LOST
             purged = self.wal.store.purged
             self.on_catalog()
@@ -154,8 +155,8 @@ class Following:
                     raise Gap
                 before = store.revision
                 recovery.carry_out(read, state, store, segment.path, segment.end + at)
-                if not self._has_new_catalog and self._changes_catalog(before):
-                    self._has_new_catalog = True
+                if not self.has_new_catalog and self._changes_catalog(before):
+                    self.has_new_catalog = True
                     store.unsettle()
                 log.crc = read.crc
                 self._is_chained = True
@@ -237,7 +238,8 @@ class Following:
             # a watcher may still read the pairs of a TRUNCATE
             if not store.readers and not any(journal.sweeps for journal in store.journals.values()):
                 for layer in layers:
-                    layer.close()
+                    if not layer.pins:
+                        layer.close()
         self.retired = [one for one in self.retired if one[0].readers]
 
 

@@ -201,7 +201,19 @@ class Sharing:
         now = self._clock.now()
         with translated(following.lock.folder):
             following.catch_up(following.lock.words[END])
+            while following.has_new_catalog and following.saver.resident.lacks_index():
+                self._open_new_indexes()
         self.current_at = now
+
+    def _open_new_indexes(self) -> None:
+        """Open the layers in which another process has saved a new index, so that this one needn't build it too."""
+        following = self._following
+        following.has_new_catalog = False
+        with suppress(base.Corrupted):  # upkeep reports this
+            self.look()
+        if following.lock.words[END] != following.seen:  # the layers may have even newer commits
+            following.catch_up(following.lock.words[END])
+        following.saver.resident.offer(following.saver.stack)
 
     def _wait_for_extension(self, now: int) -> None:
         """If a pair has expired since another program began to write, wait: that write may extend its time to live."""

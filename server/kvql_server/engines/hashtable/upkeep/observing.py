@@ -13,8 +13,8 @@ if TYPE_CHECKING:
 
 LOOK_US: Final = 1_000_000
 """The interval at which runners look for ended history and overdue values. This is too costly for each call."""
-NEW_INDEX_PAIRS: Final = 1024
-"""From this size of a namespace on, a new index is worth a save."""
+NEW_INDEX_PAIRS = 1024
+"""The ``Table.weight`` from which a new index is worth saving at once. A smaller one is built in milliseconds."""
 _REMOVAL_BYTES: Final = 512
 """An expired pair takes few bytes of the log, but about this much memory until it is saved. A server lets its log grow
 far longer than a program does, so it counts this memory as part of the log."""
@@ -28,7 +28,7 @@ def observe(saver: LayerSaver, *, with_history: bool, with_deadlines: bool) -> S
         is_history_due=with_history and saver.keeper.is_due(saver.history_time()),
         is_overdue=with_deadlines and erasing.is_overdue(saver),
         is_erasing=saver.is_erasing,
-        has_new_index=_has_new_index(saver),
+        has_new_index=has_new_index(saver),
         lacks_indexes=bool(saver.stack.indexes) and not saver.store.indexes.are_declared,
         is_unconverted=not saver.is_converted and bool(found.saved),
         has_checkpoint=found.checkpoint is not None,
@@ -46,10 +46,11 @@ def log_size(saver: LayerSaver) -> LogSize:
     )
 
 
-def _has_new_index(saver: LayerSaver) -> bool:
+def has_new_index(saver: LayerSaver) -> bool:
+    """Return whether a large index is only in memory."""
     return any(
         name not in saver.stack.indexes.get(table.name, ())
         for table in saver.store.tables.values()
-        if table.indexes and table.live >= NEW_INDEX_PAIRS
+        if table.indexes and table.weight >= NEW_INDEX_PAIRS
         for name in stored_index.storable(table, (), builds=False)
     )

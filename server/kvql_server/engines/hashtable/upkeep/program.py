@@ -86,7 +86,7 @@ class Alone:
 
 
 class ProgramRunner:
-    """Implements ``Runner`` and ``management.Pacing``."""
+    """Implements ``Runner``, ``indexes.Host`` and ``management.Pacing``."""
 
     def __init__(self, saver: LayerSaver, access: Access) -> None:
         self.on_growth: Callable[[], None] | None = None
@@ -397,6 +397,31 @@ class ProgramRunner:
         with saver.store.mutex:
             saver.move_tables()
             saver.store.forget_unkept(saver.resident.stack.revision)
+
+    # ── new indexes ───────────────────────────────────────────────────────────────────────────────────────────
+
+    @property
+    def saver(self) -> LayerSaver:
+        return self._saver
+
+    def can_change_files(self) -> bool:
+        with self._access.changing(saves=False) as may_change:
+            return may_change
+
+    async def save_log(self, pause: base.Pause) -> None:
+        with self.optional():
+            self._saver.check_whole()
+            with self._access.changing(saves=True) as may_change:
+                await pause()
+                if may_change:
+                    merges.save_and_merge(self._saver, 0)
+
+    async def change_files(self, job: Callable[[], None]) -> None:
+        self._saver.wal.log.flush()
+        with self.optional(), self._access.changing(saves=False, waits=True):
+            job()
+            self._saver.move_tables()
+            self._saver.store.purged |= bool(self._saver.stack.purged)
 
     # ── on request ────────────────────────────────────────────────────────────────────────────────────────────
 

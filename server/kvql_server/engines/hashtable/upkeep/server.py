@@ -6,7 +6,9 @@ Once the store is open, only the worker and the last step of a bulk commit chang
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterator, Sequence
+import threading
+from collections import deque
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from functools import partial
 from typing import Final
@@ -40,7 +42,7 @@ layers are still left after so many, they belong to later statements."""
 
 
 class ServerRunner:
-    """Implements ``Runner``."""
+    """Implements ``Runner`` and ``indexes.Host``."""
 
     def __init__(self, saver: LayerSaver) -> None:
         clock = saver.wal.clock
@@ -75,6 +77,8 @@ class ServerRunner:
         self._freeings_wanted = 0
         self._freeings_begun = 0
         self._freeings_ended = 0
+        self._index_jobs: deque[Work] = deque()
+        """The jobs for new indexes, which go before all others. Each one stays here until it has ended."""
         self._waits = 0
         self._waited_at = 0
         """The number of reads that requests had waited for at the last commit, and the time when it last grew."""
@@ -148,7 +152,7 @@ class ServerRunner:
         rest: float = REST
         if is_behind or self._freeings_ended < self._freeings_wanted:
             rest = 0
-        elif self._host.has_worker:
+        elif self._host.has_worker or self._index_jobs:
             rest = BULK_REST
         elif self._worker.is_awaited:
             rest = 1
@@ -174,6 +178,8 @@ class ServerRunner:
         if self._freeings_wanted > self._freeings_begun:
             self._freeings_begun += 1
             return partial(merges.free_spare, self._saver)
+        if self._index_jobs:
+            return self._index_jobs[0]
         steady = self._clock.steady()
         state = self._observe(steady)
         job = rules.next_job(state, rules.SERVER)
@@ -269,6 +275,35 @@ class ServerRunner:
         with self._wal.using_spare():
             erasing.go_on(self._saver, size, is_asked=self._worker.is_awaited)
 
+    # ── new indexes ───────────────────────────────────────────────────────────────────────────────────────────
+
+    @property
+    def saver(self) -> LayerSaver:
+        return self._saver
+
+    def can_change_files(self) -> bool:
+        return not self._host.has_worker
+
+    async def save_log(self, pause: base.Pause) -> None:
+        await self.change_files(partial(merges.save_and_merge, self._saver, 0), pause)
+
+    async def change_files(self, job: Callable[[], None], pause: base.Pause = base.at_once) -> None:
+        """Queue a job for the worker, and wait for it. The job runs even if the wait is cancelled."""
+        ended = threading.Event()
+
+        def run() -> None:
+            try:
+                job()
+            finally:
+                self._index_jobs.popleft()
+                ended.set()
+
+        self._index_jobs.append(run)
+        while self._store.threads.may_wait and is_working(self._wal) and not ended.is_set():
+            self._drive()
+            await asyncio.sleep(_POLL_S)
+            await pause()
+
     # ── on request ────────────────────────────────────────────────────────────────────────────────────────────
 
     async def vacuum(self, pause: base.Pause) -> None:
@@ -327,6 +362,8 @@ class ServerRunner:
         self._wal.stop_threads()
         if self._wal.failed is not None:
             return
+        while self._index_jobs:
+            self._worker.attempt(self._index_jobs[0])
         state = observe(self._saver, with_history=False, with_deadlines=False)
         if rules.next_job(state, rules.CLOSING_SERVER) is Job.SAVE:
             self._worker.attempt(self._saver.save)

@@ -1,0 +1,84 @@
+"""Run CREATE INDEX in an embedded store without blocking other threads and processes.
+
+The index is built before the statement begins, with no lock and no transaction. The statement then runs as usual,
+under the write lock. It repeats all its checks, and finds that the index only has to catch up with the last changes.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Iterator
+from contextlib import closing, contextmanager, suppress
+from importlib import import_module
+from typing import TYPE_CHECKING, Final
+
+from kvql import errors
+from kvql.support.stepping import step
+from kvql_server.engines import management
+from kvql_server.engines.index_builds import BuildRequest, IndexBuilder
+from kvql_server.executor import on_demand
+from kvql_server.statements.admin import indexes
+from kvql_server.transaction import Transaction
+
+if TYPE_CHECKING:
+    from kvql_server.frontends.local.shared import Shared
+    from kvql_server.request.context import Call
+
+_COMMIT_MODULES: Final = (
+    "kvql_server.executor.transactions.autocommit",
+    "kvql_server.sql.history.texts.definitions",
+    "kvql_server.sql.history.texts.writes",
+    "kvql_server.transaction.index_use",
+)
+"""The statement loads these on demand, which would take longer than all the rest that it does while writers wait."""
+
+
+class _SessionLocks:
+    """Implements ``index_builds.Locks``."""
+
+    def __init__(self, shared: Shared, call: Call, enter: Callable[[bool], None]) -> None:
+        self._shared = shared
+        self._call = call
+        self._enter = enter
+
+    def block_writers(self) -> None:
+        self._call.work.begun_s = time.monotonic()  # each wait for the lock has its own time limit
+        self._enter(True)
+
+    def admit_writers(self) -> None:
+        self._shared.release()
+
+    def admit_threads(self, function: Callable[[], None]) -> None:
+        self._shared.lock.pause(self._call.lane, function)
+
+
+@contextmanager
+def building_ahead(shared: Shared, call: Call, enter: Callable[[bool], None], *, waits: bool) -> Iterator[None]:
+    """Build the index of a CREATE INDEX, and return the context in which to run that statement.
+
+    ``enter`` takes the write lock. Its argument says whether it may block, which at first depends on ``waits``.
+    """
+    builder = management.index_builder(shared.engine)
+    request = None if builder is None else step(_plan(call, builder))
+    for module in _COMMIT_MODULES:
+        import_module(module)
+    enter(waits)
+    if builder is None or request is None:
+        yield
+        return
+    with builder.building_ahead(request, _SessionLocks(shared, call, enter)):
+        yield
+    with suppress(errors.Error):  # the engine tries it again
+        shared.erase()  # the index may have entries of rows that were purged during the build
+
+
+async def _plan(call: Call, builder: IndexBuilder) -> BuildRequest | None:
+    """Return what to build. Return None if the index is small or exists, or if the statement is going to fail."""
+    transaction = Transaction(call.engine, call.principal.name, tracked=False, read_only=True)
+    with closing(transaction), suppress(errors.Error):
+        if call.request.resolves or call.lane.path.is_active or on_demand.contents.names_an_enum(call.request):
+            await on_demand.resolving.resolve(transaction, call)
+        request = await indexes.build_request(transaction, call)
+        if request is not None and builder.is_large(request.namespace):
+            return request
+    return None
