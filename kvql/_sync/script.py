@@ -95,6 +95,10 @@ class _Session:
         """Run a query for the runner, and read the rows that LET needs."""
         return self._wait(partial(self._query, statement, parameters, source))
 
+    def look_up(self, statement: ast.Statement) -> Result:
+        """Run a query without giving its rows or notices to the cursor."""
+        return self._wait(partial(self._fetch_all, statement, None, None))
+
     def explained(self, error: Error, source: str | None) -> Error:
         return self._connection._client.explained(error, source) if self.dialect is KVQL else error
 
@@ -133,13 +137,17 @@ class _Session:
     def _query(self, statement: ast.Statement, parameters: Given, source: str | None) -> Result:
         cursor = self._cursor
         cursor._begin()
+        result = self._fetch_all(statement, parameters, source)
+        cursor.take(Result(notices=result.notices), statement)
+        return result
+
+    def _fetch_all(self, statement: ast.Statement, parameters: Given, source: str | None) -> Result:
         result = self._send(statement, parameters, source)
         if isinstance(stream := result.rows, Rows):
             rows = []
             while more := stream.more():
                 rows += more
             result.rows = rows
-        cursor.take(Result(notices=result.notices), statement)
         return result
 
     def _take(self, result: Result) -> None:
@@ -193,6 +201,9 @@ class _Runner(Runner):
 
     def assigned(self, name: str, value: Any) -> None:
         self.client.take(Result())
+
+    def look_up(self, statement: ast.Statement) -> Result:
+        return self.client.look_up(statement)
 
     def query(self, select: ast.Statement, source: str | None) -> Result:
         return self.client.query(select, self.parameters or None, source)

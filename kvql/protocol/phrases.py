@@ -3,8 +3,8 @@
 Before 0.9.0, errors and notices had no reason, so clients searched their text. That has two consequences:
 
 - Those clients still search today's messages. The server therefore builds these messages from the constants below,
-  which must never change. The rest of each message can. ``tests/release/programs/frozen_phrases.py`` checks every
-  phrase with the 0.8.0 client.
+  which must never change. The rest of each message can. ``tests/release/programs/0.8.0/frozen_phrases.py`` checks
+  every phrase with the 0.8.0 client.
 - Older servers still send no reason. When the client decodes one of their messages, it infers the reason here.
 
 This is the only module that may search a message or a hint, which ``tests/project/test_message_text.py`` enforces.

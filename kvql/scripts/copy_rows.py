@@ -53,15 +53,22 @@ class Failure(Exception):
 class Load:
     """One COPY. ``items`` are the statements of the script, from its first rows on.
 
-    ``on_progress`` is called with the offset of the first row that is still needed.
+    ``on_progress`` is called with the offset of the first row that is still needed. ``look_up`` runs a query whose
+    result the user doesn't see.
     """
 
     def __init__(
-        self, client: Session, items: Iterator[Parsed], interrupt: Interrupts, on_progress: Callable[[int], None]
+        self,
+        client: Session,
+        items: Iterator[Parsed],
+        interrupt: Interrupts,
+        on_progress: Callable[[int], None],
+        look_up: Callable[[ast.Statement], Result],
     ) -> None:
         self._client = client
         self._interrupt = interrupt
         self._on_progress = on_progress
+        self._look_up = look_up
         first = next(items)
         self._unread = _of_one_copy(chain([first], items))
         self._is_one_part = _is_last(first.text)
@@ -134,8 +141,11 @@ class Load:
 
         The server only checks that at COMMIT, so a transaction that failed earlier doesn't tell us.
         """
-        notices = self._control(ast.ShowNamespaces()).notices
-        limit = next((notice.subject for notice in notices if notice.reason == Reason.LIMITED_USER), None)
+        try:
+            listing = self._look_up(ast.ShowNamespaces())
+        except Error as e:
+            raise Failure(e, Part(self.start, "")) from None
+        limit = next((notice.subject for notice in listing.notices if notice.reason == Reason.LIMITED_USER), None)
         if limit is None:
             return False
         # each row is one line, and the parts that we read here are kept for the next attempt
@@ -163,9 +173,9 @@ class Load:
             self.start = part.start + len(part.text)
             self.count += count
 
-    def _control(self, statement: ast.Statement) -> Result:
+    def _control(self, statement: ast.Statement) -> None:
         try:
-            return self._client.run(statement)
+            self._client.run(statement)
         except Error as e:
             raise Failure(e, Part(self.start, "")) from None
 

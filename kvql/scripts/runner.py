@@ -104,6 +104,12 @@ class Runner(ABC):
         """Send a query whose rows the runner reads itself."""
         return self.result(select, source)
 
+    def look_up(self, statement: ast.Statement) -> Result:
+        """Run a query that isn't part of the script. Return all its rows and notices, and show none of them."""
+        result = self.client.run(statement)
+        result.rows = list(result.rows)  # the notices arrive after the last row
+        return result
+
     def results(self, flight: Flight) -> Iterator[tuple[int, Result | Error]]:
         """Send many statements, and yield their results."""
         return self.client.run_many(flight, parameters=self.parameters or None, carry_on=self.carry_on)
@@ -347,7 +353,7 @@ class Runner(ABC):
             positions.release(start)
             self.advanced(0)
 
-        load = copy_rows.Load(self.client, rows, self.interrupt, on_progress)
+        load = copy_rows.Load(self.client, rows, self.interrupt, on_progress, self.look_up)
         failed_before = self.outcome.failed
         while True:
             try:

@@ -19,6 +19,35 @@ def pickled(value):
     return pickle.loads(pickle.dumps(value))  # noqa: S301 - pickled in this line
 
 
+@pytest.mark.parametrize(
+    ("statement", "reason", "subject"),
+    [
+        ("PUT a 2", Reason.KEY_EXISTS, "a"),
+        ("GET b", Reason.KEY_NOT_FOUND, "b"),
+        ("ALTER NAMESPACE main SET (max_keys = 1); PUT b 1", Reason.NAMESPACE_QUOTA, "main"),
+        ("SELECT 'never'::date", Reason.INVALID_TIME, None),
+        ("SELECT 1 / 0", None, None),
+    ],
+)
+def test_the_reason_of_an_error_reaches_the_client(target, statement, reason, subject):
+    with kvql.connect(**target, autocommit=True) as con, pytest.raises(kvql.Error) as caught:
+        con.executescript(f"PUT a 1; {statement}")
+    assert (caught.value.reason, caught.value.facts.get("subject")) == (reason, subject)
+
+
+def test_the_reason_of_a_notice_reaches_the_client(target):
+    with kvql.connect(**target, autocommit=True) as con:
+        [notice] = con.execute("DROP TABLE IF EXISTS absent").notices
+    assert notice.reason == Reason.SKIPPED
+
+
+def test_the_reason_is_inferred_only_for_an_older_server():
+    sent = pb.Error(sqlstate=errors.LIMIT, message="namespace shop has 5 of 5 keys")
+    assert codec.decode_error(sent).facts == {"reason": Reason.NAMESPACE_QUOTA, "subject": "shop"}
+    sent.reason = ""
+    assert codec.decode_error(sent).reason is None
+
+
 def test_a_notice_keeps_its_reason_and_is_still_a_triple():
     plain = WarningNotice("message", "hint")
     notice = plain.about(reason=Reason.ABSENT_FIELD, subject="a", suggestion="b")

@@ -32,7 +32,9 @@ def exceeds_row_limit(target: Client, error: Error) -> bool:
     """Return whether a commit may have failed for ``max_changed_rows``. Smaller commits would get around that limit."""
     if error.sqlstate != errors.LIMIT or target.foreign is not None or target.transaction_state != "none":
         return False
-    return any(notice.sqlstate == errors.LIMITED_USER for notice in target.run(ast.ShowNamespaces()).notices)
+    listing = target.run(ast.ShowNamespaces())
+    listing.rows = list(listing.rows)  # the notices arrive after the last row
+    return any(notice.sqlstate == errors.LIMITED_USER for notice in listing.notices)
 
 
 def in_one_commit(

@@ -277,7 +277,7 @@ def test_a_copy_in_a_script_is_not_split_to_fit_the_limit(admin, server, monkeyp
 
 def test_a_copy_that_is_too_large_for_a_transaction_is_split_only_within_the_limit(tmp_path, monkeypatch):
     monkeypatch.setattr("kvql.parser.dumps.reader.ROWS_MAX", 10)
-    monkeypatch.setenv("KVQL_TRANSACTION_WRITES_MAX", "45")
+    monkeypatch.setenv("KVQL_SERVER_TRANSACTION_WRITES_MAX", "45")
     server = Server(tmp_path).start()
 
     def copy(count):
