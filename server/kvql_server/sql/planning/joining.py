@@ -378,6 +378,8 @@ class Joiner:
     def _test(self, conditions: Sequence[Node]) -> Test | None:
         if not conditions:
             return None
+        if len(conditions) > 1:  # those that can't fail come first, so that they protect the others
+            conditions = sorted(conditions, key=lambda one: not _is_safe(self._context, one))
         given = Given(self._context, [])
         flow = Flow(given)
         flow.filter(conditions)

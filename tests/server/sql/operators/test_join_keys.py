@@ -70,3 +70,8 @@ def test_the_select_list_does_not_reuse_a_guarded_key(con):
 
 def test_a_guard_does_not_fail_on_rows_without_a_partner(con):
     assert rows(con, "p LEFT JOIN m ON m.val::int > 0 AND m.id + 1 = p.id WHERE p.id = 2") == [(2, 1)]
+
+
+@pytest.mark.parametrize("on", ["m.kind = 'id' AND m.val::int < p.id", "m.val::int < p.id AND m.kind = 'id'"])
+def test_a_condition_that_is_no_key_is_guarded_too(con, on):
+    assert rows(con, f"p LEFT JOIN m ON {on} WHERE p.id < 3") == [(1, None), (2, 1)]
