@@ -12,27 +12,19 @@ from typing import Final
 
 from kvql import ast, errors
 from kvql.files import formats
+from kvql.files.option_aliases import canonical
 from kvql.files.options import ALIGNED, CSV_CELLS, TEXT_CELLS, Options, Placement
 from kvql.files.source import Source
 from kvql.language.names import KEY, listed, short
 from kvql.node import changed
 
-_OTHER_NAMES: Final = {
-    "delim": "delimiter",
-    "sep": "delimiter",
-    "nullstr": "null",
-    "dateformat": "date_format",
-    "decimal_separator": "decimal",
-    "null_padding": "fill",
-}
-"""DuckDB's names for the options of IMPORT."""
 _EXPORTED: Final = re.compile(rb"key[,;\t|]").match
 _WITH_POSITIONS: Final = (formats.CSV, formats.TSV, formats.XLSX)
 
 
 def as_import(statement: ast.Import) -> ast.Import:
     """Return the statement with the options as IMPORT spells them."""
-    given = [_translated(one) for one in statement.options]
+    given = canonical(statement.options)
     if not any(one.name.text == "strict" for one in given):
         given.append(ast.Option(ast.Name("strict"), ast.Literal(True)))
     translated: ast.Import = changed(statement, options=tuple(given))
@@ -62,21 +54,6 @@ def with_cells(chosen: Options, statement: ast.Import, form: str, source: Source
     # EXPORT writes the keys first, and protects its texts against spreadsheets
     unescapes = any(one.name.text == "escape_formulas" for one in statement.options) or _EXPORTED(source.head())
     return replace(chosen, cells=word, escape_formulas=chosen.escape_formulas and bool(unescapes))
-
-
-def _translated(option: ast.Option) -> ast.Option:
-    name, node = option.name.text.lower(), option.value
-    word = str(node.parts[0] if isinstance(node, ast.Column) else getattr(node, "value", "")).lower()
-    name = _OTHER_NAMES.get(name, name)
-    if name == "escape" and word == '"':  # quotes are doubled, which needs no escape
-        node = ast.Literal("")
-    elif name == "encoding" and (code_page := re.fullmatch("win([0-9]+)", word)):
-        node = ast.Literal(f"cp{code_page[1]}")
-    elif (name, word) in (("ignore_errors", "true"), ("ignore_errors", "false"), ("on_error", "ignore")):
-        name, node = "strict", ast.Literal(word == "false")
-    elif (name, word) == ("on_error", "stop"):
-        name, node = "strict", ast.Literal(True)
-    return ast.Option(ast.Name(name, span=option.name.span), node, span=option.span)
 
 
 def placed(chosen: Options, statement: ast.Import, form: str, declared: Sequence[str]) -> Options:

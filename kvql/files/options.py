@@ -9,6 +9,7 @@ from typing import Any, Final, NamedTuple, TypeVar
 
 from kvql import ast, errors
 from kvql.errors import Error
+from kvql.files.option_aliases import HINTS, canonical
 from kvql.files.pages import ROW_LENGTH_MAX
 from kvql.language.names import exact, listed, nearest
 from kvql.values import Json, literal, quote
@@ -241,12 +242,14 @@ OF_IMPORT: Final = tuple([name for name in OF_QUERIES if name not in ("hive_part
 def read(nodes: Sequence[ast.Option], allowed: Collection[str] = OF_IMPORT) -> Options:
     """Return the options of a statement whose parameters are bound. Raise 22023 for a wrong name or value."""
     values: dict[str, Any] = {}
-    for node in nodes:
-        name = node.name.text.lower()
+    for node in canonical(nodes):
+        name = node.name.text
         if name not in allowed:
             near = nearest(name, list(allowed))
             hint = f"did you mean {near}?" if near else f"the options are {listed(list(allowed))}"
-            raise errors.error(errors.INVALID, f"unknown option {name}", hint=hint, span=node.name.span)
+            raise errors.error(
+                errors.INVALID, f"unknown option {name}", hint=HINTS.get(name, hint), span=node.name.span
+            )
         if name in values:
             raise errors.error(errors.INVALID, f"option {name} specified more than once", span=node.span)
         reader, wanted = _READERS[name]
@@ -286,7 +289,7 @@ def by_column(node: ast.Option) -> dict[str, Any]:
 
 def check_used(nodes: Sequence[ast.Option], used: Collection[str], form: str) -> None:
     """Raise 22023 for an option that has no effect on a file of this format."""
-    for node in nodes:
-        if node.name.text.lower() not in used:
-            message = f"option {node.name.text.lower()} does not apply to a file in the format {form}"
+    for node in canonical(nodes):
+        if node.name.text not in used:
+            message = f"option {node.name.text} does not apply to a file in the format {form}"
             raise errors.error(errors.INVALID, message, span=node.span)

@@ -16,6 +16,7 @@ from typing import Final
 
 from kvql import ast
 from kvql.files import formats, options
+from kvql.files.option_aliases import canonical
 from kvql.node import changed
 from kvql.printer.queries import source as source_text
 from kvql.printer.words import Verbatim
@@ -44,7 +45,7 @@ def in_source(hint: str | None, file: ast.File) -> str | None:
 def _with_option(file: ast.File, name: str, value: str) -> ast.File:
     """Set an option. If its value is an object, the other columns keep what the option has said about them so far."""
     others = []
-    for option in file.options:
+    for option in canonical(file.options):
         if options.name_of(option) != name:
             others.append(option)
         elif value.startswith("{"):

@@ -20,7 +20,7 @@ _source: Final = maker(Source)
 _values: Final = maker(ast.Values)
 FILE_FUNCTIONS: Final = {
     "read_file": "", "read_csv": "csv", "read_json": "json", "read_jsonl": "jsonl", "read_parquet": "parquet",
-    "read_xlsx": "xlsx",
+    "read_xlsx": "xlsx", "read_csv_auto": "csv", "read_json_auto": "json", "read_ndjson": "jsonl",
 }  # fmt: skip
 """The functions after FROM that read a file, each with the format that it implies."""
 
@@ -418,12 +418,25 @@ def file_table(file: ast.File, heading: _Heading, *, span: Span) -> ast.File:
     return ast.File(file.path, file.format, file.options, *heading, span=span)
 
 
+def _file_option(argument: Expression) -> ast.Option | None:
+    """Return the option for an argument such as ``skip = 1`` or ``skip := 1``, or None for any other argument."""
+    match argument:
+        case ast.Compare(operator="=", left=ast.Column() as column, right=value):
+            name = Name(exact(column.parts[-1]), span=column.span)
+        case ast.Compare(operator="=", left=ast.Literal(value=None) as keyword, right=value):
+            name = Name("null", span=keyword.span)
+        case ast.Call(name="=>", arguments=(ast.Literal() as label, value)):
+            name = Name(str(label.value), span=label.span)
+        case _:
+            return None
+    return ast.Option(name, value, span=argument.span)
+
+
 def file_function(name: Name, arguments: tuple[Expression, ...], *, span: Span) -> ast.File:
     """Make the node of a call such as ``read_csv('sales.csv', skip = 1)``."""
-    word, path, options = name.text.lower(), arguments[0] if arguments else None, list[ast.Option]()
-    for one in arguments[1:]:
-        if isinstance(one, ast.Compare) and one.operator == "=" and isinstance(one.left, ast.Column):
-            options.append(ast.Option(Name(exact(one.left.parts[-1]), span=one.left.span), one.right, span=one.span))
+    word = name.text.lower()
+    path = arguments[0] if arguments else None
+    options = [option for option in map(_file_option, arguments[1:]) if option is not None]
     if word not in FILE_FUNCTIONS:
         hint = f"write SUMMARIZE SELECT * FROM {word[:40]}(…)"
         raise errors.error(errors.SYNTAX, "SUMMARIZE needs a namespace, a file or a query", hint=hint, span=span)

@@ -1,0 +1,64 @@
+"""Translate the file options of DuckDB and of PostgreSQL's COPY to KVQL's own, such as ``delim`` to ``delimiter``."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+from typing import Final
+
+from kvql import ast
+
+_ALIASES: Final = {
+    "column_types": "types",
+    "dateformat": "date_format",
+    "decimal_separator": "decimal",
+    "delim": "delimiter",
+    "dtypes": "types",
+    "null_padding": "fill",
+    "nullstr": "null",
+    "sep": "delimiter",
+    "separator": "delimiter",
+    "timestamp_format": "date_format",
+    "timestampformat": "date_format",
+}
+_REPLACEMENTS: Final[dict[tuple[str, str], tuple[str, str | bool]]] = {
+    ("all_varchar", "true"): ("types", "text"),
+    ("escape", '"'): ("escape", ""),  # quotes are doubled, which needs no escape character
+    ("ignore_errors", "false"): ("strict", True),
+    ("ignore_errors", "true"): ("strict", False),
+    ("on_error", "ignore"): ("strict", False),
+    ("on_error", "stop"): ("strict", True),
+}
+_DEFAULTS: Final = frozenset({("all_varchar", "false"), ("auto_detect", "true")})
+"""The settings that ask for what KVQL does anyway."""
+_SWITCHES: Final = {"1": "true", "on": "true", "0": "false", "off": "false"}
+_NAMES_HINT: Final = "name the columns in an alias, as in FROM 'file.csv' AS t (id, name)"
+HINTS: Final = {
+    "all_varchar": "write all_varchar = true, or leave it out",
+    "column_names": _NAMES_HINT,
+    "columns": f"{_NAMES_HINT}, and set their types with the types option",
+    "ignore_errors": "when you read a file, write ignore_errors = true or false",
+    "names": _NAMES_HINT,
+    "strict_mode": "to accept rows with missing cells, write fill = true",
+}
+"""Hints for DuckDB's options that ``canonical`` couldn't translate."""
+
+
+def canonical(options: Sequence[ast.Option]) -> list[ast.Option]:
+    """Return the options with KVQL's names in lower case. Their parameters must be bound already."""
+    translated = []
+    for option in options:
+        name = option.name.text.lower()
+        name = _ALIASES.get(name, name)
+        value = option.value
+        word = str(value.parts[0] if isinstance(value, ast.Column) else getattr(value, "value", "")).lower()
+        setting = name, _SWITCHES.get(word, word)
+        if setting in _DEFAULTS:
+            continue
+        if setting in _REPLACEMENTS:
+            name, replacement = _REPLACEMENTS[setting]
+            value = ast.Literal(replacement, span=value.span)
+        elif name == "encoding" and (code_page := re.fullmatch("win([0-9]+)", word)):
+            value = ast.Literal(f"cp{code_page[1]}", span=value.span)
+        translated.append(ast.Option(ast.Name(name, span=option.name.span), value, span=option.span))
+    return translated
