@@ -20,11 +20,12 @@ EXTENSIONS: Final = {
     "pg_trgm": Extension("1.6", "the similarity of texts"),
     "btree_gin": Extension("1.3", "indexes USING gin on plain columns"),
     "btree_gist": Extension("1.7", "indexes USING gist on plain columns"),
+    "unaccent": Extension("1.1", "a function that removes accents"),
 }
 LANGUAGE: Final = "plpgsql"
 """Each database of PostgreSQL has this extension, so files with a schema name it even if they define no function."""
-BUILT_IN: Final = (*EXTENSIONS, "pg_stat_statements")
-"""The view ``pg_stat_statements`` lacks most columns of its extension, so ``pg_extension`` does not list it."""
+BUILT_IN: Final = (*EXTENSIONS, "pg_stat_statements", "fuzzystrmatch")
+"""KVQL has only a small part of the last two extensions, so ``pg_extension`` doesn't list them."""
 _OF_TEXT_SEARCH: Final = (
     r"(?:\w*to_)?ts(?:vector|query)|reg(?:config|dictionary)|setweight|ts_(?:rank|rank_cd|headline|rewrite|lexize)"
 )

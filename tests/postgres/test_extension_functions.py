@@ -1,4 +1,4 @@
-"""The functions of pgcrypto and uuid-ossp give the results of these extensions."""
+"""The functions of the built-in extensions give the same results as PostgreSQL's."""
 
 import pytest
 
@@ -20,3 +20,23 @@ def test_the_results_are_the_same(both):  # noqa: F811 - the fixture
     theirs.execute('CREATE EXTENSION IF NOT EXISTS pgcrypto; CREATE EXTENSION IF NOT EXISTS "uuid-ossp"')
     for text in [f"SELECT {one}" for one in EXPRESSIONS]:
         assert answer(ours, text, as_text=True) == answer(theirs, text, as_text=True), text
+
+
+def test_unaccent_agrees_on_european_letters_and_punctuation(both):  # noqa: F811 - the fixture
+    theirs, ours = both
+    theirs.execute("CREATE EXTENSION IF NOT EXISTS unaccent")
+    blocks = [(0x21, 0x250), (0x300, 0x700), (0x1E00, 0x2100), (0xFB00, 0xFB07), (0xFF01, 0xFF5F)]
+    characters = [chr(code) for block in blocks for code in range(*block)]
+    # Newer versions of PostgreSQL put a space before a fraction.
+    query = "SELECT c, ltrim(unaccent(c)) FROM unnest(%b::text[]) c"
+    assert dict(ours.execute(query, [characters]).fetchall()) == dict(theirs.execute(query, [characters]).fetchall())
+
+
+@pytest.mark.parametrize(
+    "call", ["levenshtein('Müller', 'Mueller')", "unaccent('unaccent', 'Łódź')", "unaccent('x', 'a')", "unaccent(NULL)"]
+)
+def test_text_functions_are_the_same(both, call):  # noqa: F811 - the fixture
+    theirs, ours = both
+    for one in both:
+        one.execute("CREATE EXTENSION IF NOT EXISTS unaccent; CREATE EXTENSION IF NOT EXISTS fuzzystrmatch")
+    assert answer(ours, f"SELECT {call}", as_text=True) == answer(theirs, f"SELECT {call}", as_text=True)

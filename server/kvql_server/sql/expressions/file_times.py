@@ -66,10 +66,15 @@ def for_operator(builder: Builder, node: Node, operands: list[Item]) -> list[Ite
     """Return the operands of a cast, a sum, a difference or a function."""
     converted = [*operands]
     for at in _positions_of_times(node, operands):
-        item = operands[at]
-        if item.type.times is not None and item.type.has_written_times:
-            converted[at] = _as_text(own_order.applied(builder, FileTimes(item.type.times[1]).as_iso, item))
+        converted[at] = as_iso(builder, operands[at])
     return converted
+
+
+def as_iso(builder: Builder, item: Item) -> Item:
+    """Convert a file's dates or times to ISO 8601. Return any other operand unchanged."""
+    if item.type.times is None or not item.type.has_written_times:
+        return item
+    return _as_text(own_order.applied(builder, FileTimes(item.type.times[1]).as_iso, item))
 
 
 def for_field(builder: Builder, item: Item, field: Field) -> Item:

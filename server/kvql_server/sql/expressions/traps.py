@@ -4,11 +4,11 @@ those in which the package ``slips`` looks for slips."""
 from __future__ import annotations
 
 import re
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Final
 
-from kvql.result import WarningNotice
+from kvql.result import Notice, WarningNotice
 from kvql.support.patterns import lazy_pattern
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json, Type
@@ -79,6 +79,21 @@ def regex(builder: Builder, text: Item, pattern: Item) -> tuple[Item, Item]:
 
 def _wrapped(item: Item, code: str) -> Item:
     return replace(item, code=code, depth=item.depth + 3, known=None, parts=[], raw="")
+
+
+def with_notice(builder: Builder, item: Item, is_suspect: Callable[[Any], bool], notice: Notice) -> Item:
+    """Return an operand that gives a notice if any of its values is suspect. A constant is only tested once."""
+    if item.known is not None:
+        if builder.constants.derive(is_suspect, item.known).value and notice not in builder.notes:
+            builder.notes.append(notice)
+        return item
+
+    def check(value: Any, skipped: Skipped) -> Any:
+        if is_suspect(value):
+            skipped.doubts[notice] = notice
+        return value
+
+    return _wrapped(item, f"{builder.bind(check)}({item.code}, skipped)")
 
 
 def _without_zone(value: Any, skipped: Skipped) -> Any:

@@ -179,6 +179,22 @@ define_aggregate(
     chooses_by_order=True,
     kernel="Greatest",
 )
+for _end, _pick, _adjective in (("min", min, "smallest"), ("max", max, "largest")):
+    define_aggregate(
+        f"arg_{_end}",
+        [Signature([VALUE, VALUE], lambda arguments: _any_of(arguments[:1]))],
+        _help(
+            f"arg_{_end}(x, y)",
+            f"Returns x from the row with the {_adjective} y, ignoring rows where either is NULL. To break ties, add "
+            "`ORDER BY` after y.",
+            [f"arg_{_end}(key, value) FILTER (WHERE key.type = 'INTEGER')"],
+        ),
+        aliases=[f"arg{_end}", f"{_end}_by"],
+        accumulator=partial(accumulators.ArgExtreme, _pick),
+        has_sort_key=True,
+        takes_json_null=True,
+        keeps_order=True,
+    )
 define_aggregate(
     "any_value",
     _CHOICE,

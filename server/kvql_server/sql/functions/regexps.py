@@ -11,14 +11,16 @@ from typing import TYPE_CHECKING, Any, Final
 from kvql import errors
 from kvql.values import Json, Type
 from kvql.values.sql_types import SQL_TYPES
+from kvql.values.texts import shorten
 from kvql_server.model.rules import check_pattern
 from kvql_server.sql.expressions.items import Item
 from kvql_server.sql.expressions.library.arrays import array_of_values
 from kvql_server.sql.expressions.library.functions import Help, define
 from kvql_server.sql.expressions.library.lengths import check_length
+from kvql_server.sql.expressions.library.match import compiled_regex
 from kvql_server.sql.expressions.library.operand_types import OperandType, Origin
 from kvql_server.sql.expressions.library.pattern_rules import POSTGRES, with_flags
-from kvql_server.sql.expressions.library.signatures import INTEGER, PATTERN, TEXT, Signature
+from kvql_server.sql.expressions.library.signatures import INTEGER, JSON, PATTERN, TEXT, Signature
 from kvql_server.sql.expressions.postgres import conversions
 from kvql_server.sql.expressions.postgres.calls import Plain
 from kvql_server.sql.expressions.postgres.conversions import computed
@@ -117,6 +119,63 @@ define(
         "regexp_substr(text, pattern [, start [, n [, flags [, group]]]])",
         "Returns the first match or the n-th match, or NULL if there is no such match.",
         ["regexp_substr('a1b22', '[0-9]+', 1, 2)"],
+    ),
+)
+
+
+def _duckdb_match(text: str, pattern: str, flags: str) -> Any:
+    """Return the first match or None, by DuckDB's rules: RE2 syntax on every port, and ``.`` stops at a line break."""
+    if unknown := set(flags) - set("cilmnps"):
+        message = f"invalid regular expression option: {shorten(min(unknown))}"
+        raise errors.error(errors.INVALID, message, hint="the flags are c, i, l, m, n, p and s")
+    pattern = pattern.removeprefix(POSTGRES)
+    if "l" in flags:
+        pattern = re.escape(pattern)
+    if flags.rfind("s") <= max(map(flags.rfind, "mnp")):
+        pattern = f"(?-s){pattern}"
+    regex = compiled_regex(pattern, flags.rfind("i") > flags.rfind("c"), captures=True)
+    return next(regex.matches(text.encode(), 0), None)
+
+
+def extract(text: str, pattern: str, group: int = 0, flags: str = "") -> str:
+    if not 0 <= group <= 9:
+        raise errors.error(errors.INVALID, f"group index must be between 0 and 9, not {group}")
+    match = _duckdb_match(text, pattern, flags)
+    return "" if match is None else _group(match, group) or ""
+
+
+def extract_named(text: str, pattern: str, names: Json, flags: str = "") -> Json:
+    """Return an object with the first groups of a match, under the given names."""
+    keys = names.load()
+    if type(keys) is not list or set(map(type, keys)) != {str} or len(set(keys)) < len(keys):
+        raise errors.error(errors.INVALID, "the group names must be an array of distinct strings")
+    fields = dict.fromkeys(keys, "")
+    match = _duckdb_match(text, pattern, flags)
+    if match is None:
+        return Json.dump(fields)
+    if match.re.groups < len(keys):
+        raise errors.error(errors.INVALID, f"the pattern has too few groups for {len(keys)} names")
+    length = 0
+    for number, key in enumerate(keys, 1):
+        fields[key] = _group(match, number) or ""
+        length += len(fields[key])
+        check_length(length)  # nested groups repeat the same text
+    return Json.dump(fields)
+
+
+define(
+    "regexp_extract",
+    [
+        Signature([TEXT, PATTERN, INTEGER, TEXT], Type.TEXT, extract, optional=2),
+        Signature([TEXT, PATTERN, TEXT], Type.TEXT, lambda text, pattern, flags: extract(text, pattern, 0, flags)),
+        Signature([TEXT, PATTERN, JSON, TEXT], Type.JSON, extract_named, optional=1),
+    ],
+    _help(
+        "regexp_extract(text, pattern [, group] [, flags])",
+        "Returns the first match or one of its groups, or an empty string if nothing matches. If `group` is an array "
+        "of names, the result is an object with a field for each group. As in DuckDB, the pattern always uses RE2 "
+        "syntax, and `.` only matches a line break with the `s` flag.",
+        ["regexp_extract('Lee, Dr. Ann', ', ([A-Za-z]+)', 1)", "regexp_extract('a=1', '(.)=(.)', ARRAY['k', 'v'])"],
     ),
 )
 

@@ -2,14 +2,19 @@
 
 from __future__ import annotations
 
+import re
+from collections.abc import Callable
 from datetime import timedelta
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Any, Final
 
+from kvql import errors
+from kvql.result import Notice
 from kvql.values import Type, zones
 from kvql.values.sql_types import SQL_TYPES
+from kvql_server.sql.expressions import calls, traps
 from kvql_server.sql.expressions.items import Item
-from kvql_server.sql.expressions.library.functions import Help, define
+from kvql_server.sql.expressions.library.functions import Help, Scalar, define
 from kvql_server.sql.expressions.library.signatures import FLOAT, NUMBER, TEXT, TIME, Signature
 from kvql_server.sql.expressions.postgres import conversions
 from kvql_server.sql.expressions.postgres.calls import Plain
@@ -23,6 +28,45 @@ if TYPE_CHECKING:
     from kvql_server.sql.expressions.builder import Builder
 
 _help: Final = partial(Help, "times")
+_SPECIFIER: Final = re.compile(r"%-?[YymdHIMSbBaAjFT]")
+_WITH_SPECIFIERS: Final = {
+    "to_char": "strftime(time, format)",
+    "to_date": "strptime(text, format)::date",
+    "to_timestamp": "strptime(text, format)",
+}
+"""The calls that do the same job with a format string such as ``%Y-%m-%d``."""
+
+
+def _has_specifier(template: Any) -> bool:
+    """Return whether a template contains a specifier such as ``%Y`` outside its quoted parts."""
+    return isinstance(template, str) and any(map(_SPECIFIER.search, template.split('"')[::2]))
+
+
+def _specifier_hint(name: str) -> str:
+    return f"use a template such as 'YYYY-MM-DD', or keep the format and write {_WITH_SPECIFIERS[name]}"
+
+
+def _check_template(builder: Builder, name: str, operands: list[Item]) -> list[Item]:
+    """Add a notice for a template such as ``%Y-%m-%d``, which PostgreSQL accepts with a very different meaning."""
+    if len(operands) == 1 or sql_of(operands[0]).category == "N":
+        return operands
+    message = f"{name} doesn't understand specifiers such as %Y, so its result is probably wrong"
+    notice = Notice(message, _specifier_hint(name), errors.DOUBT)
+    return [operands[0], traps.with_notice(builder, operands[1], _has_specifier, notice)]
+
+
+def _translate(builder: Builder, function: Scalar, operands: list[Item]) -> Item:
+    return calls.plain(builder, function, _check_template(builder, function.name, operands))
+
+
+def _read(name: str, read: Callable[[str, str], Any], text: str, template: str) -> Any:
+    """Parse a time. A statement that fails has no notices, so the hint about specifiers goes into its error."""
+    try:
+        return read(text, template)
+    except errors.Error as e:
+        if _has_specifier(template):
+            e.hint = _specifier_hint(name)
+        raise
 
 
 def _template(builder: Builder, item: Item, *, has_zone: bool = True) -> Item:
@@ -35,7 +79,8 @@ def _template(builder: Builder, item: Item, *, has_zone: bool = True) -> Item:
 def _read_in_zone(builder: Builder, name: str, operands: list[Item], plain: Plain) -> Item:
     if len(operands) == 1:
         return plain(operands)
-    text, template = operands[0], _template(builder, operands[1])
+    text, template = _check_template(builder, name, operands)
+    template = _template(builder, template)
     if name == "to_date" or not builder.rules.zone or not text.types == template.types == {Type.TEXT}:
         return plain([text, template])
     return computed(builder, partial(read_time, zone=builder.rules.zone), MOMENT, text, template)
@@ -43,7 +88,10 @@ def _read_in_zone(builder: Builder, name: str, operands: list[Item], plain: Plai
 
 define(
     "to_timestamp",
-    [Signature([FLOAT], Type.TIMESTAMP, of_seconds), Signature([TEXT, TEXT], Type.TIMESTAMP, read_time)],
+    [
+        Signature([FLOAT], Type.TIMESTAMP, of_seconds),
+        Signature([TEXT, TEXT], Type.TIMESTAMP, partial(_read, "to_timestamp", read_time)),
+    ],
     _help(
         "to_timestamp(seconds), to_timestamp(text, template)",
         "Converts Unix time to a timestamp, or parses a string using a `to_char` template. For an offset such as "
@@ -51,22 +99,24 @@ define(
         ["to_timestamp(1767323045)", "to_timestamp('01/02/2026 3:04 PM', 'MM/DD/YYYY HH12:MI AM')"],
     ),
     kernel="TO_TIMESTAMP",
+    translate=_translate,
     postgres=_read_in_zone,
 )
 define(
     "to_date",
-    [Signature([TEXT, TEXT], DATE_RESULT, read_date)],
+    [Signature([TEXT, TEXT], DATE_RESULT, partial(_read, "to_date", read_date))],
     _help(
         "to_date(text, template)",
         "Parses a date, using a template as in `to_timestamp`.",
         ["to_date('2.1.2026', 'DD.MM.YYYY')"],
     ),
+    translate=_translate,
     postgres=_read_in_zone,
 )
 
 
 def _formatted_in_zone(builder: Builder, name: str, operands: list[Item], plain: Plain) -> Item:
-    value, template = operands
+    value, template = _check_template(builder, name, operands)
     sql = sql_of(value)
     if sql.category == "N":
         value = cast(builder, value, FLOAT8) if sql.stored is Type.FLOAT else value
@@ -115,6 +165,7 @@ define(
     ),
     growth=2,
     kernel="TO_CHAR",
+    translate=_translate,
     postgres=_formatted_in_zone,
     keeps_real=True,
 )

@@ -435,6 +435,8 @@ def _call(flow: Flow, node: Node) -> Call:
         slots = flow.hashable(slots)
     if _chooses_by_order(node):
         slots[0] = flow.sortable(slots[0])
+    elif isinstance(function := _function(node), functions.Aggregate) and function.has_sort_key:
+        slots[-1] = flow.sort_key(slots[-1]).slot
     is_distinct, keys = bool(node.step.flags & DISTINCT), _sort_keys(flow, order)
     variant = _for_intervals(flow, node, slots)
     if node.name == "mode":

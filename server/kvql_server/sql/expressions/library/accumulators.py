@@ -114,6 +114,33 @@ class Extreme(Accumulator):
         return self._best
 
 
+class ArgExtreme(Accumulator):
+    """Finds the value with the smallest or largest key among ``(value, key)`` pairs. The first of equal keys wins.
+    As in DuckDB, a pair is ignored if either part is NULL."""
+
+    __slots__ = ("_best", "_pick")
+
+    def __init__(self, pick: Callable[..., Any], name: str) -> None:
+        super().__init__(name)
+        self._pick = pick
+        self._best: tuple[Any, Any] = (None, None)
+
+    def add_many(self, values: list[Any]) -> None:
+        pairs = [pair for pair in (self._best, *values) if pair[0] is not None and pair[1] is not None]
+        keys = [key for _, key in pairs]
+        if not _compare_alike(keys, set(map(type, keys))):
+            keys = list(map(order_key, keys))
+        if pairs:
+            self._best = pairs[keys.index(self._pick(keys))]
+
+    @property
+    def shared_bytes(self) -> int:
+        return total_length(self._best)
+
+    def result(self) -> Any:
+        return self._best[0]
+
+
 def _compare_alike(values: list[Any], kinds: set[type]) -> bool:
     """Return whether Python's own comparison sorts these values in the same order as ORDER BY."""
     if len(kinds) != 1 or Json in kinds:

@@ -45,6 +45,9 @@ MODULES: Final = (
     "functions.session",
     "functions.samples",
     "functions.unicode",
+    "functions.strftime",
+    "functions.accents",
+    "functions.edit_distance",
     "functions.sizes",
     "functions.trigrams",
     "functions.history",
@@ -254,6 +257,8 @@ class Aggregate(Function):
     """Whether the last argument is written as WITHIN GROUP (ORDER BY x)."""
     chooses_by_order: bool = False
     """Whether the result is one of the values, which their order decides."""
+    has_sort_key: bool = False
+    """Whether the last argument only ranks the rows, as a key of ORDER BY does."""
     sorts_distinct: bool = False
     """Whether DISTINCT also sorts the values, as it happens to do in PostgreSQL."""
     takes_json_null: bool = False
