@@ -26,7 +26,6 @@ _RENAMED: Final = {
         "to_jsonb": "json_quote",
         "strpos": "instr",
         "regexp_like": "regexp_contains",
-        "string_to_array": "split",
     }.items()
     for other in others.split()
 }
@@ -39,6 +38,7 @@ _TEMPLATES: Final = {
         ("contains", 2): "CASE jsonb_typeof({0}) WHEN 'string' THEN strpos({0}, {1}::text) > 0 ELSE {1} = ANY({0}) END",
         ("size len", 1): "CASE jsonb_typeof({0}) WHEN 'string' THEN length({0}) ELSE json_length({0}) END",
         ("if iif", 3): "CASE WHEN {0} THEN {1} ELSE {2} END",
+        ("split", 2): "CASE {0} WHEN '' THEN ARRAY[''] ELSE string_to_array({0}, {1}) END",
         ("json_type type", 1): "jsonb_typeof({0})",
         ("is_array isarray", 1): "jsonb_typeof({0}) = 'array'",
         ("is_object isobject", 1): "jsonb_typeof({0}) = 'object'",
@@ -99,7 +99,11 @@ def path_text(node: ast.Expression) -> str:
 def inside(document: ast.Expression, path: ast.Expression) -> str:
     if not path_text(path):
         raise Untranslatable
-    return at_path(json_path(path_text(path)), operand(document))
+    whole = operand(document)
+    is_pair_value = isinstance(document, ast.Column) and document.parts[-1].lower() == "value"
+    if not is_pair_value:
+        whole = f"({whole}::jsonb)"  # SQLite and CSV files keep JSON in strings, where a path would find nothing
+    return at_path(json_path(path_text(path)), whole)
 
 
 def renamed(call: ast.Call) -> str | None:

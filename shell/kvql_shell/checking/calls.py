@@ -7,8 +7,9 @@ from typing import Final
 from kvql import ast, errors
 from kvql.errors import Error
 from kvql.language import functions
+from kvql.language.function_hints import hint_for
 from kvql.language.functions import Kind
-from kvql.language.names import CLOCKS, nearest
+from kvql.language.names import CLOCKS
 from kvql.node import found
 from kvql.parser import Parsed
 
@@ -36,8 +37,7 @@ def _mistake(call: ast.Call, *, is_source: bool) -> Error | None:
     if entry is None:
         if not name.isidentifier() or name in _NO_FUNCTIONS:
             return None
-        near = nearest(name, [*functions.table()])
-        hint = near and f"did you mean {near}?"
+        hint = hint_for(name, functions.table())
         return errors.error(errors.UNKNOWN_FUNCTION, f"function {call.name} does not exist", hint=hint)
     if entry.kind is Kind.WINDOW and call.over is None:
         hint = f"write {name}(…) OVER (ORDER BY …) in the list after SELECT"

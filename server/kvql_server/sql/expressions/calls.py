@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import TYPE_CHECKING, Any, TypeVar
 
 from kvql import errors
 from kvql.language.extensions import check_not_text_search
 from kvql.language.functions import takes
-from kvql.language.names import nearest, short
+from kvql.language.names import short
 from kvql_server.sql.expressions import comparands, traps
 from kvql_server.sql.expressions.items import Item, deepest
 from kvql_server.sql.expressions.library import functions
@@ -90,43 +90,9 @@ def in_order(name: str, arguments: Sequence[tuple[str, T]], constant: Callable[[
 
 def unknown(name: str) -> errors.Error:
     """Return the error for a name that no function has, with a hint at the one that may be meant."""
+    from kvql.language.function_hints import hint_for
+
     check_not_text_search(name)
     shown = name if name.isidentifier() and len(name) <= 64 else "of that name"
-    near = _OTHER_NAMES.get(name) or nearest(name, [one.name for one in functions.every() if one.name.isidentifier()])
-    advice = _ELSEWHERE.get(name) or (near and f"did you mean {near}?")
-    return errors.error(errors.UNKNOWN_FUNCTION, f"function {shown} does not exist", hint=advice)
-
-
-_OTHER_NAMES: Final = {
-    other: name
-    for name, others in {
-        "coalesce": "ifnull isnull nvl",
-        "length": "len",
-        "string_agg": "group_concat listagg",
-        "date_part": "datepart",
-        "to_char": "strftime date_format",
-        "to_timestamp": "from_unixtime strptime str_to_date",
-        "random": "rand",
-        "strpos": "instr locate charindex",
-        "gen_random_uuid": "uuid",
-        "now": "getdate",
-        "array_agg": "json_group_array",
-        "any_value": "first last",
-        "regexp_substr": "regexp_extract",
-        "string_to_array": "split",
-    }.items()
-    for other in others.split()
-}
-"""The names that functions have in other SQL systems, each with its name in KVQL."""
-_ELSEWHERE: Final = {
-    **{unit: f"write extract({unit} FROM …)" for unit in ("year", "month", "week", "day", "hour", "minute", "second")},
-    **dict.fromkeys(
-        ("contains", "array_contains", "list_contains"),
-        "json_contains(tags, 'new') is true if the array tags has this item",
-    ),
-    **dict.fromkeys(("if", "iif"), "write CASE WHEN … THEN … ELSE … END"),
-    **dict.fromkeys(("json_extract", "json_value"), "write the path of the field, such as value.address.city"),
-    **dict.fromkeys(("datediff", "date_diff"), "subtract the times: extract(day FROM a - b)"),
-    **dict.fromkeys(("dateadd", "date_add"), "add an interval: t + INTERVAL '1 month'"),
-}
-"""Hints for functions that other SQL systems have."""
+    hint = hint_for(name, [one.name for one in functions.every()])
+    return errors.error(errors.UNKNOWN_FUNCTION, f"function {shown} does not exist", hint=hint)

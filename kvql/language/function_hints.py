@@ -1,0 +1,81 @@
+"""Suggest what to write instead of a function that KVQL doesn't have.
+
+Following a hint must give the right result. So a hint is a bare name only for a typo or an exact synonym. Otherwise it
+shows the other system's call and its complete replacement. The tests run every entry and compare the results.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Final
+
+from kvql.language.names import is_slip, nearest
+
+SYNONYMS: Final = {
+    "datetrunc": "date_trunc",
+    "getdate": "now",
+    "ifnull": "coalesce",
+    "lcase": "lower",
+    "mean": "avg",
+    "nvl": "coalesce",
+    "ucase": "upper",
+    "uuid": "gen_random_uuid",
+}
+_DAYS_BETWEEN: Final = "extract(day FROM t2::date::timestamp - t1::date::timestamp)"
+_HAS_ITEM: Final = "item = ANY(items)"
+_CASE: Final = "CASE WHEN condition THEN a ELSE b END"
+REWRITES: Final = {
+    "array_contains(items, item)": _HAS_ITEM,
+    "charindex(part, s)": "strpos(s, part)",
+    "contains(s, part)": "strpos(s, part) > 0",
+    "contains(items, item)": _HAS_ITEM,
+    "date_add(t, INTERVAL '1 month')": "t::timestamp + INTERVAL '1 month'",
+    "date_diff('day', t1, t2)": _DAYS_BETWEEN,
+    "date_format(t, '%d %M %Y %H:%i:%s')": "strftime(t, '%d %B %Y %H:%M:%S')",
+    "dateadd(month, 1, t)": "t::timestamp + INTERVAL '1 month'",
+    "datediff('day', t1, t2)": _DAYS_BETWEEN,
+    "datediff(t2, t1)": _DAYS_BETWEEN,
+    "datepart('year', t)": "extract(year FROM t)",
+    "first(x)": "json_agg(x) -> 0",
+    "from_unixtime(seconds)": "to_timestamp(seconds)",
+    "group_concat(x)": "string_agg(x::text, ',')",
+    "if(condition, a, b)": _CASE,
+    "iif(condition, a, b)": _CASE,
+    "instr(s, part)": "strpos(s, part)",
+    "isnull(a, b)": "coalesce(a, b)",
+    "isnull(a)": "a IS NULL",
+    "json_extract(doc, '$.a.b')": "(doc::jsonb).a.b",
+    "json_group_array(x)": "coalesce(json_agg(x), json_build_array())",
+    "json_value(doc, '$.a.b')": "(doc::jsonb).a.b",
+    "last(x)": "json_agg(x) -> -1",
+    "len(s)": "length(s)",
+    "len(items)": "jsonb_array_length(to_jsonb(items))",
+    "list_contains(items, item)": _HAS_ITEM,
+    "listagg(x, ';')": "string_agg(x::text, ';')",
+    "locate(part, s)": "strpos(s, part)",
+    "rand()": "random()",
+    "second(t)": "floor(extract(second FROM t))",
+    "split(s, ',')": "CASE s WHEN '' THEN ARRAY[''] ELSE string_to_array(s, ',') END",
+    "str_to_date(written, '%d %M %Y %H:%i:%s')": "try_strptime(written, '%d %B %Y %H:%M:%S')",
+    **{
+        f"{unit}(t)": f"extract({unit} FROM t)"
+        for unit in ("year", "quarter", "month", "week", "day", "hour", "minute")
+    },
+}
+"""Calls in other SQL systems, each with the expression that has the same result in KVQL."""
+_NOT_TYPOS: Final = frozenset({
+    "ago", "array_aggr", "bin", "decade", "favg", "fdiv", "fmod", "fsum", "json_exists", "json_pretty", "jsonb_patch",
+    "list_value", "mad", "map", "mid", "sem", "wavg",
+})  # fmt: skip
+"""Functions of other systems that are one letter away from a different function of ours."""
+
+
+def hint_for(name: str, known: Iterable[str]) -> str | None:
+    """Return the hint for an unknown function, given its name in lower case and the names of the existing ones."""
+    rewrites = [f"instead of {call}, write {ours}" for call, ours in REWRITES.items() if call.startswith(f"{name}(")]
+    if rewrites:
+        return "; ".join(rewrites)
+    if name in _NOT_TYPOS:
+        return None
+    meant = SYNONYMS.get(name) or nearest(name, [one for one in known if one.isidentifier() and is_slip(name, one)])
+    return meant and f"did you mean {meant}?"
