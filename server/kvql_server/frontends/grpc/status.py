@@ -66,17 +66,22 @@ def status_of(error: Error) -> Status:
         statement=error.statement,
         item=error.item,
         part=error.part,
-    ).about(reason=error.facts.get("reason"))
-    for name in ("subject", "suggestion"):
-        value = error.facts.get(name)
-        if value and len(value.encode()) <= _FACT_BYTES_MAX:  # a shortened name would refer to something else
-            small.facts[name] = value
+    ).about(
+        reason=error.facts.get("reason"),
+        subject=_if_short(error.facts.get("subject")),
+        suggestion=_if_short(error.facts.get("suggestion")),
+    )
     status = status_pb2.Status(code=code.value[0], message=message)
     for detail in (error_details_pb2.ErrorInfo(reason=error.sqlstate, domain="kvql"), encode_error(small)):
         packed = any_pb2.Any()
         packed.Pack(detail)
         status.details.append(packed)
     return Status(code, message, ((_SQLSTATE, error.sqlstate), (STATUS_DETAILS, status.SerializeToString())))
+
+
+def _if_short(fact: str | None) -> str | None:
+    """Leave out a long fact, because a shortened name would refer to something else."""
+    return fact if fact and len(fact.encode()) <= _FACT_BYTES_MAX else None
 
 
 def _short(text: str) -> str:
