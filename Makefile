@@ -119,7 +119,7 @@ check-others: $(STAMP)
 	@$(RUN) tools/make_settings.py --check
 	@$(RUN) tools/golden_coverage.py
 	@$(RUN) tools/golden_rules.py
-	@out=$$($(RUN) -m pytest -q --noconftest tests/project/test_house_rules.py) || { echo "$$out"; exit 1; }
+	@out=$$($(RUN) -m pytest -q --noconftest tests/project/test_house_rules.py tests/project/test_message_text.py) || { echo "$$out"; exit 1; }
 
 format: $(STAMP) ## put the code into ruff's format
 	@$(RUN) -m ruff format --quiet .

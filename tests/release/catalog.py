@@ -8,12 +8,15 @@ import runpy
 from pathlib import Path
 from typing import Any, NamedTuple
 
+from tests.golden import harness
 from tests.release.releases import ROOT, content
 
 PROGRAMS = Path(__file__).with_name("programs")
 _FENCE = re.compile(r"^```([a-z-]+(?: parse)?)(?: (?:setup|user)=(\w+))?[^\n]*\n(.*?)^```", re.MULTILINE | re.DOTALL)
 _CONSOLES = ("README.md", "docs/guides/files.md")
 _REDIS_COMMANDS = 2000
+_CROSS_EVERY = 8
+"""Crossing the versions with every golden script would take too long, so only one in this many is sure to be used."""
 
 
 class Program(NamedTuple):
@@ -23,24 +26,39 @@ class Program(NamedTuple):
     source: Any
     is_tested: bool = False
     """Whether today's tests still have the same program with the same output."""
+    is_crossed: bool = False
+    """Whether it also runs with the client of one version and the server of the other."""
 
 
 def written_in(folder):
     for path in sorted(folder.glob("*.py")):
-        yield Program(path.relative_to(ROOT).as_posix(), "python", path.read_text("utf-8"))
+        source = path.read_text("utf-8")
+        uses_server = bool(re.search(r"given\.\w+_server\(", source))
+        yield Program(path.relative_to(ROOT).as_posix(), "python", source, is_crossed=uses_server)
 
 
 def of_release(tree):
     yield from written_in(PROGRAMS)
     yield Program("generated Redis commands", "redis", _redis_commands(tree))
-    for path in sorted(tree.glob("tests/golden/*/*.kvql")):
-        name = path.relative_to(tree)
-        is_same = all(content(tree / one) == content(ROOT / one) for one in (name, name.with_suffix(".out")))
-        yield Program(name.as_posix(), "golden", str(path), is_same)
+    yield from _golden_scripts(tree)
     yield from _examples(tree)
     tasks = _operations(tree)  # they come last, because they change the users of the server
     sessions = [(user, _statements(text)) for user, text in tasks]
-    yield Program("docs/operations.md", "operations", sessions)
+    yield Program("docs/operations.md", "operations", sessions, is_crossed=True)
+
+
+def _golden_scripts(tree):
+    for number, path in enumerate(sorted(tree.glob("tests/golden/*/*.kvql"))):
+        name = path.relative_to(tree)
+        is_same = all(content(tree / one) == content(ROOT / one) for one in (name, name.with_suffix(".out")))
+        script = harness.read(path)
+        needs_server = script.server or script.sessions
+        is_sampled = number % _CROSS_EVERY == 0
+        if not needs_server:
+            yield Program(name.as_posix(), "golden", str(path), is_same)
+        if needs_server or is_sampled:
+            # today's tests never cross the versions, so the sample runs even if it hasn't changed
+            yield Program(name.as_posix(), "golden_on_server", str(path), is_same and not is_sampled, is_crossed=True)
 
 
 def _redis_commands(tree):

@@ -1,4 +1,7 @@
-"""Run the same programs under a release and under today's code, and judge each difference (make check-release)."""
+"""Run the same programs under a release and under today's code, and judge each difference (make check-release).
+
+Programs that use a server also run with the client of one version and the server of the other.
+"""
 
 import argparse
 import json
@@ -11,16 +14,19 @@ import tempfile
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
-from tests.release import catalog, edited_tests
+from tests.release import attributes, catalog, edited_tests
 from tests.release.differences import Step, accepted, between_runs, complaints
-from tests.release.releases import ROOT, commits, newest_page, tree_of
+from tests.release.releases import ROOT, commits, newest_page, python_path, tree_of
 
 
 @contextmanager
-def started(tree, programs, examples):
-    """Start programs under the code of a tree. Yield a function that waits, and returns the steps of each."""
+def started(tree, programs, *, server, release):
+    """Start programs under the code of a tree. Yield a function that waits, and returns the steps of each.
+
+    ``server`` is the tree whose server they use, and ``release`` the one that they are compared with.
+    """
     environment = {name: value for name, value in os.environ.items() if not name.startswith("KVQL_")}
-    environment["PYTHONPATH"] = os.pathsep.join(str(tree / part) for part in ("", "server", "shell"))
+    environment["PYTHONPATH"] = python_path(tree)
 
     def outcomes():
         if process.wait() or not plan.with_suffix(".json").exists():
@@ -30,7 +36,9 @@ def started(tree, programs, examples):
     with tempfile.TemporaryDirectory() as folder:
         plan = Path(folder, "plan")
         log = Path(folder, "log")
-        plan.write_bytes(pickle.dumps((examples, [(program.kind, program.source) for program in programs])))
+        paths = python_path(server), python_path(release)
+        sources = [(program.kind, program.source) for program in programs]
+        plan.write_bytes(pickle.dumps((release / "examples", paths, sources)))
         command = [sys.executable, "-P", Path(__file__).with_name("runner.py"), tree, plan]
         with log.open("wb") as output:
             process = subprocess.Popen(
@@ -48,14 +56,37 @@ def compare(tree, programs, *, shows=False):
     """Return the number of steps, and their differences between the code of a tree and today's."""
     count = 0
     found = []
-    examples = tree / "examples"
-    with started(tree, programs, examples) as released, started(ROOT, programs, examples) as today:
+    crossed = []
+    with (
+        started(tree, programs, server=tree, release=tree) as released,
+        started(ROOT, programs, server=ROOT, release=tree) as today,
+    ):
         for program, before, now in zip(programs, released(), today(), strict=True):
             count += len(before)
             found += between_runs(program.file, before, now)
+            if program.is_crossed:
+                crossed.append((program, before))
             for step in before if shows else ():
                 print(f"> {step.text}", *step.outcome(), sep="\n")
+    if crossed:
+        found += _cross(tree, *zip(*crossed, strict=True))
     return count, found
+
+
+def _cross(tree, programs, expected):
+    """Yield the differences from the release's steps when only the server, or only the client, is upgraded."""
+    with (
+        started(tree, programs, server=ROOT, release=tree) as old_client,
+        started(ROOT, programs, server=tree, release=tree) as old_server,
+    ):
+        runs = {
+            "the released client on today's server": old_client(),
+            "today's client on the released server": old_server(),
+        }
+    for title, outcomes in runs.items():
+        for program, before, now in zip(programs, expected, outcomes, strict=True):
+            for difference in between_runs(program.file, before, now):
+                yield difference._replace(shown=f"with {title}:\n{difference.shown}")
 
 
 def _options(arguments):
@@ -88,11 +119,16 @@ def main(arguments):
             differences += found
             total += steps
     tests = list(filter(is_wanted, edited_tests.chosen(tree_of(last))))
-    if not total and not tests:
+    if not total and not tests and not is_wanted("attributes"):
         sys.exit(f"no program matches {options.words}")
     differences += edited_tests.failures(tree_of(last), tests)
     is_whole = not options.words and not options.only_changed
-    found = complaints(differences, accepted(), newest_page().read_text("utf-8"), is_whole=is_whole)
+    upgrading = newest_page().read_text("utf-8")
+    found = complaints(differences, accepted(), upgrading, is_whole=is_whole)
+    if is_wanted("attributes"):
+        added = attributes.added(tree_of(last), ROOT)
+        print(f"new attributes of classes that users subclass: {', '.join(added) or 'none'}")
+        found += attributes.complaints(added, upgrading)
     for complaint in found:
         print(complaint, end="\n\n")
     print(f"with {len(tests)} edited tests: {len(differences)} differences, {len(found)} complaints")

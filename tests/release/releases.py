@@ -1,6 +1,7 @@
 """Find the releases in the manual, and take their files from git."""
 
 import io
+import os
 import re
 import subprocess
 import sys
@@ -35,6 +36,11 @@ def tree_of(commit: str) -> Path:
             files.extractall(unfinished)
         unfinished.rename(tree)
     return tree
+
+
+def python_path(tree):
+    """Return the PYTHONPATH that selects the code of a tree."""
+    return os.pathsep.join(str(tree / part) for part in ("", "server", "shell"))
 
 
 def content(path):

@@ -1,6 +1,9 @@
 """Run programs under the KVQL of one tree, and record what each step gives: ``python runner.py TREE PLAN``.
 
-The tree is first on PYTHONPATH. So ``tests`` is that tree's package too, and its helpers fit its code.
+The tree is first on PYTHONPATH. So ``tests`` is that tree's package too, and its helpers fit its code. The plan
+names the tree whose server to start, which may be another one.
+
+A Python program can ``import given`` to use ``empty_server``, ``new_server``, ``call_in_release`` and ``PASSWORD``.
 """
 
 import ast
@@ -14,10 +17,11 @@ import re
 import runpy
 import subprocess
 import sys
+import tempfile
 import types
 import warnings
 from contextlib import ExitStack, chdir, closing, contextmanager
-from functools import cached_property
+from functools import cached_property, partial
 from pathlib import Path
 from unittest import mock
 
@@ -26,23 +30,44 @@ from tests.golden import harness
 from tests.servers import ADMIN, BIN, PASSWORD, PASSWORDS, Server
 
 _HANGS_AFTER_S = 600
+_DEFINITIONS = (ast.Import, ast.ImportFrom, ast.ClassDef, ast.FunctionDef)
 
 
 class Runner:
-    def __init__(self, stack, folder):
+    def __init__(self, stack, folder, server_path, release_path):
+        """The two paths are values for PYTHONPATH."""
+        self._server_path = server_path
+        self._release_path = release_path
         self._stack = stack
         self._folder = folder
         self.steps = []
 
     @cached_property
     def _server(self):
-        server = Server(self._folder, arguments=("--redis", "127.0.0.1:0")).start()
+        return self._new_server()
+
+    def _new_server(self, **variables):
+        """Start a server with these environment variables, which hold its settings."""
+        folder = Path(tempfile.mkdtemp(dir=self._folder))
+        with mock.patch.dict(os.environ, variables, PYTHONPATH=self._server_path):
+            server = Server(folder, arguments=("--redis", "127.0.0.1:0")).start()
         self._stack.callback(server.stop)
         return server
 
     def _empty_server(self):
         self._server.drop_namespaces()
         return self._server
+
+    def _call_in_release(self, source, function):
+        """Call a program's function in a process that runs the release, and has only the program's definitions."""
+        definitions = [node for node in ast.parse(source).body if isinstance(node, _DEFINITIONS)]
+        # pickles and memoized functions record the name of their module
+        Path("program.py").write_text(ast.unparse(ast.Module(definitions, [])), "utf-8")
+        Path("given.py").touch()
+        command = [sys.executable, "-c", f"import program; program.{function.__name__}()"]
+        environment = os.environ | {"PYTHONPATH": self._release_path}
+        done = subprocess.run(command, env=environment, capture_output=True, text=True)
+        assert done.returncode == 0, done.stderr
 
     @contextmanager
     def step(self, text):
@@ -60,7 +85,12 @@ class Runner:
 
     def python(self, source):
         """Run each statement as the prompt of ``python -m asyncio`` does, and go on after an exception."""
-        sys.modules["given"] = types.SimpleNamespace(empty_server=self._empty_server, PASSWORD=PASSWORD)
+        sys.modules["given"] = types.SimpleNamespace(
+            empty_server=self._empty_server,
+            new_server=self._new_server,
+            call_in_release=partial(self._call_in_release, source),
+            PASSWORD=PASSWORD,
+        )
         module = sys.modules["program"] = types.ModuleType("program")
         lines = source.splitlines()
         with closing(asyncio.new_event_loop()) as loop:
@@ -85,12 +115,15 @@ class Runner:
 
     def golden(self, path):
         script = harness.read(Path(path))
-        if not (script.server or script.sessions):
-            self._script(script, lambda _: kvql.connect("store", autocommit=True))
-            return
+        self._script(script, lambda _: kvql.connect("store", autocommit=True))
+
+    def golden_on_server(self, path):
+        script = harness.read(Path(path))
         server = self._empty_server()
 
         def connect(name):
+            if not (script.server or script.sessions):
+                return server.connect("main")
             is_other = script.users and name != ADMIN
             return server.connect(user=name, password=harness.PASSWORD) if is_other else server.connect()
 
@@ -149,11 +182,11 @@ class Runner:
 
 def main(tree, plan):
     assert Path(kvql.__file__).is_relative_to(tree), f"{kvql.__file__} is not the code of {tree}"
-    examples, programs = pickle.loads(plan.read_bytes())  # noqa: S301 - from our parent
+    examples, paths, programs = pickle.loads(plan.read_bytes())  # noqa: S301 - from our parent
     os.environ["PATH"] = f"{BIN}{os.pathsep}{os.environ['PATH']}"
     outcomes = []
     with ExitStack() as stack:
-        runner = Runner(stack, plan.parent)
+        runner = Runner(stack, plan.parent, *paths)
         for number, (kind, source) in enumerate(programs):
             faulthandler.dump_traceback_later(_HANGS_AFTER_S, exit=True)
             folder = plan.parent / str(number)

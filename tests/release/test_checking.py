@@ -4,7 +4,7 @@ import shutil
 
 import pytest
 
-from tests.release import checking
+from tests.release import attributes, checking
 from tests.release.catalog import Program
 from tests.release.differences import Difference, Step, accepted, between_runs, complaints
 from tests.release.edited_tests import edited
@@ -85,3 +85,46 @@ def test_the_code_of_the_other_tree_runs(tmp_path):
     assert [one.program for one in found] == changed
     assert "+raises ProgrammingError 42601" in found[1].shown
     assert "-warns FutureWarning" in found[2].shown
+
+
+def edited_tree(folder, file, old, new):
+    """Return a tree with today's client, in which one file is edited."""
+    shutil.copytree(ROOT / "kvql", folder / "kvql")
+    text = (folder / file).read_text("utf-8")
+    assert old in text
+    (folder / file).write_text(text.replace(old, new), "utf-8")
+    return folder
+
+
+CROSSED = """
+import given, kvql
+from kvql.protocol import phrases
+def write():
+    with kvql.open("store") as store:
+        store["phrase"] = phrases.ABSENT_FIELD
+given.call_in_release(write)
+kvql.open("store")["phrase"] == phrases.ABSENT_FIELD
+con = given.empty_server().connect("main")
+con.execute('PUT a {"n": 1}')
+con.execute("SELECT colour").notices[0].message.startswith(phrases.ABSENT_FIELD)
+"""
+
+
+@pytest.mark.long
+def test_a_break_that_needs_both_versions_is_found(tmp_path):
+    tree = edited_tree(tmp_path, "kvql/protocol/phrases.py", "no row has a field ", "unknown field ")
+    _, found = checking.compare(tree, [Program("x", "python", CROSSED, is_crossed=True)])
+    assert found[0].program.startswith('kvql.open("store")')
+    assert [one.shown.partition(":")[0] for one in found if "colour" in one.program] == [
+        "with the released client on today's server",
+        "with today's client on the released server",
+    ]
+
+
+@pytest.mark.long
+def test_a_new_attribute_must_be_reserved_or_announced(tmp_path):
+    planted = "self.rolled_back = self.extra = self._extra = self.__mangled = self._kvql_reserved = False"
+    added = attributes.added(ROOT, edited_tree(tmp_path, "kvql/errors.py", "self.rolled_back = False", planted))
+    assert added == ["kvql.Error._extra", "kvql.Error.extra"]
+    [complaint] = attributes.complaints(added, "`Error.extra` is new.")
+    assert complaint.startswith("kvql.Error._extra ")
