@@ -331,3 +331,14 @@ def test_only_one_module_creates_the_findings_of_an_undo() -> None:
     package = _SERVER / "statements" / "undoing"
     creating = [path for path in package.rglob("*.py") if _CREATES_FINDING.search(path.read_text("utf-8"))]
     assert creating == [package / "findings.py"]
+
+
+def test_only_the_binder_interprets_casts() -> None:
+    """An analysis reads ``TypedNode.cast``, so that no two of them can disagree about what a cast does."""
+    binder = ["trees.py", "builder.py", "postgres/operators.py"]
+    allowed = {f"sql/expressions/{name}" for name in [*binder, "syntax.py"]}
+    # these build a request, and estimate its cost before it is decoded
+    allowed |= {"statements/admin/tables/formulas.py", "sql/costing.py"}
+    server = ROOT / "server/kvql_server"
+    found = [path for path in server.rglob("*.py") if re.search(r"OP_(TRY_)?CAST", path.read_text("utf-8"))]
+    assert {path.relative_to(server).as_posix() for path in found} == allowed

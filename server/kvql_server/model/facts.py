@@ -20,6 +20,8 @@ _LENGTH_MAX: Final = 2_000
 _KEY: Final = "\n"
 _PART: Final = "\t"
 _NAME: Final = "."
+_CAST: Final = ".%c"
+"""Separates a path from the type of a cast. No escaped name begins in this way."""
 _ESCAPES: Final = (("%", "%25"), (_KEY, "%0A"), (_PART, "%09"), (_NAME, "%2E"))
 
 
@@ -39,6 +41,8 @@ class Facts(NamedTuple):
 
     parts: dict[Path, Kind]
     earlier_key: str = ""
+    casts: frozenset[tuple[Path, str]] = frozenset()
+    """The additions that went through a cast which rounds some numbers, each with the type, as in ``numeric,10,2``."""
 
     def kind_at(self, path: Path) -> Kind:
         """Return how a part has got its new value, given that it has changed."""
@@ -81,14 +85,14 @@ class Facts(NamedTuple):
                 parts[path] = Kind.SET
             else:
                 parts[path] = Kind.COMPUTED
-        return Facts(parts, self.earlier_key)
+        return Facts(parts, self.earlier_key, self.casts | later.casts)
 
     @property
     def text(self) -> str:
-        text = _text(self.parts)
+        text = _text(self.parts, self.casts)
         if len(text) > _LENGTH_MAX:
             dependent = {path: kind for path, kind in self.parts.items() if kind is not Kind.SET or not path}
-            text = _text({(): Kind.SET_IF_CHANGED} | dependent)
+            text = _text({(): Kind.SET_IF_CHANGED} | dependent, self.casts)
         return with_earlier_key(text if len(text) <= _LENGTH_MAX else COMPUTED, self.earlier_key)
 
 
@@ -119,7 +123,7 @@ def parsed(text: str) -> Facts:
     """Read the text of a put. A put without one has set the whole value."""
     parts, _, key = text.partition(_KEY)
     found = _of_parts(parts or SET)
-    return Facts(found.parts, key) if key else found
+    return Facts(found.parts, key, found.casts) if key else found
 
 
 def combined(first: str, second: str) -> str:
@@ -136,12 +140,25 @@ def _combined(first: str, second: str) -> str:
 
 @lru_cache(maxsize=256)
 def _of_parts(text: str) -> Facts:
-    fields = [part.split(_NAME) for part in text.split(_PART) if part != KEPT]
-    return Facts({tuple(map(_unescaped, names)): Kind(sign) for sign, *names in fields})
+    parts = {}
+    casts = set()
+    for entry in text.split(_PART):
+        part, _, type_name = entry.partition(_CAST)
+        sign, *names = part.split(_NAME)
+        path = tuple(map(_unescaped, names))
+        if type_name:
+            casts.add((path, type_name))
+        elif part != KEPT:
+            parts[path] = Kind(sign)
+    return Facts(parts, casts=frozenset(casts))
 
 
-def _text(parts: dict[Path, Kind]) -> str:
-    return _PART.join([_NAME.join([kind.value, *map(_escaped, path)]) for path, kind in parts.items()]) or KEPT
+def _text(parts: dict[Path, Kind], casts: Iterable[tuple[Path, str]]) -> str:
+    entries = [_NAME.join([kind.value, *map(_escaped, path)]) for path, kind in parts.items()]
+    # older releases read such an entry as a member of the number, which never changes and so has no effect
+    for path, type_name in sorted(casts):
+        entries.append(_text({path: Kind.SET_IF_CHANGED}, ()) + _CAST + type_name)
+    return _PART.join(entries) or KEPT
 
 
 def _escaped(name: str) -> str:

@@ -107,3 +107,26 @@ def test_an_index_finds_the_rows_for_a_computed_constant(store: TimedStore, zone
                         test,
                     )
             rows(store, "DROP TABLE t", zone)
+
+
+@pytest.mark.parametrize(
+    ("text", "condition", "index"),
+    [
+        ("a", "s = ANY('{abc}'::char[])", "(s)"),
+        ("a", "f = '12'::char::float8", "(f)"),
+        ("a", "s = 'abc'::varchar(1)::text", "(s)"),
+        ("1.0", "s = 1.0::text AND n = 12", "(n) WHERE s = 1::text"),
+    ],
+)
+def test_an_index_finds_the_row_that_a_cast_selects(store, text, condition, index):
+    rows(store, "CREATE TABLE t (s text, f float8, n int)")
+    rows(store, f"INSERT INTO t VALUES ('{text}', 1, 12)")
+    rows(store, f"CREATE INDEX ON t {index}")
+    assert rows(store, f"SELECT n FROM t WHERE {condition}") == [(12,)]
+
+
+def test_a_partial_index_is_not_used_where_its_cast_has_failed(store):
+    store("CREATE TABLE t (big int, n int); INSERT INTO t VALUES (5000000000, 1)")
+    rows(store, "CREATE INDEX ON t (n) WHERE big::int > 0")
+    assert store("SELECT n FROM t WHERE n = 1 AND big::int > 0") == [(1,)]
+    assert rows(store, "SELECT n FROM t WHERE n = 1 AND big > 0") == [(1,)]

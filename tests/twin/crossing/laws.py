@@ -71,6 +71,7 @@ def index_changes_no_answer(stage: Stage) -> None:
     queries = [f"SELECT id FROM t WHERE n IN (0, 1) AND {stage.condition()} ORDER BY id" for _ in range(3)]
     queries.append(f"SELECT id FROM t ORDER BY a{dice.pick(('', ' DESC'))}, id LIMIT 3")
     indexes = [dice.pick(("(a)", "(a)", "(n, a)", "(a, b)")), dice.pick(("(b)", "(c)", "USING gin (c)"))]
+    queries += [f"SELECT id FROM t WHERE n IN (0, 1) AND {stage.cast_condition()} ORDER BY id" for _ in range(2)]
     _check_indexes(stage, indexes, queries)
 
 
@@ -80,6 +81,15 @@ def partial_index_changes_no_answer(stage: Stage) -> None:
     both = (condition, f"NOT {condition}")
     queries = [f"SELECT id FROM t WHERE n IN (0, 1) AND {one} ORDER BY id" for one in both]
     _check_indexes(stage, [f"(n) WHERE {one}" for one in both], queries)
+
+
+def partial_index_tells_casts_apart(stage: Stage) -> None:
+    """Conditions that differ only in a cast, or in the spelling of the number inside it, need different rows."""
+    conditions = [f"n::text = {number}::text" for number in ("1.0", "1")]
+    conditions += [f"n = 0.6::{type}" for type in ("numeric", "int", "numeric(3, 0)")]
+    conditions += [stage.cast_condition() for _ in range(2)]
+    queries = [f"SELECT id FROM t WHERE n IN (0, 1) AND {one} ORDER BY id" for one in conditions]
+    _check_indexes(stage, [f"(n) WHERE {stage.dice.pick(conditions)}"], queries)
 
 
 def _check_indexes(stage: Stage, indexes: list[str], queries: list[str]) -> None:
@@ -146,6 +156,7 @@ LAWS: Final[dict[Law, int]] = {
     unique_holds: 1,
     index_changes_no_answer: 1,
     partial_index_changes_no_answer: 1,
+    partial_index_tells_casts_apart: 1,
     write_changes_shown_rows: 2,
     checked_view_takes_shown_rows: 1,
 }

@@ -134,6 +134,27 @@ class Stage:
         is_bare = "int4" in family(self.columns[0].type) and can_be_bare("numeric", text)
         return f"({name} {dice.pick(COMPARISONS)} {text if is_bare else tree.quoted(text)})"
 
+    def cast_condition(self) -> str:
+        """Compare a column with one of its values, through a cast that rounds or truncates one side."""
+        dice = self.dice
+        type = self.columns[0].type
+        lossy = ["char", "varchar(2)", "text"]
+        if "int4" in family(type):
+            lossy += ["int", "numeric(20, 1)", "real"]
+        elif "date" in family(type):
+            lossy = ["date", "timestamp(0)", "varchar(10)"]
+        cast = dice.pick(lossy)
+        value = f"{tree.quoted(dice.pick([one for one in self.loaded['a'] if one is not None]))}::{type}"
+        sign = dice.pick(COMPARISONS)
+        return dice.pick(
+            (
+                f"(a {sign} {value}::{cast})",
+                f"(a {sign} {value}::{cast}::{type})",
+                f"(a::{cast} {sign} {value}::{cast})",
+                f"(a = ANY (ARRAY[{value}]::{cast}[]))",
+            )
+        )
+
     def disputed_condition(self) -> str:
         """Try some conditions, and prefer one for which the two sessions find different rows. Only such a condition
         shows whose rules a view or an index has."""

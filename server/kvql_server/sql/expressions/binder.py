@@ -77,30 +77,30 @@ def preview(builder: Builder, root: Node) -> TypedNode | None:
         return None
 
 
-def casts_around(root: Node, rules: Rules) -> tuple[Node, list[Cast]]:
-    """Resolve only the casts at the top of an expression, which is much faster than binding all of it.
-
-    Return the operand inside them, and the casts from the innermost one outwards."""
-    nodes = []
-    while root.is_cast and find(root.name) is not None and all(one.value_type is int for one in root.children[1:]):
-        nodes.append(root)
-        root = root.children[0]
-    field = root.field
-    source = field.type if field is not None and field.declared is not None else ANY_TYPE
-    casts: list[Cast] = []
-    for node in reversed(nodes):
-        if casts:
-            source = of_type(casts[-1].target)
-        casts.append(_resolve_cast(node, source, tuple([one.value for one in node.children[1:]]), rules))
-    return root, casts
+def cast_of(node: Node, rules: Rules, source: OperandType = ANY_TYPE) -> Cast | None:
+    """Resolve one cast without binding its operand. Return None for another node, or if the type is invalid."""
+    if not node.is_cast or find(node.name) is None:
+        return None
+    sizes = tuple([one.value for one in node.children[1:]])
+    return _resolve_cast(node, source, sizes, rules) if all(type(size) is int for size in sizes) else None
 
 
 def unwrapped(root: Node, rules: Rules) -> Node:
     """Return the column inside transparent casts, such as ``slug::text``. Return any other expression as it is."""
-    if not root.is_cast:
+    casts = []
+    operand = root
+    while operand.is_cast:
+        casts.append(operand)
+        operand = operand.children[0]
+    if not casts or (field := operand.field) is None or field.declared is None:
         return root
-    operand, casts = casts_around(root, rules)
-    return operand if all(cast.is_transparent for cast in casts) else root
+    source = field.type
+    for node in reversed(casts):
+        cast = cast_of(node, rules, source)
+        if cast is None or not cast.is_transparent:
+            return root
+        source = of_type(cast.target)
+    return operand
 
 
 def _resolve_cast(node: Node, source: OperandType, sizes: tuple[int, ...], rules: Rules) -> Cast:

@@ -95,7 +95,9 @@ class Forms:
             name, path = operands[0].detail
             return column(name, (*path, node.name))
         if typed.cast is not None:
-            return operands[0] if typed.cast.is_transparent else _operator(typed.op, typed.cast.target, operands[:1])
+            # an index lacks the rows for which its cast has failed
+            is_ignored = typed.cast.is_transparent and (self._is_loose or not typed.cast.can_fail)
+            return operands[0] if is_ignored else _operator(typed.op, typed.cast.target, operands[:1])
 
         arguments = typed.arguments
         beside_json = any(Type.JSON in one.types for one in arguments)

@@ -15,6 +15,7 @@ from kvql.errors import Error
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
 from kvql.values.sql_types import SqlType, named
+from kvql_server.sql.expressions import binder
 from kvql_server.sql.expressions.library import arrays
 from kvql_server.sql.expressions.library.environment import Rules
 from kvql_server.sql.expressions.library.operand_types import of_type
@@ -67,6 +68,8 @@ def _is_portable(test: Node, scope: Scope, first: Rules, second: Rules) -> bool:
         (sql.element or sql).stored not in _OF_SESSION for sql in columns + casts
     ):
         return True
+    if not all(_has_one_range(one, first, second) for one in operands if one.is_cast):
+        return False
     if operator == pb.OP_IS_NULL and test.children[0].op == pb.OP_COLUMN:
         return not of_type(columns[0]).is_json  # the dialects differ on JSON's null
     families = {*map(_family, columns), *[_family(sql.element or sql) for sql in casts]}
@@ -76,6 +79,15 @@ def _is_portable(test: Node, scope: Scope, first: Rules, second: Rules) -> bool:
     if test.op == pb.OP_ANY:
         constants = [item for value in constants for item in arrays.items_of(value) or [value]]
     return all(_is_read_alike(value, family, has_one_zone=first.zone == second.zone) for value in constants)
+
+
+def _has_one_range(node: Node, first: Rules, second: Rules) -> bool:
+    """Return whether both rules let a cast accept the values of its operand. KVQL's own ``int`` has 64 bits."""
+    casts = list(filter(None, [binder.cast_of(node, first), binder.cast_of(node, second)]))
+    if len({cast.enforced_type for cast in casts}) == 1:
+        return True
+    operand = node.children[0]
+    return operand.op == pb.OP_CONSTANT and all(cast.keeps_number(operand.value) for cast in casts)
 
 
 def _column_type(found: Found) -> SqlType:

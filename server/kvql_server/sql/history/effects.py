@@ -1,7 +1,9 @@
 """Find the facts of a write (``model.facts``) in the trees of its assignments.
 
 Most facts are the same for all rows: ``n = 1 + n`` adds. A few depend on values, such as the names in a patch, or
-whether the bound of ``greatest`` had an effect. For each of these, the write computes a *probe* beside the new values.
+whether a cast or the bound of ``greatest`` had an effect. For each of these, the write computes a *probe* beside the
+new values.
+
 A recorded statement has no values, so its probes have no answers, and its facts are less exact.
 """
 
@@ -16,9 +18,13 @@ import msgspec
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json
 from kvql_server.model.facts import Facts, Kind, Path
+from kvql_server.sql.expressions import binder
+from kvql_server.sql.expressions.cast_rules import Cast
 from kvql_server.sql.expressions.generated import cells
 from kvql_server.sql.expressions.items import HAS_ELSE, VIEW_RULES, Item
+from kvql_server.sql.expressions.library.environment import OWN
 from kvql_server.sql.expressions.trees import EFFECT, QUERIES, VOLATILE, WILDCARDS, Node, walk
+from kvql_server.sql.expressions.typed_tree import TypedNode
 
 if TYPE_CHECKING:
     from kvql_server.sql.expressions.builder import Builder
@@ -26,6 +32,8 @@ if TYPE_CHECKING:
 Locate: TypeAlias = Callable[[Node], Path | None]
 """Takes a name, and returns its path if it means a part of the old row."""
 Parts: TypeAlias = dict[Path, Kind]
+LossyCasts: TypeAlias = Mapping[Node, Cast | None]
+"""The casts that keep only some values. A recorded statement has None for a type that it doesn't show in full."""
 
 _DEPTH_MAX: Final = 32
 """An operand that lies deeper counts as computed. This limits the recursion."""
@@ -57,15 +65,18 @@ class _Probe(NamedTuple):
     answer: Callable[[Any], Hashable]
     equal_to: Node | None = None
     """If it is set, the probe computes whether both expressions are equal."""
+    cast: Cast | None = None
+    """If it is set, the probe computes whether this cast keeps the value of its operand."""
 
 
 class Effects:
     """The facts that some assignments give to each row."""
 
-    def __init__(self, writes: Sequence[Write], locate: Locate) -> None:
+    def __init__(self, writes: Sequence[Write], locate: Locate, bindings: Mapping[Node, TypedNode] = {}) -> None:
         self.writes = writes
+        self.lossy = lossy_casts([one for own in writes for one in (own.value, *own.place)], bindings)
         self._locate = locate
-        self._probes = list(islice(_probes(writes, _Judge(locate, {})), _PROBES_MAX))
+        self._probes = list(islice(_probes(writes, _Judge(locate, {}, self.lossy)), _PROBES_MAX))
         self.has_probes = bool(self._probes)
         self._texts: dict[Hashable, str] = {}
         self._last: tuple[object, str] = None, ""
@@ -74,7 +85,9 @@ class Effects:
         """Return the code of a tuple, which :meth:`text` takes."""
         items = []
         for probe in self._probes:
-            item = builder.translate(probe.node)
+            item = builder.translate(probe.node if probe.cast is None else probe.node.children[0])
+            if probe.cast is not None:
+                item = Item(f"{builder.bind(probe.cast.keeps_number)}({item.code})")
             if probe.equal_to is not None:
                 item = Item(f"(({item.code}) == ({builder.translate(probe.equal_to).code}))")
             items.append(item)
@@ -95,15 +108,26 @@ class Effects:
         return text
 
     def facts(self, answers: Mapping[Node, Any]) -> Facts:
-        judge = _Judge(self._locate, answers)
+        judge = _Judge(self._locate, answers, self.lossy)
         parts: Parts = {}
         for write in self.writes:
             parts |= judge.assignment(write)
-        return Facts(parts)
+        return judge.with_casts(parts)
 
     def reads(self, node: Node, path: Path) -> bool:
         """Return whether an expression may use the old value of a part."""
         return _Judge(self._locate, {}).reads(node, path)
+
+
+def lossy_casts(roots: Sequence[object], bindings: Mapping[Node, TypedNode]) -> LossyCasts:
+    """Find the casts that may change a value, in those ``roots`` that are expressions."""
+    found = {}
+    for node in walk([root for root in roots if isinstance(root, Node) and root.children], bool):
+        if node.is_cast:
+            cast = bindings[node].cast if node in bindings else binder.cast_of(node, OWN)
+            if cast is None or not cast.keeps_all_values:
+                found[node] = cast
+    return found
 
 
 def inputs_of(write: Write, locate: Locate, value_of: Callable[[Node], object]) -> list[Node]:
@@ -130,13 +154,21 @@ def needs_value(tree: Node, locate: Locate) -> bool:
 
 
 def bare(node: Node) -> Node:
-    """Return the operand inside casts, and inside other operators that keep its value."""
+    """Return the operand from which casts and similar operators take their value. ``wrappers`` lists these."""
     while node.children:
         is_border = node.op == pb.OP_CALL and node.step.flags & VIEW_RULES
-        if not (is_border or node.op in (pb.OP_CAST, pb.OP_PLUS) or _function(node) in _CONVERSIONS):
+        if not (is_border or node.is_cast or node.op == pb.OP_PLUS or _function(node) in _CONVERSIONS):
             break
         node = node.children[0]
     return node
+
+
+def wrappers(node: Node) -> Iterator[Node]:
+    """Yield the operators that ``bare`` removes."""
+    inner = bare(node)
+    while node is not inner:
+        yield node
+        node = node.children[0]
 
 
 def _function(node: Node) -> str:
@@ -150,12 +182,17 @@ def _is_object(node: Node) -> bool:
 class _Judge:
     """Judges expressions, with the answers of their probes for one row."""
 
-    def __init__(self, locate: Locate, answers: Mapping[Node, Any]) -> None:
+    def __init__(self, locate: Locate, answers: Mapping[Node, Any], lossy: LossyCasts | None = None) -> None:
         self._locate = locate
         self._answers = answers
+        self.lossy = lossy or {}
+        self._passed: list[tuple[Path, Node]] = []
+        """The lossy casts through which the old value of each part passes on the way to its new value."""
 
-    def _answer(self, node: Node, default: Any = None) -> Any:
-        return self._answers.get(bare(node), default)
+    def _answer(self, node: Node) -> Any:
+        if self.lossy and any(one in self.lossy for one in wrappers(node)):
+            return None  # the probe has seen the value before the cast
+        return self._answers.get(bare(node))
 
     # ── what an expression reads ──────────────────────────────────────────────────────────────────────────────
 
@@ -233,16 +270,34 @@ class _Judge:
         if write.value is None:
             return {path: Kind.SET}
         parts = self._parts(write.value, path, 0)
-        is_cast = not parts and write.value.op == pb.OP_CAST
+        is_cast = not parts and write.value.is_cast
         return {path: Kind.COMPUTED} if is_cast else parts
+
+    def with_casts(self, parts: Parts) -> Facts:
+        """Return the facts for the results of ``assignment``. After a lossy cast, only an exact addition counts."""
+        casts = set()
+        for path, node in self._passed:
+            cast = self.lossy[node]
+            # without a probe, the undo can still check a cast of the old value, because the history has that value
+            is_kept = self._answers.get(node, self._path(node) == path)
+            if is_kept and parts.get(path) is Kind.ADDED and cast is not None and cast.target.category == "N":
+                sql = cast.enforced_type
+                casts.add((path, ",".join([sql.name, *map(str, sql.arguments)])))
+            else:
+                parts[path] = Kind.COMPUTED
+        return Facts(parts, casts=frozenset(casts))
 
     def _parts(self, node: Node, path: Path, depth: int) -> Parts:
         """Return the facts of assigning an expression to a part. They are empty if it keeps the old value."""
-        node = bare(node)
-        if self._path(node) == path:
-            return {}
-        if not self.reads(node, path):
+        is_old = self._path(node) == path
+        if not is_old and not self.reads(node, path):
             return {path: Kind.SET}
+        if self.lossy:
+            passed = walk([node], bool) if is_old else wrappers(node)
+            self._passed += [(path, one) for one in passed if one in self.lossy]
+        if is_old:
+            return {}
+        node = bare(node)
         found = self._of_operator(node, path, depth + 1) if depth < _DEPTH_MAX else None
         return {path: Kind.COMPUTED} if found is None else found
 
@@ -276,7 +331,7 @@ class _Judge:
             # only an operand may treat NULL as zero; on its own, this fills a gap
             default = bare(node.children[1])
             is_constant = default.op in (pb.OP_CONSTANT, pb.OP_JSON_ARRAY, pb.OP_JSON_OBJECT) and not default.children
-            return {} if depth > 1 and is_constant and self._answer(default, True) else None
+            return {} if depth > 1 and is_constant and self._answers.get(default, True) else None
         return None
 
     def _of_case(self, node: Node, path: Path, depth: int) -> Parts | None:
@@ -342,6 +397,7 @@ def _probes(writes: Sequence[Write], judge: _Judge) -> Iterator[_Probe]:
             wanted += [probe for node in nodes if len(node.children) > 1 for probe in _of_operands(node)]
             always = list(islice(walk([write.value], _computes_operands), _PROBES_MAX))
             computed.update(always)
+            yield from _of_casts(always, judge) if judge.lossy else ()
             yield from _of_bounds(always, tuple([step for step in write.place if type(step) is str]), judge)
         # a probe must not cause an error or a notice in a branch that the row does not take
         for probe in wanted:
@@ -370,6 +426,14 @@ def _of_operands(node: Node) -> list[_Probe]:
     if node.op == pb.OP_CONCAT:
         return [_Probe(second, _fields)]
     return [_Probe(second, _is_nothing)] if function in _DEFAULTS else []
+
+
+def _of_casts(nodes: Sequence[Node], judge: _Judge) -> Iterator[_Probe]:
+    """Check each cast of a number from the old row. This computes the operand again."""
+    for node in nodes:
+        cast = judge.lossy.get(node)
+        if cast and cast.target.category == "N" and not node.contains & (VOLATILE | EFFECT) and judge.reads(node, ()):
+            yield _Probe(node, bool, cast=cast)
 
 
 def _of_bounds(nodes: Sequence[Node], path: Path, judge: _Judge) -> Iterator[_Probe]:

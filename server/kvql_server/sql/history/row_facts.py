@@ -170,7 +170,8 @@ def _judged(writes: Sequence[Recorded], before: Entry | None, after: Entry) -> F
         if own is not None and write.adds_to_field and type(new) is dict:
             own = Facts({(name,): Kind.ADDED for name in new})
         elif own is not None and own.parts.get(()) is Kind.ADDED and type(new) is dict:
-            own = Facts({("value",) if path == () else path: kind for path, kind in own.parts.items()})  # a column
+            of_column = {path or ("value",): kind for path, kind in own.parts.items()}
+            own = Facts(of_column, casts=frozenset([(path or ("value",), name) for path, name in own.casts]))
         if own is not None:
             candidates.append(own)
     parts = {}
@@ -179,7 +180,8 @@ def _judged(writes: Sequence[Recorded], before: Entry | None, after: Entry) -> F
         if _part(old, path) != _part(new, path):
             kinds = {kind for one in candidates if (kind := one.named(path)) is not None}
             parts[path] = _agreed(kinds)
-    return Facts(parts) if candidates else _SET
+    casts = frozenset([cast for one in candidates for cast in one.casts])
+    return Facts(parts, casts=casts) if candidates else _SET
 
 
 def _agreed(kinds: set[Kind]) -> Kind:

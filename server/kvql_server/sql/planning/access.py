@@ -143,7 +143,7 @@ def read(scan: Scan, conditions: Sequence[Node]) -> Flow:
         list_items.by_positions(scan, plain, compared_with)
     bindings = next((one.condition.parts for one in flow.last.stream()[1:2] if isinstance(one, Filter)), {})
     if table.record.indexes:
-        scan.items = bindings
+        scan.bindings = bindings
         typed = [bindings.get(one) or of_keys[one] for one in plain] if scan.path.keys is None else []
         scan.where = condition_of(scan, typed)
     if subquery is None and plain and scan.given is None and table.is_current and scan.path.keys is None:

@@ -32,7 +32,7 @@ def ends(source: Operator, calls: Sequence[Call]) -> Append | None:
     scan = source.inputs[0] if isinstance(source, Filter) else source
     if not isinstance(scan, Scan) or not scan.table.is_current or scan.path.keys is not None or len(calls) > _CALLS_MAX:
         return None
-    if isinstance(source, Filter) and source.condition.parts is not scan.items:
+    if isinstance(source, Filter) and source.condition.parts is not scan.bindings:
         return None  # it has other conditions than those of the scan
     if any(node.contains for node in scan.conditions) and len(calls) > 1:
         return None  # each call would get other random rows

@@ -62,7 +62,10 @@ def _casts(item: Node, typed: Container[Node]) -> tuple[str, ...]:
 
 def _integer(item: Node, rules: Rules) -> int | None:
     """Return the value of an integer constant, also inside casts to integers that keep it."""
-    item, casts = binder.casts_around(item, rules) if item.children else (item, [])
+    casts = []
+    while item.children and (cast := binder.cast_of(item, rules)) is not None:
+        casts.append(cast)
+        item = item.children[0]
     # a kept plan pays only once for each constant, and an array would tie it to their values
     if item.op != pb.OP_CONSTANT or item.value_type is not int or item.known is not None:
         return None

@@ -24,7 +24,7 @@ from kvql_server.engines.errors import Unusual
 from kvql_server.model import rules
 from kvql_server.request.context import Call
 from kvql_server.sql.context import sql_context
-from kvql_server.sql.expressions import Builder, Item
+from kvql_server.sql.expressions import Builder, Item, binder
 from kvql_server.sql.expressions.calls import call as function_call
 from kvql_server.sql.expressions.fields import kvql, plain, resembles_path, shown, with_member
 from kvql_server.sql.expressions.generated import cells
@@ -33,6 +33,7 @@ from kvql_server.sql.expressions.library.glue import Glued, unglued
 from kvql_server.sql.expressions.library.ordering import json_python
 from kvql_server.sql.expressions.runtime import ttl_of
 from kvql_server.sql.expressions.trees import Node
+from kvql_server.sql.expressions.typed_tree import Bindings
 from kvql_server.sql.history.effects import Effects
 from kvql_server.sql.operators.projection import Projection
 from kvql_server.sql.planning.facts import path_in, write_of
@@ -70,16 +71,17 @@ class Assignments:
         self._admission, self._rules = admission, builder.rules
         self.targets = [one.target for one in plan.assignments]
         items: list[Item] = []
+        bindings: Bindings = {}
         for assignment in plan.assignments:
             builder.takes_changes = assignment.target.in_item is not None
-            item = _translated(builder, assignment)
+            item = _translated(builder, assignment, bindings)
             builder.takes_changes = False
             if assignment.subscripts:
                 # the value of this assignment is a tuple: the new value, and then the rest of the path
                 item = Item(cells(builder, [item, *map(builder.translate, assignment.subscripts)]))
             items.append(item)
         writes = [write_of(one) for one in plan.assignments if one.target.column in ("", "value")]
-        self.effects = Effects(writes, partial(path_in, plan.old))
+        self.effects = Effects(writes, partial(path_in, plan.old), bindings)
         if self.effects.has_probes:
             items.append(Item(self.effects.probe_code(builder)))
         self._editor: Editor | None = None
@@ -392,7 +394,7 @@ def _forget_json_null(row: Any, column: str | int) -> None:
         row[column] = None
 
 
-def _translated(builder: Builder, assignment: Assignment) -> Item:
+def _translated(builder: Builder, assignment: Assignment, bindings: Bindings) -> Item:
     """Return the code for the right side of an assignment."""
     target, value = assignment.target, assignment.value
     field = target.field
@@ -405,15 +407,15 @@ def _translated(builder: Builder, assignment: Assignment) -> Item:
     if target.is_in_json and builder.rules.dialect.has_json_scalars:
         from kvql_server.sql.expressions.postgres.jsons import literal
 
-        return literal(builder, builder.new_value(value, converts=True))
+        return literal(builder, builder.new_value(value, bindings, converts=True))
     if builder.clause == "MERGE":  # like INSERT, it stores a text as a text, even in the place of JSON
-        return for_column(builder, value, target.declared)
-    return builder.new_value(value, converts=target.declared)
+        return for_column(builder, value, target.declared, bindings)
+    return builder.new_value(value, bindings, converts=target.declared)
 
 
-def for_column(builder: Builder, value: Node, field: Field | None) -> Item:
+def for_column(builder: Builder, value: Node, field: Field | None, bindings: Bindings | None = None) -> Item:
     """Return the code of a value that a column gets."""
-    item = builder.translate(value)
+    item = binder.bind(builder, value, bindings).item
     return item if field is None else builder.for_field(item, field)
 
 

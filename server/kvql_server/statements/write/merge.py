@@ -22,7 +22,8 @@ from kvql_server.sql.context import sql_context
 from kvql_server.sql.costing import total_steps
 from kvql_server.sql.expressions import Item, summary_fields
 from kvql_server.sql.expressions.trees import Node, Slot
-from kvql_server.sql.history.effects import bare
+from kvql_server.sql.expressions.typed_tree import Bindings
+from kvql_server.sql.history.effects import bare, lossy_casts
 from kvql_server.sql.operators.batches import Batch
 from kvql_server.sql.operators.projection import Feed, Projection
 from kvql_server.sql.planning import write_plans
@@ -213,15 +214,18 @@ class _Merge:
             raise errors.error(errors.SYNTAX, "INSERT needs as many values as there are columns")
         builder = feed.first.context.builder
         builder.clause = "MERGE"
+        bindings: Bindings = {}
         items = [
-            Item(builder.bind(defaults.DEFAULT)) if node is None else for_column(builder, node, field)
+            Item(builder.bind(defaults.DEFAULT)) if node is None else for_column(builder, node, field, bindings)
             for node, field in zip(values, convert.fields, strict=True)
         ]
         projection = Projection(feed, items)
 
         def is_inserted(node: Node, path: Sequence[str]) -> bool:
             given = dict(zip(convert.named, values, strict=True)).get(".".join(path) or VALUE)
-            return given is not None and bare(given).identity == node.identity
+            if given is not None and not lossy_casts([given], bindings):
+                given = bare(given)
+            return given is not None and given.identity == node.identity
 
         async def write(rows: Batch) -> None:
             proposed = await convert.rows(transaction, call, rows[projection.added])

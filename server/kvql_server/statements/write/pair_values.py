@@ -15,6 +15,7 @@ from kvql_server.sql.costing import costs
 from kvql_server.sql.expressions import Builder, Scope
 from kvql_server.sql.expressions.decoding import tree_of
 from kvql_server.sql.expressions.trees import Node
+from kvql_server.sql.expressions.typed_tree import Bindings
 from kvql_server.sql.history import reads
 from kvql_server.sql.history.effects import Effects, Write, inputs_of, needs_value
 from kvql_server.statements.write.admission import stored
@@ -43,8 +44,9 @@ def value_code(builder: Builder, expression: pb.Expression) -> str:
 
     builder.clause = "SET"
     tree = builder.tree(expression, 0)
-    value = builder.new_value(tree).code
-    effects = Effects([Write((), tree)], partial(_locate, scope))
+    bindings: Bindings = {}
+    value = builder.new_value(tree, bindings).code
+    effects = Effects([Write((), tree)], partial(_locate, scope), bindings)
     if not effects.has_probes:
         return f"({value}, {builder.bind(effects.text())})"
     return f"({value}, {builder.bind(effects.text)}({effects.probe_code(builder)}))"

@@ -78,7 +78,7 @@ def store(shared):
         ('tags = ["y"] || tags', "~.tags"),
         ("tags[0] = 'y'", "~.tags"),
         ("t = 'y' FOR t IN tags END", "~.tags"),
-        ("p = jsonb_set(p, '{q}', to_jsonb((p ->> 'q')::int + 1))", "+.p.q"),
+        ("p = jsonb_set(p, '{q}', to_jsonb((p ->> 'q')::int + 1))", "+.p.q ?.p.q.%cint8"),
         ('value = json_patch(value, {"p": {"q": 2}, "a.b": 1})', "=.a%2Eb =.p.q"),
         ('value = json_patch(value, {"p": {"q": (p.q + 1)}})', "+.p.q"),
         ('value = value || {"m": 3}', "=.m"),
@@ -207,7 +207,7 @@ def test_the_other_ports_record_facts():
         server.stop()
         engine = as_program(server.data)
         assert [text for _, text in listed(engine, "main", 0)] == [*commands.values(), "+", "+", "+.f"]
-        assert listed(engine, "t", 0) == [("a", "+.n >.tags =.doc.m"), ("a", "+.doc.n")]
+        assert listed(engine, "t", 0) == [("a", "+.n >.tags =.doc.m"), ("a", "+.doc.n ?.doc.n.%cint4")]
         engine.close_now()
 
 

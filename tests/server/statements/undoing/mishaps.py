@@ -72,7 +72,22 @@ TO_MEMBER = "UPDATE MEMBERS OF main SET {} WHERE key = 'k1' AND {}"
 TO_ANY = ["DELETE k1", "EXPIRE k1 10s", "RENAME KEY k1 TO k2", "UPSERT k1 7"]
 AFTER_ANY = [*TO_ANY, *WAITS, "PERSIST k1", UNDO, UNDO_LAST]
 ITEMS = ", ".join([f'{{"id": {n}, "price": #, "qty": @}}' for n in (1, 2, 3, 4)])
+ROUNDING = ["n = n::int + @", "n = (n + 0.@)::int", "n = (n - 0.26)::numeric(12, 1)", "n = n::varchar(2)::numeric + 1"]
+WITH_CASTS = [*ROUNDING, "n = n::int + @", "n = n + 0.5", "n = n::numeric + #", "s = (s || '#')::varchar(4)"]
+BEFORE_CASTS = ["n = 17", "n = 17.44", "n = n - 130", "n = n * 1.5", "s = 'wrong'"]
 SUBJECTS = {
+    "casts in rows": Subject(
+        """CREATE TABLE t (id int PRIMARY KEY, n numeric, s text);
+        INSERT INTO t VALUES (1, 100, 'a'), (2, 10.44, 'b'), (3, -2.5, 'c')""",
+        [f"UPDATE t SET {change}" for change in BEFORE_CASTS],
+        of_row(*WITH_CASTS),
+        ("t",),
+    ),
+    "casts in documents": Subject(
+        'PUT k1 {"n": 100, "s": "a"}, k2 {"n": 10.44, "s": "b"}, k3 {"n": -2.5, "s": "c"}',
+        [f"UPDATE main SET {change}" for change in BEFORE_CASTS],
+        [f"UPDATE main SET {change} WHERE key = 'k@'" for change in WITH_CASTS],
+    ),
     "documents": Subject(
         f"PUT k1 {DOCUMENT}, k3 {DOCUMENT}",
         [

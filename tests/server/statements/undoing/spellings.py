@@ -127,6 +127,7 @@ class Clients:
 
     def add_path(self, key: str, path: str, x: int) -> Spellings:
         sums = [f"{path} + {x}", f"{x} + {path}", f"{path} - (-{x})", f"greatest({path} + {x}, 0)"]
+        sums += [f"{path}::int + {x}", f"({path} + {x})::bigint"]
         return self._updates(key, *[f"SET {path} = {one}" for one in sums])
 
     def append(self, key: str, path: str, x: int) -> Spellings:

@@ -14,7 +14,7 @@ from typing import Any, NamedTuple
 from kvql_server.engines.base import Pause
 from kvql_server.model.facts import Facts, Kind, Path
 from kvql_server.model.sameness import is_same_value
-from kvql_server.statements.undoing.values import cells, counters
+from kvql_server.statements.undoing.values import cells, counters, rounding
 from kvql_server.statements.undoing.values.trails import Episode, Undone
 
 
@@ -50,6 +50,8 @@ def differences(path: Path, before: Any, after: Any) -> Iterator[tuple[Path, Any
 def kind_of_change(facts: Facts, path: Path, old: Any, new: Any) -> Kind:
     """Return how a changed part has got its value. Adding NULL gives NULL, whatever the part was."""
     kind = facts.kind_at(path)
+    if kind is Kind.ADDED and not rounding.are_kept([name for own, name in facts.casts if own == path], old):
+        return Kind.COMPUTED
     if kind in (Kind.ADDED, Kind.APPENDED) and cells.is_null(new) and not cells.is_null(old):
         return Kind.SET
     return kind

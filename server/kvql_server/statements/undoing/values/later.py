@@ -12,7 +12,7 @@ from kvql_server.engines.base import Entry, WholeEntry
 from kvql_server.model.facts import Kind, Path
 from kvql_server.model.sameness import is_same_value
 from kvql_server.statements.undoing.findings import Findings
-from kvql_server.statements.undoing.values import cells, effects, removals
+from kvql_server.statements.undoing.values import cells, counters, effects, removals, rounding
 from kvql_server.statements.undoing.values.counter_history import CounterHistory
 from kvql_server.statements.undoing.values.pair_history import PairHistory
 from kvql_server.statements.undoing.values.trails import Episode, Step
@@ -35,6 +35,18 @@ class Later:
     async def kind_at(self, path: Path) -> Kind | None:
         """Return how a part depends on the value that the episode left, or None if nothing has written it."""
         return (await self.history.effect(path)).kind_after(self.episode.until)
+
+    def would_round(self, path: Path, old: Any, written: Any, current: Any) -> bool:
+        """Return whether the later additions might have added other amounts to ``old``, because of their casts.
+
+        Call ``kind_at`` first."""
+        types = self.history.casts_after(path, self.episode.until)
+        if not types:
+            return False
+        numbers = [old, written]
+        if rounding.are_kept(types, current):  # the new total must not overflow the type either
+            numbers.append(counters.with_additions(old, written, current))
+        return not rounding.are_kept(types, *numbers)
 
     async def lets_go_back(self, path: Path) -> bool:
         """Return whether a part that has the episode's value simply gets its old one."""

@@ -61,6 +61,8 @@ class PairHistory:
         self._statements: dict[int, StatementUse] = {}
         """``Trails`` returns the same object for equal statements, so the key is its ``id``."""
         self._coverage = effects.Coverage()
+        self._casts: dict[tuple[Path, str], int] = {}
+        """The last revision that has each entry of ``Facts.casts``."""
         self._saved: dict[tuple[Path, bool], int] = {}
 
     # ── the changes of the pair ───────────────────────────────────────────────────────────────────────────────
@@ -146,6 +148,7 @@ class PairHistory:
         if revision in values.alterations and not statements.changes_rows:
             return
         self._note_statements(revision, statements, facts)
+        self._casts.update(dict.fromkeys(facts.casts, revision))
         undone = statements.undone
         if undone is None or undone.overwrites:  # otherwise it has written only the parts that differ
             self._coverage.add(revision, facts)
@@ -212,6 +215,10 @@ class PairHistory:
                 revisions &= {step.revision for step in await self.standing()}
             self._saved[path, is_absent] = max(revisions, default=0)
         return self._saved[path, is_absent]
+
+    def casts_after(self, path: Path, revision: int) -> list[str]:
+        """Return the types to which later additions have cast a field. Call ``touches`` first."""
+        return [name for (own, name), last in self._casts.items() if own == path and last > revision]
 
     def has_named_inside(self, path: Path, revision: int) -> bool:
         """Return whether a write has named something inside a field. Call ``touches`` first."""

@@ -103,6 +103,8 @@ async def as_one(path: Path, sides: Sides[Any], later: Later) -> Part:
 
 async def _with_later_work(path: Path, sides: Sides[Any], later: Later) -> tuple[Action, Any]:
     kind = await later.kind_at(path)
+    if later.would_round(path, *sides):
+        return Action.LEFT, sides.now
     if kind is Kind.ADDED and (total := counters.with_additions(*sides)) is not None:
         return Action.REPEATED, total
     if kind is Kind.APPENDED and (array := _with_appended(sides)) is not None:

@@ -72,10 +72,13 @@ async def _evidence(later: Later, path: Path, action: Action, sides: Sides[Any])
     until = later.episode.until
     effect = await history.effect(path)
     evidence = _reads(later, path)
+    would_round = later.would_round(path, *sides)
     if action is Action.SUBTRACTED:
         is_computed = Kind.COMPUTED in effect.kinds and not later.counters.was_subtracted(path)
-        return evidence._replace(kind=Kind.COMPUTED if is_computed else Kind.ADDED)
+        return evidence._replace(kind=Kind.COMPUTED if is_computed or would_round else Kind.ADDED)
     kind = effect.kind_after(until)
+    if kind is Kind.ADDED and would_round:
+        kind = Kind.COMPUTED
     if action is Action.LEFT:
         return evidence._replace(kind=kind)
     old, written, current = sides

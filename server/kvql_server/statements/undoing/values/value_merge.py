@@ -317,7 +317,8 @@ class Rows(Documents):
         names = {one.name: target[one.number] for one in self._past.fields_at(revision) if one.number in target}
         parts = {path: kind for path, kind in facts.parts.items() if not path}
         parts |= {(names[path[0]], *path[1:]): kind for path, kind in facts.parts.items() if path and path[0] in names}
-        return facts._replace(parts=parts)
+        casts = [((names[path[0]], *path[1:]), name) for path, name in facts.casts if path and path[0] in names]
+        return facts._replace(parts=parts, casts=frozenset(casts))
 
     def aliases(self, path: Path) -> list[Path]:
         found: list[Path] = [path, *[(one.name,) for one in self._target.fields if one.generated]]
