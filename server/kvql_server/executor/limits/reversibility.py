@@ -7,6 +7,7 @@ There are two checks. Both use lists of what is known to be reversible, so anyth
   Redis commands and Lua scripts have no request, so only this check applies to them.
 
 ``setval`` is the one function that can't be undone. ``statements.write.sequences`` rejects it when it is called.
+Likewise, ``statements.admin.tables.altering`` rejects new numbers for an identity column, once it knows the sequence.
 """
 
 from __future__ import annotations
@@ -64,10 +65,9 @@ _ACTIONS: Final = frozenset(map(pb.Alteration.Action.Value, (
     "ADD_COLUMN", "DROP_COLUMN", "RENAME_COLUMN", "SET_TYPE", "SET_DEFAULT", "DROP_DEFAULT", "SET_NOT_NULL",
     "DROP_NOT_NULL", "ADD_IDENTITY", "DROP_IDENTITY", "ADD_CONSTRAINT", "DROP_CONSTRAINT", "RENAME_CONSTRAINT",
     "VALIDATE_CONSTRAINT", "ALTER_CONSTRAINT", "RENAME", "SET_SCHEMA", "ADD_VALUE", "ADD_VALUE_BEFORE", "SET_STORAGE",
-    "RESET_STORAGE", "SET_LOGGED", "SET_UNLOGGED", "TUNE", "TUNE_BY_INDEX",
+    "RESET_STORAGE", "SET_LOGGED", "SET_UNLOGGED", "TUNE", "TUNE_BY_INDEX", "SET_IDENTITY",
 )))  # fmt: skip
 """The reversible actions of ALTER. RENAME VALUE is missing because it can change primary keys."""
-_SEQUENCE_ACTIONS: Final = (pb.Alteration.SET_SEQUENCE, pb.Alteration.SET_IDENTITY)
 _OWNED_BY: Final = Handled(SequenceOptions="table column")
 """An undo never moves a sequence back, so a limited user may not change which numbers it gives."""
 _OPTIONS: Final = frozenset({"keys", "values"})
@@ -98,7 +98,7 @@ def check_request(call: Call, command: str) -> None:
     if not DEFINITIONS.covers(message):
         raise irreversible(call.principal.name, _phrase_for(command, message))
     for action in message.actions if command == "alter" else ():
-        if action.action in _SEQUENCE_ACTIONS:
+        if action.action == pb.Alteration.SET_SEQUENCE:
             if not (_OWNED_BY.covers(action.sequence) or _is_new_sequence(call, message.name)):
                 raise irreversible(call.principal.name, "change the numbers of a sequence")
         elif action.action not in _ACTIONS:

@@ -8,7 +8,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from kvql import errors
-from kvql.language.full_names import own_name, schema_of
+from kvql.language.full_names import is_temporary, own_name, schema_of
 from kvql.language.names import SESSION_NAMES, short
 from kvql.result import Notice, Result
 from kvql.v1 import kvql_pb2 as pb
@@ -62,6 +62,7 @@ from kvql_server.statements.admin.tables.schema import (
     new_name,
     wrong_kind,
 )
+from kvql_server.system.accounts import irreversible
 from kvql_server.transaction import Transaction
 
 _DO: Final = pb.Alteration
@@ -237,9 +238,25 @@ async def _of_identity(schema: Schema, table: str, field: Field, action: pb.Alte
     elif action.action == _DO.DROP_IDENTITY:
         await _stop_counting(schema, table, field)
     else:
+        if given.sequence.ListFields():
+            await _check_renumbering(schema, field.sequence)
         await sequences.alter(schema, field.sequence, given.sequence)
         if given.identity in (ALWAYS, BY_DEFAULT):
             await schema.change_field(table, field.name, identity=given.identity)
+
+
+async def _check_renumbering(schema: Schema, name: str) -> None:
+    """Raise 42501 for a limited user, unless the sequence is temporary or the transaction has created it."""
+    account = schema.call.lane.account
+    if account is None or account.rows_max is None or is_temporary(name):
+        return
+    transaction = schema.transaction
+    sequence = await schema.catalog.sequence(transaction, name)
+    assert sequence is not None
+    is_written = sequence.counter in transaction.writes.of(SYSTEM_NAMESPACE)
+    is_new = is_written and await transaction.snapshot.get(SYSTEM_NAMESPACE, sequence.counter) is None
+    if not is_new:
+        raise irreversible(account.user, "change the numbers of a sequence")
 
 
 async def rename(schema: Schema, name: str, new: str) -> None:
