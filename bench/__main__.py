@@ -58,6 +58,7 @@ from bench import (
     undo,
     watching,
     whole,
+    workers,
     writes,
     ycsb,
 )
@@ -111,6 +112,7 @@ ROWS: dict[str, tuple[Callable[[], list[Figure]], str]] = {
     "cache": (cache.measure, cache.METHOD),
     "late_writes": (late_writes.measure, late_writes.METHOD),
     "crowd": (contention.crowd, contention.CROWD_METHOD),
+    "workers": (workers.measure, workers.METHOD),
     "folders": (folders.measure, folders.METHOD),
     "memory": (local.memory, "resident memory after reopening and loading the namespace; redis after loading."),
     "aged": (partial(aged.measure, 100_000), f"100,000 rows of {aged.METHOD}"),
