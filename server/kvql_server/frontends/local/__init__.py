@@ -238,6 +238,7 @@ class LocalStore:
             if self._place is not None and _open.get(self._place) is self._shared:
                 del _open[self._place]
             with self._shared.lock:
+                self._shared.lock.wait_for_paused()
                 try:
                     # import nothing here: a program may close the store while Python exits, as in a ``__del__``
                     with suppress(StopIteration):

@@ -140,6 +140,11 @@ class StoreLock:
 
         self.pause(session, wait)
 
+    def wait_for_paused(self) -> None:
+        """Let the statements that other threads have paused run to their end. The caller must hold the lock."""
+        while set(self.paused.values()) - {threading.get_ident()}:
+            self.rest(_POLL_S)
+
     def _take_back(self) -> None:
         """Take the lock even if a signal handler raises an exception, because the statement needs it to clean up."""
         try:

@@ -79,11 +79,13 @@ def test_a_single_thread_keeps_the_large_batches(con, lock):
     assert not lock.has_threads
 
 
-def test_closing_a_connection_waits_for_its_paused_query(con, lock, tmp_path):
+@pytest.mark.parametrize("what", ["session", "store"])
+def test_closing_waits_for_a_paused_query(tmp_path, what):
     with local.open_folder(str(tmp_path)) as store, ThreadPoolExecutor() as pool:
         session = store.session()
+        lock = store._shared.lock
         with lock:
-            closed = pool.submit(session.close)
+            closed = pool.submit(session.close if what == "session" else store.close)
             wait_until(lambda: lock.waiting)
             with pytest.raises(TimeoutError):
                 lock.pause(session._lane, lambda: closed.result(0.05))
