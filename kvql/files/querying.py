@@ -18,7 +18,8 @@ from kvql.files import formats
 from kvql.files.column_types import declare_numbers, typed_source
 from kvql.files.host import STANDARD_INPUT, Host
 from kvql.files.reading import Active, DataFile
-from kvql.language.names import VALUE, exact, listed, quoted, short
+from kvql.files.used_columns import column_paths, readable_columns, used_columns
+from kvql.language.names import VALUE, listed, quoted, short
 from kvql.node import changed, found, replaced
 from kvql.protocol import phrases
 from kvql.protocol.inputs import Input, Piece
@@ -49,16 +50,12 @@ class _Opened:
     rows: Input
     named: set[int] = field(default_factory=set)
     """The indexes of the columns that the statement may read."""
+    used: set[str] = field(default_factory=set)
+    """The columns whose notices are reported."""
 
     @property
     def typed(self) -> bool | None:
         return next(iter(self.files.values())).options.typed
-
-    @property
-    def used(self) -> set[str]:
-        if self.source.is_described:
-            return {name for file in self.files.values() for name in file.names}
-        return {self.rows.message.columns[at] for at in self.named}
 
 
 class Files:
@@ -85,7 +82,8 @@ class Files:
                 self._add_notices(opened)
                 rows = opened.rows
                 if divides and not (opened.typed or opened.source.is_described):
-                    declare_numbers(rows.message, list(opened.files.values()), opened.used)
+                    names = {rows.message.columns[at] for at in opened.named}
+                    declare_numbers(rows.message, list(opened.files.values()), names)
                 if is_local:
                     rows.lend()
                 else:
@@ -136,7 +134,8 @@ class Files:
         columns, stem = opened.rows.message.columns, _stem(name)
         has_name = stem.isidentifier() and stem.lower() not in map(str.lower, columns)
         alias = node.alias or (ast.Name(stem) if has_name else None)
-        opened.named.update(_named(self._whole, node, alias, columns))
+        opened.named.update(readable_columns(self._whole, node, alias, columns))
+        opened.used |= used_columns(self._whole, node, alias, columns)
         ready: ast.File = changed(node, alias=alias, rows=opened.rows)
         if opened.typed and not node.is_described:
             return typed_source(ready, list(opened.files.values()))
@@ -187,6 +186,7 @@ class Files:
             from kvql.files.describing import described
 
             opened.rows = described(rows)
+            opened.used = set(names)
         return opened
 
 
@@ -225,7 +225,7 @@ def _reads_value(statement: ast.Statement, file: ast.File, name: str) -> bool:
     """Return whether a statement asks a file for ``value``. Beside another source, that needs the file's alias."""
     same = [one for one in found(statement, ast.File) if one.path == file.path]
     aliases = {(one.alias.text if one.alias else _stem(name)).lower() for one in same}
-    if any(path[0] in aliases and path[1:2] == [VALUE] for path in _paths(statement)):
+    if any(path[0] in aliases and path[1:2] == [VALUE] for path in column_paths(statement)):
         return True
     for query in found(statement, ast.Select):
         sources = [part.file for part in parts_of(query.source)]
@@ -238,7 +238,9 @@ def _has_bare_value(query: ast.Select) -> bool:
     """Return whether a query, without those inside it, reads a ``value`` that is not an alias of its result."""
     own = {field: replaced(getattr(query, field), ast.Select, lambda _: None) for field in query._fields}
     has_alias = any(item.alias and item.alias.text.lower() == VALUE for item in query.items)
-    return any(path[0] == VALUE for path in _paths((own["items"], own["where"]) if has_alias else tuple(own.values())))
+    return any(
+        path[0] == VALUE for path in column_paths((own["items"], own["where"]) if has_alias else tuple(own.values()))
+    )
 
 
 def _without_value_in_stars(node: Any, widened: Sequence[Input]) -> Any:
@@ -263,13 +265,6 @@ def _without_value_in_stars(node: Any, widened: Sequence[Input]) -> Any:
 
 def _stem(name: str) -> str:
     return os.path.basename(name).partition(".")[0]
-
-
-def _paths(node: Any) -> list[list[str]]:
-    """Return the parts of all names of columns in a syntax tree, in lower case."""
-    paths = [[exact(part).lower() for part in column.parts] for column in found(node, ast.Column)]
-    stars = [star for star in found(node, ast.Star) if star.qualifier]
-    return paths + [[exact(part).lower() for part in (star.qualifier or "", *star.path)] for star in stars]
 
 
 def _has_partitions(files: dict[str, DataFile], name: str) -> bool:
@@ -352,42 +347,3 @@ def _differences(tables: dict[str, DataFile], used: Container[str]) -> Iterator[
         where = ", ".join([f"{kind} in {path}" for kind, path in kinds[mixed[0]].items()])
         hint = f"to read all as text, add WITH (types = {Json.dump(dict.fromkeys(mixed, 'text')).text})"
         yield WarningNotice(f"the files have different types: column {short(quoted(mixed[0]))} is {where}", hint)
-
-
-def _named(statement: ast.Statement, node: ast.File, alias: ast.Name | None, columns: Sequence[str]) -> Sequence[int]:
-    """Return the indexes of the columns of a file that a statement may read."""
-    if isinstance(statement, ast.CheckAccess):
-        return ()
-    own = alias and alias.text.lower()
-    paths = _paths(statement)
-    steps = found(statement, ast.JoinStep)
-    has_star = any(
-        type(item.expression) is ast.Star and item.expression.qualifier is None
-        for query in found(statement, ast.Select)
-        if any(part.file is node for part in parts_of(query.source))
-        for item in query.items
-    )
-    if has_star or node.columns or [own] in paths or any(step.natural for step in steps):
-        return range(len(columns))
-    words = _words(paths, steps)
-    return [at for at, column in enumerate(columns) if column.lower() in words]
-
-
-def used_fields(statement: ast.Statement, columns: Sequence[str]) -> set[str]:
-    """Return the columns that a statement may read if a file's rows are the values of a namespace."""
-    paths = _paths(statement)
-    steps = found(statement, ast.JoinStep)
-    has_star = any(type(item.expression) is ast.Star for item in found(statement, ast.Item))
-    reads_values = isinstance(statement, ast.Get | ast.ShowData | ast.Describe | ast.Export) and not paths
-    if has_star or reads_values or any(path[-1] == VALUE for path in paths) or any(step.natural for step in steps):
-        return set(columns)
-    words = _words(paths, steps)
-    return {column for column in columns if column.lower() in words}
-
-
-def _words(paths: Sequence[Sequence[str]], steps: Sequence[ast.JoinStep]) -> set[str]:
-    """Return everything in these names and joins that may be the name of a column, in lower case."""
-    words = {"array", *[word for path in paths for word in path]}
-    words.update([name.text.lower() for step in steps for name in step.using])
-    words.update([".".join(path[-2:]) for path in paths])
-    return words

@@ -62,6 +62,8 @@ class Output:
     """The first notice which meant that an answer may be wrong, since ``--strict`` has last looked."""
     declared_types: bool = False
     """Whether the formats for programs show dates as those for people do."""
+    announced: Sequence[Notice] = ()
+    """The notices about the running statement that were shown before the user confirmed it."""
     file_notices: FileNotices = field(default_factory=FileNotices)
 
     @classmethod
@@ -238,6 +240,16 @@ class Output:
 
         if self.doubt is None and any(doubts([notice], statement)):
             self.doubt = notice.message
+        if notice not in self.announced:
+            self._write_notice(notice)
+
+    def announce(self, notices: Sequence[Notice]) -> None:
+        """Show notices before their statement runs. They aren't repeated with its result."""
+        self.announced = notices
+        for notice in notices:
+            self._write_notice(notice)
+
+    def _write_notice(self, notice: Notice) -> None:
         hint = [f"HINT: {notice.hint}"] if notice.hint else []
         if notice.reason == errors.Reason.ROWS_REJECTED:
             self.info(errors.join_lines(f"WARNING: {notice.message}", *hint), screen.RED)

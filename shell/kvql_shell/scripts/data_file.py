@@ -18,6 +18,7 @@ from kvql.files.column_types import declare_numbers
 from kvql.files.host import Host
 from kvql.files.reading import DataFile
 from kvql.files.source import PACKED_ENDINGS, Source
+from kvql.files.used_columns import used_fields
 from kvql.language.names import counted
 from kvql.parser import parse
 from kvql.protocol import phrases
@@ -155,8 +156,6 @@ class Opened:
         """Return the notices about the columns that a statement uses, or about all. Each is returned only once."""
         if not self._unreported:
             return []
-        from kvql.files.querying import used_fields
-
         used = self._columns if statement is None else used_fields(statement, self._columns)
         due = [one for one in self._unreported if one.concerns(used)]
         self._unreported = [one for one in self._unreported if not one.concerns(used)]

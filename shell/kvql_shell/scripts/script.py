@@ -171,6 +171,8 @@ class Runner(runner.Runner):
             more = ", and the rest was not carried out" if next(rest, None) is not None else ""
             self.output.info(f"nothing was changed{more}")
             self.outcome.ended = True
+        finally:
+            self.output.announced = ()
         self.output.out.flush()
 
     def carry_out(self, statement: ast.Statement, source: str) -> Result | None:
@@ -182,11 +184,13 @@ class Runner(runner.Runner):
             return super().carry_out(statement, source)
         from kvql.files.host import Host
         from kvql_shell.render import Format, history
-        from kvql_shell.scripts import questions, undo
+        from kvql_shell.scripts import early_notices, questions, undo
 
         with self.waiting:  # to count the pairs of a large namespace takes some time
             host = Host(self.client, variables=self.parameters, check=self.interrupt.check)
             asked = questions.question(self.client, statement, source, host)
+            early = early_notices.of_change(self.client, statement, source, self.parameters) if asked else []
+        self.output.announce(early)
         if asked is not None and not self.interrupt.count:  # after Ctrl-C, the statement is cancelled anyway
             with self.interrupt.lifted():
                 if not self.ask(asked):

@@ -8,6 +8,7 @@ from kvql import ast, errors
 from kvql.changes import Changes
 from kvql.compiler.statements import Prepared
 from kvql.node import changed
+from kvql.result import Result
 from kvql.v1 import kvql_pb2 as pb
 
 if TYPE_CHECKING:
@@ -56,20 +57,28 @@ def why_final(client: Client, table: str, pairs: int) -> str | None:
 
 def tried(client: Client, write: Any, source: str, parameters: dict[str, Any]) -> Changes | None:
     """Return the changes that DRY RUN counts, or None if it cannot count them. Raise the errors of the statement."""
+    result = dry_run(client, write, source, parameters)
+    if result is None or (result.row_count and not result.changes):  # an older server sends no counts
+        return None
+    return result.changes
+
+
+def dry_run(client: Client, write: Any, source: str, parameters: dict[str, Any]) -> Result | None:
+    """Return the result of DRY RUN without its rows, or None if the write can't be tried. Raise the write's errors."""
     plain = {name: value for name, value in (("batch_size", None), ("returning", ())) if hasattr(write, name)}
     is_inside = client.transaction_state == "open"
     if is_inside:
         client.run("SAVEPOINT kvql_trial")
+    result: Result | None
     try:
         result = client.run(ast.DryRun(changed(write, **plain)), parameters or None, source=source)
-        rows = sum(1 for _ in result.rows)  # the counts arrive after the last row
-        changes = None if rows and not result.changes else result.changes  # an older server sends no counts
+        result.row_count = sum(1 for _ in result.rows)  # the counts and notices arrive after the last row
     except errors.Error as e:
         if not e.sqlstate.startswith(_OF_DRY_RUN):
             raise
         if is_inside:
             client.run("ROLLBACK TO kvql_trial")
-        changes = None
+        result = None
     if is_inside:
         client.run("RELEASE kvql_trial")
-    return changes
+    return result

@@ -1,5 +1,8 @@
-"""The option ``typed`` declares the types that DESCRIBE shows."""
+"""Division and the option ``typed`` use the column types that DESCRIBE shows."""
 
+import re
+import subprocess
+import sys
 from datetime import UTC, datetime
 from decimal import Decimal
 
@@ -26,11 +29,8 @@ def test_a_typed_table_declares_each_column(con, tmp_path):
         "b,7.50,,1,false,NA,,[],\n"
     )
     con.execute("CREATE TABLE t AS FROM 'a.csv' WITH (typed = true)")
-    con.execute(
-        'CREATE TABLE expected (key text, "Unit Price" numeric, qty integer, big bigint, ok boolean, day date,'
-        " at timestamp with time zone, tags jsonb, nothing any)"
-    )
-    assert declared(con, "t") == declared(con, "expected")
+    types = ["text", "numeric", "integer", "bigint", "boolean", "date", "timestamp with time zone", "jsonb", "any"]
+    assert list(declared(con, "t").values()) == types
     assert con.execute('SELECT "Unit Price" / 2, day FROM t ORDER BY 1').fetchall() == [
         (Decimal("3.5"), datetime(2026, 1, 31, tzinfo=UTC)),
         (Decimal("3.75"), None),
@@ -61,3 +61,62 @@ def test_without_the_option_a_notice_mentions_it(con, tmp_path):
     assert declared(con, "t") == {"a": "any", "b": "any"}
     assert not con.execute("CREATE TABLE u AS FROM 'a.csv' WITH (typed = false)").notices
     assert not con.execute("CREATE TABLE v AS SELECT a::int FROM 'a.csv'").notices
+
+
+PRICES = "SELECT * FROM (VALUES (7, 3), (7.50, 5)) AS v (price, qty)"
+HALVES = [
+    "SELECT price / 2 FROM {}",
+    "SELECT price / '2' FROM {}",
+    "SELECT 49 / (2 * price) FROM {}",
+    "SELECT (price - qty + 3) / 2 FROM {}",
+    "SELECT round(abs(-price) / 2, 2) FROM {}",
+    "SELECT round(price) / 2 FROM {}",
+    "SELECT greatest(nullif(coalesce(price, 0), 1), qty) / 2 FROM {}",
+    "SELECT CASE WHEN qty > 0 THEN price ELSE 0 END / 2 FROM {}",
+    "SELECT min(price) / 2 FROM {}",
+    "SELECT first_value(price) OVER (ORDER BY qty) / 2 FROM {}",
+    "SELECT price / 2 FROM {} GROUP BY price ORDER BY 1",
+    "SELECT (SELECT min(price) FROM {}) / 2",
+    "SELECT (SELECT f.price / 2) FROM {} f",
+    "SELECT price / 2 FROM {0} a FULL JOIN {0} b USING (price)",
+    "WITH w (p) AS (SELECT price FROM {} UNION ALL SELECT 1) SELECT p / 2 FROM w",
+    "SELECT qty / 2 + 2.5 FROM {}",
+    "SELECT CASE price WHEN 7 THEN qty END / 2 + 2.5 FROM {}",
+    "SELECT nullif(qty, price) / 2 + 2.5 FROM {}",
+    "SELECT price::int / 2 + 0.5 FROM {}",
+]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("ending", ["csv", "json", "jsonl", "xlsx", "parquet"])
+def test_division_follows_the_type_of_the_column(con, ending):
+    con.execute(f"EXPORT ({PRICES}) TO 'p.{ending}'")
+    cursors = {text: con.execute(text.format(f"'p.{ending}'")) for text in HALVES}
+    found = {text: (cursor.fetchall()[0][0], cursor.notices) for text, cursor in cursors.items()}
+    assert found == dict.fromkeys(HALVES, (3.5, []))
+
+
+def test_only_division_changes(con, tmp_path):
+    (tmp_path / "p.csv").write_text("price,qty\n7,3\n7.50,5\n")
+    row = con.execute(
+        """SELECT price, price * 2, price % 2, qty, qty / 2 FROM 'p.csv' WITH (types = 'qty float')"""
+    ).fetchone()
+    assert (list(map(type, row)), row[-1]) == ([int, int, int, int, Decimal], 1.5)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("first_column", ["item", "key"])
+def test_division_in_the_shells_target(tmp_path, first_column):
+    (tmp_path / "p.csv").write_text(f"{first_column},price,qty\na,7,3\nb,7.50,5\n")
+    script = """
+        SELECT min(price / 2) = 3.5, min(qty / 2);
+        CREATE VIEW v AS SELECT price / 2 AS h FROM p; SELECT min(h) = 3.5 FROM v;
+        CREATE TABLE t AS SELECT price / 2 AS h FROM p; SELECT min(h) = 3.5 FROM t;
+        UPDATE p SET price = price / 2, qty = qty + 0; SELECT min(price) = 3.5;
+        SELECT min(qty / 4)
+    """
+    command = [sys.executable, "-m", "kvql_shell.main", "p.csv", "--no-header", "--strict", "-c", script]
+    done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=True)
+    assert done.stdout.split() == ["true", "1", "true", "true", "true", "0"]
+    # After a write, an integer column may contain anything.
+    assert re.findall("remainder in (.*)", done.stderr) == ["qty / 4"]

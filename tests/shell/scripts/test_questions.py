@@ -465,3 +465,25 @@ def test_a_question_in_a_transaction_causes_no_conflict(server_of: Callable[[str
         shell.run("BEGIN; DELETE FROM shop WHERE value > 1; ROLLBACK")
         assert asked == ["this deletes all 2 pairs of shop (ROLLBACK undoes it). Go on? [y/N] "]
     shell.session.close()
+
+
+@pytest.mark.parametrize("can_try", [True, False])
+@pytest.mark.parametrize(
+    ("statement", "words"),
+    [
+        ("UPDATE main SET n = n / 2", "dropped a remainder"),
+        ("DELETE FROM main WHERE n NOT IN (SELECT code FROM main)", "spells a number"),
+    ],
+)
+def test_a_surprise_is_shown_once_and_before_the_question(statement, words, can_try, monkeypatch):
+    if not can_try:
+        monkeypatch.setattr("kvql_shell.scripts.side_effects.dry_run", lambda *_: None)
+    out = io.StringIO()
+    shell = Shell(Session(Access(Target(":memory:"))), Output(out, out, Format.TABLE, Style()))
+    shell.ask = lambda question: bool(out.write(question))
+    shell.run('PUT a {"n": 7, "code": "07"}, b {"n": 8, "code": "08"}')
+    shell.run(statement)
+    shell.session.close()
+    before, after = out.getvalue().split("Go on?")
+    assert (before.count(words), after.count(words)) == (1, 0)
+    assert "2 pairs" in after

@@ -18,7 +18,7 @@ from itertools import islice
 from typing import Final
 
 from kvql.changes import of_table, summed
-from kvql.errors import DOUBT, SLIP, WIDE_INTEGER, Error
+from kvql.errors import DOUBT, SLIP, WIDE_INTEGER, Error, Reason
 from kvql.protocol.handled import ENVELOPE, SETTINGS, Handled
 from kvql.result import Result
 from kvql_server.executor import on_demand
@@ -33,6 +33,7 @@ from kvql_server.transaction import Transaction
 Autocommit = Callable[[Call, Statement, Remembered | None], Awaitable[Result]]
 """A function that carries out a statement in a transaction of its own, and commits it."""
 _WRITE: Final = partial(texts.recording, writes.write)
+_ONCE_PER_RUN: Final = (Reason.INTEGER_DIVISION, Reason.STRING_COMPARED_WITH_NUMBER)
 _SLIPS_MAX: Final = 20
 _AS_RUN: Final = Handled(
     Request=f"{ENVELOPE} {SETTINGS} write", WriteCommand="mode keys values statement_sizes each ttl_ms tell_revisions"
@@ -121,8 +122,12 @@ async def _one_of_run(
     total.row_count += result.row_count
     total.completed += 1
     if len(total.notices) < _SLIPS_MAX:
-        total.notices += [one for one in result.notices if one.sqlstate in (SLIP, DOUBT)]
-        total.notices += [one for one in result.notices if one.sqlstate == WIDE_INTEGER and one not in total.notices]
+        for notice in result.notices:
+            if notice.sqlstate == WIDE_INTEGER or notice.reason in _ONCE_PER_RUN:
+                if notice not in total.notices:
+                    total.notices.append(notice)
+            elif notice.sqlstate in (SLIP, DOUBT):
+                total.notices.append(notice)
     total.changes = summed(total.changes, result.changes)
     total.revision = result.revision
     total.committed = result.committed

@@ -69,6 +69,7 @@ from kvql_server.sql.expressions.weights import COMPARISONS, is_heavy, long
 from kvql_server.sql.expressions.writer import CodeWriter
 
 if TYPE_CHECKING:
+    from kvql_server.sql.expressions.untyped import ComparedField
     from kvql_server.sql.expressions.wildcards import Wildcards
 
 Handler = Callable[["Builder", pb.Step, list[Item]], Item]
@@ -146,6 +147,9 @@ class Builder(CodeWriter):
         """The slips that were counted before the first row. ``skipped`` has the others."""
         self.compared: set[str] = set()
         """The names of the fields that are compared or searched. If one has the wrong type, its row is skipped."""
+        self.compared_fields: list[ComparedField] = []
+        """The fields whose comparisons are checked for strings that spell numbers."""
+        self.has_checked_division = False
         self.unquoted: dict[Type, str] = {}
         """For the types that an ordering skips although its constant spells one: a hint on how to write it."""
         self.reads_times = False
@@ -382,7 +386,9 @@ class Builder(CodeWriter):
         """Translate one node, whose operands are ``children``."""
         step, op = node.step, node.op
         if op == pb.OP_COLUMN:
-            return self._named(node) if node.reference is None else self._resolved(node.reference)
+            item = self._named(node) if node.reference is None else self._resolved(node.reference)
+            item.written = node.parts if node.reference is None else node.reference.parts
+            return item
         if op == pb.OP_CONSTANT:
             literal = self._written(step, node.peek())
             if self.literals is not None and literal.known is not None:

@@ -165,7 +165,10 @@ def as_days(builder: Builder, item: Item) -> Item:
     if item.known is not None:
         return builder.known(builder.constants.derive(count, item.known), kind)
     return Item(
-        f"{builder.bind(count)}({item.code})", item.depth + 1, OperandType(item.types | {kind}), column=item.column
+        f"{builder.bind(count)}({item.code})",
+        item.depth + 1,
+        OperandType(item.types | {kind}).computed_from([item.type]),
+        column=item.column,
     )
 
 

@@ -11,11 +11,13 @@ from typing import TYPE_CHECKING, Any, Final
 from kvql.language.dialects import Dialect
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
+from kvql_server.sql.expressions import untyped
 from kvql_server.sql.expressions.comparands import can_be_equal, name_of, path_to
 from kvql_server.sql.expressions.constants import Known
 from kvql_server.sql.expressions.items import PIECE, Item
 from kvql_server.sql.expressions.library.readings import NUMBERS, Quoted
 from kvql_server.sql.expressions.library.spellings import UNNAMED
+from kvql_server.sql.expressions.library.surprises import Comparison
 from kvql_server.sql.expressions.library.twins import (
     Computed,
     Site,
@@ -69,11 +71,13 @@ def reads_times(builder: Builder, subject: Item, others: Sequence[Item], *, is_o
     return builder.constants.derive(has_bound if is_ordered else has_time, *texts).value
 
 
-def _site(builder: Builder, subject: Item, *, is_negated: bool, is_quiet: bool = False) -> str:
-    return builder.bind(_site_of(builder, subject, is_negated=is_negated, is_quiet=is_quiet))
+def _site(builder: Builder, subject: Item, *, is_negated: bool) -> str:
+    return builder.bind(_site_of(builder, subject, is_negated=is_negated))
 
 
-def _site_of(builder: Builder, subject: Item, *, is_negated: bool, is_quiet: bool = False) -> Site:
+def _site_of(
+    builder: Builder, subject: Item, *, is_negated: bool, is_quiet: bool = False, comparison: Comparison | None = None
+) -> Site:
     refuses = builder.writes or builder.clause in ("SET", "ON CONFLICT")
     defers = refuses and builder.defers is not None
     if defers:
@@ -81,7 +85,9 @@ def _site_of(builder: Builder, subject: Item, *, is_negated: bool, is_quiet: boo
     name = name_of(subject) or UNNAMED
     is_text = not may_be_time(subject)
     path = path_to(subject) if builder.reports_slips else None
-    return Site(name, builder.step, is_negated != builder.is_negated, refuses, defers, is_quiet, is_text, path)
+    return Site(
+        name, builder.step, is_negated != builder.is_negated, refuses, defers, is_quiet, is_text, path, comparison
+    )
 
 
 def equality(builder: Builder, operands: Sequence[Item], *, is_negated: bool = False) -> str:
@@ -92,9 +98,11 @@ def equality(builder: Builder, operands: Sequence[Item], *, is_negated: bool = F
     is_timed = reads_times(builder, subject, others)
     if subject.is_constant or not (is_timed or any(_OTHER_TYPES[one.kind] & subject.types for one in given)):
         return "{0}"
-    twins = builder.variable(builder.constants.derive(Twins, *given))
+    constants = builder.constants.derive(Twins, *given)
+    twins = builder.variable(constants)
     is_quiet = not all(can_be_equal(subject, other) for other in others)
-    site = _site(builder, subject, is_negated=is_negated, is_quiet=is_quiet)
+    comparison = untyped.comparison(builder, [subject, *[item for item in others if item.is_given]], constants)
+    site = builder.bind(_site_of(builder, subject, is_negated=is_negated, is_quiet=is_quiet, comparison=comparison))
     return f"{twins}.unequal{'_times' * is_timed}({{0}}, {{1}}, {site}, skipped)"
 
 
@@ -131,22 +139,40 @@ def of_computed(builder: Builder, op: int, operands: Sequence[Item], *, is_negat
 def computed(
     builder: Builder, op: int, operands: Sequence[Item], *, is_negated: bool = False
 ) -> tuple[list[Item], Callable[[str], str]]:
-    """Return operands that keep their values in variables, and a function that adds the check of ``of_computed`` to the
-    code which compares them. Without a check, both change nothing."""
+    """Return operands that keep their values in variables, and a function that adds the checks for dates and numeric
+    strings to the code which compares them. Without a check, both change nothing."""
     # a long list is computed in other functions, whose variables are not visible here
-    if len(operands) > PIECE or not compares_computed_texts(operands, builder.rules.dialect):
+    if len(operands) > PIECE:
         return [*operands], str
-    constants = [item.known for item in operands[1:] if item.known is not None]
-    if len(constants) == len(operands) - 1 and not builder.constants.derive(has_bound, *constants).value:
+    dates = of_computed(builder, op, operands, is_negated=is_negated) if _may_have_dates(builder, operands) else None
+    # ``equality`` checks the constants
+    columns = [0, *[at for at, item in enumerate(operands) if at and not item.is_constant]]
+    is_equality = op not in _TESTS and len(columns) > 1
+    mixed = untyped.comparison(builder, [operands[at] for at in columns]) if is_equality else None
+    if dates is None and mixed is None:
         return [*operands], str
-    check = of_computed(builder, op, operands, is_negated=is_negated)
     variables = [item.code if item.is_constant else builder.name("t") for item in operands]
     kept = [
-        item if item.is_constant else replace(item, code=f"({variable} := {item.code})", depth=item.depth + 2)
+        item if item.is_constant else replace(item, code=f"({variable} := {item.code})", depth=item.depth + 4)
         for item, variable in zip(operands, variables, strict=True)
     ]
-    function = builder.bind(check.ordered if op in _TESTS else check.unequal)
-    return kept, lambda code: f"{function}({code}, skipped, {', '.join(variables)})"
+
+    def checked(code: str) -> str:
+        if dates is not None:
+            function = builder.bind(dates.ordered if op in _TESTS else dates.unequal)
+            code = f"{function}({code}, skipped, {', '.join(variables)})"
+        if mixed is not None:
+            code = untyped.checked_equality(builder, mixed, code, [variables[at] for at in columns])
+        return code
+
+    return kept, checked
+
+
+def _may_have_dates(builder: Builder, operands: Sequence[Item]) -> bool:
+    if not compares_computed_texts(operands, builder.rules.dialect):
+        return False
+    constants = [item.known for item in operands[1:] if item.known is not None]
+    return len(constants) < len(operands) - 1 or builder.constants.derive(has_bound, *constants).value
 
 
 def _has_twins(*constants: Any) -> bool:

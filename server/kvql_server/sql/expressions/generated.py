@@ -18,6 +18,7 @@ from kvql_server.request.memory import WIDE_CELLS, row_bytes_max
 from kvql_server.sql.expressions.builder import Builder
 from kvql_server.sql.expressions.fields import IN_TEXT, FieldPath, resembles_path, shown
 from kvql_server.sql.expressions.items import Item
+from kvql_server.sql.expressions.library import surprises
 from kvql_server.sql.expressions.metering import Meter, may_be_long
 from kvql_server.sql.expressions.scope import Scope, nearest_column
 
@@ -82,6 +83,8 @@ def notices(builder: Builder) -> list[Notice]:
         out += sorted({notice for notice in builder.skipped.doubts.values() if notice and notice not in out})[
             :_ABSENT_TOLD_MAX
         ]
+    if builder.skipped.surprises and builder.reports_slips:
+        out += surprises.notices(builder.skipped)
     if not (builder.skipped.types or builder.paths or builder.slips):
         return out
     name = next(iter(builder.compared)) if len(builder.compared) == 1 else "value"

@@ -87,6 +87,8 @@ class Item:
     """Whether the operand is a text that is cast to TEXT. It is then meant as a text, even if it looks like a date."""
     column: str = ""
     """The name of the column that the operand is, such as ``key.ttl``. It is empty for fields."""
+    written: Sequence[str] = ()
+    """For a column or field: the parts of its name in the statement, which a hint can repeat."""
     is_key: bool = False
     declared: tuple[str | int, ...] | None = None
     """For a declared field whose value is converted: the path to the field inside the JSON value."""

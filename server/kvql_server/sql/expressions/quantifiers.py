@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from functools import partial
 from operator import itemgetter
 from typing import TYPE_CHECKING, Any, Final
@@ -10,9 +11,9 @@ from kvql import errors
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
 from kvql.values.sql_types import OF_STORED
-from kvql_server.sql.expressions import comparands, conditions, doubts, own_order
+from kvql_server.sql.expressions import comparands, conditions, doubts, own_order, untyped
 from kvql_server.sql.expressions.constants import Known
-from kvql_server.sql.expressions.items import EVERY, Comparison, Item, deepest, malformed
+from kvql_server.sql.expressions.items import EVERY, WIDE, Comparison, Item, deepest, malformed
 from kvql_server.sql.expressions.library import arrays, readings, types
 from kvql_server.sql.expressions.library.array_items import of_item
 from kvql_server.sql.expressions.library.operand_types import FIELD_TYPE, TRUTH_TYPE, of_type
@@ -151,6 +152,13 @@ def _membership(builder: Builder, values: list[Item], among: Item, every: bool) 
     met = [comparands.meet(builder, both)[0] for both in zip(values, among.rows, strict=True)]
     wrong = [comparands.mismatch(builder, value, [column]) for value, column in zip(met, among.rows, strict=True)]
     never = next(filter(None, wrong), None)
+    checks = []
+    for column, (item, other) in enumerate(zip(met, among.rows, strict=True)):
+        # Keys have a notice of their own.
+        if len(met) <= WIDE and not item.names_key and (mixed := untyped.comparison(builder, (item, other))):
+            variable = builder.name("t")
+            met[column] = replace(item, code=f"({variable} := {item.code})", depth=item.depth + 3 * len(met))
+            checks.append((mixed, variable, column))
     if len(met) > 1:
         code = f"{among.code}.has_row(({builder.spread([value.code for value in met])}))"
     elif not met[0].names_key and doubts.compares_computed_texts((met[0], among.rows[0]), builder.rules.dialect):
@@ -162,6 +170,8 @@ def _membership(builder: Builder, values: list[Item], among: Item, every: bool) 
         given = f"{met[0].code}, skipped, {comparands.row_of(builder, met[0])}"
         method = f"has_key({given}, {builder.bind(builder.notes)})" if met[0].names_key else f"has({given})"
         code = f"{among.code}.{method}"
+    for mixed, variable, column in checks:
+        code = untyped.checked_membership(builder, mixed, code, variable, among.code, column)
     if every:
         conditions.refuse(builder, never)
         return Item(f"negation({code})", deepest(met, 4), TRUTH_TYPE)
@@ -172,6 +182,7 @@ def _loop(builder: Builder, comparison: pb.Step, value: Item, items: str, item: 
     """Compare a value with each of ``items``, which is the code of a list or of None."""
     left = value if value.is_constant else Item("x", 0, value.type, column=comparands.name_of(value))
     left.is_cast_text = value.is_cast_text
+    left.written = value.written
     test = conditions.HANDLERS[comparison.op](builder, comparison, [left, Item("y", 0, item.type)])
     builder.extra += 100
     lines = [

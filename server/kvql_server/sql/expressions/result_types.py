@@ -95,7 +95,7 @@ def of_concatenation(a: OperandType, b: OperandType) -> OperandType:
 
 
 def of_sign(operand: OperandType) -> OperandType:
-    return OperandType(operand.stored & (NUMBERS | {Type.INTERVAL}))
+    return OperandType(operand.stored & (NUMBERS | {Type.INTERVAL})).computed_from([operand])
 
 
 # ── casts and constants ───────────────────────────────────────────────────────────────────────────────────────────

@@ -16,6 +16,7 @@ from kvql_server.sql.expressions.library.operators import Skipped, equal
 from kvql_server.sql.expressions.library.ordering import group_key, order_key
 from kvql_server.sql.expressions.library.readings import meanings, time_in
 from kvql_server.sql.expressions.library.spellings import Dates
+from kvql_server.sql.expressions.library.surprises import kinds_in
 
 
 class Failure(NamedTuple):
@@ -48,11 +49,25 @@ def array_items(value: Any, skipped: Skipped, row: object) -> list[Any] | None:
 class Members:
     """The different rows of a subquery after IN, ANY or ALL."""
 
-    __slots__ = ("_converted", "_dates", "_ends", "_incomplete", "_keys", "_notice", "_times", "values")
+    __slots__ = (
+        "_converted",
+        "_dates",
+        "_ends",
+        "_incomplete",
+        "_keys",
+        "_kinds",
+        "_notice",
+        "_times",
+        "only_type",
+        "values",
+    )
 
     def __init__(self) -> None:
         self.values: list[Any] = []
         """The different values of a subquery with one column, or else the rows."""
+        self.only_type: type | None = None
+        """For a single column whose values can all be compared with each other: the type of one of them."""
+        self._kinds: dict[tuple[int, int], bool] = {}
         self._keys: set[Hashable] = set()
         self._ends: dict[int, list[Any]] = {}
         """The smallest and the largest value of each class of types."""
@@ -69,8 +84,12 @@ class Members:
             self._keys.add(key)
             self.values.append(value)
             order = order_key(value)
-            ends = self._ends.setdefault(order[0], [order, value, order, value])
-            if order < ends[0]:
+            ends = self._ends.get(order[0])
+            if ends is None:
+                self._ends[order[0]] = [order, value, order, value]
+                if value is not None:
+                    self.only_type = type(value) if len(self._ends) == 1 + self.has_null else None
+            elif order < ends[0]:
                 ends[:2] = order, value
             elif order > ends[2]:
                 ends[2:] = order, value
@@ -119,6 +138,16 @@ class Members:
         if self._dates is None:
             self._dates = Dates(self.values)
         return self._dates
+
+    def has_kind(self, column: int, kind: int) -> bool:
+        """Return whether a column has numbers, or numeric strings. Call it only after the last row was added."""
+        if (column, kind) not in self._kinds:
+            if self.only_type is None or self.only_type is str:
+                values = self.values if self._ends else [row[column] for row in self.values]
+            else:
+                values = self.extremes
+            self._kinds[column, kind] = bool(kinds_in(values, kind))
+        return self._kinds[column, kind]
 
     @property
     def extremes(self) -> list[Any]:

@@ -13,7 +13,7 @@ from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json, Type
 from kvql.values.sql_types import named
 from kvql_server.catalog.records import Field
-from kvql_server.sql.expressions import branches, comparands, conditions, fields, result_types, traps
+from kvql_server.sql.expressions import branches, comparands, conditions, fields, result_types, traps, untyped
 from kvql_server.sql.expressions.items import (
     AS_WRITTEN,
     HAS_ELSE,
@@ -61,7 +61,8 @@ def arithmetic(builder: Builder, step: pb.Step, operands: list[Item]) -> Item:
         function = _concatenation(a, b)
     elif (at := _quoted_number(builder, a, b)) is not None:
         result = result_types.with_quoted_number(function, a.type, b.type, at)
-        function = builder.bind(partial(operators.with_quoted, getattr(operators, function), at))
+        compute = untyped.division(builder, a, b) if function == "divide" else getattr(operators, function)
+        function = builder.bind(partial(operators.with_quoted, compute, at))
     else:
         result = result_types.of_arithmetic(
             function,
@@ -70,6 +71,9 @@ def arithmetic(builder: Builder, step: pb.Step, operands: list[Item]) -> Item:
             removes_member=lambda: b.is_given and not _may_be_date(builder, b),
             are_dates=lambda: _may_be_date(builder, a) and _may_be_date(builder, b),
         )
+        if function == "divide" and (divide := untyped.division(builder, a, b)) is not operators.divide:
+            function = builder.bind(divide)
+    result = result.computed_from((a.type, b.type))
     may_glue = Type.TEXT in result.stored and any(item.is_glued or Type.JSON in item.types for item in operands)
     is_glued = may_glue and builder.is_new_value
     if is_glued:

@@ -55,7 +55,8 @@ def _like(argument: OperandType, result: OperandType) -> OperandType:
     sql = argument.sql
     is_same = sql is not None and result.stored == argument.stored and sql.name not in ("varchar", "name")
     declared = _without_limits(sql) if sql and is_same else None
-    return OperandType(result.stored, united([argument]).origin, declared, times=argument.times)
+    own = OperandType(result.stored, united([argument]).origin, declared, times=argument.times)
+    return own.computed_from([argument])
 
 
 def _chosen(arguments: Sequence[OperandType]) -> OperandType:

@@ -48,6 +48,8 @@ class Awaited:
             most = index_choice.worth_finding(transaction, scan.table.size)
             is_better = lookup is not None and index_choice.finds_few(transaction, namespace, lookup, most)
         if is_better:
+            if len(values) == 1:  # otherwise, it isn't known which of them the index looks for
+                scan.sought = values
             scan.read_by(lookup, None)
 
     async def _values(self) -> Sequence[Any] | None:

@@ -15,8 +15,9 @@ from kvql import errors
 from kvql.protocol import codec
 from kvql.protocol.inputs import PIECE_BYTES_MAX, PIECE_ROWS_MAX, Input, Piece
 from kvql.v1 import kvql_pb2 as pb
+from kvql.values import Type
 from kvql_server.engines.base import WholeEntry
-from kvql_server.sql.expressions.library.operand_types import FIELD_TYPE
+from kvql_server.sql.expressions.library.operand_types import FIELD_TYPE, OperandType
 from kvql_server.sql.expressions.trees import Slot
 from kvql_server.sql.operators.base import Batches, Context, Operator
 from kvql_server.sql.operators.batches import BATCH_ROWS, Batch
@@ -24,6 +25,15 @@ from kvql_server.sql.operators.batches import BATCH_ROWS, Batch
 COLUMNAR_ROWS = 10_000
 """Fewer rows are read sooner than numpy is imported."""
 _TYPES: Final = bytes([codec.NULL, codec.FALSE, codec.TRUE, codec.INTEGER, codec.DECIMAL, codec.TEXT, codec.JSON])
+
+
+def column_types(given: pb.Input) -> dict[int, OperandType]:
+    """Return the types that the client has inferred, by the indexes of their columns."""
+    types = dict.fromkeys(given.integer_columns, replace(FIELD_TYPE, inferred=Type.INTEGER))
+    types |= dict.fromkeys(given.decimal_columns, replace(FIELD_TYPE, inferred=Type.DECIMAL))
+    for one in given.times:
+        types[one.column] = replace(FIELD_TYPE, times=(one.kind, one.order, one.spelling))
+    return types
 
 
 class _Reader(Operator):
@@ -48,8 +58,8 @@ class InputRows(_Reader):
     def __init__(self, context: Context, given: pb.Input, lent: Input | None) -> None:
         super().__init__(context, given)
         self._lent = lent
-        timed = {one.column: replace(FIELD_TYPE, times=(one.kind, one.order, one.spelling)) for one in given.times}
-        self.added = [context.slot(timed.get(at, FIELD_TYPE), name=name) for at, name in enumerate(given.columns)]
+        types = column_types(given)
+        self.added = [context.slot(types.get(at, FIELD_TYPE), name=name) for at, name in enumerate(given.columns)]
 
     def run(self) -> Batches:
         names = {slot: name for slot, name in zip(self.added, self.given.columns, strict=True) if slot in self.wanted}

@@ -32,6 +32,7 @@ from kvql_server.sql.expressions.trees import Node, Slot, blamed
 from kvql_server.sql.operators.base import Batches, Operator, chained, columnar, is_of_rows, peeked
 from kvql_server.sql.operators.batches import BATCH_ROWS, Batch, with_nulls
 from kvql_server.sql.operators.joined_dates import JoinedDates
+from kvql_server.sql.operators.mixed_keys import MixedKeys, watched
 from kvql_server.sql.operators.rows import KEY_BYTES
 from kvql_server.sql.operators.sources import Given, Listed, Scan
 from kvql_server.sql.reading import index_choice
@@ -225,6 +226,8 @@ class HashJoin(Join):
         self.on = on
         self.dates: list[JoinedDates] = []
         """A check for each equality that may compare dates as texts."""
+        self.mixed: list[MixedKeys] = []
+        """A check for each equality that may compare numeric strings with numbers."""
         self._rows: Batch | None = None
         self._table: dict[Hashable, list[int]] = {}
         self._vectors: Any = None
@@ -278,6 +281,7 @@ class HashJoin(Join):
         most = index_choice.worth_finding(transaction, scan.table.size)
         for one, probe in searches.items() if is_few else ():
             one.lookup = index_choice.for_values(probe.declared, batch[probe.values])
+            one.sought = batch[probe.values]
             is_few = is_few and index_choice.finds_few(transaction, namespace, one.lookup, most)
         if not is_few:
             self.indexed = scan.lookup = None
@@ -429,6 +433,9 @@ class HashJoin(Join):
         left, hashed = self.inputs[0].batches(), [one.right for one in self.on]
         async for batch in left:
             if self.demand is not None and (seeker := self.demand.seeker) is not None:
+                if self.mixed and self.indexed is not None:
+                    for scan, probe in self.indexed[1].items():
+                        await scan.check_kinds(index_choice.for_values(probe.declared, ()), batch[probe.values])
                 async for joined in self.joined(batch, seeker.partners(self, self.demand, batch)):
                     yield joined
                 continue
@@ -442,20 +449,24 @@ class HashJoin(Join):
                 self._choose_listed(batch, *self.listed)
             if self._rows is None:
                 self.memory.free()
-                fits, batches = await self.buffered(right := self.inputs[1].batches(), [*self._kept, *hashed], hashed)
+                right = watched(self.inputs[1].batches(), self.mixed, 1)
+                fits, batches = await self.buffered(right, [*self._kept, *hashed], hashed)
                 for dates in self.dates:
                     await dates.fill(batch, batches)
                 if not fits:
                     await self._check_dates(batch)
                     # an index has found only the partners of this batch
                     rest = None if self.indexed or self.spanned or self.listed else left
-                    async for joined in self._spilled(chained([batch], rest), chained(batches, right)):
+                    rows = watched(chained([batch], rest), self.mixed, 0)
+                    async for joined in self._spilled(rows, chained(batches, right)):
                         yield joined
                     if rest is None:
                         continue
                     return
                 await self._build(batches, for_vectors=batch.is_columnar)
             await self._check_dates(batch)
+            for check in self.mixed:
+                await check.add(0, batch, is_last=True)
             async for joined in self.joined(batch, self.partners(batch)):
                 yield joined
         if self._unmatched is not None:

@@ -8,12 +8,16 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
 from kvql.v1 import kvql_pb2 as pb
+from kvql.values import Type
 from kvql_server.request.memory import Memory, Overflow
 from kvql_server.sql.expressions.comparands import name_of
+from kvql_server.sql.expressions.library.readings import NUMBERS
+from kvql_server.sql.expressions.library.surprises import Comparison
 from kvql_server.sql.expressions.trees import Node, Slot
 from kvql_server.sql.operators.base import Batches, Context, Operator, chained, columnar, peeked
 from kvql_server.sql.operators.batches import Batch, with_nulls
 from kvql_server.sql.operators.evaluation import Evaluator
+from kvql_server.sql.operators.mixed_keys import MixedKeys, watched
 
 if TYPE_CHECKING:
     from kvql_server.sql.operators.spools import Spool
@@ -230,6 +234,18 @@ class Combine(Operator):
         super().__init__(context, [source for source, _ in sides])
         self.sides = sides
         self.added = [context.like(*slots) for slots in zip(*[slots for _, slots in sides], strict=True)]
+        self.mixed: dict[int, MixedKeys] = {}
+        """The checks for numeric strings, by the indexes of their columns."""
+
+    def check_kinds(self, names: Sequence[Sequence[str]]) -> None:
+        """Look for numeric strings next to numbers. ``names`` has each column's name on both sides."""
+        for at, own in enumerate(names):
+            slots = [side[at] for _, side in self.sides]
+            # Unlike ``=``, a set operation has no other warning for a text column next to an integer column.
+            stored = self.added[at].type.stored
+            if self.context.builder.reports_slips and Type.TEXT in stored and stored & NUMBERS:
+                comparison = Comparison(tuple([(name,) if name.isidentifier() else () for name in own]))
+                self.mixed[at] = MixedKeys(self.context, comparison, slots)
 
     def need(self, wanted: frozenset[Slot]) -> None:
         self.wanted = wanted
@@ -245,8 +261,8 @@ class Append(Combine):
         self.size = sum([source.size for source in self.inputs])
 
     async def run(self) -> Batches:
-        for source, slots in self.sides:
-            async for batch in source.batches():
+        for at, (source, slots) in enumerate(self.sides):
+            async for batch in watched(source.batches(), [*self.mixed.values()], at):
                 yield batch.renamed(slots, self.added)
 
 
@@ -284,7 +300,7 @@ class Subtract(Combine):
                 yield batch
 
     async def _side(self, at: int, stream: Batches) -> Batches:
-        async for batch in stream:
+        async for batch in watched(stream, [*self.mixed.values()], at):
             yield batch.renamed(self.sides[at][1], self.added)
 
     async def _in_memory(self, stream: Batches, subtracted: Batches) -> Batches:

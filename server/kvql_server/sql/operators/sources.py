@@ -5,12 +5,13 @@ from __future__ import annotations
 import itertools
 from collections.abc import AsyncIterator, Iterable, Iterator, Sequence
 from contextlib import suppress
+from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 from kvql import errors
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values.limits import KEY_BYTES_MAX
-from kvql_server.catalog.records import Index
+from kvql_server.catalog.records import BY_MEMBERS, Index
 from kvql_server.engines.base import Order, Page
 from kvql_server.request.memory import Overflow
 from kvql_server.request.time_slices import single
@@ -18,16 +19,19 @@ from kvql_server.sql.expressions import access_path, binder
 from kvql_server.sql.expressions.constants import EVERYWHERE, Known
 from kvql_server.sql.expressions.fields import shown
 from kvql_server.sql.expressions.library import implicit, twins
+from kvql_server.sql.expressions.library.surprises import OPPOSITE, kinds_in
 from kvql_server.sql.expressions.restrictions import Condition
 from kvql_server.sql.expressions.scope import Found
 from kvql_server.sql.expressions.trees import Node, Slot
 from kvql_server.sql.expressions.typed_tree import Bindings
+from kvql_server.sql.expressions.untyped import ComparedField
 from kvql_server.sql.operators import tables
 from kvql_server.sql.operators.base import Batches, Context, Operator, chained, columnar
 from kvql_server.sql.operators.batches import ONE_ROW, Batch
 from kvql_server.sql.operators.listings import Listing
 from kvql_server.sql.operators.rows import Combine, Seen, Side
 from kvql_server.sql.operators.tables import Table
+from kvql_server.sql.reading import index_kinds
 from kvql_server.sql.reading.explain import described
 from kvql_server.sql.reading.index_choice import VALUES_MAX, Lookup, Ordering, for_values
 from kvql_server.sql.reading.indexed import GIVEN_UP, Rows
@@ -57,6 +61,8 @@ class Scan(Operator):
     """False if the scan is replaced, for example by look-ups."""
     has_index_in_order = False
     """Whether another index than that of the condition has the order of a page. See ``planning.remote_counts``."""
+    sought: Sequence[Any] = ()
+    """The values that a join looks up in the first field of the index."""
     list_items: Items | None = None
     """For MEMBERS OF: the items that are needed of the lists with the keys of ``path``."""
 
@@ -116,7 +122,7 @@ class Scan(Operator):
         """Return the meaning of an expression, if it names the value of these pairs or one of its fields. A file's
         times do not count, because an index has them as texts."""
         found = binder.unwrapped(node, self.context.builder.rules).field if self.entries in node.slots else None
-        return None if found is None or found.path in self.table.times else found
+        return None if found is None or found.type.times else found
 
     @property
     def is_whole(self) -> bool:
@@ -193,17 +199,46 @@ class Scan(Operator):
             work.pairs_read, work.pairs_expected = count, expected
             yield batch
 
+    def compared_fields(self, index: Index, count: int) -> list[tuple[int, ComparedField]]:
+        """Return the checked comparisons of an index's first ``count`` fields, each with its field's position."""
+        if self.context.hides_pairs or not self.table.is_current or index.method == BY_MEMBERS:
+            return []  # the index has other pairs than the user reads, or isn't sorted by whole values
+        paths = index.paths[:count]
+        fields = dict.fromkeys(self.context.builder.compared_fields)
+        return [(paths.index(one.path), one) for one in fields if one.path in paths and self.entries.code in one.code]
+
+    async def check_kinds(self, lookup: Lookup, sought: Sequence[Any]) -> None:
+        """Report the numeric strings that a lookup of numbers leaves out, and the reverse."""
+        transaction = self.context.transaction
+        for position, field in self.compared_fields(lookup.declared, lookup.equal):
+            if field.constants is None:
+                kinds = 0 if position else kinds_in(sought)
+            else:  # in a remote engine, another search would double the time of a simple query
+                kinds = field.constants.peek().kinds() if transaction.abilities.is_near else 0
+            if not kinds:
+                continue
+            find = partial(index_kinds.find_unguarded, transaction, self.table.namespace, self.work)
+            prefix = index_kinds.prefix_of(lookup, position)
+            if await index_kinds.contains(find, lookup.declared, prefix, OPPOSITE[kinds]):
+                field.comparison.report(self.context.builder.skipped)
+
     async def _pages(self, path: access_path.Path) -> AsyncIterator[Page]:
         if self.given is not None:
             return single(self.given)
         if self.found is not None:
             return self.table.read_found(path, self.found)
         if self.chosen is not None and self.chosen_by is not None:
-            lookup = part_for(self.chosen_by, await self.chosen.only(), self.chosen.use)
+            result = await self.chosen.only()
+            lookup = part_for(self.chosen_by, result, self.chosen.use)
+            if lookup is not None:
+                await self.check_kinds(lookup, keys_in(result, self.chosen.use, int) or ())
             if lookup is not None and (walk := self._shorter_walk(lookup)) is not None:
                 return self.table.read(path, self.order, walk, None, self.received)
             pages = self.table.read(path, self.order, lookup)
             return pages if lookup or path.keys is not None else _given_up(pages)
+        for scan in (self, *self.branches) if self.context.builder.compared_fields else ():
+            if scan.lookup is not None:
+                await scan.check_kinds(scan.lookup, scan.sought)
         values = None if self.chosen is None else keys_in(await self.chosen.only(), self.chosen.use)
         if self.branches and self.lookup is None:
             values = await self._keys_of_branches()

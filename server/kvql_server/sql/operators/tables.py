@@ -10,6 +10,7 @@ from kvql_server.catalog.records import Namespace
 from kvql_server.engines.base import Entry, Order, Page, Pause
 from kvql_server.engines.index_entries import Found, Search
 from kvql_server.sql.expressions.access_path import FULL, Path, point
+from kvql_server.sql.expressions.library.operand_types import OperandType
 from kvql_server.sql.history import as_of
 from kvql_server.sql.reading import indexed, pairs
 from kvql_server.sql.reading.index_choice import Lookup
@@ -62,8 +63,8 @@ class Table:
         """Set if the client gets what the statement reads here, so that a read digest must record it."""
         self.lent: Input | None = None
         """Rows of the client that are read in place of the pairs."""
-        self.times: dict[tuple[str, ...], tuple[str, str, str]] = {}
-        """If the pairs are the rows of a file: the forms of its dates and times, by their paths."""
+        self.file_types: dict[tuple[str, ...], OperandType] = {}
+        """If the pairs are the rows of a file: the types of its columns of times and numbers, by their paths."""
         self.seen: dict[tuple[str, ...] | None, Any] = {}
         """The ``describing.seen.Members`` that the planning has asked for, by their parent."""
         self.relied: dict[tuple[tuple[str, ...] | None, str], Any] = {}

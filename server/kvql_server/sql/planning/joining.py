@@ -24,15 +24,16 @@ from kvql.support.records import NamedTuple
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
 from kvql_server.catalog.records import Index
-from kvql_server.sql.expressions import binder, doubts, own_order
+from kvql_server.sql.expressions import binder, doubts, own_order, untyped
 from kvql_server.sql.expressions.library import casts
 from kvql_server.sql.expressions.library.types import class_of
-from kvql_server.sql.expressions.trees import SUBQUERY, VOLATILE, Node, Slot, terms_of, walk
+from kvql_server.sql.expressions.trees import SUBQUERY, VOLATILE, Node, Slot, of_slot, terms_of, walk
 from kvql_server.sql.expressions.typed_tree import Bindings
 from kvql_server.sql.operators.base import Context, Operator
 from kvql_server.sql.operators.join_keys import GuardedKeys
 from kvql_server.sql.operators.joined_dates import JoinedDates
 from kvql_server.sql.operators.joins import Equality, HashJoin, Join, KeyJoin, Probe, Test
+from kvql_server.sql.operators.mixed_keys import MixedKeys
 from kvql_server.sql.operators.rows import Compute
 from kvql_server.sql.operators.sources import Given, Listed, OneRow, Scan
 from kvql_server.sql.planning import access, implied, narrowing
@@ -353,6 +354,10 @@ class Joiner:
                 check = doubts.of_computed(builder, pb.OP_EQ, operands)
                 check = check.for_outer_join() if is_outer else check
                 join.dates.append(JoinedDates(self._context, check, one.left, one.right))
+            if len(operands) < 2:
+                operands = [of_slot(builder, slot, "") for slot in (one.left, one.right)]
+            if (comparison := untyped.comparison(builder, operands)) is not None:
+                join.mixed.append(MixedKeys(self._context, comparison, (one.left, one.right)))
         shown = self._context.text([link.condition for link in links], " AND ")
         join.detail = f"by a hash table: {shown}" if links else "each row with each"
         return join, [one for one in conditions if one not in checked]

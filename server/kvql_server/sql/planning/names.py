@@ -213,8 +213,10 @@ class Pairs(Member):
             found = found._replace(path=(field.name, *found.path[1:]), declared=found.declared and field)
         if self.is_typed and self.has_documents and found.column == "value" and not found.clock:
             found = found._replace(seen=self.seen(found.path))
-        elif found.path in self.table.times:
-            found = found._replace(seen=replace(FIELD_TYPE, times=self.table.times[found.path]))
+        elif found.path in self.table.file_types:
+            found = found._replace(seen=self.table.file_types[found.path])
+        elif not found.path and (column := self.table.file_types.get((found.column,))) and found.column == "value":
+            found = found._replace(seen=found.type.computed_from([column]))  # the file's column is the whole value
         is_key = found.column == "key"
         found = found._replace(entry=self.entries.code, key=self.keys.code, nullable=found.nullable and not is_key)
         return self.nodes.named(Reference(self.keys if is_key else self.entries, found, self.scope.columns, written))

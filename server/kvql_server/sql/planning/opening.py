@@ -27,6 +27,7 @@ from kvql_server.sql.costing import count_steps, expressions_of, steps_of
 from kvql_server.sql.expressions import encoding
 from kvql_server.sql.expressions.decoding import nodes_with
 from kvql_server.sql.expressions.library import functions
+from kvql_server.sql.expressions.library.operand_types import OperandType
 from kvql_server.sql.expressions.library.types import class_of
 from kvql_server.sql.expressions.trees import CASTS, Node
 from kvql_server.sql.history import as_of
@@ -287,15 +288,16 @@ def _view(record: Namespace, commands: list[pb.SelectCommand], sights: dict[int,
 async def _add_inputs(call: Call, queries: dict[int, Query]) -> None:
     from kvql.protocol.inputs import LENT
     from kvql_server.request import inputs
+    from kvql_server.sql.operators.inputs import column_types
 
     await inputs.receive(call)
     lent = [LENT.get(given.token) if call.principal.local else None for given in call.statement.inputs]
     as_pairs = {one.message.namespace: one for one in lent if one is not None}
-    times: dict[str, dict[tuple[str, ...], tuple[str, str, str]]] = {
-        given.namespace: {(given.columns[one.column],): (one.kind, one.order, one.spelling) for one in given.times}
-        for given in call.statement.inputs
-        if call.principal.local and given.namespace and given.times
-    }
+    types: dict[str, dict[tuple[str, ...], OperandType]] = {}
+    for given in call.statement.inputs:
+        if call.principal.local and given.namespace:
+            of_fields = {(given.columns[at],): kind for at, kind in column_types(given).items()}
+            types.setdefault(given.namespace, {}).update(of_fields)
     for index, query in queries.items():
         await call.work.turn()
         own = {at: one.query for at, one in enumerate(query.sources) if one.kind == pb.Source.INPUT}
@@ -303,7 +305,7 @@ async def _add_inputs(call: Call, queries: dict[int, Query]) -> None:
         for table in query.tables.values():
             if isinstance(table, Table):
                 table.lent = as_pairs.get(table.namespace)
-                table.times = times.get(table.namespace, {})
+                table.file_types = types.get(table.namespace, {})
 
 
 def _report_hint(source: pb.Source) -> str | None:

@@ -6,7 +6,7 @@ import math
 import weakref
 from collections import Counter
 from collections.abc import Callable, Hashable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import cached_property, partial
 from typing import TYPE_CHECKING, Any, Final
 
@@ -252,7 +252,9 @@ class Planner:
     def _in_later_rounds(self, first: OperandType) -> OperandType:
         """Return the type of a recursive query's column that has this type in the first round."""
         if not (self.context.dialect.unifies_columns or first.has_labels):
-            return ANY_TYPE
+            # A column that starts as an integer, such as a counter, is not an untyped field.
+            inferred = Type.INTEGER if first.only is Type.INTEGER else first.inferred
+            return ANY_TYPE if inferred is None else replace(ANY_TYPE, inferred=inferred)
         if first.is_json:
             return MEMBER_TYPE.with_sql(first.sql)
         return first if len(first.stored) == 1 else ANY_TYPE
@@ -281,6 +283,8 @@ class Planner:
             )
         else:
             made = self._subtraction(source, sides)
+        if isinstance(made, Subtract) or not source.option:
+            made.check_kinds(list(zip(first.names, second.names, strict=True)))
         flow = Flow(made)
         slots = made.added[: len(first.slots)]
         if not source.option:

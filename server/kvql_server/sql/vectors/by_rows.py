@@ -43,9 +43,9 @@ _SOURCE: Final = """def rows(page):
    v = {}
   except (Error, TypeError, AttributeError):  # a dictionary may have objects that are no values
    v = FAILED
-  if skipped.types or skipped.doubts or notes:
+  if skipped.types or skipped.doubts or notes or surprises:
    v = FAILED
-   skipped.types.clear(), skipped.doubts.clear(), skipped.next_row(), notes.clear()
+   skipped.types.clear(), skipped.doubts.clear(), skipped.next_row(), notes.clear(), surprises.clear()
   out.append(v)
  return out
 """
@@ -166,6 +166,8 @@ class ByRows:
         self._own: tuple[object, Results] | None = None
         self.calls = 0
         """How often the code has run."""
+        self.has_witness = False
+        """Whether the term finds the rows for ``Skipped.surprises`` itself, so that these needn't fail."""
 
     async def _compiled(self) -> Builder:
         if self._builder is None:
@@ -176,6 +178,7 @@ class ByRows:
                 builder.settle(item)
                 builder.notes.clear()
                 builder.variables |= {"Error": Error, "FAILED": _FAILED, "notes": builder.notes, "k": None}
+                builder.variables["surprises"] = {} if self.has_witness else builder.skipped.surprises
                 if not may_be_long(item.type):
                     return builder.run(_SOURCE.format("page.entries", item.code), "rows")
                 rows = f"{builder.bind(self._meter.rows)}(page.entries)"

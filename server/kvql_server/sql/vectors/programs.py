@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Hashable, Sequence
+from collections.abc import Callable, Hashable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
@@ -16,9 +16,9 @@ from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type, sql_types, to_micros, type_of
 from kvql.values.json_text import JSON_NULL
 from kvql_server.request.work import Work
-from kvql_server.sql.expressions import Builder, Item, branches, comparands, doubts, values
+from kvql_server.sql.expressions import Builder, Item, branches, comparands, doubts, untyped, values
 from kvql_server.sql.expressions.constants import Known
-from kvql_server.sql.expressions.items import HAS_ELSE, HAS_OPERAND, NEGATED, OR_FIELD
+from kvql_server.sql.expressions.items import EVERY, HAS_ELSE, HAS_OPERAND, NEGATED, OR_FIELD
 from kvql_server.sql.expressions.library import arrays, casts, functions, json_scalars, readings, twins
 from kvql_server.sql.expressions.library.environment import Rules
 from kvql_server.sql.expressions.library.operand_types import FIELD_TYPE, exactly
@@ -50,6 +50,7 @@ from kvql_server.sql.vectors.terms import (
     Opaque,
     Term,
 )
+from kvql_server.sql.vectors.witnesses import ComparisonWitness, DivisionWitness
 
 DEPTH_MAX: Final = 50
 """The depth from which a part of an expression is left to the code for single rows. Terms call each other."""
@@ -328,7 +329,11 @@ class Program:
                 return builder.applied(node, [builder.applied(inner, given[:2]), *given[2:]])
 
             both = [(below(child), self._items[child]) for child in inner.children]
-            return self._call(node.name, what, [*both, *rest], rounded, choice.of_rounded_quotient(rounding))
+            divided = [item for _, item in both]
+            kernel = choice.of_rounded_quotient(rounding)
+            if untyped.divides_as_decimals(divided):
+                kernel = choice.with_decimal_operand(kernel)
+            return self._call(node.name, what, [*both, *rest], rounded, kernel).watch(self._witness(inner, divided, {}))
         if node in self._casts and inner.op == pb.OP_CALL and (field := self._field(inner, below)) is not None:
             show = json_scalars.text_function(self._items[inner.children[0]].type, self._rules)
 
@@ -357,6 +362,8 @@ class Program:
             kernel = _doubting(kernel, node, items, constants, self._rules.dialect)
         if kernel is not None and cast is not None and self._keeps_null(items[0]):
             kernel = jsons.of_numbers(kernel)
+        if kernel is not None and step.op == pb.OP_DIVIDE and untyped.divides_as_decimals(items):
+            kernel = choice.with_decimal_operand(kernel)
         shown = (
             f"::{sql_types.shown(name)}" if cast is not None else name or _NAMES.get(step.op) or pb.Op.Name(step.op)[3:]
         )
@@ -367,7 +374,30 @@ class Program:
         call.is_volatile = bool(node.kind & VOLATILE)
         if (period := _kernel_of(node).period) is not None:
             call.coarser = partial(calls.coarser, period)
-        return call
+        return call.watch(self._witness(node, items, constants or {}))
+
+    def _witness(
+        self, node: Node, items: Sequence[Item], constants: Mapping[int, Any]
+    ) -> ComparisonWitness | DivisionWitness | None:
+        """Return the witness for a division or a test for equality, if it has an untyped operand."""
+        if not self._rules.dialect.reports_slips:
+            return None
+        if node.op == pb.OP_DIVIDE and untyped.may_drop_remainder(items) and all(one.kind is not str for one in items):
+            return DivisionWitness([at for at, item in enumerate(items) if untyped.is_untyped_number(item)])
+        if node.op == pb.OP_ANY and len(items) == 2 and not items[0].is_constant:
+            is_membership = node.step.argument == (pb.OP_NE if node.step.flags & EVERY else pb.OP_EQ)
+            if is_membership and 1 in constants:
+                return ComparisonWitness([0], twins.Twins(*constants[1]).kinds())
+            if is_membership and items[1].rows and untyped.may_mix([items[0].type, items[1].rows[0].type]):
+                return ComparisonWitness([0, 1], 0)
+        is_equality = node.op in (pb.OP_EQ, pb.OP_NE, pb.OP_DISTINCT, pb.OP_IN) or _kernel_of(node).tests_equality
+        if not is_equality or (len(items) > 2 and items[0].is_constant):
+            return None
+        if not untyped.may_mix([item.type for item in items]):
+            return None
+        columns = [at for at, item in enumerate(items) if not item.is_constant]
+        kinds = twins.Twins(*constants.values()).kinds()
+        return ComparisonWitness(columns, kinds) if columns and (kinds or len(columns) > 1) else None
 
     def _constants(self, node: Node, items: list[Item]) -> dict[int, Any] | None:
         """Return the values that the constant operands have beside the others, by their indexes."""

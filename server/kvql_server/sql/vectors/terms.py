@@ -34,6 +34,7 @@ from kvql_server.sql.vectors.documents import Documents, Objects, Path, Source, 
 from kvql_server.sql.vectors.kernels import Kernel
 from kvql_server.sql.vectors.kernels.comparisons import truth_of
 from kvql_server.sql.vectors.kinds import Coded, Mask, Plain, Typed, either, nulls_of, some, spread, truths
+from kvql_server.sql.vectors.witnesses import ComparisonWitness, DivisionWitness
 
 Value: TypeAlias = Plain | Documents
 
@@ -342,6 +343,13 @@ class Call(Term):
         self._home: Source | None = None
         self.coarser: Callable[[list[Any], Work], Awaitable[Mask]] | None = None
         """Replaces operands by ones with fewer different values and the same results, except in the returned rows."""
+        self._witness: ComparisonWitness | DivisionWitness | None = None
+
+    def watch(self, witness: ComparisonWitness | DivisionWitness | None) -> Call:
+        """Make the rows that a witness finds doubtful. Return this term."""
+        self._witness = witness
+        self._rows.has_witness = witness is not None
+        return self
 
     async def value(self, run: Run, active: Mask) -> Value:
         inputs = [await opened(await operand.value(run, active), run.work) for operand in self._operands]
@@ -360,6 +368,10 @@ class Call(Term):
         if calls := self._rows.calls - before:
             run.slow[self._name] += calls
         run.doubt(failed, active)
+        if self._witness is not None and (witnesses := await self._witness.rows(inputs, vector, active, run.work)):
+            seen = np.zeros(run.size, np.bool_)
+            seen[witnesses] = True
+            run.doubt(seen, active)
         return vector
 
     async def _computed(self, inputs: list[Any], active: Mask, work: Work, size: int, depth: int = 0) -> Found:

@@ -293,6 +293,7 @@ class Code:
         """Return the lines that compute what follows from the parameters, and those that look for notices."""
         from kvql_server.sql.expressions.access_path import Path
         from kvql_server.sql.expressions.fields import present
+        from kvql_server.sql.expressions.library import surprises
         from kvql_server.sql.expressions.runtime import ttl_of
 
         builders = constants.builders
@@ -316,9 +317,11 @@ class Code:
         if "ttl_of" in used:
             self.variables["ttl_at"] = ttl_of
             before.insert(0, "ttl_of = ttl_at(now)")
-        if "skipped" in used:
+        if "skipped" in used or any(builder.has_checked_division for builder in builders):
             before.insert(0, "skipped.clear()")
             after.append("if skipped.types or skipped.doubts: raise Unusual")
+            if any(builder.reports_slips for builder in builders):
+                after.append(f"if skipped.surprises: notices = {self.bind(surprises.notices)}(skipped)")
         for notes in [name for name in sorted(used) if any(self.variables.get(name) is one.notes for one in builders)]:
             before.insert(0, f"{notes}.clear()")
             after.append(f"if {notes}: raise Unusual")

@@ -26,6 +26,7 @@ from kvql_server.sql.expressions.library import functions
 from kvql_server.sql.expressions.library.operators import divide_decimal
 from kvql_server.sql.expressions.library.ordering import Descending, group_key, order_key
 from kvql_server.sql.expressions.library.spellings import is_other_date
+from kvql_server.sql.expressions.library.surprises import kind_of, kinds_in
 from kvql_server.sql.expressions.library.types import class_of
 from kvql_server.sql.expressions.metering import may_be_long
 from kvql_server.sql.expressions.runtime import length_of
@@ -34,7 +35,7 @@ from kvql_server.sql.operators.aggregation import Aggregate
 from kvql_server.sql.operators.base import Operator
 from kvql_server.sql.operators.batches import Batch
 from kvql_server.sql.operators.joins import Expand, HashJoin, Join, KeyJoin, Probe
-from kvql_server.sql.operators.rows import Append, Compute, Distinct, Filter, Limit, Pass, Subtract
+from kvql_server.sql.operators.rows import Append, Combine, Compute, Distinct, Filter, Limit, Pass, Subtract
 from kvql_server.sql.operators.sorting import Sort, SortKey
 from kvql_server.sql.operators.sources import Count, Given, Named, OneRow, Recursion, Scan, Shared, keys_in, part_for
 from kvql_server.sql.operators.subqueries import Apply, Lateral, Subquery, result_of
@@ -45,6 +46,7 @@ from kvql_server.sql.reading import index_choice, indexed
 from kvql_server.sql.reading.index_choice import Lookup
 from kvql_server.sql.reading.row_keys import key_of
 from kvql_server.statements.prepared.codegen import Code, need
+from kvql_server.statements.prepared.codegen_surprises import HashedColumn, IndexCheck, check_sides
 from kvql_server.transaction.direct import Pairs, Reader, TooMany
 
 _SEARCHED_MAX: Final = 128
@@ -170,15 +172,23 @@ class Loops:
             case Recursion():
                 return self._recursion(operator), operator.added
             case Append():
-                sides = [self.rows(*side) for side in operator.sides]
+                sides = self._sides(operator)
                 code.add(f"{(rows := code.name('r'))} = {' + '.join(sides)}")
                 return rows, operator.added
             case Subtract():
-                sides = [self.rows(*side) for side in operator.sides]
+                sides = self._sides(operator)
                 subtract = code.bind(partial(_subtracted, operator.keeps_matches, operator.counts))
                 code.add(f"{(rows := code.name('r'))} = {subtract}({', '.join(sides)})")
                 return rows, operator.added
         raise Unusual
+
+    def _sides(self, operator: Combine) -> list[str]:
+        """Write the code for the queries of a set operation, and return the variables with their rows."""
+        sides = [self.rows(*side) for side in operator.sides]
+        for column, mixed in operator.mixed.items():
+            check = self._code.bind(partial(check_sides, mixed.comparison, column))
+            self._code.add(f"{check}(skipped, {', '.join(sides)})")
+        return sides
 
     def _named(self, shared: Shared) -> str:
         """Write the code of a query of WITH for each reader. The first one that needs the rows computes them."""
@@ -251,6 +261,10 @@ class Loops:
         if scan.chosen is not None:
             chosen = self._applied.get(scan.chosen) or code.name("r")
             code.add(f"{chosen} = {self._result(scan.chosen, ())}")
+            if scan.chosen_by is not None:
+                values = f"{chosen}.values" if scan.chosen.use == pb.OP_ROWS else f"[{chosen}]"
+                empty = index_choice.for_values(scan.chosen_by, ())
+                code.add(self._checked(scan, empty, code.bind(empty), f"{code.bind(kinds_in)}({values})"))
             read = code.bind(partial(_chosen_row if _is_by_integer_key(scan) else _chosen, scan.chosen_by))
             pairs = f"{read}(io, {storage}, {path}, {chosen}, {scan.chosen.use}, {scan.order!r})"
         elif scan.lookup is not None and scan in self._sorted:
@@ -281,9 +295,19 @@ class Loops:
         assert lookup is not None
         known = list(scan.where.places)
         if all(one.is_fixed for one in known):
-            return code.bind(lookup)
+            return self._checked(scan, lookup, code.bind(lookup))
         again = index_choice.repeated(scan.table.record, scan.where, lookup, scan.ordered_by)
-        return f"{code.bind(again)}({', '.join(map(code.known, known))})"
+        return self._checked(scan, lookup, f"{code.bind(again)}({', '.join(map(code.known, known))})")
+
+    def _checked(self, scan: Scan, planned: Lookup, lookup: str, sought: str = "") -> str:
+        """Add ``Scan.check_kinds`` to the code of a lookup. ``sought`` is the code for the kinds of a join's values."""
+        code = self._code
+        for position, field in scan.compared_fields(planned.declared, planned.equal):
+            kinds = sought if field.constants is None else f"{code.known(field.constants)}.kinds()"
+            if kinds:
+                check = code.bind(IndexCheck(field.comparison, position).check)
+                lookup = f"{check}(io, {self._storage(scan)}, {lookup}, {kinds}, skipped)"
+        return lookup
 
     # ── joins and subqueries ──────────────────────────────────────────────────────────────────────────────────
 
@@ -337,12 +361,20 @@ class Loops:
         if join.indexed is not None:
             (scan, searches), find = join.indexed, code.bind(index_choice.for_values)
             for one, (index, values) in searches.items():
-                self._joined[one] = f"{find}({code.bind(index)}, ({values.variable},))"
+                lookup = f"{find}({code.bind(index)}, ({values.variable},))"
+                kinds = f"{code.bind(kind_of)}({values.variable})"
+                self._joined[one] = self._checked(one, index_choice.for_values(index, ()), lookup, kinds)
             if scan in searches:
                 self._by_primary_key(scan, searches[scan])
             slots = self.each(join.inputs[1])
+            for mixed in join.mixed if len(left) > 1 else ():  # the index has compared only one column
+                code.add(f"{code.bind(mixed.comparison.check)}(False, skipped, *{_names(mixed.slots)})")
             code.open(f"if {self._key(left)} == {self._key(right)}:")
             return slots
+        for at, mixed in enumerate(join.mixed):
+            # Only a value with another type than the table's keys needs a closer look.
+            value = mixed.slots[0].variable
+            code.add(f"if type({value}) is not {table}_{at}.only_type: {table}_{at}.check({value}, skipped)")
         code.open(f"for {_names(slots)} in io.counted({table}.get({self._key(left)}, ())):")
         return slots
 
@@ -352,9 +384,14 @@ class Loops:
         right = [one.right for one in join.on]
         with code.block(f"if {table} is None:"):
             code.add(f"{table} = {{}}")
-            slots = [slot for slot in self.each(join.inputs[1]) if slot in join.carried]
-            self._unless_dates([one.right for one in join.dates])
-            code.add(f"{table}.setdefault({self._key(right)}, []).append({_names(slots)})")
+            code.add(*[f"{table}_{at} = []" for at in range(len(join.mixed))])
+            with code.block():
+                slots = [slot for slot in self.each(join.inputs[1]) if slot in join.carried]
+                self._unless_dates([one.right for one in join.dates])
+                code.add(f"{table}.setdefault({self._key(right)}, []).append({_names(slots)})")
+                code.add(*[f"{table}_{at}.append({one.slots[1].variable})" for at, one in enumerate(join.mixed)])
+            for at, mixed in enumerate(join.mixed):
+                code.add(f"{table}_{at} = {code.bind(partial(HashedColumn, mixed.comparison))}({table}_{at})")
         return slots
 
     def _unless_dates(self, slots: Sequence[Slot]) -> None:

@@ -159,6 +159,7 @@ class Batches:
         self._total = 0
         self._skipped = Counter[Any]()
         self._doubts: dict[Any, Any] = {}
+        self._surprises: dict[Any, Any] = {}
         self._found: set[Any] = set()
         self._builder: Builder | None = None
         self.new_fields: NewFields | None = None
@@ -271,6 +272,7 @@ class Batches:
             for kind, number in self._skipped.items():
                 builder.skipped.types[kind] += number
             builder.skipped.doubts |= self._doubts
+            builder.skipped.surprises |= self._surprises
             for field in builder.paths.values():
                 field.found = field.found or field.steps in self._found
             result.notices = expressions.notices(builder)
@@ -291,6 +293,7 @@ class Batches:
         if self._builder is not None:
             self._skipped.update(self._builder.skipped.types)
             self._doubts = self._builder.skipped.doubts | self._doubts
+            self._surprises |= self._builder.skipped.surprises
             self._found |= {field.steps for field in self._builder.paths.values() if field.found}
 
     def resume(self, done: Result, position: str) -> None:

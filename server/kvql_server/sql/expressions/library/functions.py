@@ -154,10 +154,12 @@ class Function:
 
     def result_type(self, arguments: Sequence[OperandType]) -> OperandType:
         results = [*dict.fromkeys([one.result_type(arguments) for one in self.fitting(arguments)])]
-        if len(results) < 2:
-            return results[0] if results else NULL_TYPE
-        origin = next((one.origin for one in results if one.origin is not Origin.PLAIN), Origin.PLAIN)
-        return OperandType(frozenset[Type]().union(*[one.stored for one in results]), origin)
+        result = results[0] if results else NULL_TYPE
+        if len(results) > 1:
+            origin = next((one.origin for one in results if one.origin is not Origin.PLAIN), Origin.PLAIN)
+            result = OperandType(frozenset[Type]().union(*[one.stored for one in results]), origin)
+        # A function that can return any value, such as a JSON member, doesn't compute a number from its arguments.
+        return result if Type.TEXT in result.stored or result.inferred else result.computed_from(arguments)
 
     def bound(self, call: object) -> Self:
         """Return the function for one request."""

@@ -7,8 +7,8 @@ their type in SQL, and their origin.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
-from dataclasses import dataclass
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass, replace
 from enum import IntEnum, auto
 from typing import Final
 
@@ -73,6 +73,23 @@ class OperandType:
     """Under KVQL's rules, for JSON that was computed from a declared array: the type of its items."""
     item_of: SqlType | None = None
     """The same for one such item."""
+    inferred: Type | None = None
+    """For a number that comes from a file's columns: INTEGER or DECIMAL, as DESCRIBE shows them. The cells keep their
+    own types, so ``stored`` allows both. Only division depends on this."""
+
+    @property
+    def is_any_number(self) -> bool:
+        """Whether the values can be integers in some rows, and decimals in others."""
+        return Type.INTEGER in self.stored and Type.DECIMAL in self.stored
+
+    def computed_from(self, operands: Sequence[OperandType]) -> OperandType:
+        """Return this type for a number that is computed from these operands, or is one of them."""
+        if not self.is_any_number:
+            return self
+        inferred = {one.inferred for one in operands if one.is_any_number}
+        if Type.DECIMAL in inferred:
+            return replace(self, inferred=Type.DECIMAL)
+        return replace(self, inferred=Type.INTEGER) if inferred == {Type.INTEGER} else self
 
     @property
     def element(self) -> SqlType | None:
@@ -142,7 +159,9 @@ class OperandType:
 
     def with_sql(self, sql: SqlType | None) -> OperandType:
         """Return the same values, declared with this type of SQL."""
-        return self if self.declared == sql else OperandType(self.stored, self.origin, sql, self.actual)
+        if self.declared == sql:
+            return self
+        return OperandType(self.stored, self.origin, sql, self.actual, inferred=self.inferred)
 
     def with_origin(self, origin: Origin) -> OperandType:
         """Return the same values with another origin, and without their type of SQL."""
@@ -217,4 +236,5 @@ def united(each: Iterable[OperandType]) -> OperandType:
     declared = common(distinct) if any(one.declared is not None for one in distinct) else None
     actual = distinct[0].actual if len(distinct) == 1 else None
     fields = distinct[0].fields if len(distinct) == 1 else ()
-    return OperandType(stored, origin, declared, actual, times.pop() if len(times) == 1 else None, fields)
+    either = OperandType(stored, origin, declared, actual, times.pop() if len(times) == 1 else None, fields)
+    return either.computed_from(distinct)

@@ -48,7 +48,7 @@ class Skipped:
     """Counts the rows that a query skipped because a comparison had operands of different types. Rows are counted
     separately for each type of the left operand."""
 
-    __slots__ = ("_row", "doubts", "refusal", "types")
+    __slots__ = ("_row", "doubts", "refusal", "surprises", "types")
 
     def __init__(self) -> None:
         self.types: defaultdict[Hashable, int] = defaultdict(int)
@@ -56,6 +56,8 @@ class Skipped:
         self._row: object = object()
         self.doubts: dict[Hashable, Notice | None] = {}
         """The notices about rows whose result may not be the intended one, by their cause."""
+        self.surprises: dict[Hashable, Any] = {}
+        """What the checks of untyped fields have recorded. See the module ``surprises``."""
         self.refusal: Error | None = None
         """The error of a write, if its condition chooses the current row."""
 
@@ -63,6 +65,8 @@ class Skipped:
         """Forget all rows, because the statement runs again."""
         if self.types or self.doubts:
             self.__init__()  # type: ignore[misc]  # the class has no subclass
+        elif self.surprises:
+            self.surprises.clear()
 
     def chooses(self, is_true: Any) -> Any:
         """Return the result of a write's condition for one row. Raise ``refusal`` if it is TRUE."""
@@ -351,6 +355,11 @@ def divide(a: Any, b: Any) -> Any:
     if b == 0:  # a tiny DECIMAL has become zero as a FLOAT
         raise errors.error(errors.OVERFLOW, "FLOAT out of range: underflow")
     return _float(a / b, a, b) if type(a) is float else divide_decimal(a, b)
+
+
+def divide_as_decimals(a: Any, b: Any) -> Any:
+    """Compute ``a / b``, and keep the fraction even if both are integers."""
+    return divide(a, Decimal(b) if type(a) is int and type(b) is int else b)
 
 
 def modulo(a: Any, b: Any) -> Any:

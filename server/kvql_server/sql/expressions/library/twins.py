@@ -21,7 +21,7 @@ from kvql.support.records import NamedTuple
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json, display, type_of
 from kvql.values.texts import shorten
-from kvql_server.sql.expressions.library import casts, spellings
+from kvql_server.sql.expressions.library import casts, spellings, surprises
 from kvql_server.sql.expressions.library.ordering import group_key
 from kvql_server.sql.expressions.library.readings import Quoted, meanings, time_in
 from kvql_server.sql.expressions.library.spellings import Dates, Spellings, is_other_date, looks_like_iso
@@ -108,6 +108,8 @@ class Site(NamedTuple):
     """Whether the operand is always TEXT. Then texts in ISO 8601 are meant as texts, whatever their zones are."""
     path: tuple[str | int, ...] | None = None
     """The path of the operand, or None if slips are not reported."""
+    comparison: surprises.Comparison | None = None
+    """Reports a numeric string that is compared with a number, even if it isn't the number's twin."""
 
     def is_settled(self, skipped: Skipped, result: bool | None) -> bool:
         """Return whether a doubt about a time would add nothing: it has its notice, and does not make a write fail."""
@@ -135,16 +137,30 @@ def _look_inside(operand: Json, path: tuple[str | int, ...], scalars: Container[
 class Twins:
     """The constants of one comparison. Their twins are computed when the first value of another type needs them."""
 
-    __slots__ = ("_constants", "_keys", "_own", "_spellings", "_times", "_twins")
+    __slots__ = ("_constants", "_keys", "_kinds", "_own", "_spellings", "_times", "_twins")
 
     def __init__(self, *constants: Any) -> None:
         self._constants = constants
         self._keys: set[Hashable] | None = None
+        self._kinds: int | None = None
         self._own: set[type] | None = None
         """The types of values that are like all the constants."""
         self._twins: dict[Hashable, Any] | None = None
         self._times: dict[datetime | None, Any] | None = None
         self._spellings: Spellings | None = None
+
+    def kinds(self) -> int:
+        """Return the constants' kinds (see ``surprises``). A list such as ``(7, '7')`` expects both, and has none."""
+        if len(self._constants) == 1:
+            return surprises.kind_of(self._constants[0]) if type(self._constants[0]) is not Quoted else 0
+        if self._kinds is None:
+            found = surprises.kinds_in(self._constants)
+            if found == surprises.BOTH:
+                numbers = {one for one in self._constants if surprises.kind_of(one) == surprises.NUMBER}
+                strings = [one for one in self._constants if surprises.kind_of(one) == surprises.NUMERIC_STRING]
+                found = 0 if numbers == set(map(Decimal, strings)) else found
+            self._kinds = found
+        return self._kinds
 
     def unequal(self, result: bool | None, value: Any, site: Site, skipped: Skipped) -> bool | None:
         """Return ``result``, which says whether ``value`` equals a constant. Report it if it only equals a twin."""
@@ -164,6 +180,10 @@ class Twins:
                 self._twins = {group_key(twin): one for one in self._constants for twin in twins_of(one)}
             if (constant := self._twins.get(group_key(value))) is not None:
                 site.report(skipped, result, _CLASSES[type(value)], lambda: _of_types(site.name, value, constant))
+                if type(value) is not bool and type(constant) is not bool:
+                    skipped.surprises[surprises.ALREADY_WARNED] = None
+            elif site.comparison and (kind := surprises.kind_of(value)) and surprises.OPPOSITE[kind] & self.kinds():
+                site.comparison.report(skipped)
         return result
 
     def unequal_times(self, result: bool | None, value: Any, site: Site, skipped: Skipped) -> bool | None:
@@ -282,7 +302,9 @@ class Computed:
                 _look_inside(value, self._paths[0], set(map(group_key, others)), skipped)
             else:
                 _look_inside(others[0], self._paths[1], (group_key(value),), skipped)
-        if result or not spellings.starts_as_date(value) or self._site.is_settled(skipped, result):
+        if result or type(value) is not str:
+            return result
+        if not spellings.starts_as_date(value) or self._site.is_settled(skipped, result):
             return result
         for at, other in enumerate(others, 1):
             if (is_other_date(value) or is_other_date(other)) and spellings.differs_as_times(value, other, operator.eq):
@@ -291,7 +313,7 @@ class Computed:
 
     def not_among(self, result: bool | None, skipped: Skipped, value: Any, members: Members) -> bool | None:
         """Do as ``unequal`` for the rows of a subquery."""
-        if not result and spellings.starts_as_date(value):
+        if not result and type(value) is str and spellings.starts_as_date(value):
             self.look_up(result, skipped, value, members.dates)
         return result
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Hashable, Sequence
 from datetime import datetime, timedelta
+from decimal import Decimal
 from functools import partial
 from typing import Any, Final
 
@@ -384,6 +385,23 @@ def of_shown_cast(sql: SqlType) -> Kernel | None:
         )
 
     return of_numbers
+
+
+def with_decimal_operand(kernel: Kernel) -> Kernel:
+    """Return the kernel of a division that treats integers as decimals."""
+
+    async def dividing(inputs: list[Any], work: Work) -> Answer:
+        return await kernel([*map(_as_decimals, inputs[:2]), *inputs[2:]], work)
+
+    return dividing
+
+
+def _as_decimals(vector: Any) -> Any:
+    if isinstance(vector, Constant) and type(vector.value) is int:
+        return Constant(Decimal(vector.value), len(vector))
+    if isinstance(vector, Typed) and vector.domain == NUMBER:
+        return Typed(NUMBER, vector.data, vector.scale, np.maximum(vector.marks, 1), vector.empty, vector.odd)
+    return vector
 
 
 def of_rounded_quotient(rounding: str) -> Kernel:

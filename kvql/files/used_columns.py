@@ -1,0 +1,78 @@
+"""Find the columns of a file that a statement uses. Only the server resolves names, so this may find too many."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any
+
+from kvql import ast
+from kvql.compiler.sources import parts_of
+from kvql.language.names import VALUE, exact
+from kvql.node import found
+
+
+def column_paths(node: Any) -> list[list[str]]:
+    """Return the parts of all names of columns in a syntax tree, in lower case."""
+    paths = [[exact(part).lower() for part in column.parts] for column in found(node, ast.Column)]
+    stars = [star for star in found(node, ast.Star) if star.qualifier]
+    return paths + [[exact(part).lower() for part in (star.qualifier or "", *star.path)] for star in stars]
+
+
+def readable_columns(
+    statement: ast.Statement, node: ast.File, alias: ast.Name | None, columns: Sequence[str]
+) -> Sequence[int]:
+    """Return the indexes of the columns of a file that a statement may read."""
+    if isinstance(statement, ast.CheckAccess):
+        return ()
+    own = alias and alias.text.lower()
+    paths = column_paths(statement)
+    steps = found(statement, ast.JoinStep)
+    has_star = any(
+        type(item.expression) is ast.Star and item.expression.qualifier is None
+        for query in found(statement, ast.Select)
+        if any(part.file is node for part in parts_of(query.source))
+        for item in query.items
+    )
+    if has_star or node.columns or [own] in paths or any(step.natural for step in steps):
+        return range(len(columns))
+    words = _words(paths, steps)
+    return [at for at, column in enumerate(columns) if column.lower() in words]
+
+
+def used_columns(statement: ast.Statement, node: ast.File, alias: ast.Name | None, columns: Sequence[str]) -> set[str]:
+    """Return the columns to report notices about. Unlike ``readable_columns``, ignore the names of other sources."""
+    queries = [one for one in found(statement, ast.Select) if any(part.file is node for part in parts_of(one.source))]
+    scope = queries[0] if queries else statement
+    own = alias and alias.text.lower()
+    paths = column_paths(scope)
+    steps = found(scope, ast.JoinStep)
+    if node.columns or [own] in paths or any(step.natural for step in steps):
+        return set(columns)
+    words = {name.text.lower() for step in steps for name in step.using}
+    for path in paths:
+        parts = path[1:] if path[0] == own else path
+        words.update([path[0], parts[0], ".".join(parts)])
+    for item in queries[0].items if queries else ():
+        if type(star := item.expression) is ast.Star and star.qualifier is None:
+            words.update({column.lower() for column in columns} - {name.text.lower() for name in star.excluded})
+    return {column for column in columns if column.lower() in words}
+
+
+def used_fields(statement: ast.Statement, columns: Sequence[str]) -> set[str]:
+    """Return the columns that a statement may read if a file's rows are the values of a namespace."""
+    paths = column_paths(statement)
+    steps = found(statement, ast.JoinStep)
+    has_star = any(type(item.expression) is ast.Star for item in found(statement, ast.Item))
+    reads_values = isinstance(statement, ast.Get | ast.ShowData | ast.Describe | ast.Export) and not paths
+    if has_star or reads_values or any(path[-1] == VALUE for path in paths) or any(step.natural for step in steps):
+        return set(columns)
+    words = _words(paths, steps)
+    return {column for column in columns if column.lower() in words}
+
+
+def _words(paths: Sequence[Sequence[str]], steps: Sequence[ast.JoinStep]) -> set[str]:
+    """Return everything in these names and joins that may be the name of a column, in lower case."""
+    words = {"array", *[word for path in paths for word in path]}
+    words.update([name.text.lower() for step in steps for name in step.using])
+    words.update([".".join(path[-2:]) for path in paths])
+    return words

@@ -1,0 +1,112 @@
+"""Add the checks of ``library.surprises`` to the code of divisions and comparisons that have untyped operands."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from functools import partial
+from typing import TYPE_CHECKING, Any
+
+from kvql.support.records import NamedTuple
+from kvql.values import Type
+from kvql_server.sql.expressions.comparands import path_to
+from kvql_server.sql.expressions.constants import Known
+from kvql_server.sql.expressions.items import Item
+from kvql_server.sql.expressions.library import operators
+from kvql_server.sql.expressions.library.operand_types import OperandType
+from kvql_server.sql.expressions.library.readings import NUMBERS
+from kvql_server.sql.expressions.library.surprises import Comparison, Division, Name, Operand
+from kvql_server.sql.expressions.library.twins import Twins
+
+if TYPE_CHECKING:
+    from kvql_server.sql.expressions.builder import Builder
+
+
+class ComparedField(NamedTuple):
+    """A field in a checked comparison. If an index finds its rows, the scan must check those that it leaves out."""
+
+    comparison: Comparison
+    path: tuple[str | int, ...]
+    code: str
+    """The code that reads the field, which shows the source that it belongs to."""
+    constants: Known[Twins] | None
+    """None if the field is compared with another column."""
+
+
+def _name(item: Item) -> Name:
+    if any(item.written):
+        return tuple(item.written)
+    return (item.column,) if item.column.isidentifier() else ()
+
+
+# ── division ──────────────────────────────────────────────────────────────────────────────────────────────────────
+
+
+def divides_as_decimals(operands: Sequence[Item]) -> bool:
+    """Return whether an operand comes from a file's decimal column, whose whole numbers count as decimals."""
+    return any(item.type.inferred is Type.DECIMAL for item in operands)
+
+
+def may_drop_remainder(operands: Sequence[Item]) -> bool:
+    """Return whether only the values in a row decide if a division is an integer division."""
+    # A constant in quotes, such as '2', counts as a number.
+    may_be_integers = all(Type.INTEGER in item.types or item.kind is str for item in operands)
+    if divides_as_decimals(operands) or not may_be_integers:
+        return False
+    return any(map(is_untyped_number, operands))
+
+
+def is_untyped_number(item: Item) -> bool:
+    return item.type.is_any_number and item.type.inferred is None and not item.is_constant
+
+
+def division(builder: Builder, a: Item, b: Item) -> Callable[[Any, Any], Any]:
+    """Return the function that divides these operands."""
+    if divides_as_decimals((a, b)):
+        return operators.divide_as_decimals
+    if not (builder.reports_slips and may_drop_remainder((a, b))):
+        return operators.divide
+    left, right = [
+        Operand(_name(item), item.is_constant, (item.code or builder.name("t")) if is_untyped_number(item) else "")
+        for item in (a, b)
+    ]
+    builder.has_checked_division = True
+    return partial(Division(builder.step, left, right).divide, builder.skipped)
+
+
+# ── comparison ────────────────────────────────────────────────────────────────────────────────────────────────────
+
+
+def may_mix(types: Sequence[OperandType]) -> bool:
+    """Return whether operands may compare a string with a number, although their types don't show it."""
+    relevant = [one.stored for one in types if Type.TEXT in one.stored or one.stored & NUMBERS]
+    return len(relevant) > 1 and any(Type.TEXT in stored and stored & NUMBERS for stored in relevant)
+
+
+def comparison(builder: Builder, operands: Sequence[Item], constants: Known[Twins] | None = None) -> Comparison | None:
+    """Return the check for operands that are tested for equality, or None if they don't need one."""
+    if not (builder.reports_slips and may_mix([item.type for item in operands])):
+        return None
+    columns = [item for item in operands if not item.is_constant]
+    check = Comparison(tuple(sorted(map(_name, columns))))
+    for item in columns:
+        if path := path_to(item):
+            is_whole_value = item.column == "value"
+            builder.compared_fields.append(ComparedField(check, () if is_whole_value else path, item.code, constants))
+    return check
+
+
+def checked_equality(builder: Builder, check: Comparison, code: str, variables: Sequence[str]) -> str:
+    """Add a check to the code that compares the first of some variables with the others."""
+    result = builder.name("t")
+    # Nearly all rows have operands of one type, and save the call.
+    same_types = " is ".join([f"type({variable})" for variable in variables])
+    call = f"{builder.bind(check.check)}({result}, skipped, {', '.join(variables)})"
+    return f"({result} if ({result} := {code}) or {same_types} else {call})"
+
+
+def checked_membership(builder: Builder, check: Comparison, code: str, variable: str, members: str, column: int) -> str:
+    """Add a check of one column to the code that looks for a row in the result of a subquery."""
+    result = builder.name("t")
+    call = f"{builder.bind(check.check_members)}({result}, skipped, {variable}, {members}, {column})"
+    is_safe = f"{members}.only_type is type({variable})"
+    return f"({result} if ({result} := {code}) or {is_safe} else {call})"

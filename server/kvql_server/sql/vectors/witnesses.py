@@ -1,0 +1,208 @@
+"""Find the rows that cause the notices of ``library.surprises``.
+
+Millions of rows may cause the same notice. So the kernels compute all of them, and only the first such row, the
+*witness*, also goes to the code for single rows, which records it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any, Final
+
+import numpy as np
+
+from kvql_server.engines.columns.growing import Array, Growing
+from kvql_server.request.work import Work
+from kvql_server.sql.expressions.library.surprises import NUMBER, NUMERIC_STRING, OPPOSITE, kind_of, kinds_in
+from kvql_server.sql.expressions.subquery_results import Members
+from kvql_server.sql.vectors import kinds
+from kvql_server.sql.vectors.base import Constant
+from kvql_server.sql.vectors.dictionary import FALSE, NULL, STEP, TRUE
+from kvql_server.sql.vectors.documents import Documents, opened, plain
+from kvql_server.sql.vectors.kinds import Coded, Mask, Plain, Typed, either, pick, some
+
+_DICTIONARY_PER_ROW: Final = 64
+"""If a dictionary has more unclassified values for each row of a batch, only the rows are classified."""
+_PREFIX_ROWS: Final = 64
+
+
+class _DictionaryKinds:
+    """The kind of each value in a dictionary, and all these kinds together."""
+
+    def __init__(self) -> None:
+        self.by_code = Growing(np.uint8)
+        self.all = 0
+
+    @property
+    def nbytes(self) -> int:
+        return self.by_code.nbytes
+
+
+async def _classified(values: Sequence[Any], work: Work) -> Array:
+    found = np.zeros(len(values), np.uint8)
+    for start in range(0, len(values), STEP):
+        await work.turn()
+        piece = list(values[start : start + STEP])
+        if kinds_in(piece) or Members in map(type, piece):
+            found[start : start + STEP] = list(map(_kinds_of_value, piece))
+    return found
+
+
+def _kinds_of_value(value: Any) -> int:
+    """Return the kind of a value, or the kinds in the result of a subquery."""
+    if isinstance(value, Members):
+        return sum([kind for kind in (NUMBER, NUMERIC_STRING) if value.has_kind(0, kind)])
+    return kind_of(value)
+
+
+async def _coded_rows(vector: Coded, kind: int, work: Work) -> Mask:
+    dictionary = vector.dictionary
+    if kind == NUMBER and not dictionary.others:
+        return None
+    known = dictionary.kept("kinds", _DictionaryKinds)
+    if len(dictionary) - known.by_code.size > _DICTIONARY_PER_ROW * len(vector):
+        return some(await _classified(vector, work) & kind != 0)
+    while (start := known.by_code.size) < len(dictionary):
+        found = await _classified(dictionary.values[start : start + STEP], work)
+        if known.by_code.size == start:  # otherwise another statement was faster
+            known.by_code.add(found, len(found))
+            known.all |= int(np.bitwise_or.reduce(found))
+    return some(known.by_code.array.take(vector.codes) & kind != 0) if known.all & kind else None
+
+
+async def rows_with(vector: Plain | Documents, kind: int, work: Work) -> Mask:
+    """Return the rows whose values have this kind."""
+    if isinstance(vector, Documents):
+        vector, _ = await vector.read(work)
+    if isinstance(vector, Constant):
+        value = vector.value
+        found = value.has_kind(0, kind) if isinstance(value, Members) else kind_of(value) == kind
+        return np.ones(len(vector), np.bool_) if found else None
+    if isinstance(vector, Coded):
+        return await _coded_rows(vector, kind, work)
+    odd = None if vector.odd is None else await _coded_rows(vector.odd, kind, work)
+    if kind != NUMBER or vector.domain > kinds.FLOAT:
+        return odd
+    return np.ones(len(vector), np.bool_) if vector.empty is None else either(odd, some(~vector.empty))
+
+
+async def kinds_of(column: Sequence[Any], wanted: int, work: Work) -> int:
+    """Return which of the ``wanted`` kinds occur in a column of a batch."""
+    vector = await opened(column, work)
+    found = 0
+    for kind in (NUMBER, NUMERIC_STRING):
+        if wanted & kind and await rows_with(vector, kind, work) is not None:
+            found |= kind
+    return found
+
+
+def _first(rows: Mask, active: Mask) -> list[int]:
+    if rows is None:
+        return []
+    rows = rows if active is None else rows & active
+    at = int(rows.argmax())
+    return [at] if rows[at] else []
+
+
+def _has_only_strings(vector: Any) -> bool:
+    if isinstance(vector, Constant) and isinstance(vector.value, Members):
+        return vector.value.only_type is str
+    return isinstance(vector, Coded) and not vector.dictionary.others
+
+
+class ComparisonWitness:
+    """Finds a row that compares a numeric string with a number. ``constants`` are the kinds of the constants."""
+
+    def __init__(self, columns: Sequence[int], constants: int) -> None:
+        self._columns = columns
+        self._constants = constants
+        self._results: set[int] = set()
+        """The results that have a witness. A row that matches causes no notice, so each result needs its own."""
+
+    async def rows(self, inputs: Sequence[Any], result: Plain, active: Mask, work: Work) -> list[int]:
+        mixed = await self._mixed([inputs[at] for at in self._columns], work)
+        if mixed is None or not isinstance(result, Coded):
+            return _first(mixed, active)
+        found = []
+        for code in {FALSE, NULL, TRUE} - self._results:
+            if first := _first(mixed & (result.codes == code), active):
+                self._results.add(code)
+                found += first
+        return found
+
+    async def _mixed(self, columns: Sequence[Any], work: Work) -> Mask:
+        subject, *others = columns
+        mixed: Mask = None
+        for kind in (NUMBER, NUMERIC_STRING):
+            if OPPOSITE[self._constants] & kind:
+                mixed = either(mixed, await rows_with(subject, kind, work))
+        for other in others:
+            for a, b in ((subject, other), (other, subject)):
+                strings = None if _has_only_strings(b) else await rows_with(a, NUMERIC_STRING, work)
+                if strings is not None and (numeric := await rows_with(b, NUMBER, work)) is not None:
+                    mixed = either(mixed, some(strings & numeric))
+        return mixed
+
+
+class DivisionWitness:
+    """Finds a row that drops a remainder, and for each of the ``untyped`` operands, a row in which it is a decimal."""
+
+    def __init__(self, untyped: Sequence[int]) -> None:
+        self._without_decimal = set(untyped)
+        self._has_remainder = False
+
+    async def rows(self, inputs: Sequence[Any], result: Plain, active: Mask, work: Work) -> list[int]:
+        found = []
+        operands = [await _as_numbers(one, work) for one in inputs[:2]]
+        for at, vector in enumerate(operands):
+            if vector.odd is not None:  # these rare numbers don't fit into the arrays
+                odd = await rows_with(vector.odd, NUMBER, work)
+                found += [] if odd is None else np.flatnonzero(odd).tolist()
+            if at in self._without_decimal and (first := _first(_decimals(vector, len(result)), active)):
+                self._without_decimal.remove(at)
+                found += first
+        # If any row has a remainder, one of the first usually does.
+        for end in (min(_PREFIX_ROWS, len(result)), len(result)):
+            if not self._has_remainder:
+                first = _first(_remainders(operands[0], operands[1], end), pick(active, slice(end)))
+                self._has_remainder = bool(first)
+                found += first
+        return found
+
+
+async def _as_numbers(operand: Any, work: Work) -> Typed:
+    """Return an operand as a typed vector, which has a single row for a constant."""
+    vector = await plain(operand, work)
+    if isinstance(vector, Constant):
+        vector = kinds.spread(vector, 1)
+    if isinstance(vector, Typed):
+        return vector
+    return Typed(kinds.NUMBER, np.zeros(len(vector), np.int64), empty=np.ones(len(vector), np.bool_), odd=vector)
+
+
+def _decimals(vector: Typed, size: int) -> Mask:
+    if vector.domain != kinds.FLOAT and not np.any(vector.marks):
+        return None
+    rows = np.broadcast_to(vector.domain == kinds.FLOAT or vector.marks != 0, size)
+    return rows if vector.empty is None else rows & ~vector.empty
+
+
+def _remainders(a: Typed, b: Typed, end: int) -> Mask:
+    """Return which of the first ``end`` rows divide two integers with a remainder."""
+    if a.domain != kinds.NUMBER or b.domain != kinds.NUMBER or np.all(a.marks) or np.all(b.marks):
+        return None
+    x = _integers(a, end)
+    y = _integers(b, end)
+    divisor = np.where(y == 0, 1, y)
+    divisor = divisor if len(divisor) > 1 else divisor[0]  # numpy divides much faster by a scalar
+    return np.broadcast_to(x // divisor * divisor != x, end)
+
+
+def _integers(vector: Typed, end: int) -> Array:
+    """Return the first rows of a vector, with 0 in place of everything but integers."""
+    data: Array = vector.data[:end]
+    if vector.scale:
+        data = (data if vector.scale < len(kinds.TENS) else data.astype(object)) // 10**vector.scale
+    if np.any(vector.marks):
+        data = data * (pick(vector.marks, slice(end)) == 0)
+    return data if vector.empty is None else data * ~vector.empty[:end]

@@ -1,0 +1,70 @@
+"""Let prepared functions do the checks of ``operators.mixed_keys`` and ``reading.index_kinds``."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any
+
+from kvql.support.stepping import step
+from kvql_server.engines.index_entries import Found, Search
+from kvql_server.sql.expressions.library.operators import Skipped
+from kvql_server.sql.expressions.library.surprises import OPPOSITE, Comparison, conflict, kind_of, kinds_in
+from kvql_server.sql.reading import index_kinds
+from kvql_server.sql.reading.index_choice import Lookup
+from kvql_server.transaction.direct import Reader
+
+
+class IndexCheck:
+    """The check of one indexed field. Its answer holds until the next commit, so most executions need no search."""
+
+    def __init__(self, comparison: Comparison, position: int) -> None:
+        self._comparison = comparison
+        self._position = position
+        self._last: tuple[object, bool] = None, False
+
+    def check(self, io: Reader, storage: str, lookup: Lookup, kinds: int, skipped: Skipped) -> Lookup:
+        """Return ``lookup``, which searches for values of these kinds."""
+        if not kinds:
+            return lookup
+        prefix = index_kinds.prefix_of(lookup, self._position) if self._position else ""
+        question = io.direct.revision, lookup.declared, prefix, kinds
+        asked, is_mixed = self._last
+        if question != asked:
+            is_mixed = _contains(io, storage, lookup, prefix, OPPOSITE[kinds])
+            self._last = question, is_mixed
+        if is_mixed:
+            self._comparison.report(skipped)
+        return lookup
+
+
+def _contains(io: Reader, storage: str, lookup: Lookup, prefix: str, kinds: int) -> bool:
+    async def find(search: Search) -> Found | None:
+        return io.direct.find(storage, search)
+
+    return step(index_kinds.contains(find, lookup.declared, prefix, kinds))
+
+
+class HashedColumn:
+    """The values of one column in a join's hash table."""
+
+    def __init__(self, comparison: Comparison, values: Sequence[Any]) -> None:
+        self._comparison = comparison
+        self._values = values
+        self._kinds: int | None = None
+        types = set(map(type, values)) - {type(None)}
+        self.only_type = types.pop() if len(types) == 1 else None
+
+    def check(self, value: Any, skipped: Skipped) -> None:
+        """Check a value that is looked up in the table."""
+        if self._kinds is None:
+            self._kinds = kinds_in(self._values)
+        if self._kinds & OPPOSITE[kind_of(value)]:
+            self._comparison.report(skipped)
+
+
+def check_sides(comparison: Comparison, column: int, skipped: Skipped, *sides: Sequence[Sequence[Any]]) -> None:
+    """Check one column in the rows of a set operation's queries."""
+    columns = [[row[column] for row in rows] for rows in sides]
+    types = {kind for values in columns for kind in set(map(type, values))}
+    if str in types and len(types) > 1 and conflict(map(kinds_in, columns)):
+        comparison.report(skipped)

@@ -1,0 +1,101 @@
+"""Queries on untidy files give DuckDB's result or a notice, whether they read the file, a table or documents."""
+
+import random
+from collections import Counter
+from decimal import Decimal
+
+import duckdb
+import pytest
+from kvql_server.sql.operators import inputs
+
+import kvql
+from kvql.errors import Reason
+from tests.repetitions import enough
+from tests.soak import columns
+
+pytestmark = [pytest.mark.long, pytest.mark.filterwarnings("ignore::kvql.DoubtWarning", "ignore::kvql.ResultWarning")]
+
+CLEAN = [
+    "SELECT city, count(*), sum(price * qty), avg(price) FROM {o} GROUP BY city",
+    "SELECT id, price::numeric / qty, qty / 2.0 FROM {o} WHERE qty > {n}",
+    "SELECT name FROM {c} WHERE zip = '{zip:05}'",
+    "SELECT o.id, c.name FROM {o} o JOIN {c} c ON c.zip::int = o.zip",
+    "SELECT id FROM {o} WHERE qty IN (SELECT c.size FROM {c} c WHERE c.size > {n})",
+    "SELECT qty FROM {o} EXCEPT SELECT size FROM {c}",
+]
+DIVISIONS = [
+    "SELECT id, price / qty FROM {o}",
+    "SELECT id, qty / {n} FROM {o}",
+    "SELECT city, sum(price / {n}), max(price) / {n} FROM {o} GROUP BY city",
+    "SELECT id FROM {o} WHERE (price + qty) / 2 > {n}",
+    "SELECT round(x / 4, 4) FROM (SELECT coalesce(price, 1) * qty AS x FROM {o}) s",
+]
+# Each query comes with the one that says in DuckDB what its author means.
+COMPARISONS = {
+    "SELECT name FROM {c} WHERE zip = {zip:05}": "SELECT name FROM c WHERE zip::int = {zip}",
+    "SELECT name FROM {c} WHERE zip IN ({zip}, 1)": "SELECT name FROM c WHERE zip::int IN ({zip}, 1)",
+    "SELECT o.id FROM {o} o JOIN {c} c USING (zip)": "SELECT o.id FROM o JOIN c ON c.zip::int = o.zip",
+    "SELECT id FROM {o} WHERE id NOT IN (SELECT c.id FROM {c} c)": (
+        "SELECT id FROM o WHERE id::text NOT IN (SELECT id FROM c)"
+    ),
+    "SELECT zip FROM {o} INTERSECT SELECT zip FROM {c}": "SELECT zip FROM o INTERSECT SELECT zip::int FROM c",
+    "SELECT id FROM {o} WHERE stock = qty": "SELECT id FROM o WHERE TRY_CAST(stock AS int) = qty",
+    "SELECT id FROM {o} WHERE stock > {n}": "SELECT id FROM o WHERE TRY_CAST(stock AS int) > {n}",
+}
+SOURCES = {"file": "'{}.csv'", "typed table": "typed{}", "untyped table": "untyped{}", "documents": "documents{}"}
+
+
+def write_files(rng, folder):
+    """Write orders and customers, and return a ZIP code that both have."""
+    codes = rng.sample(range(1000, 9999), 20)
+    orders = ["id,city,zip,price,qty,stock"]
+    for n in range(rng.randint(60, 120)):
+        price = rng.choice([rng.randint(1, 20), rng.randint(1, 20), f"{rng.uniform(1, 20):.2f}", ""])
+        stock = "Closed" if n == 30 or rng.random() < 0.02 else rng.randint(1, 9)
+        orders.append(f"{n},{rng.choice(['Ulm', 'Bonn', 'Kiel'])},{codes[n % 15]},{price},{rng.randint(1, 9)},{stock}")
+    customers = [f"{'X9' if n == 9 else n},name{n},{code:05},{rng.randint(1, 7)}" for n, code in enumerate(codes)]
+    (folder / "o.csv").write_text("\n".join(orders))
+    (folder / "c.csv").write_text("\n".join(["id,name,zip,size", *customers]))
+    return rng.choice(codes[:15])
+
+
+def normal(rows):
+    return Counter(
+        tuple(round(float(one), 6) if isinstance(one, Decimal | float) else one for one in row) for row in rows
+    )
+
+
+@pytest.mark.parametrize("seed", range(enough(4, soak=100)))
+def test_a_result_matches_or_has_a_notice(seed, tmp_path, monkeypatch):
+    rng = random.Random(seed)
+    code = write_files(rng, tmp_path)
+    with_vectors = seed % 2
+    if with_vectors:
+        monkeypatch.setattr(inputs, "COLUMNAR_ROWS", 0)
+    with (
+        columns.forced(columns.SMALL) if with_vectors else columns.without(),
+        kvql.connect(":memory:", files=tmp_path, autocommit=True) as con,
+        duckdb.connect() as duck,
+    ):
+        duck.execute("SET integer_division = true")
+        for name in "oc":
+            duck.execute(f"CREATE TABLE {name} AS FROM read_csv(?)", [str(tmp_path / f"{name}.csv")])
+            con.execute(f"CREATE TABLE typed{name} AS FROM '{name}.csv' WITH (typed = true)")
+            con.execute(f"CREATE TABLE untyped{name} AS FROM '{name}.csv'")
+            con.execute(f"IMPORT FROM '{name}.csv' INTO documents{name}")
+            if seed % 4 >= 2:
+                con.execute(f"CREATE INDEX ON documents{name} (zip)")
+        for template in (*CLEAN, *DIVISIONS, *COMPARISONS):
+            values = {"n": rng.randint(2, 6), "zip": code}
+            expected = normal(
+                duck.execute(COMPARISONS.get(template, template).format(o="o", c="c", **values)).fetchall()
+            )
+            for kind, source in SOURCES.items():
+                text = template.format(o=source.format("o"), c=source.format("c"), **values)
+                cursor = con.execute(text)
+                rows = normal(cursor.fetchall())
+                if template in CLEAN or (template in DIVISIONS and kind in ("file", "typed table")):
+                    assert (rows, cursor.notices) == (expected, []), text
+                elif rows != expected:
+                    reason = Reason.INTEGER_DIVISION if template in DIVISIONS else Reason.STRING_COMPARED_WITH_NUMBER
+                    assert any(one.reason == reason or one.severity == "WARNING" for one in cursor.notices), text

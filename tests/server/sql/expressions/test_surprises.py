@@ -1,0 +1,135 @@
+"""Integer division of untyped fields, and strings that are compared with numbers, get one notice on every path."""
+
+import warnings
+from contextlib import nullcontext
+
+import pytest
+
+import kvql
+from kvql import errors
+from kvql.errors import Reason
+from tests.soak import columns
+
+pytestmark = pytest.mark.filterwarnings("ignore::kvql.DoubtWarning")
+
+DIVISION = [(Reason.INTEGER_DIVISION, "00000")]
+MIXED_DIVISION = [(Reason.INTEGER_DIVISION, errors.DOUBT)]
+COMPARISON = [(Reason.STRING_COMPARED_WITH_NUMBER, errors.DOUBT)]
+CASES = {
+    "SELECT qty / 2, qty / 4 FROM o": DIVISION,
+    "SELECT qty / 2 FROM o WHERE key = 'k70'": DIVISION,
+    "SELECT count(*) FROM o WHERE 4 / qty > 1": DIVISION,
+    "SELECT max(qty) / 2 FROM o": DIVISION,
+    "SELECT qty / 2, price / 2 FROM o": MIXED_DIVISION,
+    "SELECT sum(round(price / 2, 1)) FROM o": MIXED_DIVISION,
+    "SELECT x / '2' FROM (SELECT -price * 3 AS x FROM o)": MIXED_DIVISION,
+    "UPDATE o SET half = qty / 2 WHERE key = 'k70'": DIVISION,
+    "UPDATE o SET half = price / 2 BATCHES OF 25": MIXED_DIVISION,
+    "SELECT price::numeric / 2, div(price, 2), qty::int / 2, qty / 2.0, qty * 2 / 2, 7 / 2 FROM o": [],
+    "SELECT CASE WHEN qty = 2 THEN qty / 2 END FROM o": [],
+    "SELECT id / 2 FROM typed": [],
+    "WITH RECURSIVE r (n) AS (SELECT 9 UNION ALL SELECT n / 2 FROM r WHERE n > 1) SELECT n / 2 FROM r": [],
+    "SELECT key FROM c WHERE zip = 75": COMPARISON,
+    "SELECT key FROM c WHERE name = 'n75' AND zip = 75": COMPARISON,
+    "SELECT key FROM c WHERE zip IN (75, 76) OR name = 'x'": COMPARISON,
+    "SELECT count(*) FROM c WHERE zip <> 75": COMPARISON,
+    "SELECT key FROM c WHERE zip = ANY (ARRAY[75, 76])": COMPARISON,
+    "SELECT key FROM c WHERE 75 = ANY (zips)": COMPARISON,
+    "SELECT key FROM c WHERE zip = n": COMPARISON,
+    "SELECT CASE zip WHEN 75 THEN 1 END FROM c": COMPARISON,
+    "SELECT key FROM o WHERE zip = '999'": COMPARISON,
+    "SELECT count(*) FROM o JOIN c ON c.zip = o.zip": COMPARISON,
+    "SELECT count(*) FROM o FULL JOIN c USING (zip)": COMPARISON,
+    "SELECT c.key FROM o JOIN c ON c.zip = o.zip WHERE o.key = 'k75'": COMPARISON,
+    "SELECT o.key FROM c LEFT JOIN o ON c.zip = o.zip WHERE c.key = 'k75'": COMPARISON,
+    "SELECT id FROM c JOIN typed ON id = zip WHERE c.key = 'k75'": COMPARISON,
+    "SELECT count(*) FROM o WHERE zip NOT IN (SELECT zip FROM c)": COMPARISON,
+    "SELECT key FROM c WHERE zip IN (SELECT id FROM typed)": COMPARISON,
+    "SELECT key FROM c WHERE zip = (SELECT max(id) FROM typed)": COMPARISON,
+    "SELECT count(*) FROM o WHERE (zip, qty) IN (SELECT zip, 2 FROM c)": COMPARISON,
+    "SELECT key FROM o WHERE key = 'k75' AND EXISTS (SELECT 1 FROM c WHERE c.zip = o.zip)": COMPARISON,
+    "SELECT zip FROM o EXCEPT SELECT zip FROM c": COMPARISON,
+    "SELECT zip FROM c INTERSECT SELECT id FROM typed": COMPARISON,
+    "SELECT zip FROM o UNION SELECT zip FROM c": COMPARISON,
+    "DELETE FROM c WHERE zip = 75": COMPARISON,
+    "SELECT zip FROM o UNION ALL SELECT zip FROM c": [],
+    "SELECT key FROM c WHERE zip = '075'": [],
+    "SELECT key FROM c WHERE name = 75": [],
+    "SELECT key FROM c WHERE zip = 75::integer": [],
+    "SELECT key FROM c WHERE zip IN (75, '075')": [],
+    "SELECT count(*) FROM o JOIN c ON c.n = o.zip": [],
+    "SELECT count(*) FROM o JOIN c ON c.zip::text = o.zip::text": [],
+    "SELECT count(*) FROM o WHERE zip IN (SELECT name FROM c)": [],
+}
+
+
+@pytest.fixture
+def con():
+    """Only late rows are surprising, so that the first row, which vectors never compute, doesn't show them."""
+    with kvql.connect(":memory:", autocommit=True) as connection:
+        for n in range(10, 90):
+            order = {"zip": n, "qty": 3 if n == 70 else 2, "price": {50: 7, 80: 7.5}.get(n, 8), "half": 0}
+            code = f"0{n}" if n > 70 else f"00-{n}"
+            connection.execute("INSERT INTO o VALUES (?, ?)", (f"k{n}", order))
+            connection.execute(
+                "INSERT INTO c VALUES (?, ?)", (f"k{n}", {"zip": code, "zips": [code], "n": n, "name": f"n{n}"})
+            )
+        connection.execute("CREATE TABLE typed (id integer PRIMARY KEY)")
+        connection.execute("INSERT INTO typed VALUES (75)")
+        yield connection
+
+
+def reasons(con, text, *parameters):
+    cursor = con.execute(text, parameters)
+    if cursor.description:
+        cursor.fetchall()
+    return [(notice.reason, notice.sqlstate) for notice in cursor.notices]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("path", ["rows", "vectors", "indexes"])
+def test_every_path_gives_the_same_notice(con, path):
+    for fields in ("c (zip)", "c (name, zip)", "o (zip)") if path == "indexes" else ():
+        con.execute(f"CREATE INDEX ON {fields}")
+    wrong = {}
+    with columns.forced(columns.SMALL) if path == "vectors" else nullcontext():
+        for text, expected in CASES.items():
+            for execution in range(1 if path == "vectors" else 12):  # the later ones are prepared
+                if (found := reasons(con, text)) != expected:
+                    wrong.setdefault(text, (execution, found))
+    assert not wrong, "\n".join(map(str, wrong.items()))
+
+
+def test_a_prepared_lookup_follows_the_data(con):
+    con.execute("CREATE INDEX ON o (zip)")
+    query = "SELECT qty / ? FROM o WHERE zip = ?"
+    assert [reasons(con, query, 2, code) for code in (69, 70, 71)] == [[], DIVISION, []]
+    assert "qty::numeric / 5" in con.execute(query, (5, 70)).notices[0].hint
+    con.execute("""INSERT INTO o VALUES ('new', {"zip": "071"})""")
+    assert reasons(con, query, 2, 71) == COMPARISON
+    con.execute("DELETE FROM o WHERE key = 'new'")
+    assert reasons(con, query, 2, 71) == []
+
+
+def test_many_writes_get_one_notice(con):
+    cursor = con.executemany("UPDATE o SET half = qty / 5 WHERE key = ?", [(f"k{n}",) for n in range(10, 40)])
+    assert [notice.reason for notice in cursor.notices] == [Reason.INTEGER_DIVISION]
+
+
+def test_python_warns_only_about_likely_mistakes(con):
+    with warnings.catch_warnings():
+        warnings.simplefilter("error", kvql.DoubtWarning)
+        con.execute("SELECT qty / 2 FROM o").fetchall()
+    for text in ("SELECT price / 2 FROM o", "SELECT key FROM c WHERE zip = 75"):
+        with pytest.warns(kvql.DoubtWarning):
+            con.execute(text).fetchall()
+
+
+@pytest.mark.parametrize(
+    ("template", "written", "results"), [("SELECT {} FROM o x WHERE key = 'k50'", "x.price / 2", [3.5, 3])]
+)
+def test_following_a_hint_removes_the_notice(con, template, written, results):
+    [notice] = con.execute(template.format(written)).notices
+    for advice, result in zip(notice.hint.split("; "), results, strict=True):
+        cursor = con.execute(template.format(advice.partition("write ")[2].replace(" and ", " = ")))
+        assert (cursor.fetchall(), cursor.notices) == ([(result,)], [])
