@@ -508,8 +508,11 @@ class LocalSession:
         if not has_turn:
             if transaction is not None:
                 lane.open_block.is_alone = False
-            if not self._await_turn(request, work, waits, needs_write=commits or is_firm):
-                return
+            try:
+                if not self._await_turn(request, work, waits, needs_write=commits or is_firm):
+                    return
+            except base.Busy as e:
+                raise self._with_lock_reason(engine_error(e), waits) from e
             lane.has_waited = shared.turn.take(lane if begins or transaction is not None else None, work)
         if is_firm and shared.turn.lane is lane:
             shared.turn.is_firm = True
@@ -544,10 +547,17 @@ class LocalSession:
             if is_optional and (is_timed_out or turn.is_near_deadline(work) or (waits and turn.is_held_by_this_thread)):
                 return False
             if is_timed_out:
-                raise turn.timeout_error()
+                raise self._with_lock_reason(turn.timeout_error(), waits)
             if not is_patient:
                 raise turn.refusal("could not obtain the lock for writing")
             turn.wait(work, partial(self._pause if waits else _give_way, work))
+
+    def _with_lock_reason(self, error: errors.Error, blocks_thread: bool) -> errors.Error:
+        """Mark a lock timeout as worth retrying, unless the thread waits for itself or the program has set a limit."""
+        is_deadlock = blocks_thread and self._shared.turn.is_held_by_this_thread
+        if is_deadlock or self._executor.settings.statement_timeout_s != float("inf"):
+            return error
+        return error.about(reason=errors.Reason.WRITE_LOCK_BUSY)
 
     def _catch_up(self, work: Work, *, moves: bool) -> None:
         """Find out whether a serializable transaction with the write turn has the newest snapshot."""
