@@ -26,6 +26,7 @@ def test_the_usual_name_stands_for_the_sequence_of_a_column(con):
     assert con.execute("SELECT currval('b_id_seq')").fetchall() == [(2,)]
     con.execute("ALTER SEQUENCE b_id_seq RESTART WITH 10")
     assert con.execute("SELECT nextval('b_id_seq'), nextval('a_id_seq')").fetchall() == [(10, 11)]
+    assert con.execute("SELECT last_value FROM b_id_seq").fetchall() == [(11,)]
     con.execute("CREATE SEQUENCE b_id_seq")
     assert con.execute("SELECT nextval('b_id_seq')").fetchall() == [(1,)]
     with pytest.raises(kvql.ProgrammingError, match="does not exist"):

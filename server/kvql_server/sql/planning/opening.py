@@ -241,8 +241,11 @@ async def _computed(transaction: Transaction, call: Call, name: str) -> Computed
 
 async def _sequence(transaction: Transaction, call: Call, name: str) -> Computed:
     """Open a name that is not a namespace as a sequence, or raise 3F000."""
-    exists = await call.access.catalog.sequence(transaction, name) is not None
-    if exists and (found := await _schemas(call).of_sequence(transaction, call, name)):
+    from kvql_server.request.sequence_aliases import real_name  # few queries need it
+
+    real = await real_name(transaction, call, name)
+    exists = await call.access.catalog.sequence(transaction, real) is not None
+    if exists and (found := await _schemas(call).of_sequence(transaction, call, real)):
         return Computed(*found)
     error = await call.access.no_such(transaction, call.principal, name)
     error.hint = await _members_hint(transaction, call, name) or error.hint
