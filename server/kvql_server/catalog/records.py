@@ -682,7 +682,7 @@ class Catalog:
         async for page in transaction.look(SYSTEM_NAMESPACE, prefix, prefix_end(prefix), "reverse"):
             for key, entry in page:
                 record = self._decode(key, entry, Dropped)
-                if record is None or record.until <= transaction.time:
+                if record is None or record.until <= transaction.store_time:
                     continue
                 yield key, record
 

@@ -181,6 +181,7 @@ class Tokens:
             shared.follow(lambda writes, revision, time: self._note(writes), _KEY, _REVOKED)
 
         async def read(transaction: Transaction) -> None:
+            transaction.use_store_time()  # a revocation must last as long as its token
             if not await _keys(transaction):
                 await replace_key(transaction)
             self._use(await _keys(transaction))

@@ -60,7 +60,7 @@ class Sweeper:
         self._look_at = now + LOOK_US
         storages = [storage for storage, record in self._catalog.records.items() if record.has_collections]
         self._quiet = {storage: self._quiet.get(storage, (None, 0)) for storage in storages}
-        with closing(self._engine.snapshot()) as snapshot:
+        with closing(self._engine.snapshot(None, now)) as snapshot:
             for storage, (seen, first) in list(self._quiet.items()):
                 changed = snapshot.changed(members_storage(storage))
                 if changed is None or changed != seen or first <= snapshot.time:

@@ -414,6 +414,8 @@ class Snapshot(Protocol):
     __slots__ = ()
     revision: int
     time: int
+    pause_us: int = 0
+    """The ``Clock.pause_us`` at which the snapshot was taken."""
 
     async def get(self, namespace: str, key: str) -> Entry | None:
         return (await self.get_many(namespace, (key,)))[0]

@@ -6,7 +6,7 @@ keep it, but no further pair may get it. Only RESTORE can give it back to one of
 
 from __future__ import annotations
 
-from collections.abc import Callable, Container, Sequence
+from collections.abc import Callable, Container, Iterator, Sequence
 from functools import lru_cache
 from typing import TYPE_CHECKING
 
@@ -60,6 +60,13 @@ class Check:
             if self._write(SYSTEM_NAMESPACE, dropping(namespace, index.definition)) is None:
                 return Duplicate(namespace, index.definition, key, write.value, other)
         return None
+
+    def holders(self, write: Put) -> Iterator[str]:
+        """Yield the keys of the stored pairs that share a unique value with a write."""
+        for index in self._indexes.of(write.namespace).values():
+            term = index.term(write.key, write.value) if index.enforced else None
+            if term is not None and not is_null(term) and (key := self._holder(write.namespace, index, term)):
+                yield key
 
     def _keeps_term(self, index: Index, key: str, term: str) -> bool:
         """Return whether a pair has this term already, so that no other has it. This saves a search in files."""

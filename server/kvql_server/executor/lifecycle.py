@@ -179,6 +179,8 @@ class Reading(Scope):
 
     async def begin(self) -> Transaction:
         self.transaction = Transaction(self.call.engine, self.call.principal.name, tracked=False, read_only=True)
+        if self.call.work.page_limit_s and not self.call.request.select.HasField("where"):
+            self.transaction.use_store_time()  # the export of a whole namespace may serve as a backup
         self._revision = self.transaction.revision
         return self.transaction
 

@@ -182,7 +182,7 @@ class Call(Struct, eq=False):
 
     def expires_at(self, ttl_ms: int) -> int | None:
         """Return when a pair that is written now expires, in microseconds since 1970; None if ``ttl_ms`` is 0."""
-        return self.clock.now() + ttl_ms * 1000 if ttl_ms else None
+        return self.clock.statement_time() + ttl_ms * 1000 if ttl_ms else None
 
 
 def value_limit(call: Call, record: Namespace) -> rules.ValueLimit:

@@ -1,9 +1,23 @@
-"""Provide clocks for the store. All parts of the store get the time from such a clock, so that tests can set it."""
+"""Provide clocks for the store. All parts of the store get the time from such a clock, so that tests can set it.
+
+The *store's time* dates commits, and decides when pairs and history are erased. Erasure can't be undone, so this time
+distrusts a forward jump of the system's clock for a minute.
+
+The *statement time* is that of ``now()``, new expiry times and the visibility of pairs. It only differs after a
+*pause*: a jump of up to three days that is found when a store is opened. A virtual machine that was paused looks like
+this, so statements use the system's clock at once::
+
+                     last commit   opening   a minute later
+    store's time     09:00         09:00     17:01
+    statement time   09:00         17:00     17:01
+"""
 
 from __future__ import annotations
 
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from contextvars import ContextVar
 from datetime import timedelta
 from functools import partial
 from typing import Final, Protocol
@@ -24,12 +38,37 @@ JUMP_US: Final = 60_000_000
 long before it follows."""
 LOGGED_US: Final = 5_000_000
 """If the store's time and the system's clock differ by more than this (5 s, in microseconds), a warning is logged."""
+PAUSE_MAX_US: Final = 3 * 86_400_000_000
+"""The longest jump that counts as a pause. Three days cover a weekend."""
 _REAL_TIME: Final = time.time_ns
+_IGNORES_PAUSES: Final = ContextVar("kvql_ignores_pauses", default=False)
+
+
+@contextmanager
+def ignoring_pauses() -> Iterator[None]:
+    """Make the stores that are opened in the block use the store's time for everything, so that a copy is complete."""
+    token = _IGNORES_PAUSES.set(True)
+    try:
+        yield
+    finally:
+        _IGNORES_PAUSES.reset(token)
 
 
 class Clock(Protocol):
+    pause_us: int
+    """How far the statement time was ahead of the store's time when the clock was last read."""
+
     def now(self) -> int:
-        """Return the time in microseconds since 1970 UTC. It never goes back."""
+        """Return the store's time in microseconds since 1970 UTC. It never goes back."""
+
+    def statement_time(self) -> int:
+        """Return ``now() + pause_us``, which goes back if a pause turns out to have been a wrong clock.
+
+        The paths that every read takes compute this sum themselves, to save a call.
+        """
+
+    def store_time_at(self, micros: int) -> int:
+        """Convert a time in the past, which may have been computed from ``now()``, for comparison with commit times."""
 
     def steady(self) -> int:
         """Return a time in microseconds for measuring intervals. It does not change if somebody sets the system's
@@ -123,6 +162,11 @@ class SystemClock:
         self._compare_at = 0
         self._jumped_at: int | None = None
         self._differs = False
+        self.pause_us = 0
+        self._pause_limit_us = 0
+        """Keeps a further jump, while the store is running, from becoming part of the pause."""
+        self._paused_at = 0
+        """The store's time when the pause was first noticed."""
 
     def now(self) -> int:
         system = self._system() // 1000
@@ -130,6 +174,14 @@ class SystemClock:
             self._last = system
             return system
         return self._compare(system)
+
+    def statement_time(self) -> int:
+        return self.now() + self.pause_us
+
+    def store_time_at(self, micros: int) -> int:
+        if micros <= self.now() or not self.pause_us:
+            return micros
+        return max(micros - self.pause_us, self._paused_at)  # nothing was committed during the pause
 
     def steady(self) -> int:
         return self._steady() // 1000
@@ -160,6 +212,10 @@ class SystemClock:
         self._compare_at = 0
         self._jumped_at = None if state.doubted is None else state.doubted.uptime - self._uptime_offset
         self.advance_to(newest)
+        jump_us = system.time - state.trusted.time
+        if state.doubted is not None and jump_us <= PAUSE_MAX_US + LOGGED_US and not _IGNORES_PAUSES.get():
+            self._pause_limit_us = jump_us + LOGGED_US
+            self._paused_at = self._last if state.doubted is system else state.trusted.at(state.doubted.uptime)
         self._save = save
         # A process whose clock is far behind must not slow the store's time down for its successors, which would then
         # take the right time for a jump. So it leaves the saved state alone.
@@ -198,6 +254,9 @@ class SystemClock:
         elif self._jumped_at is None or steady - self._jumped_at >= JUMP_US:
             now = system
         now = self._last = max(now, self._last)
+        if self._jumped_at is None or now >= system:
+            self._pause_limit_us = 0
+        self.pause_us = max(0, min(system - now, self._pause_limit_us))
         self._compare_at = system + COMPARE_US if now == system else 0
         # if too little time has passed, do not set the clock, because the correction of 1 % would be rounded to 0
         if now == system or passed >= COMPARE_US:
@@ -256,11 +315,19 @@ class ProgramClock(SystemClock):
 class ManualClock:
     """A clock for tests and tools. Its time changes only if the program sets it."""
 
+    pause_us = 0
+
     def __init__(self, micros: int = 1_767_322_245_000_000) -> None:  # the default is 2026-01-02T02:50:45Z
         self._now = micros
 
     def now(self) -> int:
         return self._now
+
+    def statement_time(self) -> int:
+        return self.now()
+
+    def store_time_at(self, micros: int) -> int:
+        return micros
 
     def steady(self) -> int:
         return self._now

@@ -125,6 +125,16 @@ class Transaction:
             self._indexes = IndexUse(self.reading)
         return self._indexes
 
+    @property
+    def store_time(self) -> int:
+        """Use this instead of ``time`` to compare with commit times, or to decide about erasure (``system.clock``)."""
+        return self.snapshots.store_time
+
+    def use_store_time(self) -> None:
+        """Also see the pairs that are hidden only because of a pause of the machine. Call this before any read."""
+        self.snapshots.use_store_time()
+        self.time = self.snapshots.time
+
     def refuse_in_preview(self, action: str) -> None:
         """Raise 25001 if this is a preview. Call this before an action that a rollback can't take back."""
         if self.is_preview:

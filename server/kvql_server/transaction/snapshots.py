@@ -17,7 +17,7 @@ class Snapshots:
     """The snapshots of one transaction. Most transactions have only one; ``executor.transactions.blocks`` decides on a
     move."""
 
-    __slots__ = ("_shared", "current", "current_at", "engine", "first_revision", "revision", "time")
+    __slots__ = ("_shared", "current", "current_at", "engine", "first_revision", "revision", "store_time", "time")
 
     def __init__(self, engine: Engine) -> None:
         self.engine = engine
@@ -29,7 +29,14 @@ class Snapshots:
         """The revision up to which only own counters follow the snapshot. A move past them would await their sync."""
         self.time = self.current.time
         """The time at which pairs count as expired. It stays the same after a move."""
+        self.store_time = self.time - self.current.pause_us
+        """The same moment by the clock that dates commits and ends history."""
         self._shared: SharedSnapshot | None = None
+
+    def use_store_time(self) -> None:
+        if self.time != self.store_time:
+            self.time = self.store_time
+            self.move(SharedSnapshot(self.engine.snapshot(self.revision, self.time))).release()
 
     def convert(self, storage: str, conversion: Conversion | None) -> None:
         """Let all reads of a table return its rows with the columns of this conversion."""

@@ -19,6 +19,8 @@ from queue import Empty, SimpleQueue
 from threading import Thread
 from typing import Final
 
+from kvql_server.system.clock import ignoring_pauses
+
 from kvql import ast, errors
 from kvql.client import Client, connect
 from kvql.errors import Error
@@ -70,7 +72,7 @@ def run(named: config.Target, access: Access, options: Arguments, settings: conf
     is_file = named.parsed.kind == "folder" and os.path.isfile(os.path.expanduser(named.parsed.place))
     if is_file and (options.all or options.follow):
         raise Misuse("a file is one namespace, and is read once; leave out --all and --follow")
-    with ExitStack() as opened:
+    with ignoring_pauses(), ExitStack() as opened:
         target = None
         if is_file:
             from kvql_shell.subcommands import copy_file

@@ -93,7 +93,7 @@ class HashTableEngine:
         if self._wal.is_closed:
             self._wal.check()
         store = self._store
-        now = self._clock.now()
+        now = self._clock.now() + self._clock.pause_us
         if store.wheel.earliest <= now and self.sharing is not None:
             now = self.sharing.reading_time(now)
         return store.snapshot(revision, now, time, pause)
@@ -101,7 +101,7 @@ class HashTableEngine:
     def _renew(self, direct: Direct, now_s: float) -> bool:
         wal = self._wal
         direct.revision = wal.store.revision
-        direct.time = self._clock.now()
+        direct.time = self._clock.now() + self._clock.pause_us
         return direct.store is wal.store and not (wal.is_closed or wal.log.failed or wal.broken)
 
     def sample_ranges(self, namespace: str, count: int, least: int) -> list[tuple[str, str]]:
@@ -166,6 +166,7 @@ class HashTableEngine:
     async def find_revision(self, namespace: str, time: int) -> int:
         self._check()
         store = self._store
+        time = self._clock.store_time_at(time)
         await self.find_oldest(namespace)
         journal = store.history_of(namespace)
         archived = journal.archived
@@ -237,6 +238,9 @@ class HashTableEngine:
     async def commit_bulk(self, bulk: Bulk) -> CommitOutcome | None:
         from kvql_server.engines.hashtable.upkeep.bulk import commit
 
+        has_hidden_pairs = self._clock.pause_us and self._store.wheel.earliest <= self._clock.statement_time()
+        if has_hidden_pairs and self.indexes.enforced:
+            return None  # only an ordinary commit lets a row take the unique value of a hidden one
         host: Host | None = self.runner.bulk_host()
         return None if host is None else await commit(bulk, host)
 

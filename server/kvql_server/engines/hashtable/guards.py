@@ -14,7 +14,7 @@ from kvql_server.engines.base import (
     RangeUnchanged,
     Unchanged,
 )
-from kvql_server.engines.entries import Tombstone
+from kvql_server.engines.entries import Entry, Tombstone
 from kvql_server.engines.hashtable.table import Table
 from kvql_server.engines.journal import ChangedKeys, Journal
 
@@ -44,7 +44,7 @@ class Guards:
                 self._store.settle(table, guard.key)
             if type(guard) is Absent:
                 entry = table.get(guard.key) if table is not None else None
-                if entry is not None and type(entry) is not Tombstone:
+                if entry is not None and type(entry) is not Tombstone and not self._is_hidden(entry):
                     return index
                 since = guard.since
                 if since and (table is None or table.changed > since) and self._came_and_went(table, guard, changed):
@@ -59,6 +59,11 @@ class Guards:
             elif isinstance(guard, IndexUnchanged | NoDuplicates) and not self._index_holds(table, guard):
                 return index
         return None
+
+    def _is_hidden(self, entry: Entry) -> bool:
+        """Return whether a pair has expired during a pause of the machine. See ``hidden_pairs``."""
+        clock = self._store.clock
+        return clock.pause_us > 0 and entry.expires_at is not None and entry.expires_at <= clock.statement_time()
 
     def _index_holds(self, table: Table | None, guard: IndexUnchanged | NoDuplicates) -> bool:
         if table is not None and table.unapplied:

@@ -109,7 +109,10 @@ class LargeCommit:
         """Check one write after the other. Yield None for each write that is allowed."""
         indexes, backlog = self._store.indexes, self.backlog
         if indexes.enforced:
-            self._unique = Check(indexes, backlog.last_write, backlog.cleared, 0)
+            clock = self._store.clock
+            # expired pairs have been removed, except those that are only hidden
+            hidden_until = clock.statement_time() if clock.pause_us else 0
+            self._unique = Check(indexes, backlog.last_write, backlog.cleared, hidden_until)
             yield from map(self._unique.add, backlog.last_writes())
 
     def check_again(self) -> Conflict | Duplicate | None:

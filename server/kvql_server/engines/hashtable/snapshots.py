@@ -44,7 +44,7 @@ _OTHERS_FREE: Final = 1000
 class Snapshot(base.Snapshot):
     """The pairs as they were when the snapshot was opened."""
 
-    __slots__ = ("_first_expiry", "_open", "_store", "revision", "time")
+    __slots__ = ("_first_expiry", "_open", "_store", "pause_us", "revision", "time")
 
     def __init__(self, store: Store, revision: int, time: int) -> None:
         self._store = store
@@ -52,6 +52,7 @@ class Snapshot(base.Snapshot):
         self._first_expiry = store.wheel.earliest
         self.revision = revision
         self.time = time
+        self.pause_us = store.clock.pause_us
 
     def table(self, namespace: str) -> Table | None:
         table = self._store.tables.get(namespace)
@@ -263,7 +264,7 @@ class Snapshot(base.Snapshot):
         store = self._store
         after = max(after, await store.reach(namespace, self.time))
         # an expired pair belongs to the history, also if no program has removed it yet
-        lenient = Snapshot(store, self.revision, self.time - store.history_of(namespace).keep_us)
+        lenient = Snapshot(store, self.revision, self.time - self.pause_us - store.history_of(namespace).keep_us)
         async for page in history.states(store, lenient, namespace, start, end, after):
             yield page
 

@@ -33,6 +33,7 @@ from kvql_server.engines.journal import Journal
 from kvql_server.engines.journal_records import Puts, Step, Sweep
 from kvql_server.engines.sizes import pair_bytes, run_bytes, value_bytes
 from kvql_server.engines.threads import FEW_KEYS, Threads
+from kvql_server.system.clock import Clock, ManualClock
 
 if TYPE_CHECKING:
     from kvql_server.engines.hashtable.archive.searching import Volumes
@@ -100,6 +101,8 @@ class Store:
         self.frames = Frames(self)
         self.readers = Readers(self._discard_table)
         self.wheel = ExpiryWheel()
+        self.clock: Clock = ManualClock(2**62)
+        """The clock of the store's log. Without a log, all times that callers pass count as past."""
         self.journals: dict[str, Journal] = {}
         self.archive: Archive | None = None
         """The files with the older history, if the store has layers."""
@@ -305,6 +308,7 @@ class Store:
 
     async def reach(self, namespace: str, now: int) -> int:
         """Return the oldest revision at which the namespace can be read. Its large commits are then applied."""
+        now = min(now, self.clock.now())  # this ends history for good, so a statement time must not count
         journal = self.history_of(namespace)
         if journal.keep_us and self.archive is not None:
             history, ended = self.archive.of(journal.namespace), now - journal.keep_us

@@ -62,6 +62,7 @@ class WriteAheadLog:
         self.store = store
         self.log = log
         self.clock = clock
+        store.clock = clock
         self.recovered = recovered
         """The state of the files when they were opened."""
         self.broken: str | None = None
@@ -122,9 +123,13 @@ class WriteAheadLog:
             if relied and store.guards.broken(relied) is not None:
                 raise base.Outdated
             now = self.clock.now()
-            due = transactions[0].time if len(transactions) == 1 and transactions[0].time else now
+            due = transactions[0].time if len(transactions) == 1 and 0 < transactions[0].time < now else now
             if store.wheel.earliest <= due:
                 self._expire(due, transactions)
+            if self.clock.pause_us and store.wheel.earliest <= now + self.clock.pause_us:
+                from kvql_server.engines.hashtable import hidden_pairs
+
+                transactions = list(hidden_pairs.with_deletions(store, transactions))
             payloads = record.encode_transactions(transactions)
             size = sum(map(len, payloads)) + record.RECORD_EXTRA_BYTES * len(payloads)
             try:

@@ -47,7 +47,7 @@ async def sweep(executor: Executor) -> bool:
     own.due_s = math.inf
     with closing(Transaction(executor.engine, "", tracked=False, read_only=True)) as transaction:
         found = await schemas.schemas(transaction, TEMPORARY)
-        now = transaction.time
+        now = transaction.store_time
     if found or own.open or executor.peers is not None:
         own.due_s = min(own.due_s, time.monotonic() + SWEEP_S)
     is_postponed = False
@@ -87,7 +87,7 @@ async def _discard(transaction: Transaction, call: Call) -> Result:
 async def _confirm(transaction: Transaction, call: Call) -> Result:
     name = call.principal.temporary
     if (record := await schemas.schema(transaction, name)) is not None:
-        schemas.put(transaction, name, replace(record, seen_at=transaction.time))
+        schemas.put(transaction, name, replace(record, seen_at=transaction.store_time))
     return Result()
 
 

@@ -244,10 +244,15 @@ async def _call(
 
 
 def _reader(transaction: Transaction, call: Call, *, weighs: bool) -> TransactionReader | None:
-    found, abilities = reader_of(transaction, call.clock.now, NO_SHIELD, weighs=weighs), transaction.abilities
+    found, abilities = (
+        reader_of(transaction, call.clock.statement_time, NO_SHIELD, weighs=weighs),
+        transaction.abilities,
+    )
     is_far = abilities.prefers_batches or not abilities.is_near
     if found is None and is_far and call.request.HasField("select") and (abilities.is_near or not transaction.is_block):
-        return TransactionReader(transaction, cast("Any", Fetched(transaction.snapshot)), call.clock.now, weighs=weighs)
+        return TransactionReader(
+            transaction, cast("Any", Fetched(transaction.snapshot)), call.clock.statement_time, weighs=weighs
+        )
     return found
 
 

@@ -141,7 +141,9 @@ class InProcess:
         """Return the same as for the statement before, unless the transaction is new or has moved."""
         inside = self._inside
         if inside is None or inside.transaction is not transaction or inside.io.direct.revision != transaction.revision:
-            io = on_demand.direct.reader_of(transaction, self._executor.clock.now, shield or NO_SHIELD, weighs=False)
+            io = on_demand.direct.reader_of(
+                transaction, self._executor.clock.statement_time, shield or NO_SHIELD, weighs=False
+            )
             inside = None if io is None else on_demand.in_transaction.InTransaction(transaction, io, self._lane)
             self._inside = inside
         return inside

@@ -87,7 +87,7 @@ class FastPath:
             return None
         if direct is None:
             return None
-        return (self._kind or on_demand.direct.Reader)(direct, LOCAL.name, self._executor.clock.now)
+        return (self._kind or on_demand.direct.Reader)(direct, LOCAL.name, self._executor.clock.statement_time)
 
     def enter(self, lane: Lane, user: str, now_s: float) -> Reader | None:
         """Return a reader for a client of a server, unless it has a transaction or a limit on its rate."""
@@ -109,7 +109,7 @@ class FastPath:
         if not read_lag.is_fresh(engine, freshness, read_lag.allowed_s(executor.catalog, lane, namespaces)):
             return None
         direct = engine.in_memory()
-        io = self._lagging = self._lagging or on_demand.direct.ServerReader(direct, user, executor.clock.now)
+        io = self._lagging = self._lagging or on_demand.direct.ServerReader(direct, user, executor.clock.statement_time)
         if (changed := direct.changed(SYSTEM_NAMESPACE)) != self.catalog_revision:
             io.epoch = object()
             self.catalog_revision = changed

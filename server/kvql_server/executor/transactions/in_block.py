@@ -96,7 +96,7 @@ async def _prepare(block: ExplicitTransaction, call: Call, *, writes: bool) -> l
         transaction.writes.session_comment = call.lane.origin.comment
 
     # Choose the time and the snapshot.
-    STATEMENT_TIME.set((transaction.time, call.clock.now()))
+    STATEMENT_TIME.set((transaction.time, call.clock.statement_time()))
     if block.reads_committed or block.should_move:
         await block.refresh(call.work)
     call.work.saw(transaction.revision)

@@ -130,7 +130,7 @@ class Pairs:
     @property
     def now(self) -> int:
         """The time in microseconds since 1970. As in Redis, it stands still during a transaction or script."""
-        self.known_now = self.known_now or self.call.clock.now()
+        self.known_now = self.known_now or self.call.clock.statement_time()
         return self.known_now
 
     def run(self, command: Command, arguments: Sequence[bytes]) -> Awaitable[Any]:

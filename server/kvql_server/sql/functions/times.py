@@ -586,7 +586,7 @@ define(
 def _clock_time(builder: Builder, function: Scalar, operands: list[Item]) -> Item:
     builder.constants.is_reusable = False
     builder.needs_rows = True
-    clock = _system_micros if builder.call is None else builder.call.clock.now
+    clock = _system_micros if builder.call is None else builder.call.clock.statement_time
     now = builder.now
     return Item(f"{builder.bind(lambda: from_micros(max(clock(), now)))}()", 1, exactly(Type.TIMESTAMP))
 

@@ -260,7 +260,7 @@ async def of_select(
         return await as_of(transaction, call, namespace, record, command.as_of, base)
     known = await layouts.of(transaction, record)
     keep_us, _ = retention.of(record, call.engine.history_defaults)
-    conversion = known.conversion_of_history(transaction.time - keep_us) if known.changes else None
+    conversion = known.conversion_of_history(transaction.store_time - keep_us) if known.changes else None
     primary_key = record.primary_key.columns if record.primary_key else ()
     return History(transaction, record.since, call.work, conversion, primary_key)
 
@@ -392,6 +392,7 @@ async def _revision_at(
             f"{shown} is in the future",
             hint=f"the time is now {timestamp_text(from_micros(transaction.time))}",
         )
+    store_time = call.clock.store_time_at(time)
     if record.since:
         created_at = record.created_at
         if not created_at:
@@ -399,7 +400,7 @@ async def _revision_at(
             # creation
             created = await transaction.get(SYSTEM_NAMESPACE, NAMESPACE + namespace)
             created_at = time + 1 if created is None or not created.revision else created.created_at
-        if time < created_at:
+        if store_time < created_at:
             raise _before(namespace, record, f"at {shown}", 0 if created_at == time + 1 else created_at)
     if time == transaction.time:
         return transaction.revision, time  # the current pairs can be read even if the namespace keeps no history
@@ -408,7 +409,7 @@ async def _revision_at(
     except Compacted as e:
         raise compacted(call, namespace, record, f"the state at {shown}", e.oldest) from None
     # a change of columns need not be a commit of the namespace
-    revision = max([revision, *[change.revision for change in record.changes if change.time <= time]])
+    revision = max([revision, *[change.revision for change in record.changes if change.time <= store_time]])
     return max(revision, record.since + 1) if record.since else revision, time
 
 

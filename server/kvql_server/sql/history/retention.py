@@ -256,6 +256,7 @@ async def begin(engine: ManagedEngine, catalog: Catalog, *, again: bool = False)
     """Tell the engine how much history each existing or dropped namespace keeps. Call this when the server starts, and
     ``again`` after another program has changed the catalog."""
     with closing(Transaction(engine, "", tracked=False, read_only=True)) as transaction:
+        transaction.use_store_time()
         known = catalog.records
         catalog.records = {}
         if (setting := await transaction.get(SYSTEM_NAMESPACE, SETTING)) is not None:

@@ -263,7 +263,7 @@ async def remove_due(engine: ManagedEngine, catalog: Catalog, pause: base.Pause 
         return False
     transaction = Transaction(engine, "")
     due: list[tuple[int, str]] = []
-    while catalog.ends and catalog.ends[0][0] <= transaction.time and len(due) < _REMOVED_MAX:
+    while catalog.ends and catalog.ends[0][0] <= transaction.store_time and len(due) < _REMOVED_MAX:
         due.append(heappop(catalog.ends))
     done = False
     try:

@@ -59,7 +59,7 @@ def _row(call: Call, session: OpenSession) -> tuple[Any, ...]:
         datetime.fromtimestamp(int(session.since_s), UTC),
         None if command is None else command.replace("_", " "),
         None if command is None else _seconds(now_s - begun_s),
-        _seconds((call.clock.now() - min(open_since)) / 1_000_000) if open_since else None,
+        _seconds((call.clock.statement_time() - min(open_since)) / 1_000_000) if open_since else None,
         len([one for one in running if one[1] == "watch"]),
         session.memory,
         session.account.used,

@@ -47,7 +47,8 @@ def _times(name: str, kind: str | None, timer: Timer) -> list[tuple[str, str | N
 def gauges(engine: ManagedEngine, sessions: Sessions, watches: Sized, catalog: Catalog) -> Iterator[Gauge]:
     """Yield the figures that are a single number."""
     figures, snapshot = sessions.figures, engine.snapshot()
-    revision, now = snapshot.revision, snapshot.time
+    revision = snapshot.revision
+    now = snapshot.time - snapshot.pause_us
     snapshot.close()
     uptime_s = round(time.monotonic() - figures.begun_s, 3)
     yield from {"uptime_seconds": uptime_s, "commits_total": revision, "conflicts_total": figures.conflicts}.items()

@@ -184,7 +184,7 @@ class _Purge:
     async def _states(self, past: Past, path: Path = FULL, *, only_last: bool = True) -> AsyncIterator[Page]:
         """Yield the states in which rows may have been deleted, or else all earlier states."""
         keep_us, _ = retention.of(past.record, self._call.engine.history_defaults)
-        conversion = past.layouts.conversion_of_history(self._transaction.time - keep_us)
+        conversion = past.layouts.conversion_of_history(self._transaction.store_time - keep_us)
         async for page in past.former(path):
             steps = _maybe_last(list(page.entries)) if only_last else page.entries
             states = [(step.key, conversion.state(step.previous)) for step in steps]

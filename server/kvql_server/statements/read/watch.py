@@ -67,7 +67,7 @@ async def watch(transaction: Transaction, call: Call) -> Result:
     call.work.saw(position.revision)
     condition.limit(reach)
     size = call.engine.size(record.storage_of(namespace)) if command.replica and keys is None else (0, 0)
-    start = Start(call.clock.now(), transaction.revision, *size)
+    start = Start(call.clock.statement_time(), transaction.revision, *size)
     watcher = Watcher(call, namespace, record, since, condition, position, snapshot, start, reach)
     watches_of(call).enter(watcher)
     columns: tuple[ResultColumn, ...] = events.COLUMNS

@@ -141,4 +141,4 @@ class Sight:
     def is_kept(self, table: Table, time: int) -> bool:
         """Return whether the period of a namespace's history includes this time."""
         keep_us, bytes_max = retention.of(table.record, self.call.engine.history_defaults)
-        return bytes_max > 0 and time > self.snapshot.time - keep_us
+        return bytes_max > 0 and time > self.snapshot.time - self.snapshot.pause_us - keep_us

@@ -198,7 +198,7 @@ class Watcher:
     def _known_until(self) -> int:
         """The time up to which the engine has all commits."""
         shared = peers.of(self._call.engine)
-        return self._call.clock.now() if shared is None else shared.known_until
+        return self._call.clock.statement_time() if shared is None else shared.known_until
 
     @property
     def _due_s(self) -> float:

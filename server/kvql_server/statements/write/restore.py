@@ -454,7 +454,7 @@ class _Restoring:
     def _expires_at(self, then: Entry) -> int | None:
         """Return the new expiry time of a restored pair in microseconds since 1970, or None for never. Return 0 if the
         pair must not be restored, because its time to live was not positive."""
-        expires_at, now = then.expires_at, self.call.clock.now()
+        expires_at, now = then.expires_at, self.call.clock.statement_time()
         if expires_at is None or expires_at > now:
             return expires_at
         lives = expires_at - then.updated_at

@@ -67,7 +67,7 @@ async def write_run(call: Call, key: Key | None) -> Result:
 async def _write_part(call: Call, key: Key | None, run: Run, done: Progress) -> tuple[Progress, Error | None]:
     """Write the next statements. Return how far the request has come, and the error at which it stops."""
     part = next(run.parts(run.at_once if key is not None or call.work.yields else run.count, done.next))
-    await compute(call, part, call.clock.now())
+    await compute(call, part, call.clock.statement_time())
     # check the rights before the group begins, because others may run during the search for similar names, and their
     # commits must not get into the group
     batch = await checked(call, part)
@@ -92,7 +92,7 @@ async def _write_once(key: Key, run: Run, batch: Batch, done: Progress) -> tuple
         if newest.next != done.next:  # the same request runs a second time, and has written this part already
             return newest, None
         # if the user has no memory for the result, raise the error before anything is written
-        key.put(newest.result, call.clock.now())
+        key.put(newest.result, call.clock.statement_time())
         return await _write(key, run, batch, newest)
 
 
@@ -136,7 +136,7 @@ async def _write(key: Key | None, run: Run, batch: Batch, done: Progress) -> tup
 
 async def _remember(call: Call, key: Key, result: Result, next_statement: int, relied: Sequence[base.Guard]) -> None:
     try:
-        put = key.put(result, call.clock.now(), next_statement)
+        put = key.put(result, call.clock.statement_time(), next_statement)
         (revision,) = await call.engine.commit_many([base.Transaction((), (put,), call.principal.name)], relied)
     except (Error, base.StoreFull) as e:
         raise errors.error(

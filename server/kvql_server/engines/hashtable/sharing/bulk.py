@@ -52,7 +52,7 @@ class ProgramHost:
 
     def _expire_all(self, now: int) -> None:
         with self.saver.store.mutex:
-            self.saver.wal.expire_all(now)
+            self.saver.wal.expire_all(min(now, self.saver.wal.clock.now()))  # a statement time can be ahead
 
     @asynccontextmanager
     async def new_layer(self, bulk: Bulk) -> AsyncIterator[BulkLayer]:

@@ -179,7 +179,7 @@ class Sharing:
         """Apply the commits that other programs have published, and those that a dead writer has left in the log."""
         following = self._following
         lock = following.lock
-        now = self._followed_at = self._clock.now()
+        now = self._followed_at = self._clock.now() + self._clock.pause_us
         if time.monotonic() >= self._check_at_s:
             with translated(lock.folder):
                 lock.check()
@@ -239,7 +239,7 @@ class Sharing:
         wal = following.wal
         words = following.lock.words
         direct.revision = wal.store.revision
-        direct.time = self._clock.now()
+        direct.time = self._clock.now() + self._clock.pause_us
         if not self.holds and (words[DIRTY] or words[END] != following.seen):
             return False  # ``follow`` has work to do
         if now_s >= self._check_at_s and not self.holds:  # the log checks before and after it writes
@@ -327,7 +327,7 @@ class Sharing:
                 return False
             words[WRITER] = os.getpid()
             words[BEGAN] = time.monotonic_ns()
-            words[TIME] = self._clock.now()
+            words[TIME] = self._clock.now() + self._clock.pause_us
             self.apply_published()
             if words[UNSURE]:
                 words[DIRTY] = FAILED

@@ -99,7 +99,7 @@ class ServerRunner:
         waits = self._store.threads.waits
         if waits != self._waits:
             self._waits = waits
-            self._waited_at = self._clock.now()
+            self._waited_at = self._clock.now() + self._clock.pause_us
         if len(transactions) == 1 and 0 < transactions[0].time <= self._waited_at:
             # other requests may have run since its snapshot, and have seen that later pairs are expired
             transactions = [replace(transactions[0], time=0)]

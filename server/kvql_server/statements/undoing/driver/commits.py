@@ -70,7 +70,7 @@ class Commits:
         """The labels from before the commits that have other texts in the target."""
         self.renamed_after: Renamings = {}
         """The labels from after the commits that have other texts now."""
-        self.began_at = transaction.time
+        self.began_at = transaction.store_time
         """The time of the first commit."""
         self.notices: list[Notice] = []
         """They describe changes that the history may lack, or that were purged."""
@@ -100,7 +100,7 @@ class Commits:
         self.check_numbers()
         transaction, turn = self.transaction, self.call.work.turn
         self._defined_from, _ = await self.call.engine.find_oldest(SYSTEM_NAMESPACE)
-        now = await catalogs.read(transaction.look, transaction.time, turn)
+        now = await catalogs.read(transaction.look, transaction.store_time, turn)
         after = await self.catalog_at(self.last)
         self.earliest = await self.catalog_at(self.before)
         # the chosen commits of a mixed part change no definitions

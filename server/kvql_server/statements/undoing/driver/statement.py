@@ -84,7 +84,7 @@ class Undo:
             self._newest = self._newest or undo
             earlier[1:] = [undo.commits.earliest]  # those of the newest part and of the oldest
         if command.counters:
-            now = await catalogs.read(transaction.look, transaction.time, self._call.work.turn)
+            now = await catalogs.read(transaction.look, transaction.store_time, self._call.work.turn)
             self._counters = await counters.resolve(self.commits, command.counters, now, earlier)
         return list(needs.values())
 
@@ -160,6 +160,6 @@ class Undo:
         if changes and transaction.statement_writes is not None:
             transaction.statement_writes.add_unlisted(changes)
         if (has_installed or transaction.indexes.built) and not transaction.is_block:  # or COMMIT does this
-            now = await catalogs.read(transaction.look, transaction.time, self._call.work.turn)
+            now = await catalogs.read(transaction.look, transaction.store_time, self._call.work.turn)
             transaction.indexes.keep({id[0]: now.live[id].record.indexes for id in tables if id in now.live})
         return total

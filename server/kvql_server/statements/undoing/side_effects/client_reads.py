@@ -23,7 +23,7 @@ class ClientReads:
         self._table = table
         self._before = before
         keep_us, bytes_max = retention.of(table.relation.record, commits.call.engine.history_defaults)
-        self._kept_after = commits.transaction.time - (keep_us if bytes_max else 0)
+        self._kept_after = commits.transaction.store_time - (keep_us if bytes_max else 0)
         self._oldest: int | None = None
         self._digests: dict[int, str] | None = None
 

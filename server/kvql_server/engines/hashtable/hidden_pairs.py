@@ -1,0 +1,44 @@
+"""Write over pairs that are hidden, but can't be removed yet.
+
+After a pause of the machine (see ``system.clock``), a pair can have expired for statements, but not by the store's
+clock. It stays in its table, in case the system clock turns out to be wrong. Guards treat it as absent. If a commit
+reuses its key or one of its unique values, that commit deletes it, so its value moves to the history. A separate commit
+for the expiry would conflict with the very transaction that needs it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from typing import TYPE_CHECKING
+
+from msgspec.structs import replace
+
+from kvql_server.engines.base import Clear, Delete, Put, Transaction
+from kvql_server.engines.unique import Check
+
+if TYPE_CHECKING:
+    from kvql_server.engines.hashtable.store import Store
+
+
+def with_deletions(store: Store, transactions: Sequence[Transaction]) -> Iterator[Transaction]:
+    """Yield the transactions, each beginning with the deletion of the hidden pairs that are in its way."""
+    written: set[tuple[str, str]] = set()  # an earlier transaction of the batch may bring a key back to life
+    for transaction in transactions:
+        time = transaction.time or store.clock.statement_time()
+        deletions = []
+        for namespace, key in sorted(set(_displaced(store, transaction)) - written):
+            entry = store.current(namespace, key)
+            if entry is not None and entry.expires_at is not None and entry.expires_at <= time:
+                deletions.append(Delete(namespace, key))
+        written.update((write.namespace, write.key) for write in transaction.writes if isinstance(write, Put))
+        yield replace(transaction, writes=[*deletions, *transaction.writes]) if deletions else transaction
+
+
+def _displaced(store: Store, transaction: Transaction) -> Iterator[tuple[str, str]]:
+    """Yield the namespace and key of each pair that a transaction overwrites, or whose unique value it takes."""
+    cleared = {write.namespace for write in transaction.writes if isinstance(write, Clear)}
+    check = Check(store.indexes, lambda *_: None, cleared, store.clock.now())
+    for write in transaction.writes:
+        if isinstance(write, Put) and write.namespace not in cleared:
+            for key in write.key, *check.holders(write):
+                yield write.namespace, key

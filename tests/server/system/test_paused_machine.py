@@ -1,0 +1,169 @@
+"""After a pause of the machine, statements use the system's clock, but nothing is erased because of it."""
+
+import time
+from contextlib import contextmanager
+
+import pytest
+import time_machine
+from kvql_server.engines.disk import clock_file
+from kvql_server.engines.disk.os_files import OsFiles
+from kvql_server.system import uptime
+from kvql_shell.main import main
+
+import kvql
+from tests.machine import DAY_S, SECOND, Machine
+
+pytestmark = pytest.mark.skipif(not uptime.boot(), reason="this system cannot detect a reboot")
+PAUSE_S = 8 * 3600
+
+
+@pytest.fixture
+def folder(tmp_path, without_syncs):
+    with kvql.connect(tmp_path / "store", autocommit=True) as con:
+        con.executescript("UPSERT a 1; UPSERT token 'old' TTL 1h; ALTER NAMESPACE main SET (history = '1h')")
+    return tmp_path / "store"
+
+
+@contextmanager
+def after_pause(folder, **options):
+    with time_machine.travel(time.time() + PAUSE_S), kvql.connect(folder, autocommit=True, **options) as con:
+        yield con
+
+
+def column(con, statement):
+    return [row[0] for row in con.execute(statement)]
+
+
+def leads_s(machine, clock):
+    """Return how far the store's time and the statement time are ahead of the machine's uptime."""
+    return [round((one - machine.true) / SECOND) for one in (clock.now(), clock.statement_time())]
+
+
+def reopened(machine, folder, jump_s):
+    for machine.wrong_s in 0, jump_s:
+        clock = machine.clock()
+        clock_file.start(clock, OsFiles(), str(folder), machine.begun, may_write=True)
+    return clock
+
+
+@pytest.mark.parametrize(("jump_s", "used_s"), [(120, 120), (3 * DAY_S, 3 * DAY_S), (3 * DAY_S + 60, 0)])
+def test_a_pause_lasts_up_to_three_days(tmp_path, jump_s, used_s):
+    machine = Machine()
+    clock = reopened(machine, tmp_path, jump_s)
+    assert leads_s(machine, clock) == [0, used_s]
+    machine.wait(61)
+    assert leads_s(machine, clock) == [jump_s, jump_s]
+
+
+def test_a_jump_while_the_store_is_running_is_no_pause(tmp_path):
+    machine = Machine()
+    clock = reopened(machine, tmp_path, PAUSE_S)
+    for machine.wrong_s, used_s in (DAY_S, PAUSE_S), (0, 0), (PAUSE_S, 0):
+        machine.wait(1)
+        assert leads_s(machine, clock) == [0, pytest.approx(used_s, abs=5)]
+
+
+def test_statements_use_the_system_clock(folder):
+    with kvql.open(folder) as store:
+        store.queue("jobs").push(1, delay=3600)
+    with after_pause(folder) as con, kvql.open(folder) as store:
+        for _ in range(12):  # often enough to take the fast paths
+            store.set("fresh", 1, 3600)
+            query = "SELECT now(), clock_timestamp(), key.expires_at - 1h, key.updated_at + 8h WHERE key = 'fresh'"
+            assert [one.timestamp() for one in con.execute(query).fetchone()] == [
+                pytest.approx(time.time(), abs=60)
+            ] * 4
+            assert (store.get("token"), list(store), len(store)) == (None, ["a", "fresh"], 2)
+        assert store.queue("jobs").take().value == 1
+
+
+def test_as_of_sees_the_state_before_the_pause(folder):
+    with after_pause(folder) as con:
+        con.execute("UPSERT a 2")
+        assert column(con, "SELECT value FROM main AS OF TIMESTAMP now() - 1m") == [1]
+        assert column(con, "SELECT value FROM main AS OF TIMESTAMP now()") == [2]
+
+
+@pytest.mark.long
+def test_a_wrong_clock_erases_nothing(folder):
+    with kvql.connect(folder, autocommit=True) as con:
+        con.executescript("""
+            CREATE TABLE gone (n int) WITH (history = '1h'); INSERT INTO gone VALUES (1); DROP TABLE gone;
+            PUSH list 1, 2; UPDATE main SET key.ttl = 1h WHERE key = 'list'; DELETE a
+        """)
+        mistake = con.last_revision
+    with after_pause(folder) as con:
+        con.executescript("BEGIN; HAS token; UPSERT b 2; COMMIT; SHOW HISTORY; CREATE TABLE t (n int); DROP TABLE t")
+        assert column(con, "SELECT value FROM HISTORY OF main WHERE key = 'token'") == ["old"]
+        con.executescript(f"RESTORE REVISION {mistake}; VACUUM")
+    with kvql.connect(folder, autocommit=True) as con:
+        con.execute("RESTORE NAMESPACE gone")
+        assert column(con, "SELECT n FROM gone") == [1]
+        assert column(con, "SELECT key ORDER BY key") == ["a", "b", "list", "token"]
+        assert column(con, "SELECT value FROM MEMBERS OF main") == [1, 2]
+        assert column(con, f"SELECT value FROM main AS OF REVISION {mistake - 1} WHERE key = 'a'") == [1]
+
+
+@pytest.mark.parametrize(
+    "write",
+    [
+        "PUT token 'new'",
+        "UPSERT token 'new'",
+        "INSERT (key, value) VALUES ('token', 'new') ON CONFLICT DO NOTHING",
+        "BEGIN; COUNT; HAS token; PUT token 'new'; COMMIT",
+    ],
+)
+def test_overwriting_a_hidden_pair_keeps_its_value_in_the_history(folder, write):
+    with after_pause(folder) as con:
+        con.executescript(write)
+        revision = con.last_revision
+        assert con.execute("SELECT value, key.version, key.ttl WHERE key = 'token'").fetchall() == [("new", 1, None)]
+    with kvql.connect(folder, autocommit=True) as con:
+        assert column(con, "SELECT value FROM HISTORY OF main WHERE key = 'token' ORDER BY key.revision") == [
+            "old",
+            "new",
+        ]
+        con.execute(f"RESTORE REVISION {revision}")
+        assert con.get("token") == "old"
+
+
+def test_a_hidden_list_starts_again(folder):
+    with kvql.connect(folder, autocommit=True) as con:
+        con.executescript("PUSH list 1, 2; UPDATE main SET key.ttl = 1h WHERE key = 'list'")
+    with after_pause(folder) as con:
+        con.execute("PUSH list 3")
+        assert column(con, "SELECT value FROM MEMBERS OF main") == [3]
+
+
+@pytest.mark.parametrize("rows", [1, pytest.param(30_000, marks=pytest.mark.long)])
+def test_a_row_can_take_the_unique_values_of_hidden_rows(folder, rows):
+    with kvql.connect(folder, autocommit=True) as con:
+        con.executescript("""
+            CREATE TABLE t (id int PRIMARY KEY, a int UNIQUE, b int UNIQUE);
+            INSERT INTO t VALUES (-1, 1, -1), (-2, -2, 1), (-3, -3, -3); UPDATE t SET key.ttl = 1h; VACUUM
+        """)
+    with after_pause(folder, limits={"spill_bytes": "1MB"}) as con:
+        con.execute("INSERT INTO t SELECT n, n, n FROM generate_series(1, ?) AS g (n)", [rows])
+    with kvql.connect(folder) as con:
+        assert column(con, "SELECT id FROM t WHERE id < 2 ORDER BY id") == [-3, 1]
+
+
+def test_a_dead_job_keeps_its_error(folder):
+    with after_pause(folder) as con, kvql.open(folder) as store:
+        jobs = store.queue("jobs")
+        jobs.push(1, max_tries=1)
+        jobs.take().retry(error="broken")
+        assert jobs.take() is None
+        assert column(con, "SELECT error FROM jobs") == ["broken"]
+
+
+@pytest.mark.long
+def test_copies_and_exports_include_hidden_pairs(folder, tmp_path):
+    kvql.open(tmp_path / "copy").close()
+    with after_pause(folder, files=tmp_path) as con:
+        con.execute("EXPORT main TO 'main.kvql'")
+    assert "token" in (tmp_path / "main.kvql").read_text()
+    with time_machine.travel(time.time() + PAUSE_S):
+        assert main(["copy", str(folder), str(tmp_path / "copy")]) == 0
+    with kvql.open(tmp_path / "copy") as copy:
+        assert dict(copy) == {"a": 1, "token": "old"}
