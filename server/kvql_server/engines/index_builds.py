@@ -29,16 +29,19 @@ class BuildRequest(NamedTuple):
 
 
 class Locks(Protocol):
-    """The locks of an embedded session that is building an index concurrently."""
+    """The locks of an embedded session that is building an index."""
 
     def block_writers(self) -> None:
         """Wait for the write lock, and apply the commits of other processes."""
 
     def admit_writers(self) -> None:
-        """Release the write lock."""
+        """Release the write lock, unless the statement is meant to block writers."""
 
     def admit_threads(self, function: Callable[[], None]) -> None:
         """Call a function while other threads use the store, so it must not touch the tables."""
+
+    def sleep(self, seconds: float) -> None:
+        """Release all locks for this time. Raise an error if the statement was cancelled meanwhile."""
 
 
 class IndexBuilder(Protocol):

@@ -2,13 +2,17 @@
 
 The index is built before the statement begins, with no lock and no transaction. The statement then runs as usual,
 under the write lock. It repeats all its checks, and finds that the index only has to catch up with the last changes.
+
+CREATE UNIQUE INDEX without CONCURRENTLY takes the same steps, but keeps the write lock, so others can only read.
 """
 
 from __future__ import annotations
 
+import threading
 import time
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager, suppress
+from functools import partial
 from importlib import import_module
 from typing import TYPE_CHECKING, Final
 
@@ -42,6 +46,9 @@ class _SessionLocks:
         self._enter = enter
 
     def block_writers(self) -> None:
+        self._take_write_lock()
+
+    def _take_write_lock(self) -> None:
         self._call.work.begun_s = time.monotonic()  # each wait for the lock has its own time limit
         self._enter(True)
 
@@ -50,6 +57,27 @@ class _SessionLocks:
 
     def admit_threads(self, function: Callable[[], None]) -> None:
         self._shared.lock.pause(self._call.lane, function)
+
+    def sleep(self, seconds: float) -> None:
+        self._shared.release()
+        self._shared.lock.pause(self._call.lane, partial(time.sleep, seconds))
+        self._call.work.check()
+        self._take_write_lock()
+
+
+class _ExclusiveLocks(_SessionLocks):
+    """Keeps the write lock during the build."""
+
+    def block_writers(self) -> None: ...
+
+    def admit_writers(self) -> None: ...
+
+    def admit_threads(self, function: Callable[[], None]) -> None:
+        try:
+            self._shared.turn.suspended_by = threading.get_ident()
+            super().admit_threads(function)
+        finally:
+            self._shared.turn.suspended_by = 0
 
 
 @contextmanager
@@ -66,7 +94,9 @@ def building_ahead(shared: Shared, call: Call, enter: Callable[[bool], None], *,
     if builder is None or request is None:
         yield
         return
-    with builder.building_ahead(request, _SessionLocks(shared, call, enter)):
+    command = call.request.create_index
+    locks = _ExclusiveLocks if command.unique and not command.concurrently else _SessionLocks
+    with builder.building_ahead(request, locks(shared, call, enter)):
         yield
     with suppress(errors.Error):  # the engine tries it again
         shared.erase()  # the index may have entries of rows that were purged during the build

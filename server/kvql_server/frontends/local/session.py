@@ -205,13 +205,12 @@ class LocalSession:
 
     @contextmanager
     def _creating_index(self, request: pb.Request, work: Work, waits: bool) -> Iterator[None]:
-        """Do what ``_enter`` does for a CREATE INDEX. If it needn't block writers, build the index before that."""
+        """Do what ``_enter`` does for a CREATE INDEX. Outside a transaction, also build the index."""
         from kvql_server.frontends.local.concurrent_index import building_ahead
 
-        command = request.create_index
         enter = partial(self._enter, request, "create_index", work)
         try:
-            if self.in_transaction or request.mode or (command.unique and not command.concurrently):
+            if self.in_transaction or request.mode:
                 enter(waits)
                 yield
                 return

@@ -266,7 +266,8 @@ class Shared:
     @property
     def _keeps_lock(self) -> bool:
         is_repeating = self.repeating is not None and self.repeating.transaction is not None
-        return (is_repeating or (self.has_turn and self.turn.is_firm)) and self.engine.failed is None
+        is_firm = self.has_turn and (self.turn.is_firm or self.turn.suspended_by != 0)
+        return (is_repeating or is_firm) and self.engine.failed is None
 
     def unlock(self) -> None:
         """End a statement: let other programs write, and other threads use the store."""

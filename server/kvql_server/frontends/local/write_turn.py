@@ -47,6 +47,9 @@ class WriteTurn:
         self.lane: Lane | None = None
         """The last lane of this program that took the turn."""
         self.is_firm = False
+        self.suspended_by = 0
+        """The thread whose statement keeps WRITE outside a transaction while other threads read, or 0. Their writes
+        wait without a time limit, as they do for the store's lock."""
 
     @property
     def _words(self) -> Words | list[int]:
@@ -77,7 +80,7 @@ class WriteTurn:
         """Return whether a request without the turn may write now."""
         words = self._words
         holder = words[HOLDER]
-        if self.is_firm:
+        if self.is_firm or (self.suspended_by and self.suspended_by != threading.get_ident()):
             return False
         if not (holder or words[NEXT]):
             return True
@@ -161,7 +164,7 @@ class WriteTurn:
             if self.lane is not None or words[HOLDER] or words[NEXT] or sharing.read_only:
                 return False
             sharing.hold(pause)
-        if self.lane is not None or words[HOLDER] or words[NEXT] or words[POSTPONED]:
+        if self.lane is not None or words[HOLDER] or words[NEXT] or words[POSTPONED] or self.suspended_by:
             return False
         words[LAST] = self._process ^ threading.get_ident()
         return True

@@ -7,6 +7,7 @@ import random
 import shutil
 import subprocess
 import sys
+import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing
@@ -21,6 +22,7 @@ from kvql_server.engines.hashtable.indexed_pairs import IndexedPairs
 from kvql_server.engines.hashtable.layers import index_build, sorting
 from kvql_server.engines.hashtable.layers.index_build import Pass
 from kvql_server.engines.hashtable.upkeep import indexes
+from kvql_server.frontends.local.write_turn import WriteTurn
 from kvql_server.request import work
 from kvql_server.tools.commands import verify
 
@@ -274,6 +276,50 @@ def test_duplicates_beyond_the_remembered_ones_are_caught(con, folder, during_bu
     during_build.append(in_thread(folder, "DELETE FROM main WHERE n = 0"))
     with pytest.raises(kvql.IntegrityError):
         con.execute("CREATE UNIQUE INDEX CONCURRENTLY ON main (n)")
+
+
+def test_a_plain_unique_index_lets_other_threads_read_but_not_write(con, folder, during_build, monkeypatch):
+    is_waiting = threading.Event()
+    wait = WriteTurn.wait
+    writes = []
+
+    def report_wait(*arguments):
+        is_waiting.set()
+        wait(*arguments)
+
+    def read_and_write():
+        assert pool.submit(pairs.get, "k0007").result(timeout=60)["n"] == 7
+        writes.append(pool.submit(pairs.__setitem__, "twin", {"email": "u7@example.com"}))
+        assert is_waiting.wait(60)
+
+    monkeypatch.setattr(WriteTurn, "wait", report_wait)
+    during_build.append(read_and_write)
+    with kvql.open(folder) as pairs, ThreadPoolExecutor(1) as pool:
+        for number in range(5):  # so that the next write takes the fast path
+            pool.submit(pairs.__setitem__, "twin", {"n": number}).result()
+        con.execute("CREATE UNIQUE INDEX ON main (email)")
+        assert isinstance(writes[0].exception(timeout=60), kvql.IntegrityError)
+
+
+@pytest.mark.usefixtures("only_on_disk")
+def test_a_table_is_indexed_in_its_present_layout(con, folder, during_build):
+    con.execute("CREATE TABLE t (id int, a int, b int)")
+    con.execute("INSERT INTO t SELECT i, i, -i FROM generate_series(1, 2000) AS g(i)")
+    during_build.append(in_thread(folder, "ALTER TABLE t DROP COLUMN a", "ALTER TABLE t RENAME COLUMN b TO a"))
+    con.execute("CREATE INDEX ON t (a)")
+    assert con.execute("SELECT id FROM t WHERE a IN (5, -7)").fetchall() == [(7,)]
+
+
+@pytest.mark.usefixtures("only_on_disk")
+def test_a_build_continues_after_a_bulk_commit_has_reloaded_the_store(con, folder, during_build):
+    load = "INSERT INTO other (key, note) SELECT 'k' || i, repeat('x', 1000) FROM generate_series(1, 40000) AS g(i)"
+    engine = con._client._transport._store._shared.engine
+    store = engine._store
+    during_build.append(in_thread(folder, "CREATE NAMESPACE other", MANY_UPDATES, load))
+    con.execute(PLAIN)
+    assert engine._store is not store
+    check_queries(con, "n")
+    check_files(con, folder, saved=1)
 
 
 def test_the_statement_repeats_its_checks_after_the_build(con, folder, during_build):

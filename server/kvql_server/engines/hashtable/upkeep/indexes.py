@@ -33,12 +33,12 @@ if TYPE_CHECKING:
     from kvql_server.engines.index_builds import BuildRequest, Locks, Work
     from kvql_server.engines.index_entries import Index
 
-FEW_CHANGES = 256
-"""So many changed pairs can be handled while writers wait."""
+FEW_CHANGES: Final = 256
+"""The number of changed pairs that can be handled while writers wait."""
 _PASSES_MAX: Final = 8
 """After this many passes, a build stops trying to overtake the other writers."""
 _FEW_BYTES: Final = 4 << 20
-"""So many bytes of layers can be copied while writers wait."""
+"""The size of the layers that can be copied while writers wait."""
 _SLICE_S: Final = 0.02
 _REWRITE_WAIT_S: Final = 600.0
 """How long a concurrent build waits for another process to finish rewriting the files, as VACUUM does."""
@@ -153,10 +153,10 @@ class IndexBuilder:
     def _lag(self, build: IndexBuild) -> int:
         return build.lag(self._host.saver.stack) + self._unsaved(build.namespace)
 
-    async def _run_pass(self, one: Pass, work: Work) -> None:
-        await self._run(one.read(), work)
+    async def _run_pass(self, current: Pass, work: Work) -> None:
+        await self._run(current.read(), work)
         with work.untimed():
-            await self._run(one.write(), work)
+            await self._run(current.write(), work)
 
     async def _run(self, steps: Iterator[None], work: Work) -> None:
         """Exhaust an iterator. A server does this in a thread."""
@@ -209,7 +209,7 @@ class IndexBuilder:
 
         for number in range(_PASSES_MAX + 1):
             with work.untimed():
-                self._await_files(work, locks)
+                self._await_files(locks)
                 if number == _PASSES_MAX or (number and self._is_nearly_done(build)):
                     return
                 if self._needs_save(build.namespace):
@@ -217,24 +217,21 @@ class IndexBuilder:
             locks.admit_writers()
             saver = self._host.saver
             saver.index_copies[build.name] = build.copied
-            one = build.begin_pass(saver.stack)
-            locks.admit_threads(partial(self._pass_and_copy, build, one, work, saver.room.allowed()))
+            current = build.begin_pass(saver.stack)
+            locks.admit_threads(partial(self._pass_and_copy, build, current, work, saver.room.allowed()))
             locks.block_writers()
 
-    def _pass_and_copy(self, build: IndexBuild, one: Pass, work: Work, free_bytes: int) -> None:
-        step(self._run_pass(one, work))
+    def _pass_and_copy(self, build: IndexBuild, current: Pass, work: Work, free_bytes: int) -> None:
+        step(self._run_pass(current, work))
         with work.untimed(), suppress(OSError):  # ``new_indexes.publish`` tries again, and reports a failure
             if new_indexes.missing_bytes(build) <= free_bytes:
                 step(self._run(new_indexes.copy_layers(build), work))
 
-    def _await_files(self, work: Work, locks: Locks) -> None:
+    def _await_files(self, locks: Locks) -> None:
         """Wait until no other process is saving or merging, and let writers continue meanwhile."""
         until_s = time.monotonic() + _REWRITE_WAIT_S
         while not self._host.can_change_files() and time.monotonic() < until_s:
-            locks.admit_writers()
-            locks.admit_threads(partial(time.sleep, _SLICE_S))
-            work.check()
-            locks.block_writers()
+            locks.sleep(_SLICE_S)
 
     def _is_nearly_done(self, build: IndexBuild) -> bool:
         if not self._has_layers(build.namespace) or new_indexes.missing_bytes(build) > _FEW_BYTES:
