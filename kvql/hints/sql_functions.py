@@ -100,8 +100,9 @@ def inside(document: ast.Expression, path: ast.Expression) -> str:
     if not path_text(path):
         raise Untranslatable
     whole = operand(document)
-    is_pair_value = isinstance(document, ast.Column) and document.parts[-1].lower() == "value"
-    if not is_pair_value:
+    # elem is the name that other translations give to the items of an array
+    is_json = isinstance(document, ast.Column) and document.parts[-1].lower() in ("value", "elem")
+    if not is_json:
         whole = f"({whole}::jsonb)"  # SQLite and CSV files keep JSON in strings, where a path would find nothing
     return at_path(json_path(path_text(path)), whole)
 

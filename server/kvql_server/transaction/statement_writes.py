@@ -64,10 +64,6 @@ class StatementWrites:
         else:
             effects[key] = _AFTER_PUT.get(earlier, earlier)
 
-    def add_notice(self, notice: Notice) -> None:
-        if notice not in self.notices:
-            self.notices.append(notice)
-
     def add_obstacle(self, storage: str, key: str, mode: int) -> None:
         keys = self.obstacles.setdefault((storage, mode), {})
         if keys is not None:

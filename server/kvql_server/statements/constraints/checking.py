@@ -338,7 +338,7 @@ class _Checker:
         value_rule(child.record).check((value,))
         narrow = narrow_columns(child.name, fields, self._rules.dialect)
         if narrow is not None and transaction.statement_writes is not None:
-            narrow.report((value,), row.keys() - key.columns, transaction.statement_writes.add_notice)
+            narrow.report((value,), row.keys() - key.columns, transaction.statement_writes.notices)
         transaction.put(child.name, name, value, entry.expires_at, facts=of_fields(Kind.SET, key.columns))
 
     # ── checks ────────────────────────────────────────────────────────────────────────────────────────────────

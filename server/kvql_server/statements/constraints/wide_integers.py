@@ -7,7 +7,7 @@ column as having 16 or 32 bits, so it can't send a larger number. The write succ
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Container, Sequence
+from collections.abc import Container, Sequence
 from functools import lru_cache
 from operator import attrgetter
 from typing import Any, Final
@@ -33,7 +33,7 @@ class NarrowColumns:
 
     def __init__(self, table: str, bits: dict[Field, int]) -> None:
         self._table = table
-        self._bits = bits
+        self._columns = [(field, width, self._notice(field)) for field, width in bits.items()]
         # Searching the JSON text is much faster than decoding every row.
         patterns = []
         for field, width in bits.items():
@@ -41,16 +41,19 @@ class NarrowColumns:
             patterns.append(f"{re.escape(member_text(field.name))}: {before_number}(?:{_LARGE_DIGITS[width]})")
         self._search = re.compile("|".join(patterns)).search
 
-    def report(self, rows: Sequence[Json], kept: Container[str], notify: Callable[[Notice], None]) -> None:
-        """Call ``notify`` for each column that has a wide number in these rows. Skip the ``kept`` columns, which the
+    def report(self, rows: Sequence[Json], kept: Container[str], notices: list[Notice]) -> None:
+        """Add one notice for each column that has a wide number in these rows. Skip the ``kept`` columns, which the
         statement hasn't assigned."""
         suspects = list(filter(self._search, map(_text, rows)))
         if not suspects:
             return
-        decoded = json_python(Json(f"[{', '.join(suspects)}]"))
-        for field, bits in self._bits.items():
-            if field.name not in kept and any(_exceeds(row.get(field.name), bits) for row in decoded):
-                notify(self._notice(field))
+        decoded = None
+        for field, bits, notice in self._columns:
+            if field.name in kept or notice in notices:
+                continue
+            decoded = decoded or json_python(Json(f"[{', '.join(suspects)}]"))
+            if any(_exceeds(row.get(field.name), bits) for row in decoded):
+                notices.append(notice)
 
     def _notice(self, field: Field) -> Notice:
         sql = named(field.type)

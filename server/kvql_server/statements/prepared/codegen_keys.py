@@ -183,7 +183,7 @@ class ByKeys:
         namespace, record = self._open()
         need(not record.keyed)
         admission = Admission(self._transaction, self._call, namespace, record)
-        admission.use_on_fast_path()
+        self._collect_notices(admission)
         admit = code.bind(admission.pair)
         ends = (
             "e.expires_at"
@@ -211,6 +211,11 @@ class ByKeys:
         self._once_each(len(values))
         self._count(**{COUNTED_AS[mode]: str(len(values))})
         return "()", str(len(values)), 1
+
+    def _collect_notices(self, admission: Admission) -> None:
+        """Send the notices about the written rows to the result of each execution."""
+        if admission.fields:
+            self._code.add(f"{self._code.bind(admission)}.notices = notices")
 
     def _once_each(self, count: int) -> None:
         if count > 1:

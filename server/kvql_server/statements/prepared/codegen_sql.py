@@ -149,7 +149,7 @@ class Statements(ByKeys):
         """Let SET begin again, and return its variable."""
         if assignments is None:
             return ""
-        assignments.use_on_fast_path()
+        self._collect_notices(assignments.admission)
         self._code.add(f"{(made := self._code.bind(assignments))}.begin(start := io.start())")
         self._code.add(*["ttl_of = ttl_at(start)"] * ("key.ttl" in builder.columns))
         return made
@@ -192,7 +192,7 @@ class Statements(ByKeys):
         conflicts = Conflicts(transaction, call, namespace, record, transaction.time, plan.conflict)
         deciding = [] if planner is None else list(planner.context.builder.paths.values())
         need(is_one or not conflicts.indexes)
-        convert.admission.use_on_fast_path()
+        self._collect_notices(convert.admission)
         need(convert.admission.rule.admits_all_derived_keys)
         need(all(one.not_null or one.identity != ON_NULL for one in convert.counted))
         returning = None if plan.returning is None else Returning(plan.returning)

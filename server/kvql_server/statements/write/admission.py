@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Container, Sequence
+from collections.abc import Container, Sequence
 from datetime import timedelta
 from typing import TYPE_CHECKING, Any
 
@@ -12,7 +12,6 @@ from kvql.values import Json
 from kvql.values.json_text import JSON_NULL, is_json_null
 from kvql_server.catalog.records import Namespace
 from kvql_server.engines.base import Engine
-from kvql_server.engines.errors import Unusual
 from kvql_server.model import rules
 from kvql_server.model.key_ranges import denied
 from kvql_server.request.context import Call
@@ -32,10 +31,6 @@ def stored(value: Any) -> Any:
     return None if is_json_null(value) else value
 
 
-def _leave_fast_path(notice: Notice) -> None:
-    raise Unusual
-
-
 class Admission:
     """The rules of a namespace for keys and values, its declared fields, and the keys that the user may write. Unique
     indexes and quotas depend on other pairs, so the commit checks them."""
@@ -49,7 +44,8 @@ class Admission:
         self.namespace, self.fields = namespace, record.fields
         self.rule = rule_of(transaction, namespace, record)
         self._value_rule = value_rule(record, call)
-        self._notify: Callable[[Notice], None] | None = None
+        self.notices: list[Notice] = []
+        """The list that receives the notices about values. A prepared statement replaces it for each execution."""
         self.reach = transaction.reach(namespace)
         self._is_constrained = record.constrained
         self.has_collections = record.has_collections
@@ -61,7 +57,7 @@ class Admission:
             self._zone = rules_of(call.statement).zone
             self._narrow_columns = narrow_columns(namespace, record.fields, call.dialect)
             if (writes := transaction.statement_writes) is not None:
-                self._notify = writes.add_notice
+                self.notices = writes.notices
         if record.constrained:
             from kvql_server.statements.constraints.rules import completer
 
@@ -83,16 +79,12 @@ class Admission:
         made.namespace, made.fields, made.rule, made.reach = "", (), rules.KeyRule(text=True), None
         return made
 
-    def use_on_fast_path(self) -> None:
-        """Raise ``Unusual`` from now on for a value that needs a notice, because only the general path can give one."""
-        self._notify = _leave_fast_path
-
     def check_values(self, values: Sequence[Any], item: int = 0, kept: Container[str] = ()) -> None:
         """Check values that are in their final form, and report those that need a notice. Raise an error for the first
         one that can't be stored. ``kept`` names the fields that the statement hasn't assigned."""
         self._value_rule.check(values, item)
-        if self._narrow_columns is not None and self._notify is not None:
-            self._narrow_columns.report(values, kept, self._notify)
+        if self._narrow_columns is not None:
+            self._narrow_columns.report(values, kept, self.notices)
 
     def admits_values(self, values: Sequence[Any], kept: Container[str] = ()) -> bool:
         """Return whether ``check_values`` accepts a batch. If not, go through its rows to locate the error."""

@@ -110,8 +110,9 @@ class Assignments:
 
         return self._sets_declared and keeps_keys(record, self._kept)
 
-    def use_on_fast_path(self) -> None:
-        self._admission.use_on_fast_path()
+    @property
+    def admission(self) -> Admission:
+        return self._admission
 
     def begin(self, now: int) -> None:
         """Begin an execution of the statement."""

@@ -6,6 +6,7 @@ import psycopg
 import pytest
 
 from tests.server.frontends.postgres import port
+from tests.server.statements.constraints.test_wide_integers import check_repeated_writes
 
 
 @pytest.mark.long
@@ -64,3 +65,8 @@ def test_copy_names_the_column_of_a_wide_integer(ports, source):
         ports["postgres"].cursor().copy(f"COPY {source} TO STDOUT") as copy,
     ):
         list(copy)
+
+
+@pytest.mark.parametrize("in_transaction", [False, True])
+def test_a_server_reports_each_wide_integer_of_a_repeated_statement(ports, in_transaction):
+    check_repeated_writes(ports["kvql"], in_transaction)

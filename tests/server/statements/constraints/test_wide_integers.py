@@ -1,5 +1,7 @@
 """A number that PostgreSQL clients can't read from its column is stored, with a notice."""
 
+from contextlib import nullcontext
+
 import pytest
 
 import kvql
@@ -42,3 +44,22 @@ def test_other_columns_cause_no_notice(con):
     assert con.execute("INSERT INTO t VALUES (1, ?, ?)", [WIDE, {"n": WIDE}]).notices == []
     con.execute("UPDATE t SET n = big")
     assert con.execute("UPDATE t SET big = 1").notices == []
+
+
+def check_repeated_writes(con, in_transaction):
+    con.execute("CREATE TABLE t (id integer PRIMARY KEY, n integer)")
+    insert = "INSERT INTO t (n, id) VALUES (?, ?)"
+    with con.transaction() if in_transaction else nullcontext():
+        for text in (
+            insert,
+            "UPDATE t SET n = ? WHERE id = ?",
+            f"{insert} ON CONFLICT (id) DO UPDATE SET n = excluded.n",
+        ):
+            counts = [len(con.execute(text, [id % 2 * WIDE, id]).notices) for id in range(20)]
+            assert counts == [0, 1] * 10, text
+        assert len(con.executemany(insert, [(WIDE if id == 90 else 1, id) for id in range(20, 99)]).notices) == 1
+
+
+@pytest.mark.parametrize("in_transaction", [False, True])
+def test_each_execution_has_its_own_notice(con, in_transaction):
+    check_repeated_writes(con, in_transaction)
