@@ -25,6 +25,8 @@ from functools import cached_property, partial
 from pathlib import Path
 from unittest import mock
 
+import pytest
+
 import kvql
 from tests.golden import harness
 from tests.servers import ADMIN, BIN, PASSWORD, PASSWORDS, Server
@@ -77,7 +79,7 @@ class Runner:
             warnings.simplefilter("ignore", ResourceWarning)  # its time depends on the garbage collector
             try:
                 yield step
-            except Exception as e:  # noqa: BLE001 - it is an outcome
+            except (Exception, pytest.fail.Exception) as e:  # noqa: BLE001 - it is an outcome
                 step["error"] = f"{type(e).__name__} {getattr(e, 'sqlstate', '')}".strip()
                 step["message"] = str(e)
         step["warnings"] = sorted({one.category.__name__ for one in caught})
