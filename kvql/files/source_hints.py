@@ -12,7 +12,6 @@ For ``FROM read_csv('a.csv', skip = 1) AS a``, this becomes:
 from __future__ import annotations
 
 import re
-from typing import Final
 
 from kvql import ast
 from kvql.files import formats, options
@@ -20,13 +19,8 @@ from kvql.files.option_aliases import canonical
 from kvql.node import changed
 from kvql.printer.queries import source as source_text
 from kvql.printer.words import Verbatim
+from kvql.protocol import phrases
 from kvql.values import Json
-
-_VALUE: Final = r"""(?:'[^']*'|"(?:[^"\\]|\\.)*"|[^'")])+"""
-_CLAUSE: Final = re.compile(
-    rf"(?P<verb>add )?(?:WITH \((?P<option>\w+) = (?P<value>{_VALUE})\)"
-    rf"|(?<!\()FORMAT (?P<format>{'|'.join(formats.FORMATS)})\b)"
-)
 
 
 def in_source(hint: str | None, file: ast.File) -> str | None:
@@ -39,7 +33,7 @@ def in_source(hint: str | None, file: ast.File) -> str | None:
             new = _with_option(file, clause["option"], clause["value"])
         return ("write " if clause["verb"] else "") + source_text(new)
 
-    return hint and _CLAUSE.sub(corrected, hint)
+    return hint and phrases.replace_file_clauses(hint, formats.FORMATS, corrected)
 
 
 def _with_option(file: ast.File, name: str, value: str) -> ast.File:

@@ -14,6 +14,7 @@ All other code uses ``sqlstate``, ``reason`` and the other facts.
 from __future__ import annotations
 
 import re
+from collections.abc import Callable, Iterable
 from typing import Final
 
 # Released clients look for these at the start of a message.
@@ -103,9 +104,10 @@ def infer_facts(sqlstate: str, message: str, hint: str, *, is_notice: bool) -> t
 
 
 # ── composing messages ────────────────────────────────────────────────────────────────────────────────────────────
-# These functions look only for names, SQL and punctuation, so rewording doesn't affect them. Use their results only
+# These functions look for names, SQL and punctuation, which a rewording leaves alone. Use their results only
 # to build another message.
 
+_VALUE: Final = r"""(?:'[^']*'|"(?:[^"\\]|\\.)*"|[^'")])+"""
 _PLACEHOLDER: Final = r"\b(FROM|UPDATE) ns\b"
 
 
@@ -143,6 +145,15 @@ def file_clauses(hint: str | None) -> list[str]:
     return re.findall(r"\b(?:WITH|KEY|FORMAT)\b", hint or "")
 
 
+def replace_file_clauses(hint: str, formats: Iterable[str], replace: Callable[[re.Match[str]], str]) -> str:
+    """Replace each WITH or FORMAT clause in a hint, along with the word "add" if that comes before it."""
+    clause = (
+        rf"(?P<verb>add )?(?:WITH \((?P<option>\w+) = (?P<value>{_VALUE})\)"
+        rf"|(?<!\()FORMAT (?P<format>{'|'.join(formats)})\b)"
+    )
+    return re.sub(clause, replace, hint)
+
+
 def shows_option(hint: str | None, option: str) -> bool:
     """Return whether a hint shows a WITH clause that sets this option of a file."""
-    return f"WITH ({option}" in (hint or "")
+    return f"{option} = " in (hint or "")
