@@ -170,6 +170,13 @@ class Scope:
         """Release all that the statement holds, however it has ended."""
 
 
+def _is_for_copy(call: Call) -> bool:
+    """Return whether an export reads pairs as they are, and selects them only by key, so that it needs no ``now()``."""
+    if call.request.HasField("list"):
+        return True
+    return call.work.page_limit_s > 0 and all(name == "key" for name in call.request.select.where.names)
+
+
 class Reading(Scope):
     """A read outside BEGIN … COMMIT. It has only a snapshot, so it never conflicts, and never waits for a lock."""
 
@@ -179,8 +186,8 @@ class Reading(Scope):
 
     async def begin(self) -> Transaction:
         self.transaction = Transaction(self.call.engine, self.call.principal.name, tracked=False, read_only=True)
-        if self.call.work.page_limit_s and not self.call.request.select.HasField("where"):
-            self.transaction.use_store_time()  # the export of a whole namespace may serve as a backup
+        if self.call.request.export and _is_for_copy(self.call):
+            self.transaction.use_store_time()
         self._revision = self.transaction.revision
         return self.transaction
 

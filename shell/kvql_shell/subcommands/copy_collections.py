@@ -22,11 +22,12 @@ if TYPE_CHECKING:
 
 def rows_of(client: Client, head: Row) -> Iterator[Row]:
     """Yield all rows of the collection whose summary is the value of ``head``."""
+    was_exporting = client.exports
     client.exports = True
     try:
         result = client.run(members.query(ast.Name(client.namespace), _has_key(head.key)))
     finally:
-        client.exports = False
+        client.exports = was_exporting
     yield from map(Row._make, result.rows)
     yield from members.closing_rows(head)
 

@@ -87,6 +87,7 @@ def run(named: config.Target, access: Access, options: Arguments, settings: conf
             command = Command(source, named.parsed, options, output, copy_file.definition(source))
         else:
             source = opened.enter_context(closing(_open_source(named, options, settings)))
+            source.exports = named.parsed.remote  # this asks a server to ignore a pause, too
             command = Command(source, named.parsed, options, output)
         return command.run(target or _open_target(access, options, output, opened))
 

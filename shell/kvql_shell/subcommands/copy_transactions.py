@@ -51,7 +51,7 @@ def in_one_commit(
         is_committing = False
         try:
             if source.foreign is None:
-                _begin_export(source)
+                source.run(ast.Begin(read_only=True))
             target.run(ast.Begin())
             outcome = work()
             if may_commit(outcome):
@@ -113,12 +113,3 @@ def _roll_back(client: Client) -> None:
     if client.transaction_state != "none":
         with suppress(Error):  # a lost connection has rolled back, too
             client.run(ast.Rollback())
-
-
-def _begin_export(source: Client) -> None:
-    """Take a snapshot that has all pairs, even if the server's clock has just jumped past their expiry."""
-    source.exports = True
-    try:
-        source.run(ast.Begin(read_only=True))
-    finally:
-        source.exports = False

@@ -1,5 +1,7 @@
 """After a pause of the machine, statements use the system's clock, but nothing is erased because of it."""
 
+import subprocess
+import sys
 import time
 from contextlib import contextmanager
 
@@ -12,6 +14,7 @@ from kvql_shell.main import main
 
 import kvql
 from tests.machine import DAY_S, SECOND, Machine
+from tests.servers import PASSWORD, Server
 
 pytestmark = pytest.mark.skipif(not uptime.boot(), reason="this system cannot detect a reboot")
 PAUSE_S = 8 * 3600
@@ -167,3 +170,29 @@ def test_copies_and_exports_include_hidden_pairs(folder, tmp_path):
         assert main(["copy", str(folder), str(tmp_path / "copy")]) == 0
     with kvql.open(tmp_path / "copy") as copy:
         assert dict(copy) == {"a": 1, "token": "old"}
+
+
+@pytest.mark.long
+@pytest.mark.skipif(sys.platform != "linux", reason="faketime also shifts the uptime elsewhere")
+def test_a_copy_from_a_restarted_server_includes_hidden_pairs(tmp_path, monkeypatch):
+    server = Server(tmp_path).start()
+    with server.connect("main") as con:
+        con.executescript("UPSERT token 'old'; PUSH list 1; UPDATE main SET key.ttl = 1h")
+        con.executescript("CREATE TABLE kv (key text PRIMARY KEY); INSERT INTO kv (key, key.ttl) VALUES ('k', 1h)")
+    server.stop()
+    library = subprocess.check_output(["faketime", "-m", "now", "printenv", "LD_PRELOAD"], text=True).strip()
+    with monkeypatch.context() as patch:
+        patch.setenv("LD_PRELOAD", library)
+        patch.setenv("FAKETIME", "+8h")
+        patch.setenv("FAKETIME_DONT_FAKE_MONOTONIC", "1")
+        server.start()
+    monkeypatch.setenv("KVQL_PASSWORD", PASSWORD)
+    monkeypatch.setenv("KVQL_CA", str(server.ca))
+    try:
+        with server.connect("main") as con:
+            assert column(con, "SELECT key") == []
+        assert main(["copy", "--all", server.url, str(tmp_path / "copy")]) == 0
+    finally:
+        server.stop()
+    with kvql.open(tmp_path / "copy") as copy:
+        assert (copy["token"], copy.pull("list"), len(copy.open("kv"))) == ("old", 1, 1)
