@@ -18,7 +18,9 @@ from itertools import islice
 from typing import Any, Final
 
 from kvql import errors
+from kvql.cache.statements import fetch
 from kvql.cache.store import Cache
+from kvql.dbapi import Connection
 from kvql.mapping.pairs import catch_up
 
 PENDING_MAX: Final = 100_000
@@ -64,7 +66,7 @@ class StaleKeys:
         """Delete the outdated values. If the store is unavailable, keep the remaining keys and raise its error."""
         pending = self._pending.copy()
         cache._call(catch_up, writes=False)
-        boot_time = _boot_time(cache)
+        boot_time = cache._call(_boot_time, writes=False)
         delete = partial(_delete_older, {key: boot_time + uptime for key, uptime in pending.items()})
         for batch in _batches(list(pending)):
             _delete_where_possible(cache, batch, delete)
@@ -81,12 +83,18 @@ def _uptime() -> timedelta:
     return timedelta(seconds=time.monotonic())
 
 
-def _boot_time(cache: Cache[Any, Any]) -> datetime:
+def _boot_time(connection: Connection) -> datetime:
     """Return the store's time when ``_uptime`` was zero. A slow answer makes the result too early, never too late."""
     estimates: list[datetime] = []
-    for _ in range(_CLOCK_SAMPLES):
-        [(now,)] = cache._rows("SELECT now()", writes=False)
-        estimates.append(now - _uptime())
+    # in an export, ``now()`` follows the clock that dates commits, even after the store's machine was paused
+    connection._client.exports = True
+    try:
+        for _ in range(_CLOCK_SAMPLES):
+            with connection.transaction(read_only=True):
+                [(now,)] = fetch(connection, ("SELECT now()", ()))
+                estimates.append(now - _uptime())
+    finally:
+        connection._client.exports = False
     return max(estimates)
 
 

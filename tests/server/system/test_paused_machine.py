@@ -13,6 +13,7 @@ from kvql_server.system import uptime
 from kvql_shell.main import main
 
 import kvql
+from kvql.cache.invalidation import StaleKeys
 from tests.machine import DAY_S, SECOND, Machine
 from tests.servers import PASSWORD, Server
 
@@ -149,6 +150,15 @@ def test_a_row_can_take_the_unique_values_of_hidden_rows(folder, rows):
         con.execute("INSERT INTO t SELECT n, n, n FROM generate_series(1, ?) AS g (n)", [rows])
     with kvql.connect(folder) as con:
         assert column(con, "SELECT id FROM t WHERE id < 2 ORDER BY id") == [-3, 1]
+
+
+def test_a_delayed_deletion_spares_a_value_from_after_the_pause(folder):
+    with after_pause(folder), kvql.Cache(folder) as cache:
+        stale = StaleKeys()
+        stale.add(["lock"])
+        cache["lock"] = "theirs"
+        stale.delete(cache)
+        assert (dict(cache), bool(stale)) == ({"lock": "theirs"}, False)
 
 
 def test_a_dead_job_keeps_its_error(folder):
