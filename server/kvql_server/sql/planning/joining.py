@@ -30,7 +30,6 @@ from kvql_server.sql.expressions.library.types import class_of
 from kvql_server.sql.expressions.trees import SUBQUERY, VOLATILE, Node, Slot, of_slot, terms_of, walk
 from kvql_server.sql.expressions.typed_tree import Bindings
 from kvql_server.sql.operators.base import Context, Operator
-from kvql_server.sql.operators.join_keys import GuardedKeys
 from kvql_server.sql.operators.joined_dates import JoinedDates
 from kvql_server.sql.operators.joins import Equality, HashJoin, Join, KeyJoin, Probe, Test
 from kvql_server.sql.operators.mixed_keys import MixedKeys
@@ -368,6 +367,8 @@ class Joiner:
         guard = self._test([one for one in guards if not one.contains & VOLATILE]) if computed else None
         if guard is None:
             return flow.slots(keys)
+        from kvql_server.sql.operators.join_keys import GuardedKeys
+
         lowered = [flow.lowered(key) for key in computed]
         flow.last = guarded = GuardedKeys(flow.last, lowered, guard)
         slots = dict(zip(computed, guarded.added, strict=True))
