@@ -17,8 +17,8 @@ from unittest.mock import patch
 from interegular import Comparator, InvalidSyntax, Unsupported, parse_pattern
 from lark.exceptions import LexError
 
-_PLAIN: Final = re.compile(r"\(\?i:([A-Z]+)(\(\?!\\w\)|\(\?!\[\^\\s\W*\]\))\)")
-_CONDITIONAL: Final = re.compile(r"\(\?i:([A-Z]+)\)\\b(\(\?[!=].*\))", re.DOTALL)
+_PLAIN: Final = re.compile(r"\(\?i:([A-Z_]+)(\(\?!\\w\)|\(\?!\[\^\\s\W*\]\))\)")
+_CONDITIONAL: Final = re.compile(r"\(\?i:([A-Z_]+)\)\\b(\(\?[!=].*\))", re.DOTALL)
 _NAME_EXCEPT: Final = re.compile(r"\(\?i:\(\?!\(\?:([A-Z|]+)\)\\b\)(.*)\)")
 
 

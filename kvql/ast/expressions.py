@@ -244,6 +244,14 @@ class Cast(Node):
 
 
 @node
+class TryCast(Node):
+    """A conversion that returns NULL if the value can't be converted: ``TRY_CAST(price AS numeric)``."""
+
+    operand: Expression
+    type: TypeName
+
+
+@node
 class Index(Node):
     """An access to a part of a JSON value: ``value['a']`` for a member, ``value[0]`` for an item of an array."""
 
@@ -369,6 +377,7 @@ Expression: TypeAlias = (
     | Chain
     | Sign
     | Cast
+    | TryCast
     | Index
     | Field
     | Each

@@ -116,7 +116,8 @@ def compile_expression(
                 parameters.nested.is_new = True
             elif op == pb.OP_CALL and functions.writes(named[0]):
                 parameters.nested.writes = True
-            elif op == pb.OP_CAST:
+            elif op in (pb.OP_CAST, pb.OP_TRY_CAST):
+                parameters.nested.has_try_cast |= op == pb.OP_TRY_CAST
                 note_type(named[0], parameters)
             steps.append(pb.Step(op=op, arity=arity, argument=argument, flags=flags, clauses=clauses))
         elif isinstance(item, ast.Literal | _Constant):
@@ -301,9 +302,10 @@ def _expand(node: ast.Expression | ast.Order | ast.Window | ast.FrameEnd) -> tup
             return _expand_chain(node)
         case ast.Sign(operator=operator, operand=operand):
             return [operand], _Step(pb.OP_NEGATE if operator == "-" else pb.OP_PLUS)
-        case ast.Cast(operand=operand, type=type_name):
+        case ast.Cast(operand, type_name) | ast.TryCast(operand, type_name):
+            cast = pb.OP_CAST if isinstance(node, ast.Cast) else pb.OP_TRY_CAST
             arguments = [_Constant(a) for a in type_name.arguments]
-            return [operand, *arguments], _Step(pb.OP_CAST, 1 + len(arguments), names=(type_name.name,))
+            return [operand, *arguments], _Step(cast, 1 + len(arguments), names=(type_name.name,))
         case ast.Index(operand=operand, index=index):
             flags = _flags((isinstance(index, ast.Param), PLACE), (follows_slice(node), AS_WRITTEN))
             return [operand, index], _Step(pb.OP_INDEX, flags=flags)

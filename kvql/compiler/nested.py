@@ -25,6 +25,7 @@ WITH_MEMBERS: Final = 5
 """The same for PUSH, POP and MEMBERS OF."""
 WITH_REPORTS: Final = 7
 """The same for SHOW DIFF or SHOW HISTORY after FROM, and for all else that ``kvql.proto`` marks as language 7."""
+WITH_TRY_CAST: Final = 8
 
 
 class Waiting(NamedTuple):
@@ -54,6 +55,7 @@ class Nested:
         """Whether the statement has MEMBERS OF."""
         self.has_reports = False
         """Whether the statement has SHOW DIFF or SHOW HISTORY in the place of a query."""
+        self.has_try_cast = False
         self.resolves = False
         """Whether the statement names an enum or the temporary schema."""
         self.in_public: set[str] = set()

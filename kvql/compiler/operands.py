@@ -106,7 +106,7 @@ def _first_name(select: ast.Select, dialect: Dialect) -> str:
 
 def _has_own_name(node: ast.Expression | None) -> bool:
     """Return whether PostgreSQL prefers the name of an expression to that of a cast or a CASE around it."""
-    while isinstance(node, ast.Index | ast.Cast | ast.Case):
+    while isinstance(node, ast.Index | ast.Cast | ast.TryCast | ast.Case):
         node = node.otherwise if isinstance(node, ast.Case) else node.operand
     if isinstance(node, ast.Call) and node.name == "array_slice" and len(node.arguments) == 3:
         return _has_own_name(node.arguments[0])
@@ -118,9 +118,9 @@ def column_name(item: ast.Item, dialect: Dialect = KVQL) -> str:
     if item.alias is not None:
         return item.alias.text
     node = item.expression
-    cast = None
-    while isinstance(node, ast.Index | ast.Cast):
-        cast = cast or (node if isinstance(node, ast.Cast) else None)
+    cast: ast.Cast | ast.TryCast | None = None
+    while isinstance(node, ast.Index | ast.Cast | ast.TryCast):
+        cast = cast or (node if isinstance(node, ast.Cast | ast.TryCast) else None)
         node = node.operand
     match node:
         case ast.Array() if dialect.names_columns_internally:
@@ -164,4 +164,4 @@ def column_name(item: ast.Item, dialect: Dialect = KVQL) -> str:
         if known := SQL_TYPES.get(cast.type.name):
             return known.name.lstrip("_")
         return parts_in(cast.type.name.removesuffix("[]"))[-1]
-    return item.expression.type.name if isinstance(item.expression, ast.Cast) else "?column?"
+    return item.expression.type.name if isinstance(item.expression, ast.Cast | ast.TryCast) else "?column?"

@@ -6,7 +6,7 @@ from typing import Final
 
 from kvql import ast, errors
 from kvql.compiler.expressions import PLACE, compile_expression
-from kvql.compiler.nested import ACROSS_OBJECTS, LANGUAGE, NEWEST, WITH_MEMBERS, WITH_PATHS, WITH_REPORTS
+from kvql.compiler.nested import ACROSS_OBJECTS, LANGUAGE, NEWEST, WITH_MEMBERS, WITH_PATHS, WITH_REPORTS, WITH_TRY_CAST
 from kvql.compiler.operands import AGGREGATES, name_of, projections, table_of
 from kvql.compiler.parameters import Parameters, encodable, number_of, text_of, value_of
 from kvql.compiler.rewrites import grouping_sets, without_named_windows
@@ -136,6 +136,8 @@ def add_queries(request: pb.Request, bound: Parameters) -> None:
         request.language = max(request.language, ACROSS_OBJECTS if nested.crosses_objects else WITH_PATHS)
     if nested.has_members:
         request.language = max(request.language, WITH_MEMBERS)
+    if nested.has_try_cast:
+        request.language = max(request.language, WITH_TRY_CAST)
     if nested.has_reports:
         request.language = max(request.language, WITH_REPORTS)
     if nested.is_newest or nested.writes or nested.has_paths or nested.has_members:

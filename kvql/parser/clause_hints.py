@@ -225,8 +225,8 @@ def field_with_spaces(m: Mistake) -> str | None:
     return None if "WHERE" in name.upper().split() else f'write a name with spaces in double quotes: "{name}"'
 
 
-def lenient_cast(m: Mistake) -> str | None:
-    """Explain what to write instead of TRY_CAST or SAFE_CAST, which return NULL for an invalid value."""
+def safe_cast(m: Mistake) -> str | None:
+    """Suggest TRY_CAST for BigQuery's SAFE_CAST."""
     if m.word != "AS":
         return None
     words = [m.text[token.start : token.end].upper() for token in m.seen.tokens]
@@ -236,10 +236,7 @@ def lenient_cast(m: Mistake) -> str | None:
             open_calls.append(before)
         elif word == ")" and open_calls:
             open_calls.pop()
-    if not open_calls or open_calls[-1] not in ("TRY_CAST", "SAFE_CAST"):
-        return None
-    example = "CASE WHEN x ~ '^[0-9]+$' THEN x::integer END"
-    return f"there is no {open_calls[-1]}; check the value first, as in {example}"
+    return "write TRY_CAST instead of SAFE_CAST" if open_calls[-1:] == ["SAFE_CAST"] else None
 
 
 _KEYS_FIRST: Final = "write WHERE key IN (SELECT key FROM … ORDER BY … LIMIT …)"

@@ -610,7 +610,7 @@ _RULES: Final[tuple[Callable[[Mistake], str | None], ...]] = (
     clauses.field_of_key,
     clauses.unquoted_field,
     clauses.field_with_spaces,
-    clauses.lenient_cast,
+    clauses.safe_cast,
     clauses.alias_of_write,
     clauses.order_of_clauses,
     clauses.nested_query,

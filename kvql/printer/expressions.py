@@ -93,6 +93,8 @@ def _print(node: ast.Expression) -> tuple[Level, str]:
         case ast.Sign(operator=operator, operand=operand):
             text = expression(operand, Level.UNARY)
             return Level.UNARY, f"{operator} {text}" if text[0] in "+-" else f"{operator}{text}"
+        case ast.TryCast(operand=operand, type=type_name):
+            return Level.POSTFIX, f"TRY_CAST({expression(operand)} AS {type_text(type_name)})"
         case ast.Cast(operand=operand, type=type_name):
             if type_name.begins_with_type():  # after ::, the dot would begin a field
                 return Level.POSTFIX, f"CAST({expression(operand)} AS {type_text(type_name)})"

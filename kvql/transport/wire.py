@@ -139,7 +139,9 @@ class WireTransport:
     def check_known(self, request: pb.Request) -> None:
         if request.language and not self._login.knows_language(request.language):
             hint = "upgrade it to use subqueries, WITH, UNION, windows, more kinds of joins, and JSON operators"
-            if request.language >= 7:
+            if request.language >= 8:
+                hint = "upgrade it to release 0.9.0 or later"
+            elif request.language == 7:
                 hint = "upgrade it to release 0.8.0 or later"
             elif request.language == 6:
                 hint = "upgrade it to release 0.7.0 or later"

@@ -248,6 +248,10 @@ class _OpEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_Op.ValueType], _bu
     """
     OP_EACH_VALUES: _Op.ValueType  # 52
     """an array of the values of those items that are objects"""
+    OP_TRY_CAST: _Op.ValueType  # 53
+    """Language 8:
+    like OP_CAST, but gives NULL for a value that cannot be converted
+    """
 
 class Op(_Op, metaclass=_OpEnumTypeWrapper): ...
 
@@ -351,6 +355,10 @@ an array of the values of an object, or NULL for anything else
 """
 OP_EACH_VALUES: Op.ValueType  # 52
 """an array of the values of those items that are objects"""
+OP_TRY_CAST: Op.ValueType  # 53
+"""Language 8:
+like OP_CAST, but gives NULL for a value that cannot be converted
+"""
 Global___Op: _TypeAlias = Op  # noqa: Y015
 
 class _WriteMode:
@@ -580,6 +588,7 @@ class Tokens(_message.Message):
           language_5   understand requests with Request.language = 5
           language_6   understand requests with Request.language = 6
           language_7   understand requests with Request.language = 7
+          language_8   understand requests with Request.language = 8
           hand_over    honour Request.may_hand_over and Request.ticket
           all_active   all servers of the store work; a client with several addresses should choose one at random
         """

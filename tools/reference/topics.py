@@ -47,7 +47,7 @@ def _topics() -> Iterator[Topic]:
             entry["text"] = f"{entry['range'][0].upper()}{entry['range'][1:]}. {entry['text']}"
             yield "type", names, *_described(connection, entry, entry["name"])
         for entry in functions["operator"]:
-            names = tuple(re.findall(r"[A-Z]+|[^\w\s\[\],]+", entry["signs"]))
+            names = tuple(re.findall(r"[A-Z_]+|[^\w\s\[\],]+", entry["signs"]))
             yield "operator", tuple(map(str.lower, names)), *_described(connection, entry, entry["signs"])
         connection.execute(f"USE {functions['namespace']}")
         connection.execute(f"PUT {functions['pairs']}")

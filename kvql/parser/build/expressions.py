@@ -36,6 +36,7 @@ from kvql.ast import (
     Star,
     Subquery,
     TestKind,
+    TryCast,
     TypeName,
 )
 from kvql.language import names
@@ -166,6 +167,10 @@ def _longer(node: Column, steps: list[Step], start: int) -> tuple[Column, list[S
     if len(parts) > NESTING_MAX:
         raise errors.error(errors.TOO_COMPLEX, f"JSON is nested at most {NESTING_MAX} levels deep", span=span)
     return Column((*node.parts, *parts), span=span), steps[len(parts) :]
+
+
+def try_cast(operand: Expression, type: TypeName, *, span: Span) -> TryCast:
+    return TryCast(cast(operand, type, span=span).operand, type, span=span)
 
 
 def cast(operand: Expression, type: TypeName, *, span: Span) -> Cast:

@@ -56,6 +56,7 @@ FEATURES: Final = (
     "language_5",
     "language_6",
     "language_7",
+    "language_8",
     "hand_over",
 )
 """Names of abilities, by which clients recognize older servers. ``Tokens.features`` in ``kvql.proto`` explains them."""

@@ -53,7 +53,7 @@ if TYPE_CHECKING:
     from kvql_server.statements.prepared.plan_cache import PlanCache
 
 _ROLLBACK: Final = pb.TransactionCommand.ROLLBACK
-LANGUAGE: Final = 7
+LANGUAGE: Final = 8
 """The highest ``Request.language`` that the server understands."""
 
 

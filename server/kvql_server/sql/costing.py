@@ -17,7 +17,14 @@ LONG: Final = 64
 expression."""
 _LOOKED_AT: Final = 1_000
 """The number of steps of an expression whose operators are looked at. Longer expressions are costly in any case."""
-_COSTS: Final[dict[int, int]] = {pb.OP_LIKE: 500, pb.OP_MATCH: 500, pb.OP_CALL: 150, pb.OP_CAST: 30, pb.OP_CONCAT: 30}
+_COSTS: Final[dict[int, int]] = {
+    pb.OP_LIKE: 500,
+    pb.OP_MATCH: 500,
+    pb.OP_CALL: 150,
+    pb.OP_CAST: 30,
+    pb.OP_TRY_CAST: 60,
+    pb.OP_CONCAT: 30,
+}
 """The estimated time of operators that may search or create long texts. The unit is the time of a simple operator."""
 
 

@@ -25,6 +25,8 @@ NEW = [
     "DRY RUN DELETE FROM main WHERE key IN (SELECT 'a')",
     "CHECK ACCESS SELECT 1 FROM main a, main b",
     "ASSERT EXISTS (SELECT 1 FROM main)",
+    "SELECT TRY_CAST('x' AS int)",
+    "CREATE TABLE t (s text CHECK (TRY_CAST(s AS int) > 0))",
 ]
 TOO_OLD = "the server is too old for this statement"
 

@@ -130,3 +130,15 @@ def test_a_partial_index_is_not_used_where_its_cast_has_failed(store):
     rows(store, "CREATE INDEX ON t (n) WHERE big::int > 0")
     assert store("SELECT n FROM t WHERE n = 1 AND big::int > 0") == [(1,)]
     assert rows(store, "SELECT n FROM t WHERE n = 1 AND big > 0") == [(1,)]
+
+
+@pytest.mark.parametrize("type", ["smallint", "bigint", "numeric(3, 1)", "float8", "date", "bool"])
+def test_vectors_compute_try_cast_as_rows_do(store, type):
+    values = ["1", "2.5", "1e30", "70000", '"7"', '"x"', '"2026-01-02"', "true", "[1]", "null"] * 6
+    store("PUT " + ", ".join([f'k{at} {{"a": {value}}}' for at, value in enumerate(values)]))
+    query = (
+        f"SELECT TRY_CAST(a AS {type}), TRY_CAST(value->>'a' AS {type}), count(*) FROM main GROUP BY 1, 2 ORDER BY 1, 2"
+    )
+    with columns.without():
+        expected = store(query), rows(store, query)
+    assert (store(query), rows(store, query)) == expected

@@ -74,6 +74,10 @@ class Changing(Translation):
     """The part that ``to_kvql`` and ``to_postgres`` share."""
 
     def operator(self, node: ast.Expression) -> ast.Expression:
+        if isinstance(node, ast.TryCast):  # its operand and type need the same changes as those of a plain cast
+            cast = self.operator(ast.Cast(node.operand, node.type))
+            assert isinstance(cast, ast.Cast)
+            return self.types.marked(ast.TryCast(cast.operand, cast.type), type_named(cast.type))
         new = self._rewritten(node)
         return self._checked(super().operator(node)) if new is None else new
 

@@ -141,7 +141,7 @@ def _wanted(node: Node, operands: Operands) -> Operands:
     """Return the types that the first operands of an operator have if they are parameters."""
     op, count, alike = node.op, len(operands), _common(operands)
     if op in CASTS:
-        return [named(node.name)]
+        return [TEXT if node.is_try_cast else named(node.name)]  # an invalid value must get as far as TRY_CAST
     if op in (pb.OP_AND, pb.OP_OR, pb.OP_NOT):
         return [BOOL] * count
     if op == pb.OP_ANY and node.children[-1].op == pb.OP_ROWS:

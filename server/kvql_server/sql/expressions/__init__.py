@@ -1,10 +1,9 @@
 """Compile the expressions of a statement to Python functions.
 
 A client sends an expression as a flat list of steps. The module ``decoding`` checks the steps and makes ``trees`` of
-them, and ``encoding`` writes steps. Apart from these and ``sql.costing``, no module reads the flat list. The class
-``Builder`` translates each node after its operands to Python code. A result is an ``Item``: a piece of Python
-code, and what is known about its value before any row is read, such as its type. The class ``Scope`` finds out which
-column or field a name means.
+them, and ``encoding`` writes steps. Apart from these and ``sql.costing``, no module reads the flat list. The ``binder``
+turns a tree into a ``typed_tree``, which the analyses read. It asks the class ``Builder`` for the type and the Python
+code of each node, which form an ``Item``. The class ``Scope`` finds out which column or field a name means.
 
 The module ``conditions`` translates comparisons and logic, ``calls`` functions, and ``values`` all other operators.
 ``result_types`` has the rules for their types. The module ``comparands`` converts the constants of comparisons, and

@@ -430,6 +430,10 @@ class Builder(CodeWriter):
         step, op = node.step, node.op
         if any(child.rows for child in (children[:-1] if op == pb.OP_ANY else children)):
             raise malformed("the rows of a subquery are not a value")
+        if op == pb.OP_TRY_CAST and not children[0].is_star:
+            from kvql_server.sql.expressions import try_cast
+
+            return try_cast.translate(self, replace(node, step=pb.Step(op=pb.OP_CAST, arity=step.arity)), children)
         if any(child.document for child in children):
             count = _json_operands(node)
             children = [*map(_as_document, children[:count]), *children[count:]]

@@ -56,11 +56,13 @@ class Cast(NamedTuple):
     source: OperandType
     target: SqlType
     rules: Rules
+    is_try: bool = False
+    """Whether a value that can't be converted becomes NULL instead of raising an error."""
 
     @property
     def keeps_all_values(self) -> bool:
         """Whether the cast never loses information, as it would by rounding or truncating. It may still fail."""
-        return _is_lossless(self.source, self.target)
+        return _is_lossless(self.source, self.target) and not (self.is_try and self._rejects_values)
 
     def keeps_number(self, value: Any) -> bool:
         """Return whether the cast keeps one number, which may be written as a string. NULL is always kept."""
@@ -79,11 +81,15 @@ class Cast(NamedTuple):
     @property
     def is_redundant(self) -> bool:
         """Whether the operand has exactly the target type already. PostgreSQL removes such a cast."""
-        return self.source.sql == self.target
+        return self.source.sql == self.target and not self.is_try
 
     @property
     def can_fail(self) -> bool:
         """Whether some value of the operand makes the cast raise an error."""
+        return self._rejects_values and not self.is_try
+
+    @property
+    def _rejects_values(self) -> bool:
         return not self._widens or types.of(self.target, self.rules).narrows
 
     @property

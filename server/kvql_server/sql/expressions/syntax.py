@@ -53,8 +53,9 @@ def of_node(node: Node, operands: list[ast.Expression]) -> ast.Expression:
             return ast.Column(tuple(node.parts))
         case pb.OP_NEGATE | pb.OP_PLUS:
             return ast.Sign("-" if node.op == pb.OP_NEGATE else "+", operands[0])
-        case pb.OP_CAST:
-            return ast.Cast(operands[0], ast.TypeName(node.name, tuple(_values(operands[1:]))))
+        case pb.OP_CAST | pb.OP_TRY_CAST:
+            cast = ast.Cast if node.op == pb.OP_CAST else ast.TryCast
+            return cast(operands[0], ast.TypeName(node.name, tuple(_values(operands[1:]))))
         case pb.OP_INDEX:
             return ast.Index(*operands)
         case pb.OP_EACH | pb.OP_EACH_VALUE:

@@ -40,7 +40,7 @@ EACH_STEPS: Final = MEMBER_STEPS | {pb.OP_EACH, pb.OP_EACH_FIELD, pb.OP_EACH_IND
 """The operators of a path from its first ``[*]`` on."""
 WILDCARDS: Final = EACH_STEPS | {pb.OP_FOR, pb.OP_ITEM}
 FIELDS: Final = frozenset({pb.OP_FIELD, pb.OP_EACH_FIELD})
-CASTS: Final = frozenset({pb.OP_CAST})
+CASTS: Final = frozenset({pb.OP_CAST, pb.OP_TRY_CAST})
 NAMED: Final = FIELDS | CASTS | {pb.OP_COLUMN, pb.OP_CALL, pb.OP_FOR, pb.OP_ITEM}
 NO_OPERANDS: Final = STARS | QUERIES | {pb.OP_CONSTANT, pb.OP_COLUMN}
 _COLUMN: Final = pb.Step(op=pb.OP_COLUMN, arity=1)
@@ -144,6 +144,10 @@ class Node:
     def is_cast(self) -> bool:
         """Whether the node is a cast to the type ``name``. Only the binder can tell what the cast does to values."""
         return self.step.op in CASTS
+
+    @property
+    def is_try_cast(self) -> bool:
+        return self.step.op == pb.OP_TRY_CAST
 
     @property
     def is_open_start(self) -> bool:
@@ -380,9 +384,9 @@ def terms_of(node: N, op: int = pb.OP_AND) -> list[N]:
 
 
 def without_casts(node: Node, *, with_sizes: bool = False) -> Node:
-    """Return the operand that is written inside casts, such as the name in ``'s'::regclass``. Its value may differ from
-    that of ``node``. A cast such as ``varchar(5)`` is removed only ``with_sizes``."""
-    while node.is_cast and (with_sizes or len(node.children) == 1):
+    """Return the operand that is written inside plain casts, such as the name in ``'s'::regclass``. Its value may
+    differ from that of ``node``. A cast such as ``varchar(5)`` is removed only ``with_sizes``."""
+    while node.op == pb.OP_CAST and (with_sizes or len(node.children) == 1):
         node = node.children[0]
     return node
 

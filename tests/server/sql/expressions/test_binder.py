@@ -32,6 +32,8 @@ def bound(text):
         ("n::float8", False, False),
         ("v::varchar(2)", False, False),
         ("v::char", False, False),
+        ("TRY_CAST(i AS bigint)", True, True),
+        ("TRY_CAST(i AS smallint)", False, False),
     ],
 )
 def test_a_cast_knows_whether_it_keeps_its_operand(text, keeps_all_values, is_transparent):
@@ -40,8 +42,8 @@ def test_a_cast_knows_whether_it_keeps_its_operand(text, keeps_all_values, is_tr
 
 
 def test_a_node_knows_whether_it_can_fail():
-    safe = ["i", "i::bigint > 1 + 2 AND v IS NULL", "'5'::int"]
-    unsafe = ["v::int", "1 / 0", "i = 1 OR 1 / i > 0"]
+    safe = ["i", "i::bigint > 1 + 2 AND v IS NULL", "'5'::int", "TRY_CAST(v AS int)"]
+    unsafe = ["v::int", "1 / 0", "TRY_CAST(1 / i AS text)", "i = 1 OR 1 / i > 0"]
     assert [text for text in safe + unsafe if bound(text).can_fail] == unsafe
 
 
@@ -57,6 +59,7 @@ def test_a_comparison_has_its_constants_after_all_casts():
         ("n > -1", "'-1.0'::numeric < n", True),
         ("lower(v)", "lower(v::text)", True),
         ("v = 1::text", "v = 1.0::text", False),
+        ("v::int", "TRY_CAST(v AS int)", False),
         ("i / 2", "i / 2.0", False),
         ("i / 2", "i::numeric / 2", False),
         ("v = c", "v::text = c", False),

@@ -31,6 +31,7 @@ def merged(setup, mistake, later):
         ("10", "17", "CASE WHEN true THEN n::int + 1 END", "11"),
         ("10.25", "17.44", "(n + 1)::numeric(10, 2)", "11.25"),
         ("10.25", "17.44", "n::text::numeric + 1.6::int", "12.25"),
+        ("10", "17", "TRY_CAST(n AS int) + 1", "11"),
         # the cast has changed the wrong value
         ("10", "17.44", "(n + 1)::int", None),
         ("-10", "17", "(n + 0.5)::int", None),
@@ -39,6 +40,7 @@ def merged(setup, mistake, later):
         ("10.44", "17", "n::int + 1", None),
         ("10.44", "17", "n::int + 0", None),
         ("10.44", "17.5", "(n + 1)::numeric(10, 1)", None),
+        ("1000", "17", "TRY_CAST(n + 1 AS numeric(2))", None),
         ("1000", "17", "n::varchar(2)::int + 1", None),
     ],
 )

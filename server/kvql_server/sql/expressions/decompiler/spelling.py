@@ -111,8 +111,8 @@ def _respelt(tree: Any) -> Any:
     match tree:
         case ast.Call(name) if name in _AS_FUNCTIONS:
             return changed(tree, name=Verbatim(name))
-        case ast.Cast(operand, ast.TypeName(name, arguments)):
-            return ast.Cast(operand, ast.TypeName(sql_types.shown(name), arguments))
+        case ast.Cast(_, ast.TypeName(name, arguments)) | ast.TryCast(_, ast.TypeName(name, arguments)):
+            return changed(tree, type=ast.TypeName(sql_types.shown(name), arguments))
         case ast.Sign(sign, operand) if not isinstance(operand, ast.Sign):
             return ast.Sign(f"{sign} ", operand)
         case ast.And(terms) | ast.Or(terms) if type(terms[0]) is type(tree):

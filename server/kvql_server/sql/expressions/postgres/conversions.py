@@ -245,7 +245,7 @@ def cast(builder: Builder, item: Item, sql: SqlType) -> Item:
         return _with_padding(builder, item, sql)
     if item.is_given and item.known is not None:
         builder.literal_types[item.known] = sql
-    item = _with_words_read(builder, item) if sql.category == "D" else item
+    item = with_words_read(builder, item) if sql.category == "D" else item
     item = padded(builder, item) if sql.stored is Type.BYTES else item
     own = sql_of(item)
     target = record_of(sql, builder.rules)
@@ -282,7 +282,7 @@ def cast(builder: Builder, item: Item, sql: SqlType) -> Item:
     return marked(values.cast(builder, sql.key, [item, *map(builder.constant, sql.arguments)]), sql)
 
 
-def _with_words_read(builder: Builder, item: Item) -> Item:
+def with_words_read(builder: Builder, item: Item) -> Item:
     """Replace a constant such as ``'tomorrow'`` with its moment."""
     if item.known is None or item.kind is not str or not builder.constants.derive(is_relative, item.known).value:
         return item
