@@ -440,7 +440,8 @@ class LocalSession:
         """Apply the commits of other programs. If the request may commit, keep them from writing until it has ended."""
         shared, sharing = self._shared, self._shared.sharing
         try:
-            self.set_busy(True)
+            if shared.has_turn and shared.turn.lane is not None:
+                self.set_busy(True)
             shared.statements += 1
             if shared.statements % TICK_STATEMENTS == 1:
                 shared.tick()
