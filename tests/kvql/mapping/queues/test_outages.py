@@ -3,9 +3,9 @@
 import asyncio
 import subprocess
 import sys
-import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
+from unittest.mock import Mock
 
 import pytest
 
@@ -119,9 +119,9 @@ def test_the_timeout_ends_the_loop_in_an_outage_but_not_on_an_empty_queue(tmp_pa
     with ThreadPoolExecutor() as threads, kvql.open(server.url, timeout=3600, **login) as store:
         try:
             mail = store.queue("mail", timeout=1)
+            take = mail._take = Mock(wraps=mail._take)
             loops = [threads.submit(list, mail), threads.submit(asyncio.run, loop_async())]
-            wait_until(lambda: opened)
-            time.sleep(3)
+            wait_until(lambda: opened and take.call_count > 3)  # each call waits for a second
             assert not any(loop.done() for loop in loops)
         finally:
             server.kill()
