@@ -5,14 +5,19 @@ from contextlib import closing
 import pytest
 from kvql_server.catalog.auth import Principal, Subject, check_login, rights_on
 from kvql_server.catalog.records import Namespace, User
+from kvql_server.executor import Executor
 from kvql_server.model.key_ranges import Keys, Reach
+from kvql_server.request.search_path import SearchPath
 from kvql_server.statements.admin import grants
+from kvql_server.statements.watching import rights as watch_rights
+from kvql_server.system.settings import Settings
 
 from kvql import errors
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import KEY_BYTES_MAX
 from tests.rights.people import add_user, answer
 from tests.server.statements.undoing.twins import Store
+from tests.servers import hashed
 
 DENIED = errors.PERMISSION_DENIED
 HIDDEN = errors.NO_SUCH_NAMESPACE
@@ -49,6 +54,10 @@ def bob(admin):
         (f"{SCHEMA}; GRANT ALL ON SCHEMA s TO bob", "CREATE TABLE s.u (n int)", HIDDEN),
         (f"{SCHEMA}; GRANT USAGE ON SCHEMA s TO PUBLIC", "CREATE TABLE s.u (n int)", DENIED),
         (f"{SCHEMA}; GRANT READ ON NAMESPACE * TO ann", "CREATE TABLE s.u (n int)", DENIED),
+        (SCHEMA, "CREATE SCHEMA s", DENIED),
+        ("SELECT 1", "ALTER USER bob PASSWORD 'four words, not a name'", DENIED),
+        ("ALTER USER ann SET (memory = '9MB')", "ALTER USER ann SET (memory = NULL)", DENIED),
+        ("CREATE SEQUENCE s", "ALTER SEQUENCE s RESTART", DENIED),
         (USABLE, "COMMENT ON SCHEMA s IS 'x'", DENIED),
         (USABLE, "COMMENT ON TYPE s.e IS 'x'", DENIED),
         (USABLE, "GRANT CREATE ON SCHEMA s TO ann", DENIED),
@@ -79,6 +88,14 @@ def test_a_privilege_does_not_reach_further(admin, ann, bob, setup, statement, s
         ("GRANT CREATE ON SCHEMA pg_catalog TO ann", errors.NOT_SUPPORTED),
         ("GRANT SELECT ON SCHEMA public TO ann", errors.INVALID),
         ("GRANT INSERT, UPDATE ON ALL TABLES IN SCHEMA public TO ann", errors.NOT_SUPPORTED),
+        ("GRANT ADMIN ON NAMESPACE main WHERE KEY LIKE 'a%' TO ann", errors.INVALID),
+        ("GRANT READ ON NAMESPACE main WHERE KEY LIKE 'a_%' TO ann", errors.INVALID),
+        ("CREATE VIEW v AS SELECT 1; GRANT READ ON NAMESPACE v WHERE KEY LIKE 'a%' TO ann", errors.NOT_SUPPORTED),
+        ("GRANT nobody TO ann", errors.NO_SUCH_OBJECT),
+        ("CREATE ROLE gateway", errors.INVALID),
+        ("CREATE SCHEMA pg_mine", errors.RESERVED_NAME),
+        ("CREATE SCHEMA a; CREATE SCHEMA b; ALTER SCHEMA a RENAME TO b", "42P06"),
+        ("DROP ROLE nobody", errors.NO_SUCH_OBJECT),
         ("DROP ROLE IF EXISTS gateway", DENIED),
         ("DROP ROLE IF EXISTS ann", errors.NO_SUCH_OBJECT),
         ("CREATE ROLE r; DROP USER IF EXISTS r", errors.NO_SUCH_OBJECT),
@@ -87,6 +104,87 @@ def test_a_privilege_does_not_reach_further(admin, ann, bob, setup, statement, s
 )
 def test_not_even_an_administrator_may(admin, ann, statement, sqlstate):
     assert admin.first.refusal(statement).sqlstate == sqlstate
+
+
+@pytest.mark.parametrize(
+    ("command", "sqlstate"),
+    [
+        ({"access_list": {"what": 99}}, errors.INVALID),
+        ({"check_access": {}}, errors.NOT_SUPPORTED),
+        ({"check_access": {"statement": {"drop_user": {"user": "ann"}}}}, errors.NOT_SUPPORTED),
+    ],
+)
+def test_a_malformed_question_about_privileges_is_refused(ann, command, sqlstate):
+    assert answer(ann, pb.Request(**command))[0][0] == sqlstate
+
+
+def test_a_grant_cannot_overrule_the_setting_for_creating_tables(admin, ann):
+    admin("GRANT CREATE ON SCHEMA public TO ann")
+    admin.executor = Executor(admin.engine, admin.clock, settings=Settings(create_namespaces="administrators"))
+    admin("GRANT USAGE ON SCHEMA public TO ann")
+    assert admin.first.refusal("GRANT CREATE ON SCHEMA public TO ann").sqlstate == errors.NOT_SUPPORTED
+    assert ann.refusal(TABLE).sqlstate == ann.refusal(SCHEMA).sqlstate == DENIED
+    assert ann("SELECT has_schema_privilege('public', 'CREATE')") == [(False,)]
+
+
+def test_temporary_objects_cannot_be_shared(admin, ann, bob):
+    ann.lane.path = SearchPath()
+    ann("CREATE TEMP SEQUENCE s; CREATE TEMP TABLE t (n int)")
+    schema = ann.lane.path.temporary
+    for statement in (f"ALTER SEQUENCE {schema}.s RESTART", f"SELECT nextval('{schema}.s')", f"TABLE {schema}.t"):
+        admin.first.refusal(statement)
+        ann(statement)
+    assert ann.refusal(f"GRANT USAGE ON SCHEMA {schema} TO bob").sqlstate == errors.NOT_SUPPORTED
+    assert schema not in repr(admin("SHOW HISTORY"))
+    admin("DROP USER ann")
+
+
+def test_a_gateway_cannot_create_temporary_tables(admin, ann):
+    ann.lane.path = SearchPath()
+    admin("GRANT gateway TO ann")
+    assert ann.refusal("CREATE TEMP TABLE t (n int)").sqlstate == DENIED
+
+
+def test_a_restored_table_cannot_reference_a_new_parent_without_admin(admin, ann, bob):
+    ann(f"{TABLE}; CREATE TABLE child (id text REFERENCES t); DROP TABLE child; DROP TABLE t PURGE")
+    bob(f"{TABLE}; GRANT READ ON NAMESPACE t TO ann")
+    assert ann.refusal("RESTORE NAMESPACE child").sqlstate == DENIED
+
+
+@pytest.mark.parametrize(
+    ("cache", "lookalike"),
+    [
+        ("CREATE NAMESPACE c", HELPER),
+        (CACHE, HELPER.replace("c_claims", "c_other")),
+        (CACHE, HELPER.replace("c_claims", "c_claims (n int)")),
+        (CACHE, HELPER.replace(")", ", max_keys = 9, evict = TRUE)")),
+    ],
+)
+def test_a_table_that_only_resembles_the_helper_of_a_cache_gets_no_grants(admin, ann, cache, lookalike):
+    admin(f"{cache}; GRANT READ ON NAMESPACE c TO ann; {lookalike}; GRANT WRITE ON NAMESPACE c TO ann")
+    assert [row[0] for row in ann("SHOW NAMESPACES")] == ["c"]
+
+
+@pytest.mark.parametrize(
+    "statement",
+    [
+        "DROP ROLE chiefs",
+        "DROP USER ann",
+        "REVOKE chiefs FROM ann",
+        "REVOKE ADMIN ON NAMESPACE * FROM chiefs",
+        "ALTER USER ann SET (max_changed_rows = 5)",
+    ],
+)
+def test_the_last_administrator_keeps_the_privilege(admin, ann, bob, statement):
+    admin("CREATE ROLE chiefs; GRANT ADMIN ON NAMESPACE * TO chiefs; GRANT chiefs TO ann; GRANT gateway TO bob")
+    assert ann.refusal(statement).sqlstate == errors.STILL_NEEDED
+    ann(f"GRANT ADMIN ON NAMESPACE * TO bob; {statement}")
+
+
+def test_a_dropped_user_cannot_come_back_with_a_password_hash(admin):
+    creation = f"CREATE USER cy PASSWORD '{hashed('word')}'"
+    admin(f"{creation}; DROP USER cy; DROP USER IF EXISTS cy")
+    assert admin.first.refusal(creation).sqlstate == errors.DUPLICATE_USER
 
 
 # ── GRANT and REVOKE ──────────────────────────────────────────────────────────────────────────────────────────────────
@@ -111,6 +209,12 @@ def granted(session):
     return {row[:3] for row in session("SHOW GRANTS")}
 
 
+def test_a_revoke_removes_one_privilege_of_one_user_on_all_prefixes(admin, ann, bob):
+    admin("GRANT READ, WRITE ON NAMESPACE main WHERE KEY LIKE 'a%' TO ann; GRANT WRITE ON NAMESPACE main TO bob")
+    admin("REVOKE WRITE ON NAMESPACE main FROM ann")
+    assert granted(admin) == {("main", "ann", "READ"), ("main", "bob", "WRITE")}
+
+
 def test_revoking_admin_everywhere_also_revokes_the_other_named_privileges(admin, ann):
     admin("GRANT READ ON NAMESPACE * TO ann; REVOKE READ, ADMIN ON NAMESPACE * FROM ann")
     assert ann.refusal("GET a").sqlstate == HIDDEN
@@ -121,7 +225,9 @@ def test_a_grant_on_all_tables_stays_within_its_schema(admin, ann):
     assert granted(admin) == {("s.t", "ann", "WRITE")}
     admin("GRANT ALL ON ALL TABLES IN SCHEMA s TO ann")
     assert granted(admin) == {("s.t", "ann", "READ"), ("s.t", "ann", "WRITE")}
-    admin("GRANT ADMIN ON NAMESPACE s.t TO ann; REVOKE ALL ON ALL TABLES IN SCHEMA s FROM ann")
+    admin("GRANT ADMIN ON NAMESPACE s.t TO ann; REVOKE SELECT ON ALL TABLES IN SCHEMA s FROM ann")
+    assert granted(admin) == {("s.t", "ann", "WRITE"), ("s.t", "ann", "ADMIN")}
+    admin("REVOKE ALL ON ALL TABLES IN SCHEMA s FROM ann")
     assert granted(admin) == set()
 
 
@@ -160,8 +266,8 @@ def test_only_an_administrator_gets_the_names_of_users_suggested(admin, ann):
     assert ann.refusal(grant).hint is None
 
 
-@pytest.mark.parametrize("creation", ["CREATE SCHEMA s", "CREATE TYPE e AS ENUM ('a')"])
-def test_only_the_owner_of_a_schema_or_type_cannot_be_dropped(admin, ann, bob, creation):
+@pytest.mark.parametrize("creation", [TABLE, "CREATE SCHEMA s", "CREATE TYPE e AS ENUM ('a')"])
+def test_only_the_owner_of_an_object_cannot_be_dropped(admin, ann, bob, creation):
     ann(creation)
     admin("DROP USER bob")
     assert admin.first.refusal("DROP USER ann").sqlstate == errors.STILL_NEEDED
@@ -199,6 +305,14 @@ def test_a_prefix_covers_only_longer_prefixes():
     assert [reading("ab").reads_all_of(other) for other in others] == [True, False, False, False, False]
 
 
+def test_a_watch_with_very_many_prefixes_ends_when_it_loses_one():
+    prefixes = [f"tenant{number:04}" for number in range(2000)]
+    before = watch_rights.prefixes_of(Keys(prefixes))
+    with pytest.raises(errors.Error) as refused:
+        watch_rights.check_change("main", before, Keys(prefixes[:-1]), ends_on_grant=False)
+    assert refused.value.sqlstate == errors.COMPACTED
+
+
 # ── history and undo ──────────────────────────────────────────────────────────────────────────────────────────────────
 
 
@@ -209,6 +323,7 @@ def test_a_prefix_grant_does_not_show_a_gateway_the_private_past(admin, ann):
     admin("GRANT WRITE ON NAMESPACE main WHERE KEY LIKE 'a%' TO ann")
     assert ann.refusal(past).sqlstate == errors.COMPACTED
     assert ann.refusal(undo).sqlstate == DENIED
+    assert all(row[0] >= admin.revision - 2 for row in ann("SHOW HISTORY"))
     admin("GRANT READ ON NAMESPACE main TO ann")
     assert ann(past) == [("a",), ("b",)]
 
@@ -237,11 +352,13 @@ def test_only_its_owner_sees_and_undoes_a_definition(admin, ann, bob, creation):
     assert len(ann("SHOW HISTORY")) == 3
 
 
-@pytest.mark.parametrize("commits", ["REVISION {0}", "REVISION {0} TO {1}", "REVISION {0} TO {1} WHERE revision <> 1"])
+@pytest.mark.parametrize(
+    "commits", ["REVISION {0}", "REVISION {0} TO {1}", "REVISION {0} TO {1} WHERE revision <> {0} + 1"]
+)
 def test_a_diff_leaves_out_hidden_keys(admin, ann, commits):
-    admin("GRANT READ ON NAMESPACE main WHERE KEY LIKE 'a%' TO ann; UPSERT a 5, b 5; UPSERT a 6, b 6")
-    rows = ann(f"SHOW DIFF {commits.format(admin.revision - 1, admin.revision)}")
-    assert [row[2] for row in rows] == ["a"]
+    admin("GRANT READ ON NAMESPACE main WHERE KEY LIKE 'a%' TO ann; UPSERT a 5, b 5; UPSERT a 7; UPSERT a 6, b 6")
+    rows = ann(f"SHOW DIFF {commits.format(admin.revision - 2, admin.revision)}")
+    assert {row[2] for row in rows} == {"a"}
 
 
 @pytest.mark.parametrize(("keys", "shown"), [(None, 0), ("a%", 1), ("%", 2)])
@@ -282,3 +399,22 @@ def test_check_access_knows_which_views_cannot_be_written(ann, view, statement):
     ann.refusal(statement)
     assert [row[0] for row in ann(f"CHECK ACCESS {statement}")] == [False]
     assert all(row[0] for row in ann("CHECK ACCESS SELECT * FROM v"))
+
+
+def test_the_oldest_time_of_the_history_is_hidden_from_a_user_with_a_prefix(admin, ann):
+    admin("ALTER NAMESPACE main SET (history = '1m'); GRANT READ ON NAMESPACE main WHERE KEY LIKE 'a%' TO ann")
+    for number in range(3):
+        admin(f"UPSERT b {number}")
+        admin.clock.advance(100)
+        admin.engine.tick()
+    [full], [partial] = [[row[2] for row in one("DESCRIBE main") if row[1] == "oldest"] for one in (admin, ann)]
+    assert full.startswith(f"{partial}, ")
+
+
+def test_only_the_owner_and_administrators_can_undo_a_drop(admin, ann, bob):
+    ann(f"{TABLE}; GRANT ADMIN ON NAMESPACE t TO bob")
+    undo = admin.happen("DROP TABLE t")
+    for user, is_allowed in (("ann", True), ("bob", False)):
+        assert admin(f"CHECK ACCESS AS {user} {undo}")[0][0] is is_allowed
+    assert bob.refusal(undo).sqlstate == DENIED
+    assert admin(f"{undo}; SELECT count(*) FROM t") == [(2,)]

@@ -8,11 +8,12 @@ from types import SimpleNamespace
 
 import pytest
 from kvql_shell.main import main
-from kvql_shell.subcommands import copy_command, copy_guard
+from kvql_shell.subcommands import copy_command, copy_file, copy_guard
 from kvql_shell.subcommands.key_sample import KEYS_MAX
 
 from kvql import ast, errors
 from kvql.client import connect
+from kvql.result import WarningNotice
 from tests.servers import PASSWORD
 from tests.shell.subcommands.test_copy_command import ask
 
@@ -128,6 +129,33 @@ def test_a_change_to_an_unrelated_table_is_ignored(target, names, change):
     target.run("PUT b 1")
     with pytest.raises(errors.Error, match=r"\d: main was altered; changed keys in main: b\n"):
         copy_guard.check_unchanged(target, revision, names, ["v"])
+
+
+def test_a_strict_copy_that_the_target_would_round_changes_nothing(copy):
+    before = ask("./prod", "CREATE NAMESPACE main (price numeric(5, 1))", "SHOW HISTORY")
+    ask("./staging", 'PUT tea {"price": 1.25}')
+    code, _, said = copy("./staging", "./prod", "--strict")
+    assert (code, history()) == (3, before)
+    assert "would still differ" in said
+
+
+def test_a_strict_copy_of_a_doubtful_file_changes_nothing(copy, prod, monkeypatch):
+    load = copy_file.load
+
+    def load_and_warn(path, source, target, output):
+        load(path, source, target, output)
+        output.notice(WarningNotice("some numbers were rounded"))
+
+    monkeypatch.setattr(copy_file, "load", load_and_warn)
+    before = history()
+    code, _, said = copy(*RELEASE, "--strict")
+    assert (code, history()) == (3, before)
+    assert "allows no doubt" in said
+
+
+def test_a_source_without_namespaces_is_refused(copy):
+    ask("./empty", "PUT a 1", "DROP NAMESPACE main")
+    assert (copy("./empty", "./prod", "--all")[0], os.path.exists("prod")) == (1, False)
 
 
 def test_the_next_revision_cannot_have_been_reviewed(target):

@@ -11,6 +11,7 @@ UNIQUE = f"{TABLE}; CREATE UNIQUE INDEX i ON t"
 ENUM = "CREATE TYPE e AS ENUM ({}); CREATE TABLE t (a e)"
 NUMBERED = "CREATE SEQUENCE {0}; CREATE TABLE t (a int NOT NULL DEFAULT nextval('{0}'))"
 OWNED = "CREATE SEQUENCE {0}; CREATE TABLE t (a int DEFAULT nextval('{0}')); ALTER SEQUENCE {0} OWNED BY t.a"
+STORED = "CREATE MATERIALIZED VIEW t AS SELECT 1 AS a; CREATE INDEX i ON t "
 VIEW = "CREATE VIEW t AS SELECT 1 AS a"
 
 
@@ -47,6 +48,8 @@ def compare(wanted, found):
             "a int PRIMARY KEY CONSTRAINT c REFERENCES t ON DELETE CASCADE",
             "constraint c",
         ),
+        ("CREATE NAMESPACE t; CREATE INDEX i ON t (a.n)", "CREATE NAMESPACE t; CREATE INDEX i ON t (b.n)", "index i"),
+        (STORED + "(a)", STORED + "(a DESC)", "index i"),
         (f"{INDEX} (a, b)", f"{INDEX} (b, a)", "index i"),
         (f"{INDEX} (a)", f"{UNIQUE} (a)", "index i"),
         (f"{INDEX} (a)", f"{INDEX} (a) WHERE b > 0", "index i"),
@@ -61,6 +64,7 @@ def test_another_meaning_is_serious_in_both_directions(one, other, title):
     first = definition(one)
     second = definition(other)
     assert compare(first, second).serious == compare(second, first).serious == [title]
+    assert title not in compare(first, second).minor + compare(first, second).additional
     assert compare(first, first) == ([], [], [])
 
 
@@ -104,10 +108,26 @@ def test_only_the_same_view_matches_a_view(found, title):
         (OWNED.format("s"), OWNED.format("r"), "sequence s (called r)"),
         (OWNED.format("s"), OWNED.format("s") + " INCREMENT BY 2", "sequence s"),
         (f"{TABLE}; CREATE SEQUENCE s OWNED BY t.a", TABLE, "sequence s"),
+        (OWNED.format("s") + " MAXVALUE 9", OWNED.format("s") + " AS integer MAXVALUE 9", "sequence s"),
+        (OWNED.format("s"), OWNED.format("r").rpartition(";")[0], "sequence s (called r)"),
+        (OWNED.format("s").rpartition(";")[0], OWNED.format("r"), "sequence s (called r)"),
     ],
 )
 def test_names_and_details_are_minor(wanted, found, title):
     assert compare(definition(wanted), definition(found)) == ([], [title], [])
+
+
+@pytest.mark.parametrize("subject", ["TABLE t", "COLUMN t.a", "INDEX i", "SEQUENCE s"])
+def test_another_comment_is_minor(subject):
+    commented = f"{INDEX} (a); CREATE SEQUENCE s OWNED BY t.a; COMMENT ON {subject} IS "
+    serious, minor, additional = compare(definition(commented + "'one'"), definition(commented + "'two'"))
+    assert (serious, ["comment" in title for title in minor], additional) == ([], [True], [])
+
+
+def test_an_index_is_matched_by_its_meaning_and_only_once():
+    wanted = definition(f"{INDEX} (a); CREATE INDEX j ON t (a)")
+    found = definition(f"{INDEX} (a); CREATE INDEX j ON t (b); CREATE INDEX k ON t (a)")
+    assert compare(wanted, found) == ([], ["index j (called k)"], ["index j"])
 
 
 def test_missing_and_different_options_are_listed():

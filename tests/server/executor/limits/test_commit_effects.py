@@ -69,6 +69,9 @@ def check_refused(session, statements, sqlstate):
         (f"{TABLE}; DROP TABLE t", "RESTORE NAMESPACE t", 3),
         (TABLE, "ALTER TABLE t DROP n", 3),
         (f"{TABLE}; ALTER TABLE t DROP n", "DELETE FROM t WHERE id = 1", 1),
+        (f"{TABLE}; ALTER TABLE t ADD m int DEFAULT 1", "DELETE FROM t WHERE id = 1", 1),
+        (TABLE, "ALTER TABLE t RENAME n TO m", 3),
+        (TABLE, "ALTER TABLE t ADD m int; PUT a 1", 1),
         (TABLE, "ALTER TABLE t RENAME TO u; PUT a 1", 1),
         (TABLE, "CREATE TEMP TABLE scratch AS SELECT * FROM t; PUT a 1", 1),
     ],
@@ -79,6 +82,39 @@ def test_a_change_needs_a_limit_of_exactly_its_rows(store, agent, setup, change,
     check_refused(agent, f"BEGIN; {change}; COMMIT", errors.LIMIT)
     agent.lane.account.rows_max = rows
     agent(f"BEGIN; {change}; COMMIT")
+
+
+def test_a_column_that_a_folder_rewrites_later_counts_once(tmp_path):
+    with closing(Store(tmp_path, TABLE)) as store:
+        agent = limited(store, "agent", "ADMIN")
+        agent.lane.account.rows_max = 2
+        check_refused(agent, "ALTER TABLE t DROP n", errors.LIMIT)
+        agent("ALTER TABLE t ADD m int")
+        store("ALTER TABLE t DROP n")
+        agent("BEGIN; COMMENT ON TABLE t IS 'narrow'; DELETE FROM t WHERE id = 1; COMMIT")
+
+
+def test_a_dry_run_has_a_notice_only_above_the_limit(store, agent):
+    store(TABLE)
+    agent.lane.account.rows_max = 2
+    results = [agent.result(f"DRY RUN DELETE FROM t WHERE id <= {rows}") for rows in (2, 3)]
+    assert [[notice.reason for notice in result.notices] for result in results] == [[], [errors.Reason.ROW_LIMIT]]
+
+
+def test_the_error_does_not_reveal_the_name_of_a_hidden_table(store):
+    ann = limited(store, "ann")
+    store(f"""{TABLE}; CREATE TABLE secrets (t int REFERENCES t ON DELETE CASCADE); INSERT INTO secrets VALUES (1);
+        ALTER NAMESPACE secrets SET (history = '0s'); GRANT WRITE ON NAMESPACE t TO ann""")
+    assert "secrets" not in check_refused(ann, "DELETE FROM t", errors.PERMISSION_DENIED).message
+    store("GRANT READ ON NAMESPACE secrets TO ann")
+    assert "secrets" in check_refused(ann, "DELETE FROM t", errors.PERMISSION_DENIED).message
+
+
+def test_reversible_changes_of_definitions_are_allowed(store, agent):
+    store(f"{TABLE}; CREATE SEQUENCE s; CREATE VIEW v AS SELECT 1; GRANT READ ON NAMESPACE t TO agent")
+    agent("ALTER SEQUENCE s OWNED BY t.n; DROP VIEW v; DROP TABLE t")
+    agent("BEGIN; CREATE SEQUENCE new; ALTER SEQUENCE new RESTART WITH 50; COMMIT")
+    assert store("SELECT nextval('new')") == [(50,)]
 
 
 def test_a_commit_with_too_many_writes_to_count_is_refused(agent, monkeypatch):

@@ -100,6 +100,15 @@ def test_the_former_name_of_a_table_does_not_open_it_to_others(store, later):
     assert bob.refusal(query).sqlstate == "3F000"
 
 
+def test_a_repeated_query_ends_with_the_ownership_of_the_former_table(store):
+    ann, _ = [store.session(add_user(store.engine, name)) for name in ("ann", "bob")]
+    query = f"SELECT * FROM {created(store, ann)}"
+    ann("ALTER TABLE t RENAME TO old; CREATE TABLE t (x int)")
+    assert [ann(query) for _ in range(5)] == [ROWS] * 5
+    store("ALTER TABLE old OWNER TO bob")
+    assert ann.refusal(query).sqlstate == "72000"
+
+
 def test_a_renamed_view_is_not_a_former_table(store):
     store("CREATE VIEW t AS SELECT 1; ALTER VIEW t RENAME TO old")
     assert store.first.refusal(f"SELECT * FROM t AS OF REVISION {store.revision - 1}").sqlstate == "3F000"

@@ -49,6 +49,7 @@ async def purge(tmp_path):
         ([GROW, "RENAME h g", "HSET g a 1", "DEL g"], BY_FIELD),
         ([GROW, "DEL h", "undo", "DEL h"], BY_FIELD),
         ([GROW, "undo"], BY_FIELD),
+        (["EXPIRE h 1000", GROW, "DEL h"], BY_FIELD),
         ([GROW, "RENAME h g"], "key = 'g'"),
         ([GROW], "key.type = 'HASH'"),
     ],
@@ -64,6 +65,7 @@ async def test_both_forms_are_erased(purge, tmp_path, commands, condition):
     [
         ([GROW], "large hashes stay"),
         (["MULTI", "DEL h", GROW, "EXEC", "DEL h"], "or other rows: key h"),
+        ([GROW.replace("HSET h", "HSET g"), "RENAME g h", "DEL h"], "has not searched"),
         (["DEL h", GROW, "DEL h"], "has not searched"),
     ],
 )

@@ -243,3 +243,19 @@ def test_a_row_that_was_restored_and_edited_in_one_commit_is_reported(store):
     store("PURGE FROM t WHERE plan = 'paid'")
     assert "key ann" in warnings(store)[0]
     assert ("ann", "Ann") in versions(store)
+
+
+def test_a_similar_row_is_reported_if_the_commit_has_also_changed_keys(store):
+    store(f"{TABLE}; INSERT INTO t VALUES ('old', 'Ann', 'free'), ('bob', 'Bob', 'gold'), ('cy', 'Cy', 'none')")
+    store("""BEGIN; DELETE FROM t WHERE id = 'old'; INSERT INTO t VALUES ('new', 'Ann', 'paid');
+        UPDATE t SET id = 'rob' WHERE id = 'bob'; UPDATE t SET plan = 'free' WHERE id = 'cy'; COMMIT""")
+    store("PURGE FROM t WHERE id = 'new'")
+    assert "key old" in warnings(store)[0]
+    assert {key for key, _ in versions(store)} == {"old", "bob", "rob", "cy"}
+
+
+def test_a_deleted_twin_of_a_moved_row_is_not_erased(store):
+    store(f"{TABLE}; INSERT INTO t VALUES ('a', 'Ann', 'free'), ('b', 'Ann', 'free')")
+    store("BEGIN; DELETE FROM t WHERE id = 'a'; UPDATE t SET id = 'c'; COMMIT; PURGE FROM t WHERE id = 'c'")
+    is_reported = bool(warnings(store))
+    assert versions(store) == ([("a", "Ann"), ("b", "Ann")] if is_reported else [("a", "Ann")])

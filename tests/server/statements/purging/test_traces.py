@@ -83,6 +83,29 @@ def test_a_hidden_materialized_view_is_reported_without_its_name(store):
     assert (said.count("materialized view"), "suspects" in said) == (1, False)
 
 
+def test_a_list_of_keys_spares_the_deleted_rows_between_them(store):
+    store("DELETE FROM people; PURGE FROM people WHERE id IN ('ann', 'cy')")
+    assert versions(store, "people", "id") == [("bob",)]
+
+
+@pytest.mark.parametrize("later", ["SELECT 1", "DELETE jobs"])
+def test_members_are_searched_only_on_request(store, later):
+    store("PUSH jobs 'ann'")
+    members = f"MEMBERS OF main AS OF REVISION {store.revision}"
+    assert "has not searched" in notices(store.first, f"{later}; PURGE FROM main WHERE value::text = 'ann'")
+    search = f"PURGE FROM main WHERE value::text = 'ann' OR key IN (SELECT key FROM {members} WHERE value = 'ann')"
+    assert "has not searched" not in notices(store.first, search)
+    assert store(f"SELECT value FROM {members}") == []
+
+
+@pytest.mark.parametrize("table", ["people", "posts"])
+def test_a_dropped_table_with_the_name_or_a_reference_is_reported(store, table):
+    store(f"CREATE TABLE posts (author text REFERENCES people); DROP TABLE {table} CASCADE")
+    store("CREATE TABLE IF NOT EXISTS people (id text); CREATE TABLE cats (n int); DROP TABLE cats")
+    said = notices(store.first, PURGE)
+    assert (f"dropped table with the name {table}" in said, "cats" in said) == (True, False)
+
+
 # ── references ────────────────────────────────────────────────────────────────────────────────────────────────────────
 
 
@@ -117,6 +140,7 @@ def test_the_later_of_two_references_decides_how_much_history_goes(store, order)
     ("column", "later", "left"),
     [
         ("REFERENCES people", "UPDATE posts SET author = 'bob'", [None, "bob"]),
+        ("REFERENCES people", "SELECT 1", []),
         ("NOT NULL REFERENCES people", "DELETE FROM posts; INSERT INTO posts VALUES (1, 'bob')", ["bob"]),
         ("DEFAULT 'bob' REFERENCES people ON DELETE SET DEFAULT", "SELECT 1", [None]),
         ("NOT NULL DEFAULT 'bob' REFERENCES people ON DELETE SET DEFAULT", "SELECT 1", []),
@@ -126,6 +150,22 @@ def test_a_deleted_child_keeps_the_versions_that_do_not_need_the_parent(store, c
     store(f"CREATE TABLE posts (id int PRIMARY KEY, author text {column}); INSERT INTO posts VALUES (1, 'ann')")
     store(f"{later}; DELETE FROM posts; {PURGE}")
     assert [author for (author,) in versions(store, "posts", "author")] == left
+
+
+@pytest.mark.parametrize("editor", ["", "NOT NULL DEFAULT 'bob'"])
+def test_a_child_with_two_references_is_erased_if_one_cascades(store, editor):
+    store(f"""CREATE TABLE posts (
+            editor text {editor} CONSTRAINT a REFERENCES people ON DELETE SET DEFAULT,
+            author text CONSTRAINT b REFERENCES people ON DELETE CASCADE);
+        INSERT INTO posts VALUES ('ann', 'ann'); DELETE FROM posts""")
+    assert "loses a reference" not in notices(store.first, PURGE)
+    assert store("SELECT count(*) FROM HISTORY OF posts") == [(0,)]
+
+
+def test_a_present_child_loses_the_reference_in_its_history_too(store):
+    store("CREATE TABLE posts (author text REFERENCES people ON DELETE SET NULL); INSERT INTO posts VALUES ('ann')")
+    store(PURGE)
+    assert versions(store, "posts", "author") == [(None,), (None,)]
 
 
 def test_a_null_or_a_key_of_another_table_is_not_a_reference(store):
@@ -199,3 +239,20 @@ def test_a_stored_result_that_quotes_a_row_is_erased(monkeypatch, value, copied,
             log("a", copied)
         if not has_many_texts:
             assert log("b", "'unrelated'") == [("unrelated",)]
+
+
+@pytest.mark.parametrize(
+    ("history", "statement"),
+    [
+        ("1h", "UPDATE main SET value = 7 RETURNING value"),
+        ("1h", "DELETE FROM main RETURNING value"),
+        ("0s", "UPDATE main SET value = 7 RETURNING value"),
+    ],
+)
+def test_a_stored_result_without_texts_is_found_by_its_commit(history, statement):
+    with kvql.connect(":memory:", autocommit=True) as con:
+        con.executescript(f"CREATE NAMESPACE main WITH (history = '{history}'); PUT k 1")
+        con.execute(statement, idempotency_key="once").fetchall()
+        con.executescript("UPSERT k 2; UPSERT k 3; PURGE FROM main WHERE key = 'k'")
+        with pytest.raises(kvql.Error, match="PURGE has erased its stored result"):
+            con.execute(statement, idempotency_key="once")
