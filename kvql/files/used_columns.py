@@ -43,6 +43,9 @@ def used_columns(statement: ast.Statement, node: ast.File, alias: ast.Name | Non
     """Return the columns to report notices about. Unlike ``readable_columns``, ignore the names of other sources."""
     queries = [one for one in found(statement, ast.Select) if any(part.file is node for part in parts_of(one.source))]
     scope = queries[0] if queries else statement
+    if queries and not node.columns and _is_narrowed_outside(statement, queries[0]):
+        named = _words(column_paths(statement), found(statement, ast.JoinStep))
+        return {column for column in columns if column.lower() in named}
     own = alias and alias.text.lower()
     paths = column_paths(scope)
     steps = found(scope, ast.JoinStep)
@@ -56,6 +59,19 @@ def used_columns(statement: ast.Statement, node: ast.File, alias: ast.Name | Non
         if type(star := item.expression) is ast.Star and star.qualifier is None:
             words.update({column.lower() for column in columns} - {name.text.lower() for name in star.excluded})
     return {column for column in columns if column.lower() in words}
+
+
+def _is_narrowed_outside(statement: ast.Statement, query: ast.Select) -> bool:
+    """Return whether a subquery passes on ``*``, and the rest of the statement picks columns from it by name."""
+    stars = [item for item in found(statement, ast.Item) if type(item.expression) is ast.Star]
+    if len(stars) != 1 or not any(item is stars[0] for item in query.items) or query.distinct:
+        return False
+    if any(step.natural for step in found(statement, ast.JoinStep)):
+        return False
+    names = [one.alias for one in found(statement, ast.Derived) if one.select is query and not one.columns]
+    names += [one.name for one in found(statement, ast.NamedQuery) if one.select is query and not one.columns]
+    reads_whole_rows = any(name and [name.text.lower()] in column_paths(statement) for name in names)
+    return bool(names) and not reads_whole_rows
 
 
 def used_fields(statement: ast.Statement, columns: Sequence[str]) -> set[str]:

@@ -54,3 +54,23 @@ def test_an_option_for_a_missing_column_is_an_error(con, tmp_path):
     (tmp_path / "a.csv").write_text("price,b\n1,2\n")
     with pytest.raises(kvql.Error, match="no column prize"):
         con.execute("""FROM 'a.csv' WITH (null = {"prize": "x"})""")
+
+
+@pytest.mark.parametrize(
+    ("query", "is_reported"),
+    [
+        ("SELECT count(*), max(b) FROM 'f.csv'", False),
+        ("SELECT * EXCLUDE (a) FROM 'f.csv'", False),
+        ("SELECT v.a FROM 'f.csv', (VALUES (1)) v (a)", False),
+        ("WITH w AS (SELECT * FROM 'f.csv') SELECT b FROM w", False),
+        ("WITH w AS (SELECT * FROM 'f.csv') SELECT w.a FROM w", True),
+        ("SELECT x FROM (SELECT * FROM 'f.csv') s (x)", True),
+        ("SELECT b FROM 'f.csv' ORDER BY f.A", True),
+        ("SELECT f.* FROM 'f.csv'", True),
+        ("SUMMARIZE 'f.csv'", True),
+        ("DESCRIBE 'f.csv'", True),
+    ],
+)
+def test_only_used_columns_are_reported(con, tmp_path, query, is_reported):
+    (tmp_path / "f.csv").write_text("a,b\n1,2\nNA,3\n")
+    assert len(con.execute(query).notices) == is_reported

@@ -97,7 +97,7 @@ def equality(builder: Builder, operands: Sequence[Item], *, is_negated: bool = F
     given = _written_constants(others)
     is_timed = reads_times(builder, subject, others)
     if subject.is_constant or not (is_timed or any(_OTHER_TYPES[one.kind] & subject.types for one in given)):
-        return "{0}"
+        return untyped.beside_folded(builder, subject, others)
     constants = builder.constants.derive(Twins, *given)
     twins = builder.variable(constants)
     is_quiet = not all(can_be_equal(subject, other) for other in others)

@@ -19,6 +19,7 @@ from kvql_server.sql.expressions.builder import Builder
 from kvql_server.sql.expressions.fields import IN_TEXT, FieldPath, resembles_path, shown
 from kvql_server.sql.expressions.items import Item
 from kvql_server.sql.expressions.library import surprises
+from kvql_server.sql.expressions.library.operators import SKIPPED_NUMERIC_STRING
 from kvql_server.sql.expressions.metering import Meter, may_be_long
 from kvql_server.sql.expressions.scope import Scope, nearest_column
 
@@ -72,6 +73,7 @@ def test_function(builder: Builder, condition: str) -> Callable[[Page], list[boo
 _ABSENT_TOLD_MAX: Final = 20
 """The maximum number of notices in one result about fields that exist in no row. If there are more such fields, one
 more notice says how many."""
+_CONFUSED: Final = (Type.TEXT, Type.INTEGER, Type.DECIMAL, Type.FLOAT)
 _NO_TIME: Final = "a text is read as a time only if it is ISO 8601, such as '2026-01-02T03:04:05Z'"
 
 
@@ -92,6 +94,9 @@ def notices(builder: Builder) -> list[Notice]:
     for kind, count in sorted(types.items()):
         rows = "1 row" if count == 1 else f"{count:,} rows"
         hint = _NO_TIME if builder.reads_times and kind is Type.TEXT else builder.unquoted.get(kind)
+        if hint is None and SKIPPED_NUMERIC_STRING in builder.skipped.surprises and kind in _CONFUSED:
+            operand = name if kind is Type.TEXT and len(builder.compared) == 1 else "…"
+            hint = f"to compare strings as numbers, write TRY_CAST({operand} AS numeric)"
         out.append(WarningNotice(f"{rows} skipped: {name} is {kind.name}", hint))
     if builder.searched and types.keys() - {Type.TEXT}:
         pattern = "…" if builder.pattern is None else shorten(builder.pattern.peek())

@@ -95,6 +95,18 @@ def comparison(builder: Builder, operands: Sequence[Item], constants: Known[Twin
     return check
 
 
+def beside_folded(builder: Builder, subject: Item, others: Sequence[Item]) -> str:
+    """Return a template as ``doubts.equality`` does, for computed constants such as ``? + 1``."""
+    # A constant with a cast says which type is meant.
+    folded = [item for item in others if item.is_constant and not item.is_given and item.type.declared is None]
+    if subject.is_constant or not folded or not may_mix([subject.type, *[item.type for item in folded]]):
+        return "{0}"
+    constants = builder.constants.derive(Twins, *[item.known for item in folded if item.known is not None])
+    if (check := comparison(builder, [subject, *folded], constants)) is None:
+        return "{0}"
+    return f"{builder.variable(constants)}.check_kind({{0}}, {{1}}, {builder.bind(check)}, skipped)"
+
+
 def checked_equality(builder: Builder, check: Comparison, code: str, variables: Sequence[str]) -> str:
     """Add a check to the code that compares the first of some variables with the others."""
     result = builder.name("t")

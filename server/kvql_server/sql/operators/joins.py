@@ -29,6 +29,7 @@ from kvql_server.sql.expressions.library import functions
 from kvql_server.sql.expressions.library.readings import time_in
 from kvql_server.sql.expressions.traps import searched
 from kvql_server.sql.expressions.trees import Node, Slot, blamed
+from kvql_server.sql.expressions.untyped import ComparedField
 from kvql_server.sql.operators.base import Batches, Operator, chained, columnar, is_of_rows, peeked
 from kvql_server.sql.operators.batches import BATCH_ROWS, Batch, with_nulls
 from kvql_server.sql.operators.joined_dates import JoinedDates
@@ -255,6 +256,12 @@ class HashJoin(Join):
         searches = {scan if len(probes) == 1 else scan.another(): probe for probe in probes}
         for one, probe in searches.items():
             one.lookup = index_choice.for_values(probe.declared, ())
+            # The condition may name a view's column, which doesn't show the indexed field.
+            self.context.builder.compared_fields += [
+                ComparedField(check.comparison, probe.declared.paths[0], scan.entries.code, None)
+                for check in self.mixed
+                if check.slots[0] is probe.values
+            ]
         if scan not in searches:
             scan.branches = [*searches]
         self.indexed, self.reads = (scan, searches), self.reads | {probe.values for probe in probes}

@@ -31,7 +31,6 @@ from kvql_server.sql.operators.batches import ONE_ROW, Batch
 from kvql_server.sql.operators.listings import Listing
 from kvql_server.sql.operators.rows import Combine, Seen, Side
 from kvql_server.sql.operators.tables import Table
-from kvql_server.sql.reading import index_kinds
 from kvql_server.sql.reading.explain import described
 from kvql_server.sql.reading.index_choice import VALUES_MAX, Lookup, Ordering, for_values
 from kvql_server.sql.reading.indexed import GIVEN_UP, Rows
@@ -204,8 +203,12 @@ class Scan(Operator):
         if self.context.hides_pairs or not self.table.is_current or index.method == BY_MEMBERS:
             return []  # the index has other pairs than the user reads, or isn't sorted by whole values
         paths = index.paths[:count]
-        fields = dict.fromkeys(self.context.builder.compared_fields)
-        return [(paths.index(one.path), one) for one in fields if one.path in paths and self.entries.code in one.code]
+        own = [
+            one for one in self.context.builder.compared_fields if one.path in paths and self.entries.code in one.code
+        ]
+        # The planner translates some conditions several times.
+        distinct = {(one.comparison, one.path, one.constants): one for one in own}
+        return [(paths.index(one.path), one) for one in distinct.values()]
 
     async def check_kinds(self, lookup: Lookup, sought: Sequence[Any]) -> None:
         """Report the numeric strings that a lookup of numbers leaves out, and the reverse."""
@@ -217,6 +220,8 @@ class Scan(Operator):
                 kinds = field.constants.peek().kinds() if transaction.abilities.is_near else 0
             if not kinds:
                 continue
+            from kvql_server.sql.reading import index_kinds
+
             find = partial(index_kinds.find_unguarded, transaction, self.table.namespace, self.work)
             prefix = index_kinds.prefix_of(lookup, position)
             if await index_kinds.contains(find, lookup.declared, prefix, OPPOSITE[kinds]):

@@ -19,6 +19,7 @@ from kvql_server.sql.vectors import kinds
 from kvql_server.sql.vectors.base import Constant
 from kvql_server.sql.vectors.dictionary import FALSE, NULL, STEP, TRUE
 from kvql_server.sql.vectors.documents import Documents, opened, plain
+from kvql_server.sql.vectors.kernels import numbers
 from kvql_server.sql.vectors.kinds import Coded, Mask, Plain, Typed, either, pick, some
 
 _DICTIONARY_PER_ROW: Final = 64
@@ -174,14 +175,22 @@ async def _as_numbers(operand: Any, work: Work) -> Typed:
     """Return an operand as a typed vector, which has a single row for a constant."""
     vector = await plain(operand, work)
     if isinstance(vector, Constant):
-        vector = kinds.spread(vector, 1)
+        vector = numbers.operand(vector) or kinds.spread(vector, 1)
     if isinstance(vector, Typed):
         return vector
     return Typed(kinds.NUMBER, np.zeros(len(vector), np.int64), empty=np.ones(len(vector), np.bool_), odd=vector)
 
 
+def _has_only_integers(vector: Typed) -> bool:
+    return not (vector.marks.any() if type(vector.marks) is np.ndarray else vector.marks)
+
+
+def _has_only_decimals(vector: Typed) -> bool:
+    return bool(vector.marks.all() if type(vector.marks) is np.ndarray else vector.marks)
+
+
 def _decimals(vector: Typed, size: int) -> Mask:
-    if vector.domain != kinds.FLOAT and not np.any(vector.marks):
+    if vector.domain != kinds.FLOAT and _has_only_integers(vector):
         return None
     rows = np.broadcast_to(vector.domain == kinds.FLOAT or vector.marks != 0, size)
     return rows if vector.empty is None else rows & ~vector.empty
@@ -189,13 +198,15 @@ def _decimals(vector: Typed, size: int) -> Mask:
 
 def _remainders(a: Typed, b: Typed, end: int) -> Mask:
     """Return which of the first ``end`` rows divide two integers with a remainder."""
-    if a.domain != kinds.NUMBER or b.domain != kinds.NUMBER or np.all(a.marks) or np.all(b.marks):
+    if a.domain != kinds.NUMBER or b.domain != kinds.NUMBER or _has_only_decimals(a) or _has_only_decimals(b):
         return None
     x = _integers(a, end)
     y = _integers(b, end)
-    divisor = np.where(y == 0, 1, y)
-    divisor = divisor if len(divisor) > 1 else divisor[0]  # numpy divides much faster by a scalar
-    return np.broadcast_to(x // divisor * divisor != x, end)
+    # numpy divides much faster by a scalar
+    divisor = np.where(y == 0, 1, y) if len(y) > 1 or y.dtype == object else y[0] or 1
+    rounded = x // divisor
+    rounded *= divisor
+    return some(rounded != x)
 
 
 def _integers(vector: Typed, end: int) -> Array:
@@ -203,6 +214,6 @@ def _integers(vector: Typed, end: int) -> Array:
     data: Array = vector.data[:end]
     if vector.scale:
         data = (data if vector.scale < len(kinds.TENS) else data.astype(object)) // 10**vector.scale
-    if np.any(vector.marks):
+    if not _has_only_integers(vector):
         data = data * (pick(vector.marks, slice(end)) == 0)
     return data if vector.empty is None else data * ~vector.empty[:end]

@@ -46,7 +46,6 @@ from kvql_server.sql.reading import index_choice, indexed
 from kvql_server.sql.reading.index_choice import Lookup
 from kvql_server.sql.reading.row_keys import key_of
 from kvql_server.statements.prepared.codegen import Code, need
-from kvql_server.statements.prepared.codegen_surprises import HashedColumn, IndexCheck, check_sides
 from kvql_server.transaction.direct import Pairs, Reader, TooMany
 
 _SEARCHED_MAX: Final = 128
@@ -186,6 +185,8 @@ class Loops:
         """Write the code for the queries of a set operation, and return the variables with their rows."""
         sides = [self.rows(*side) for side in operator.sides]
         for column, mixed in operator.mixed.items():
+            from kvql_server.statements.prepared.codegen_surprises import check_sides
+
             check = self._code.bind(partial(check_sides, mixed.comparison, column))
             self._code.add(f"{check}(skipped, {', '.join(sides)})")
         return sides
@@ -305,6 +306,8 @@ class Loops:
         for position, field in scan.compared_fields(planned.declared, planned.equal):
             kinds = sought if field.constants is None else f"{code.known(field.constants)}.kinds()"
             if kinds:
+                from kvql_server.statements.prepared.codegen_surprises import IndexCheck
+
                 check = code.bind(IndexCheck(field.comparison, position).check)
                 lookup = f"{check}(io, {self._storage(scan)}, {lookup}, {kinds}, skipped)"
         return lookup
@@ -391,6 +394,8 @@ class Loops:
                 code.add(f"{table}.setdefault({self._key(right)}, []).append({_names(slots)})")
                 code.add(*[f"{table}_{at}.append({one.slots[1].variable})" for at, one in enumerate(join.mixed)])
             for at, mixed in enumerate(join.mixed):
+                from kvql_server.statements.prepared.codegen_surprises import HashedColumn
+
                 code.add(f"{table}_{at} = {code.bind(partial(HashedColumn, mixed.comparison))}({table}_{at})")
         return slots
 

@@ -51,6 +51,9 @@ CASES = {
     "SELECT zip FROM o EXCEPT SELECT zip FROM c": COMPARISON,
     "SELECT zip FROM c INTERSECT SELECT id FROM typed": COMPARISON,
     "SELECT zip FROM o UNION SELECT zip FROM c": COMPARISON,
+    "SELECT key FROM c WHERE zip = 70 + 5": COMPARISON,
+    "SELECT id FROM typed JOIN (SELECT zip AS z FROM c) s ON z = id": COMPARISON,
+    "SELECT z FROM (SELECT zip AS z FROM c) s WHERE z IN (SELECT id FROM typed)": COMPARISON,
     "DELETE FROM c WHERE zip = 75": COMPARISON,
     "SELECT zip FROM o UNION ALL SELECT zip FROM c": [],
     "SELECT key FROM c WHERE zip = '075'": [],
@@ -126,10 +129,21 @@ def test_python_warns_only_about_likely_mistakes(con):
 
 
 @pytest.mark.parametrize(
-    ("template", "written", "results"), [("SELECT {} FROM o x WHERE key = 'k50'", "x.price / 2", [3.5, 3])]
+    ("template", "written", "results"),
+    [
+        ("SELECT {} FROM o x WHERE key = 'k50'", "x.price / 2", [3.5, 3]),
+        ("SELECT count(*) FROM o JOIN c ON {}", "c.zip = o.zip", [19, 0]),
+    ],
 )
 def test_following_a_hint_removes_the_notice(con, template, written, results):
     [notice] = con.execute(template.format(written)).notices
     for advice, result in zip(notice.hint.split("; "), results, strict=True):
         cursor = con.execute(template.format(advice.partition("write ")[2].replace(" and ", " = ")))
         assert (cursor.fetchall(), cursor.notices) == ([(result,)], [])
+
+
+def test_an_ordering_says_how_to_compare_the_skipped_strings(con):
+    with pytest.warns(kvql.ResultWarning):
+        [notice] = con.execute("SELECT count(*) FROM c WHERE zip > 80").notices
+    cursor = con.execute(f"SELECT count(*) FROM c WHERE {notice.hint.partition('write ')[2]} > 80")
+    assert (cursor.fetchall(), cursor.notices) == ([(9,)], [])

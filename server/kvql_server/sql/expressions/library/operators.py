@@ -44,6 +44,10 @@ _INTERVALS: Final = frozenset((timedelta, SplitInterval))
 _DATE: Final = lazy_pattern(r"\d{4}-\d\d-\d\d(?:T00:00:00Z)?")
 
 
+SKIPPED_NUMERIC_STRING: Final = object()
+"""Recorded in ``Skipped.surprises`` if ``<`` or the like has compared a number with a string that spells one."""
+
+
 class Skipped:
     """Counts the rows that a query skipped because a comparison had operands of different types. Rows are counted
     separately for each type of the left operand."""
@@ -137,6 +141,9 @@ def _ordering(test: Callable[[int], bool]) -> Callable[[Any, Any, Skipped, objec
         if order is None:
             if a is not None and b is not None:
                 skipped.note(a, row)
+                string, number = (a, b) if type(a) is str else (b, a)
+                if type(string) is str and type(number) in NUMBERS and spells_number(string):
+                    skipped.surprises[SKIPPED_NUMERIC_STRING] = None
             return None
         return test(order)
 

@@ -124,6 +124,8 @@ class Division:
                 skipped.surprises[self.left.field] = None
             if self.right.field and type(b) in _FRACTIONS:
                 skipped.surprises[self.right.field] = None
+            if type(a) is Decimal and type(b) is int and b:  # this shortcut pays for the check
+                return operators.divide_decimal(a, Decimal(b))
         return operators.divide(a, b)
 
 

@@ -162,6 +162,12 @@ class Twins:
             self._kinds = found
         return self._kinds
 
+    def check_kind(self, result: bool | None, value: Any, check: surprises.Comparison, skipped: Skipped) -> bool | None:
+        """Return ``result``. Report a numeric string that has missed numbers, or the reverse."""
+        if not result and (kind := surprises.kind_of(value)) and surprises.OPPOSITE[kind] & self.kinds():
+            check.report(skipped)
+        return result
+
     def unequal(self, result: bool | None, value: Any, site: Site, skipped: Skipped) -> bool | None:
         """Return ``result``, which says whether ``value`` equals a constant. Report it if it only equals a twin."""
         if result or value is None:
@@ -182,8 +188,8 @@ class Twins:
                 site.report(skipped, result, _CLASSES[type(value)], lambda: _of_types(site.name, value, constant))
                 if type(value) is not bool and type(constant) is not bool:
                     skipped.surprises[surprises.ALREADY_WARNED] = None
-            elif site.comparison and (kind := surprises.kind_of(value)) and surprises.OPPOSITE[kind] & self.kinds():
-                site.comparison.report(skipped)
+            elif site.comparison is not None:
+                self.check_kind(result, value, site.comparison, skipped)
         return result
 
     def unequal_times(self, result: bool | None, value: Any, site: Site, skipped: Skipped) -> bool | None:

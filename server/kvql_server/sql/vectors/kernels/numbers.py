@@ -35,6 +35,8 @@ DIGITS: Final = 16
 
 def operand(vector: Plain) -> Typed | None:
     """Return a typed vector. That of a constant has one row, which numpy repeats."""
+    if isinstance(vector, Constant) and type(vector.value) is int and abs(vector.value) < LIMIT:
+        return Typed(NUMBER, np.array([vector.value]), top=abs(vector.value))
     one = spread(vector, 1) if isinstance(vector, Constant) else vector
     return one if isinstance(one, Typed) else None
 
