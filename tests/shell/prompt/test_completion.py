@@ -292,3 +292,7 @@ def test_files_and_their_columns(tmp_path: Any, monkeypatch: pytest.MonkeyPatch)
 def test_a_date_column_is_described_by_its_type() -> None:
     described = [("field", "day", "date"), ("values", "day", "text in 100 %: '2026-01-01T00:00:00Z' 100 %")]
     assert [one.text for one in fields(described)] == ["date"]
+
+
+def test_try_cast_is_offered():
+    assert "SELECT TRY_CAST" in [text.rstrip("( ") for text, _ in completions("SELECT TRY_C")]

@@ -67,6 +67,7 @@ def test_for_explains_the_loop_of_update() -> None:
 def test_case_and_cast_have_help() -> None:
     assert "CASE WHEN" in manual.answer("case")
     assert "CAST(e AS type)" in manual.answer("CAST")
+    assert "returns NULL" in manual.answer("try_cast")
 
 
 def test_lists() -> None:

@@ -34,7 +34,7 @@ from kvql_server.sql.expressions.library.casts import TRUTHS
 from kvql_server.sql.expressions.library.environment import Rules
 from kvql_server.sql.expressions.restrictions import Condition, Restriction
 from kvql_server.sql.expressions.scope import Scope
-from kvql_server.sql.expressions.trees import CASTS, terms_of
+from kvql_server.sql.expressions.trees import CASTS, terms_of, walk
 from kvql_server.sql.expressions.typed_tree import TypedNode
 
 STEPS_MAX: Final = 100
@@ -205,9 +205,12 @@ def bind_stored(stored: str, scope: Scope, rules: Rules) -> TypedNode:
 def with_all_constants(where: Condition) -> Condition:
     """Return a condition that has every constant which ``terms`` reads, so that a prepared statement renews it."""
     constants: list[Known[Any]] = []
-    forms = Forms(Scope(""), constants.append)
-    for term in where.terms:
-        forms.of(term)
+    for node in walk(where.terms, lambda one: one.constant is None):
+        if node.constant is not None:
+            constants.append(node.constant)
+        elif node.children:
+            constants += [one.known for one in node.arguments if one.known is not None]
+            constants += node.comparison.constants if node.comparison else ()
     return where.with_constants(constants)
 
 

@@ -11,6 +11,7 @@ import re
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from datetime import datetime
 from decimal import Decimal
+from itertools import count
 from typing import Any, Final
 
 from kvql.support.patterns import lazy_pattern
@@ -155,13 +156,13 @@ class _Reader:
         self._rules = rules
         self._indexed = indexed
         self.places: dict[Known[Any], int] = {}
-        self._kinds: list[type] = []
+        self._constants: list[Known[Any]] = []
 
-    def _place(self, constant: Known[Any]) -> int:
-        if constant not in self.places:
-            self.places[constant] = len(self.places)
-            self._kinds.append(str if constant.kind is Quoted else constant.kind)
-        return self.places[constant]
+    def _places(self, constants: Sequence[Known[Any]]) -> list[int]:
+        new = [one for one in dict.fromkeys(constants) if one not in self.places]
+        self.places.update(zip(new, count(len(self.places))))
+        self._constants += new
+        return [self.places[one] for one in constants]
 
     def either(self, term: TypedNode) -> Written | None:
         """Read ``a = 1 OR a = 2`` as ``a IN (1, 2)``. In a list, constants of different types convert each other."""
@@ -184,7 +185,8 @@ class _Reader:
                 yield listed
 
     def _as_list(self, found: Sequence[Written]) -> Written | None:
-        if len({(one.field, self._kinds[at]) for one in found for at in one.places}) != 1:
+        kinds = {self._constants[at].kind for one in found for at in one.places}
+        if len({one.field for one in found}) != 1 or (len(kinds) > 1 and kinds != {str, Quoted}):
             return None
         return found[0]._replace(operator=pb.OP_IN, places=[at for one in found for at in one.places])
 
@@ -214,7 +216,7 @@ class _Reader:
             field = field._replace(as_json=True)
         elif comparison.type != subject.type or not _is_indexed_as_compared(field.type, self._rules):
             return None
-        return Written(comparison.operator, field, list(map(self._place, comparison.constants)), self._rules)
+        return Written(comparison.operator, field, self._places(comparison.constants), self._rules)
 
     def _of_test(self, term: TypedNode) -> Written | None:
         """Read IS NULL, or the search for a constant pattern or prefix."""
@@ -228,7 +230,7 @@ class _Reader:
             return None
         if field.type.is_json and self._rules.dialect.has_json_scalars:
             return None
-        return Written(term.op, field, list(map(self._place, constants)), self._rules)
+        return Written(term.op, field, self._places(constants), self._rules)
 
     def _field(self, operand: TypedNode) -> _Field | None:
         """Return the field or the expression of an index that an operand is."""
@@ -319,6 +321,8 @@ def restricted(written: Written, constants: Sequence[Any]) -> list[Restriction]:
         return []
     if Json in kinds and any(map(is_json_null, values)):
         return []  # an index has JSON's null as NULL
+    if op == pb.OP_IN and kinds in ({int}, {str}):
+        values = list(dict.fromkeys(values))  # a prepared statement pads its arrays with the last item
     plain = [str(value) if type(value) is Quoted else value for value in values]
     if op == pb.OP_BETWEEN and compare(*plain) is None:
         return []  # the ends have different types

@@ -134,7 +134,7 @@ def candidates(record: Namespace, where: Condition) -> Iterator[Lookup]:
     """Yield a look-up for each index whose first fields a condition restricts, the most promising one first."""
     found = where.restrictions()
     fitting = []
-    for index in _ordinary(record, where, found):
+    for index in _ordinary(record, where, found, {one.path for one in found}):
         equal = _equal(index, found)
         while len(equal) > 1 and prod(map(len, equal)) > TERMS_MAX:
             equal.pop()
@@ -167,7 +167,7 @@ def _with_loose(lookup: Lookup, where: Condition, found: Sequence[Restriction]) 
 
 
 def _of_members(record: Namespace, where: Condition, found: Sequence[Restriction]) -> Iterator[Lookup]:
-    usable = _usable(record, where, found) if where.members else ()
+    usable = _usable(record, [one.declared for one in where.members], where, found) if where.members else ()
     for at, (index, searches) in enumerate(where.members):
         for number, ranges in enumerate(searches(where.constants) if index in usable else ()):
             if len(ranges) <= TERMS_MAX:
@@ -342,7 +342,7 @@ def for_order(record: Namespace, where: Condition, chosen: Lookup | None, orderi
         for one in record.fields
         if (one.name,) in fields and casts.is_read_raw(named(one.type), where.rules)
     }
-    for index in [index for index in _ordinary(record, where, found) if fields[0] in index.paths]:
+    for index in _ordinary(record, where, found, {fields[0]}):
         first = index.paths.index(fields[0])
         own, equal = index.paths[first:], _equal(index, found)[:first]
         shared = len([*takewhile(bool, map(eq, own, fields))])
@@ -360,16 +360,21 @@ def for_order(record: Namespace, where: Condition, chosen: Lookup | None, orderi
     return max(fitting, key=lambda one: one.tied or inf, default=None)
 
 
-def _ordinary(record: Namespace, where: Condition, found: Sequence[Restriction]) -> list[Index]:
-    """Return those of the usable indexes that have the pairs in the order of their fields."""
-    return [one for one in _usable(record, where, found) if not one.method or is_sorted(one, record.fields)]
+def _ordinary(
+    record: Namespace, where: Condition, found: Sequence[Restriction], paths: set[tuple[str, ...]]
+) -> Sequence[Index]:
+    """Return the usable indexes that have one of these fields, and have the pairs in the order of their fields."""
+    indexes = [one for one in record.indexes if not paths.isdisjoint(one.paths)]
+    return _usable(record, [one for one in indexes if not one.method or is_sorted(one, record.fields)], where, found)
 
 
-def _usable(record: Namespace, where: Condition, found: Sequence[Restriction]) -> Sequence[Index]:
+def _usable(
+    record: Namespace, indexes: Sequence[Index], where: Condition, found: Sequence[Restriction]
+) -> Sequence[Index]:
     """Return the indexes that contain all pairs with a condition. ``found`` are the restrictions in the condition."""
-    if not any(index.condition or index.nulls_equal for index in record.indexes):
-        return record.indexes
-    has_partial = any(index.condition for index in record.indexes)
+    if not any(index.condition or index.nulls_equal for index in indexes):
+        return indexes
+    has_partial = any(index.condition for index in indexes)
     known = partial.terms(where, Scope("", record.fields), found) if has_partial else frozenset()
 
     def is_complete(index: Index) -> bool:
@@ -380,7 +385,7 @@ def _usable(record: Namespace, where: Condition, found: Sequence[Restriction]) -
     # under NULLS NOT DISTINCT, NULL has another term than a search would have
     valued = {one.path for one in found if one.operator == pb.OP_EQ}
     valued -= {one.path for one in found if None in one.constants}
-    usable = [one for one in record.indexes if not one.nulls_equal or valued.issuperset(one.paths)]
+    usable = [one for one in indexes if not one.nulls_equal or valued.issuperset(one.paths)]
     return [one for one in usable if not one.condition or is_complete(one)]
 
 

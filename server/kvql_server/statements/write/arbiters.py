@@ -53,7 +53,8 @@ def _is_named(index: Index, columns: set[Form], conflict: pb.OnConflict, scope: 
     """Return whether the target of ON CONFLICT names an index. ``columns`` are the plain columns in the target."""
     if _matches(index, columns, conflict, scope, scope.dialect):
         return True
-    if conflict.target_expressions or conflict.HasField("target_where"):
+    has_expressions = conflict.target_expressions and any(map(formula_in, index.paths))
+    if has_expressions or (index.condition and conflict.HasField("target_where")):
         # the index may come from a dump or another port, with casts that only the other dialect adds by itself
         with suppress(errors.Error):
             return _matches(index, columns, conflict, scope, POSTGRES if scope.dialect is KVQL else KVQL)
