@@ -96,9 +96,10 @@ def comparison(builder: Builder, operands: Sequence[Item], constants: Known[Twin
 
 
 def beside_folded(builder: Builder, subject: Item, others: Sequence[Item]) -> str:
-    """Return a template as ``doubts.equality`` does, for computed constants such as ``? + 1``."""
+    """Return a template as ``doubts.equality`` does, for computed numbers such as ``? + 1``."""
     # A constant with a cast says which type is meant.
-    folded = [item for item in others if item.is_constant and not item.is_given and item.type.declared is None]
+    numbers = [item for item in others if item.kind in operators.NUMBERS]
+    folded = [item for item in numbers if not item.is_given and item.type.declared is None]
     if subject.is_constant or not folded or not may_mix([subject.type, *[item.type for item in folded]]):
         return "{0}"
     constants = builder.constants.derive(Twins, *[item.known for item in folded if item.known is not None])

@@ -299,8 +299,8 @@ async def _add_inputs(call: Call, queries: dict[int, Query]) -> None:
     types: dict[str, dict[tuple[str, ...], OperandType]] = {}
     for given in call.statement.inputs:
         if call.principal.local and given.namespace:
-            of_fields = {(given.columns[at],): kind for at, kind in column_types(given).items()}
-            types.setdefault(given.namespace, {}).update(of_fields)
+            for at, kind in column_types(given).items():
+                types.setdefault(given.namespace, {})[(given.columns[at],)] = kind
     for index, query in queries.items():
         await call.work.turn()
         own = {at: one.query for at, one in enumerate(query.sources) if one.kind == pb.Source.INPUT}

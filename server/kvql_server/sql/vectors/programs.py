@@ -330,10 +330,11 @@ class Program:
 
             both = [(below(child), self._items[child]) for child in inner.children]
             divided = [item for _, item in both]
-            kernel = choice.of_rounded_quotient(rounding)
+            quotient = choice.of_rounded_quotient(rounding)
             if untyped.divides_as_decimals(divided):
-                kernel = choice.with_decimal_operand(kernel)
-            return self._call(node.name, what, [*both, *rest], rounded, kernel).watch(self._witness(inner, divided, {}))
+                quotient = choice.with_decimal_operand(quotient)
+            call = self._call(node.name, what, [*both, *rest], rounded, quotient)
+            return call.watch(self._witness(inner, divided, {}))
         if node in self._casts and inner.op == pb.OP_CALL and (field := self._field(inner, below)) is not None:
             show = json_scalars.text_function(self._items[inner.children[0]].type, self._rules)
 

@@ -99,10 +99,7 @@ def read(connection, text, parameters=()):
         ("DATE '2026-03-01' - due::date BETWEEN 1 AND 9", "b"),
         ("'2026-03-01'::date - due::date IN (55, 56)", "a"),
         ("qty <> '10'::text AND qty <> 3", "ac"),
-        ("zip = 1067", ""),
-        ("qty = '11'", ""),
         ("qty IN ('10', 10)", "a"),
-        pytest.param(f"qty IN ('11', 3{', g' * 70})", "b", id="a long list"),
         ("at > '2026-01-31T12:00:00Z'", "b"),
         ("at >= '2026-01-31'", "ab"),
         ("value->>'at' > '2026-01-31 12:00'", "ab"),
@@ -112,6 +109,16 @@ def read(connection, text, parameters=()):
 )
 def test_conditions(connection, condition, keys):
     assert read(connection, f"SELECT key FROM d WHERE {condition} ORDER BY key") == (list(keys), [])
+
+
+@pytest.mark.parametrize(
+    ("condition", "keys"),
+    [("zip = 1067", ""), ("qty = '11'", ""), pytest.param(f"qty IN ('11', 3{', g' * 70})", "b", id="a long list")],
+)
+def test_a_numeric_string_beside_another_number_is_only_a_doubt(connection, condition, keys):
+    with pytest.warns(kvql.DoubtWarning):
+        found, [notice] = read(connection, f"SELECT key FROM d WHERE {condition} ORDER BY key")
+    assert (found, notice.severity) == (list(keys), "NOTICE")
 
 
 @pytest.mark.parametrize(
@@ -266,7 +273,9 @@ def test_a_write_that_would_destroy_data_fails(connection, statement, sqlstate):
         ("UPDATE d SET qty = 10 WHERE qty = '10'", 0, True),
         ("DELETE FROM d WHERE NOT qty <> '10'", 0, True),
         ("DELETE FROM d WHERE key IN (SELECT key FROM d WHERE qty = '10')", 0, True),
-        ("DELETE FROM d WHERE qty <> '11'", 3, False),
+        pytest.param(
+            "DELETE FROM d WHERE qty <> '11'", 3, True, marks=pytest.mark.filterwarnings("ignore::kvql.DoubtWarning")
+        ),
         ("DELETE FROM d WHERE qty <> '10'::text", 3, False),
         ("DELETE FROM d WHERE at < '2026-01-31 12:00:00'", 1, True),
         ("DELETE FROM d WHERE at > '2026-01-31 12:00:00' AND name <> 'Ann'", 1, True),
