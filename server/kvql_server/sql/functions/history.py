@@ -1,4 +1,4 @@
-"""Define the function that selects commits in the WHERE of SHOW HISTORY, SHOW DIFF REVISION and RESTORE REVISION."""
+"""Define the functions that select commits in the WHERE of SHOW HISTORY, SHOW DIFF REVISION and RESTORE REVISION."""
 
 from __future__ import annotations
 
@@ -19,12 +19,41 @@ AFFECTED_BY: Final = "affected_by"
 Affected: TypeAlias = dict[tuple[int, int], set[int]]
 """For the first and last revision of each call, the commits that it selects. The statement fills these sets after the
 condition is translated, because that needs the history."""
+COMMIT_STATES: Final = "commit_states"
+"""The name of the variable in which a builder for commits has its ``CommitStates``."""
+CommitStates: TypeAlias = dict[str, set[int]]
+"""For each function without arguments that the condition calls, the commits that it selects. These are filled later
+too."""
+STATE_FUNCTIONS: Final[set[str]] = set()
+"""The names of the functions that ``_define_state`` has defined."""
+
+
+def _check_place(builder: Builder, name: str, example: str) -> None:
+    if AFFECTED_BY not in builder.variables:
+        message = f"{name} works only in the WHERE of SHOW HISTORY, SHOW DIFF REVISION and RESTORE REVISION"
+        raise errors.error(errors.NOT_SUPPORTED, message, hint=f"for example: SHOW HISTORY WHERE {example}")
+
+
+def _is_among(builder: Builder, selected: set[int]) -> Item:
+    revision = builder.column(builder.scope.find(["revision"]), builder.scope.columns, is_bare=False)
+    return Item(f"({revision.code} in {builder.bind(selected)})", revision.depth + 1, type=TRUTH_TYPE)
+
+
+def _define_state(name: str, description: str) -> None:
+    """Define a function without arguments that tests a commit. ``timeline.condition`` must have a finder for it."""
+
+    def translate(builder: Builder, function: Scalar, operands: list[Item]) -> Item:
+        _check_place(builder, name, f"{name}()")
+        states: CommitStates = builder.variables[COMMIT_STATES]
+        return _is_among(builder, states.setdefault(name, set()))
+
+    STATE_FUNCTIONS.add(name)
+    described = Help("history", f"{name}()", description)
+    define(name, [Signature([], "boolean")], described, volatility=Volatility.VOLATILE, translate=translate)
 
 
 def _translate(builder: Builder, function: Scalar, operands: list[Item]) -> Item:
-    if AFFECTED_BY not in builder.variables:
-        message = "affected_by works only in the WHERE of SHOW HISTORY, SHOW DIFF REVISION and RESTORE REVISION"
-        raise errors.error(errors.NOT_SUPPORTED, message, hint="for example: SHOW HISTORY WHERE affected_by(41)")
+    _check_place(builder, AFFECTED_BY, "affected_by(41)")
     revisions = [one.value for one in operands if one.is_constant and type(one.value) is int]
     if len(revisions) < len(operands):
         message = "the arguments of affected_by must be revisions, given as constant integers"
@@ -33,9 +62,7 @@ def _translate(builder: Builder, function: Scalar, operands: list[Item]) -> Item
         hint = f"write affected_by({revisions[-1]}, {revisions[0]})"
         raise errors.error(errors.INVALID, "the older revision must come first", hint=hint)
     affected: Affected = builder.variables[AFFECTED_BY]
-    selected = affected.setdefault((revisions[0], revisions[-1]), set())
-    revision = builder.column(builder.scope.find(["revision"]), builder.scope.columns, is_bare=False)
-    return Item(f"({revision.code} in {builder.bind(selected)})", revision.depth + 1, type=TRUTH_TYPE)
+    return _is_among(builder, affected.setdefault((revisions[0], revisions[-1]), set()))
 
 
 define(

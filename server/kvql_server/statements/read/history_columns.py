@@ -41,7 +41,7 @@ def as_select(statement: ast.ShowHistory, primary_key: tuple[str, ...]) -> ast.S
     of the table after OF."""
     hides_erased = ERASED.name in map(str.lower, primary_key)
     fields = (*FIELDS, KEY) if hides_erased else (*FIELDS, ERASED, KEY)
-    where = None if statement.where is None else statement.where.transform(_without_affected_by)
+    where = None if statement.where is None else statement.where.transform(_without_commit_functions)
     query = ast.Select(_ONE, source=_row_of(fields), where=where)
     own = {field.name for field in fields}
     if statement.namespace is None or all(column.parts[0].lower() in own for column in found(query, ast.Column)):
@@ -49,10 +49,14 @@ def as_select(statement: ast.ShowHistory, primary_key: tuple[str, ...]) -> ast.S
     return ast.Select(_ONE, source=ast.Source(statement.namespace), where=ast.Exists(query))  # for its primary key
 
 
-def _without_affected_by(node: Node) -> Node:
+def _without_commit_functions(node: Node) -> Node:
     """Replace a call that a query can't make by a condition whose operands have the same types."""
+    from kvql_server.sql.functions.history import STATE_FUNCTIONS  # only a few statements need this module
+
     if isinstance(node, ast.Call) and node.name == "affected_by" and node.arguments:
         return ast.In(ast.Column(("revision",)), node.arguments)
+    if isinstance(node, ast.Call) and node.name in STATE_FUNCTIONS and not node.arguments:
+        return ast.Literal(True)
     return node
 
 

@@ -7,7 +7,7 @@ them must satisfy it. A commit without keys has one row, in which these columns 
 from __future__ import annotations
 
 import sys
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Awaitable, Callable, Collection, Iterator, Sequence
 from contextlib import suppress
 from datetime import datetime
 from itertools import compress
@@ -19,7 +19,6 @@ from kvql.result import Notice
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json, from_micros, to_micros
 from kvql.values.sql_types import named
-from kvql_server.catalog.auth import Subject
 from kvql_server.catalog.records import Field
 from kvql_server.engines.base import Compacted, Page, Summary
 from kvql_server.engines.entries import Entry
@@ -34,16 +33,20 @@ from kvql_server.sql.expressions.decoding import tree_of
 from kvql_server.sql.expressions.items import NEGATED
 from kvql_server.sql.expressions.library.types import class_of
 from kvql_server.sql.expressions.trees import STARS, Node, Nodes, terms_of
-from kvql_server.sql.functions.history import AFFECTED_BY, Affected
+from kvql_server.sql.functions.history import AFFECTED_BY, COMMIT_STATES, Affected, CommitStates
 from kvql_server.sql.reading.row_keys import key_of
 from kvql_server.statements.read.history_columns import ERASED, FIELDS, KEY, TOTALS
 from kvql_server.statements.timeline.commits import Commit
 from kvql_server.statements.timeline.keys import Changed, Keys, PrimaryKey
+from kvql_server.statements.timeline.sight import Sight
 from kvql_server.transaction import Transaction
 
 _LOWER: Final = (pb.OP_EQ, pb.OP_GT, pb.OP_GE)
 _UPPER: Final = (pb.OP_EQ, pb.OP_LT, pb.OP_LE)
 EVER: Final = range(sys.maxsize)
+_FINDERS: Final[dict[str, Callable[[Transaction, Sight, range], Awaitable[tuple[Collection[int], list[Notice]]]]]] = {}
+"""For each function in ``CommitStates``, finds the commits that it selects, and any notices. The commits outside the
+given range don't matter."""
 
 
 class Condition:
@@ -62,6 +65,8 @@ class Condition:
         self.builder.clause = "WHERE"
         self._affected: Affected = {}
         self.builder.variables[AFFECTED_BY] = self._affected
+        self._states: CommitStates = {}
+        self.builder.variables[COMMIT_STATES] = self._states
         self._test = expressions.test_function(self.builder, self.builder.program(where, 0).truth)
         terms = terms_of(tree_of(where))
         constants = Builder.of(call, Scope(), now, places=False)
@@ -83,12 +88,17 @@ class Condition:
                     path = intersect(path, _path_of_row(constants, terms, columns))
             self.keys = Keys(path, of, primary_key if has_columns else None)
 
-    async def find_affected(self, transaction: Transaction, call: Call, user: Subject) -> None:
-        """Find the commits that the calls of ``affected_by`` select. Call this before any commit is tested."""
+    async def find_commits(self, transaction: Transaction, sight: Sight) -> None:
+        """Find the commits that functions such as ``affected_by`` select. Call this before any commit is tested."""
+        for name, selected in self._states.items():
+            found, notices = await _FINDERS[name](transaction, sight, self.revisions)
+            selected.update(found)
+            self.notices += notices
+        call = sight.call
         find = sql_context(call).find_affected
         assert find is not None
         for (first, last), selected in self._affected.items():
-            revisions, notices = await find(transaction, call, user, first, last)
+            revisions, notices = await find(transaction, call, sight.subject, first, last)
             selected.update(revisions)
             self.notices += notices
         for arguments in self._required:

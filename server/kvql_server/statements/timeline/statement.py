@@ -53,7 +53,7 @@ async def open_report(transaction: Transaction, call: Call, command: pb.ShowHist
             primary_key = await primary_key_of(newest, sight, of) if of else None
             make = partial(Condition, call, command.where, transaction.time, of, primary_key)
             condition = await time_slices.aside(call.work, count_steps(command.where), make)
-            await condition.find_affected(newest, call, sight.subject)
+            await condition.find_commits(newest, sight)
         limit = command.limit if command.HasField("limit") else sys.maxsize
         row_of = _verbose_row if command.verbose else _row
         return Report(

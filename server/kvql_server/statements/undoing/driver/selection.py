@@ -100,7 +100,7 @@ class Selection:
                 if where is not None:
                     make = partial(Condition, call, where, transaction.time)
                     self._condition = await time_slices.aside(call.work, count_steps(where), make)
-                    await self._condition.find_affected(newest, call, self._user)
+                    await self._condition.find_commits(newest, self._sight)
                     self.of_condition = self._condition.notices
                     make_inputs = partial(inputs_of, call, where, transaction.time)
                     self._inputs = await time_slices.aside(call.work, count_steps(where), make_inputs)
