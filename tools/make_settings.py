@@ -52,6 +52,10 @@ Namespaces have [their own settings](namespaces.md#settings).
 Administrators can run `SHOW SETTINGS` to list each setting with its `value` and its `source`, which is `option`,
 `environment`, `file` or `default`. Passwords in URLs are hidden.
 
+The list also includes `memory_bytes`, which you set with `KVQL_MEMORY_BYTES`. This is the store's
+[memory budget](../guides/monitoring.md#limit-the-servers-memory-and-the-stores-size). It is NULL for in-memory and etcd
+stores, which keep all their data in memory.
+
 To change a setting without dropping any connections, edit the configuration file and send the server SIGHUP. Settings
 marked as reloadable below take effect from the next statement, except for `isolation`, which applies to new sessions.
 Command-line options and environment variables still override the file.

@@ -169,6 +169,12 @@ def archiving(engine: Engine) -> Archiving | None:
     return cast(Archiving, engine) if engine.abilities.has_layers else None
 
 
+def memory_budget(engine: Engine) -> int | None:
+    """Return the bytes of data that the engine may cache, or None if it has no budget, as for an in-memory store."""
+    budget: int | None = getattr(engine, "memory_budget", None)
+    return budget
+
+
 class Sampling(Protocol):
     def sample_ranges(self, namespace: str, count: int, least: int) -> list[tuple[str, str]]:
         """Return up to ``count`` short ranges of keys from all parts of a namespace, in order. Return none if the files

@@ -37,6 +37,7 @@ from kvql_server.serving import damage, http_port
 from kvql_server.serving.backup_process import BackupProcess
 from kvql_server.serving.first_users import is_public, make_users, read_users
 from kvql_server.serving.ports import Ports
+from kvql_server.serving.slow_steps import startup_step
 from kvql_server.serving.store import engine_failed, keep_ballast, open_engine, open_mongodb
 from kvql_server.sql.history import retention
 from kvql_server.system import audit, certs, exits, hangup, systemd
@@ -71,12 +72,16 @@ async def serve(reloader: Reloader, *, print_port: bool) -> int:
     clock = SystemClock()
     damage.watch()
     if settings.in_etcd:
-        read_users(settings, public=public)  # hash passwords now, not when this server takes over
-        engine = await _open_or_forward(settings, clock, ports)
+        with startup_step("reading the users"):
+            read_users(settings, public=public)  # hash passwords now, not when this server takes over
+        with startup_step("loading the store from etcd or waiting as a standby"):
+            engine = await _open_or_forward(settings, clock, ports)
     elif settings.in_mongodb:
-        engine = await open_mongodb(settings, clock, is_server=True)
+        with startup_step("opening the store in MongoDB"):
+            engine = await open_mongodb(settings, clock, is_server=True)
     else:
-        engine = open_engine(settings, clock, is_server=True)
+        with startup_step("opening the store and replaying its log"):
+            engine = open_engine(settings, clock, is_server=True)
     try:
         try:
             return await _serve_engine(reloader, engine, clock, ports, backup)
@@ -161,12 +166,15 @@ async def _serve_engine(
     executor.sessions.figures.sources += [ports.gauges, damage.gauges, partial(backup.gauges, engine)]
     executor.sessions.reloader = reloader
     reloader.follow(lambda: _pass_on(settings, executor))
-    await executor.start()
-    if settings.history:
-        await retention.choose(engine, executor.catalog, settings.history)
-    await count_stored(engine, executor.sessions)
-    await make_users(engine, settings, port)
-    certificates = ports.load_certificates(settings)
+    with startup_step("loading the catalog and building missing unique indexes"):
+        await executor.start()
+        if settings.history:
+            await retention.choose(engine, executor.catalog, settings.history)
+    with startup_step("counting the stored results of requests"):
+        await count_stored(engine, executor.sessions)
+    with startup_step("setting up users and certificates"):
+        await make_users(engine, settings, port)
+        certificates = ports.load_certificates(settings)
     tokens = Tokens(
         engine,
         executor.catalog,
@@ -175,13 +183,15 @@ async def _serve_engine(
         clock,
         settings.message_bytes_max,
     )
-    await engine.synced(await tokens.load())
+    with startup_step("loading the signing keys"):
+        await engine.synced(await tokens.load())
     service = Service(engine, executor, tokens, settings, engine.lock)
-    server, healthy = grpc_server(settings, service, host, port)
-    bound = listening.bind(server, listening.credentials(settings, port, certificates), host, port)
-    ports.open_others(service, server)
-    if (http := ports.open_http(settings)) is not None:
-        http.lead(service)
+    with startup_step("opening the ports"):
+        server, healthy = grpc_server(settings, service, host, port)
+        bound = listening.bind(server, listening.credentials(settings, port, certificates), host, port)
+        ports.open_others(service, server)
+        if (http := ports.open_http(settings)) is not None:
+            http.lead(service)
     if executor.peers is not None:
         server.add_generic_rpc_handlers((others := Peers(executor.peers, settings),))
         executor.peers.meet(advertised_url(settings, host, port if port < 0 else bound), others.send)

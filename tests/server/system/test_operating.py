@@ -10,6 +10,7 @@ import sys
 from pathlib import Path
 
 import pytest
+from kvql_server.serving import slow_steps
 from kvql_server.statements.admin.server_settings import _text
 from kvql_server.system import exits
 from kvql_server.system.reloading import Reloader
@@ -49,6 +50,26 @@ def started(tmp_path):
     yield start
     for server in servers:
         server.stop()
+
+
+def test_the_settings_include_the_memory_budget_of_the_open_store(tmp_path):
+    with kvql.connect(tmp_path, limits={"memory_bytes": "32MB"}) as first, kvql.connect(tmp_path) as second:
+        assert settings(first)["memory_bytes"] == settings(second)["memory_bytes"] == ("33554432", None, False, None)
+    with kvql.connect(":memory:") as connection:
+        assert settings(connection)["memory_bytes"][0] is None
+
+
+def test_only_slow_start_up_steps_are_logged(caplog, monkeypatch):
+    caplog.set_level(logging.INFO)
+    monkeypatch.setattr(slow_steps, "SLOW_S", 3600)
+    with slow_steps.startup_step("hurrying"):
+        pass
+    monkeypatch.setattr(slow_steps, "SLOW_S", 0)
+    with slow_steps.startup_step("dawdling"):
+        wait_until(lambda: caplog.messages)
+    during, after = caplog.messages
+    assert during == "start-up: still dawdling"
+    assert after.startswith("start-up: dawdling took ")
 
 
 def test_a_reload_takes_what_can_change_and_names_the_rest(tmp_path, caplog):

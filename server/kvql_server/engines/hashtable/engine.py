@@ -118,6 +118,10 @@ class HashTableEngine:
     def trim_history(self, namespace: str) -> None:
         self._store.trim_history(namespace)
 
+    @property
+    def memory_budget(self) -> int | None:
+        return None if self._store.resident is None else self._store.resident.budget
+
     def limit_history_memory(self, size: int) -> None:
         assert self._store.resident is not None
         self._store.resident.history_max = size

@@ -69,13 +69,16 @@ def new_header(slot: int) -> Header:
     return Header(FORMAT, secrets.token_hex(8), secrets.token_hex(32), slot, encode(Checkpoint()))
 
 
+_MEMORY_SHARE: Final = 8
+
+
 def _cache_bytes() -> int:
     """Return the size of the cache: three quarters of the memory setting, which leaves room for the window.
 
     The default is lower than for a store on disk, because several servers and MongoDB itself may share the machine.
     """
     try:
-        return default_budget(share=8) * 3 // 4
+        return default_budget(_MEMORY_SHARE) * 3 // 4
     except ValueError as e:
         raise base.Unusable(str(e)) from None
 
@@ -183,6 +186,10 @@ class MongoEngine:
             await to.close()
             raise
         return cls(header, log)
+
+    @property
+    def memory_budget(self) -> int:
+        return default_budget(_MEMORY_SHARE)
 
     def __init__(self, header: Header, log: Log) -> None:
         self.store_id, self.secret, self.format = header.id, header.secret, header.format

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import re
 from typing import Any, Final
 
@@ -9,7 +10,9 @@ from msgspec.structs import asdict
 
 from kvql.result import Result, ResultColumn
 from kvql.values import Type
+from kvql_server.engines import management
 from kvql_server.request.context import Call
+from kvql_server.system.budget import BUDGET_VARIABLE
 from kvql_server.system.settings import RELOADED
 from kvql_server.transaction import Transaction
 
@@ -29,14 +32,19 @@ async def show(transaction: Transaction, call: Call) -> Result:
         await call.access.check_admin(transaction, call.principal, "see the settings")
     reloader = call.sessions.reloader
     rows: list[Any] = []
-    for name, value in sorted(asdict(call.settings).items()):
+    for name, value in asdict(call.settings).items():
         if reloader is None:
             rows.append((name, _text(value), None, False, None))
             continue
         pending = reloader.pending.get(name)
         source = reloader.sources.get(name, "default")
         rows.append((name, _text(value), source, name in RELOADED, None if pending is None else _text(pending)))
-    return Result(COLUMNS, rows, len(rows))
+    # the budget belongs to the open store, and not to ``Settings``
+    budget = management.memory_budget(transaction.snapshots.engine)
+    origin = "environment" if BUDGET_VARIABLE in os.environ else "default"
+    shown = None if budget is None else str(budget)
+    rows.append(("memory_bytes", shown, None if reloader is None else origin, False, None))
+    return Result(COLUMNS, sorted(rows), len(rows))
 
 
 def _text(value: object) -> str:
