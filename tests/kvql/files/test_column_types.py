@@ -120,3 +120,19 @@ def test_division_in_the_shells_target(tmp_path, first_column):
     assert done.stdout.split() == ["true", "1", "true", "true", "true", "0"]
     # After a write, an integer column may contain anything.
     assert re.findall("remainder in (.*)", done.stderr) == ["qty / 4"]
+
+
+@pytest.mark.long
+def test_types_and_notices_cross_the_network(tmp_path, server):
+    (tmp_path / "p.csv").write_text("id,price,zip\n1,7,01\n2,7.50,02\n")
+    with server.connect(files=tmp_path) as con:
+        con.execute("CREATE TABLE typed AS FROM 'p.csv' WITH (typed = true)")
+        for source in ("'p.csv'", "typed"):
+            assert con.execute(f"SELECT min(price / 2) FROM {source}").fetchall() == [(3.5,)]
+        con.execute("CREATE TABLE untyped AS FROM 'p.csv'")
+        con.execute("CREATE INDEX ON untyped (zip)")
+        for _ in range(5):
+            cursor = con.execute("UPDATE untyped SET id = (id + 2) / ? WHERE zip = '01'", [2])
+            assert [notice.reason for notice in cursor.notices] == [Reason.INTEGER_DIVISION]
+            with pytest.warns(kvql.DoubtWarning, match="spells a number"):
+                assert con.execute("SELECT id FROM untyped WHERE zip = ?", [1]).fetchall() == []
