@@ -7,7 +7,7 @@ from kvql_server.sql.operators import inputs
 from kvql_shell.render.messages import message
 
 import kvql
-from kvql.result import Notice, Result, WarningNotice
+from kvql.result import Result, WarningNotice, skip_notice
 from tests.kvql.files.importer import Importer
 
 pytestmark = pytest.mark.filterwarnings("ignore::kvql.ResultWarning")
@@ -140,7 +140,7 @@ def test_a_date_column_takes_markers_as_null(load: Importer, day: str) -> None:
 def test_the_shell_reports_a_new_table_beside_its_warning() -> None:
     [statement] = kvql.parse("CREATE TABLE IF NOT EXISTS t AS FROM 'a.csv'")
     assert message(statement, Result(notices=[WarningNotice("the dates are kept")])) == "table t created"
-    assert message(statement, Result(notices=[Notice("namespace t already exists, skipping")])) is None
+    assert message(statement, Result(notices=[skip_notice("namespace t already exists")])) is None
 
 
 def test_the_hint_for_an_expression() -> None:
