@@ -431,6 +431,7 @@ FUNCTIONS: tuple[tuple[str, str, int, int | None, bool], ...] = (
     ('unaccent', 'scalar', 1, 2, False),
     ('unistr', 'scalar', 1, 1, False),
     ('unnest', 'rows', 1, 1, False),
+    ('unreviewed', 'scalar', 0, 0, False),
     ('upper', 'scalar', 1, 1, False),
     ('uuid_generate_v1', 'scalar', 0, 0, False),
     ('uuid_generate_v1mc', 'scalar', 0, 0, False),

@@ -55,6 +55,7 @@ Management: TypeAlias = (
     | DropIndex
     | CreateUser
     | AlterUser
+    | AcceptChanges
     | DropUser
     | CreateRole
     | DropRole

@@ -142,11 +142,20 @@ class CreateUser(Node):
 
 @node
 class AlterUser(Node):
-    """The statement ``ALTER USER u PASSWORD 'p'``, or ``ALTER USER u SET (…)`` if ``password`` is None."""
+    """The statement ALTER USER. It sets a ``password``, some ``options``, or ``login``, which is False for NOLOGIN."""
 
     user: Name
     password: Operand | None = None
     options: tuple[Option, ...] = ()
+    login: bool | None = None
+
+
+@node
+class AcceptChanges(Node):
+    """The statement ``ALTER USER u ACCEPT CHANGES [UNTIL REVISION n]``."""
+
+    user: Name
+    until: Operand | None = None
 
 
 @node

@@ -8,7 +8,7 @@ from typing import Any, Final
 from kvql import ast, errors
 from kvql.compiler.expressions import compile_expression, encode_constants, note_type
 from kvql.compiler.operands import name_of, user_of
-from kvql.compiler.parameters import Parameters, encodable, text_of, value_of
+from kvql.compiler.parameters import Parameters, encodable, number_of, text_of, value_of
 from kvql.compiler.reads import select
 from kvql.language.full_names import TEMPORARY, InPublic, schema_of
 from kvql.node import Node, found, replaced
@@ -16,6 +16,8 @@ from kvql.protocol.commands import COMMANDS
 from kvql.v1 import kvql_pb2 as pb
 
 _RIGHTS: Final = {"READ": pb.RIGHT_READ, "WRITE": pb.RIGHT_WRITE, "ADMIN": pb.RIGHT_ADMIN}
+_SUPERVISION: Final = 8
+"""The ``Request.language`` of NOLOGIN and ACCEPT CHANGES. An older server would silently ignore NOLOGIN."""
 _LISTS: Final[dict[type, pb.AccessListCommand.What.ValueType]] = {
     ast.ShowUsers: pb.AccessListCommand.USERS,
     ast.ShowRoles: pb.AccessListCommand.ROLES,
@@ -64,11 +66,15 @@ def request(statement: ast.Management | ast.Definition, bound: Parameters) -> pb
         case ast.CreateIndex():
             return pb.Request(create_index=_create_index(statement, bound))
         case ast.AlterUser(user=user, password=changed, options=options):
-            change = pb.AlterUserCommand(user=user_of(user))
+            change = pb.AlterUserCommand(user=user_of(user), login=statement.login)
             if changed is not None:
                 change.password = text_of(changed, bound, "a password")
             _options(options, bound, change)
-            return pb.Request(alter_user=change)
+            return pb.Request(alter_user=change, language=0 if statement.login is None else _SUPERVISION)
+        case ast.AcceptChanges(user=user, until=until):
+            revision = None if until is None else number_of(until, bound, "a revision")
+            accept = pb.AcceptChangesCommand(user=user_of(user), until=revision)
+            return pb.Request(accept_changes=accept, language=_SUPERVISION)
         case ast.Grant():
             return pb.Request(grant=_grant(statement, bound))
         case ast.ShowUsers() | ast.ShowRoles() | ast.ShowSessions() | ast.ShowStatus() | ast.ShowSettings():

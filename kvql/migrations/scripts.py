@@ -34,6 +34,7 @@ _DOWN_MARK: Final = re.compile(
 _MAY_HAVE_MARK: Final = re.compile(r"down|@undo|drop below", re.IGNORECASE)
 ABOUT_RIGHTS: Final = (
     ast.CreateUser, ast.AlterUser, ast.DropUser, ast.CreateRole, ast.DropRole, ast.Grant, ast.GrantRole,
+    ast.AcceptChanges,
 )  # fmt: skip
 
 

@@ -396,6 +396,10 @@ def _admin(node: ast.Management) -> str:
             return f"DROP INDEX {'IF EXISTS ' if if_exists else ''}{_index(index)}ON {namespace(made)}"
         case ast.CreateUser(user=user, password=password):
             return f"CREATE USER {namespace(user)} PASSWORD {operand(password)}"
+        case ast.AcceptChanges(user=user):
+            return f"ALTER USER {namespace(user)} ACCEPT CHANGES" + _clause("UNTIL REVISION", node.until)
+        case ast.AlterUser(user=user) if node.login is not None:
+            return f"ALTER USER {namespace(user)} {'LOGIN' if node.login else 'NOLOGIN'}"
         case ast.AlterUser(user=user, password=password, options=options):
             change = f"SET {_options(options)}" if password is None else f"PASSWORD {operand(password)}"
             return f"ALTER USER {namespace(user)} {change}"

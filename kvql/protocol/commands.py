@@ -195,6 +195,9 @@ COMMANDS: Final[dict[str, Command]] = {
         {"CreateUser": "user {name} created"}, writes=True, long=True, audit=True, right="ADMINISTRATOR"
     ),
     "alter_user": Command({"AlterUser": "user {name} altered"}, writes=True, long=True, audit=True),
+    "accept_changes": Command(
+        {"AcceptChanges": "changes by {name} accepted"}, writes=True, long=True, audit=True, right="ADMINISTRATOR"
+    ),
     "drop_user": Command(
         {"DropUser": "user {name} dropped"}, writes=True, long=True, audit=True, right="ADMINISTRATOR"
     ),

@@ -30,7 +30,13 @@ _TRANSIENT: Final = (
     errors.CONFLICT, errors.TRANSACTION_ABORTED, errors.CONNECTION_LOST, errors.SHUTTING_DOWN, errors.UNAVAILABLE,
 )  # fmt: skip
 """Errors that no row has caused. The server aborts a transaction while a pipe is silent for too long."""
-_HARD_LIMITS: Final = (Reason.HISTORY_FULL, Reason.NAMESPACE_QUOTA, Reason.ROW_LIMIT, Reason.STORE_FULL)
+_HARD_LIMITS: Final = (
+    Reason.HISTORY_FULL,
+    Reason.NAMESPACE_QUOTA,
+    Reason.REVIEW_NEEDED,
+    Reason.ROW_LIMIT,
+    Reason.STORE_FULL,
+)
 """The limits that smaller commits can't avoid, or must not."""
 
 

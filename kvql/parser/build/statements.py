@@ -339,5 +339,7 @@ BUILDERS: Final[dict[str, Any]] = {
     "when_not_matched": partial(when_matched, matched=False),
     "merge_update": partial(ast.MergeClause, "UPDATE", True, None),
     "privilege": keyword,
+    "allow_login": partial(ast.AlterUser, login=True),
+    "forbid_login": partial(ast.AlterUser, login=False),
     "revoke_role": partial(ast.GrantRole, revoke=True),
 }

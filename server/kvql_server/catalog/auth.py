@@ -122,7 +122,17 @@ def check_login(principal: Principal, user: User | None, *, begins: bool = False
         raise errors.error(errors.TOKEN_INVALID, f"user {principal.name} does not exist any more", hint="log in again")
     if user.generation == principal.generation or (user.login and user.login == principal.login and not begins):
         return user
+    if not user.can_login:
+        raise login_forbidden(principal.name, errors.TOKEN_INVALID)
+    if user.suspensions:  # the cause may be NOLOGIN or a new password
+        raise errors.error(errors.TOKEN_INVALID, f"the login of user {principal.name} has ended", hint="log in again")
     raise errors.error(errors.TOKEN_INVALID, f"the password of user {principal.name} has changed", hint="log in again")
+
+
+def login_forbidden(name: str, sqlstate: str) -> Error:
+    """Return the error for a user with NOLOGIN. Clients log in again after 28000, and give up after 28P01."""
+    hint = f"an administrator can allow it: ALTER USER {sql_name(name)} LOGIN"
+    return errors.error(sqlstate, f"user {name} is not permitted to log in", hint=hint)
 
 
 _LOCAL: Final = Subject(LOCAL_USER, 0, True, frozenset(), ())

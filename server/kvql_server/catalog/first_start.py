@@ -91,7 +91,7 @@ def add_user(settings: Settings) -> str:
 async def connect_command(engine: ManagedEngine, settings: Settings, url: str) -> str | None:
     """Return the shell command with which an administrator connects from this machine, or None if there is no
     administrator."""
-    administrators = {name: user for name, user in await users.listing(engine) if user.is_admin}
+    administrators = {name: user for name, user in await users.listing(engine) if user.is_admin and user.can_login}
     if not administrators:
         return None
     name = users.ADMINISTRATOR if users.ADMINISTRATOR in administrators else next(iter(administrators))

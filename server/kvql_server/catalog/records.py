@@ -518,13 +518,16 @@ class User(msgspec.Struct, frozen=True, omit_defaults=True):
     roles: dict[str, int] = {}
     """The names of the user's roles, each with the id of the role."""
     generation: int = 0
-    """A random number that changes with the password. Access tokens contain it, and become invalid when it changes. It
-    is 0 for users from old releases and from users.json."""
+    """A random number that changes with the password and with NOLOGIN. Access tokens contain it, and become invalid
+    when it changes. It is 0 for users from old releases and from users.json."""
     login: str = ""
     """The login with which the user has set this password. This login stays valid. All other logins of the user have
     ended."""
     limits: dict[str, Any] = {}
     """The limits that ``ALTER USER u SET (…)`` has set."""
+    can_login: bool = True
+    suspensions: int = 0
+    """How often the user was set to NOLOGIN. A refresh token from before the last time stays invalid after LOGIN."""
 
     @property
     def is_admin(self) -> bool:

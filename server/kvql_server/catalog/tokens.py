@@ -303,7 +303,8 @@ class Tokens:
         refresh = _refresh_token(family)
 
         async def store(transaction: Transaction) -> None:
-            self._keep(transaction, refresh, {"user": user, "password": _digest(record.hash)})
+            login = {"user": user, "password": _digest(record.hash), "suspensions": record.suspensions}
+            self._keep(transaction, refresh, login)
 
         revision = 0
         with contextlib.suppress(StoreFull):
@@ -323,7 +324,7 @@ class Tokens:
         async def rotate(transaction: Transaction) -> tuple[str, User, bool]:
             record = await self._kept(transaction, family)
             user = None if record is None else await self._catalog.user(transaction, record["user"])
-            if record is None or user is None:
+            if record is None or user is None or user.suspensions != record.get("suspensions", 0):
                 raise invalid()
             if _digest(user.hash) != record["password"] and user.login != family:
                 raise invalid()

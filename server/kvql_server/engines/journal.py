@@ -46,6 +46,7 @@ TRIM_CHANGES: Final = 16
 a large commit it is small, because up to 256 changes are added before other requests can run."""
 WATCH_CHANGES: Final = 1024
 """About how many changes are given to a watcher at a time. They stay in memory until it has read them all."""
+_GIVE_UP_BYTES: Final = 64 << 10
 
 Read: TypeAlias = Callable[[Callable[[], Any]], Awaitable[Any]]
 """Calls a function that reads files, perhaps in another thread."""
@@ -237,7 +238,9 @@ class Journal:
 
     def give_up(self, limit: int) -> None:
         """Remove about ``limit`` of the oldest changes, because memory is short. This may remove the whole history."""
-        while (limit := self._free(limit)) > 0 and self._forget_first():
+        # if the values are large, so many changes could be far more than the caller needs to free
+        enough = self.bytes - max(self.bytes // 8, _GIVE_UP_BYTES)
+        while (limit := self._free(limit)) > 0 and self.bytes > enough and self._forget_first():
             pass
 
     def _trim_bytes(self, limit: int = TRIM_CHANGES) -> bool:

@@ -12,6 +12,7 @@ from kvql_server.engines.row_layouts import Scrub
 
 if TYPE_CHECKING:
     from kvql_server.engines.direct_reads import Direct
+    from kvql_server.engines.history_limits import HistoryLimit
     from kvql_server.engines.index_builds import IndexBuilder
 
 
@@ -35,6 +36,9 @@ class History(Protocol):
     def history_room(self, namespace: str) -> int | None:
         """Return about how many more bytes the namespace's history can take before it loses its oldest changes early.
         Return None if no limit on its size applies."""
+
+    def history_limits(self, after: int) -> list[HistoryLimit]:
+        """Return every limit on the size of the history, with the bytes that the changes after a revision take."""
 
     async def find_oldest(self, namespace: str) -> tuple[int, int | None]:
         """Return the oldest revision at which the namespace can be read, and its time. Without history, this is the

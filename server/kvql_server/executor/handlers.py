@@ -162,6 +162,7 @@ HANDLERS: Final[dict[str | None, Handler]] = {
     "grant_schema": Handler("admin.schemas.granting", "grant"),
     "create_user": Handler("admin.users", "create"),
     "alter_user": Handler("admin.users", "alter"),
+    "accept_changes": Handler("admin.users", "accept_changes"),
     "drop_user": Handler("admin.users", "drop", passes_writers=True),
     "create_role": Handler("admin.roles", "create"),
     "drop_role": Handler("admin.roles", "drop", passes_writers=True),

@@ -24,7 +24,7 @@ from kvql_server.request.work import Misspelling, Work
 from kvql_server.system.clock import Clock
 from kvql_server.system.settings import Settings
 from kvql_server.transaction import Transaction
-from kvql_server.transaction.interfaces import FullDisk
+from kvql_server.transaction.interfaces import Permit
 from kvql_server.transaction.write_set import WriteSet
 
 if TYPE_CHECKING:
@@ -94,7 +94,7 @@ class Call(Struct, eq=False):
 
     def admitted(
         self, writes: Sequence[Write] | PutRun | WriteSet, *, has_locks: bool = True
-    ) -> AbstractAsyncContextManager[FullDisk]:
+    ) -> AbstractAsyncContextManager[Permit]:
         """Check writes before their commit, as ``Admission.admitted`` does."""
         return self._admission.admitted(self, writes, has_locks=has_locks)
 

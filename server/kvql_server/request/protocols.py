@@ -18,7 +18,7 @@ if TYPE_CHECKING:
     from kvql_server.request.locks import Locker
     from kvql_server.request.work import Work
     from kvql_server.transaction import Transaction
-    from kvql_server.transaction.interfaces import FullDisk, SharedSnapshot
+    from kvql_server.transaction.interfaces import Permit, SharedSnapshot
     from kvql_server.transaction.write_set import WriteSet
 
 
@@ -27,7 +27,7 @@ class Admission(Protocol):
 
     def admitted(
         self, call: Call, writes: Sequence[Write] | PutRun | WriteSet, *, has_locks: bool
-    ) -> AbstractAsyncContextManager[FullDisk]: ...
+    ) -> AbstractAsyncContextManager[Permit]: ...
 
     async def check_quotas(self, call: Call, writes: WriteSet) -> None: ...
 

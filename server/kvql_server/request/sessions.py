@@ -12,7 +12,7 @@ from kvql_server.catalog.auth import Principal, Subject
 from kvql_server.request.lane import Lane
 from kvql_server.request.search_path import SearchPath, TemporarySchemas
 from kvql_server.request.work import Work
-from kvql_server.system.accounts import MAX_CHANGED_ROWS, Account, Pace
+from kvql_server.system.accounts import Account, Pace, row_limits
 from kvql_server.system.figures import Figures
 
 if TYPE_CHECKING:
@@ -158,7 +158,7 @@ class Sessions:
         if limits is not account.limits:
             account.limits = limits
             account.bytes_max = limits.get("memory", self._user_bytes_max)
-            account.rows_max = limits.get(MAX_CHANGED_ROWS)
+            account.rows_max = min(row_limits(limits).values(), default=None)
             per_second = limits.get("statements_per_second")
             account.pace = None if per_second is None else Pace(user, per_second)
 

@@ -27,7 +27,7 @@ from kvql_server.statements.admin import roles, sequence_access
 from kvql_server.statements.admin.grants import written
 from kvql_server.statements.write.insert_rows import constant_keys
 from kvql_server.statements.write.runs import UPDATE
-from kvql_server.system.accounts import MAX_CHANGED_ROWS, limit_text
+from kvql_server.system.accounts import limit_text
 from kvql_server.transaction import Transaction
 
 COLUMNS: Final = (
@@ -105,12 +105,11 @@ async def check(transaction: Transaction, call: Call) -> Result:
 
 
 async def _limit_of(transaction: Transaction, call: Call, subject: Subject) -> str:
-    """Describe the user's ``max_changed_rows``, or return an empty string if the user has none."""
+    """Describe the user's limits on changed rows, or return an empty string if the user has none."""
     if call.principal.local and not _is_about_another(call):
         return ""
     user = await call.access.catalog.user(transaction, subject.name)
-    rows_max = None if user is None else user.limits.get(MAX_CHANGED_ROWS)
-    return "" if rows_max is None else limit_text(subject.name, rows_max)
+    return "" if user is None else limit_text(subject.name, user.limits)
 
 
 def _limit_notices(limit: str, rows: Sequence[tuple[Any, ...]]) -> list[Notice]:

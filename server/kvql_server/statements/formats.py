@@ -37,6 +37,8 @@ CACHES: Final = 13
 """The first format of a folder with the options ``evict`` and ``max_value_bytes``."""
 LIMITED_USERS: Final = 15
 """The first format of a folder whose users can have ``max_changed_rows``."""
+SUPERVISED_USERS: Final = 16
+"""The first format of a folder whose users can have ``max_unreviewed_rows`` or NOLOGIN."""
 
 
 def has(engine: Engine, needed: int) -> bool:

@@ -138,7 +138,7 @@ async def _namespaces(transaction: Transaction, call: Call) -> Result:
     account = call.lane.account
     if account is not None and account.rows_max is not None:
         # an import begins with this statement, and learns from the notice that it must run as one commit
-        notice = Notice(limit_text(account.user, account.rows_max), sqlstate=errors.LIMITED_USER)
+        notice = Notice(limit_text(account.user, account.limits), sqlstate=errors.LIMITED_USER)
         notices.append(notice.about(reason=Reason.LIMITED_USER, subject=str(account.rows_max)))
     for name, record in await call.access.catalog.namespaces(transaction):
         await call.work.turn()

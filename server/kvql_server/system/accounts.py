@@ -25,6 +25,8 @@ IDLE_TIMEOUT: Final = "idle_in_transaction_session_timeout"
 """The names of a user's time limits, as in PostgreSQL. They are stored in milliseconds; 0 means no limit."""
 MAX_CHANGED_ROWS: Final = "max_changed_rows"
 """The name of the limit that ``executor.limits.changed_rows`` enforces."""
+MAX_UNREVIEWED_ROWS: Final = "max_unreviewed_rows"
+"""The name of the limit that ``executor.limits.review_budget`` enforces."""
 _HOUR_S: Final = 3600.0
 _OUTCOME_HOURS: Final = 24
 _SLACK: Final = 16
@@ -69,7 +71,7 @@ class Account:
         self.pace: Pace | None = None
         """Delays the user's statements, or None if the user may run as many as the server can."""
         self.rows_max: int | None = None
-        """The most rows that one commit may change, or None if the user isn't limited."""
+        """The lowest of the user's ``row_limits``, which no commit may exceed, or None if the user isn't limited."""
         self.user = user
         self.is_admin = False
         """Whether the user was an administrator a second ago. It decides only on limits, never on rights."""
@@ -175,14 +177,22 @@ class Held:
         self.bytes = 0
 
 
-def limit_text(user: str, rows_max: int) -> str:
-    return f"user {user} has {MAX_CHANGED_ROWS} = {rows_max}"
+def row_limits(limits: Mapping[str, int]) -> dict[str, int]:
+    """Return the limits on changed rows. Each of them makes a user a *limited user*."""
+    return {name: limits[name] for name in (MAX_CHANGED_ROWS, MAX_UNREVIEWED_ROWS) if name in limits}
 
 
-def irreversible(user: str, action: str) -> Error:
+def limit_text(user: str, limits: Mapping[str, int]) -> str:
+    """Describe a user's ``row_limits``, or return an empty string if there are none."""
+    settings = " and ".join(f"{name} = {value}" for name, value in row_limits(limits).items())
+    return f"user {user} has {settings}" if settings else ""
+
+
+def irreversible(account: Account, action: str) -> Error:
     """Return the error 42501 for a limited user who tries something that can't be undone, such as ``use PURGE``."""
+    limits = " and ".join(row_limits(account.limits))
     return errors.error(
         errors.PERMISSION_DENIED,
         f"permission denied to {action}",
-        hint=f"user {user} has {MAX_CHANGED_ROWS}, and may only do what an administrator can undo",
+        hint=f"user {account.user} has {limits}, and may only do what an administrator can undo",
     )

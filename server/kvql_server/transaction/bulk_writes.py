@@ -38,7 +38,7 @@ async def commit(
         # the engine applies small writes as usual, with all their old values in memory
         is_small = is_small and writes.removed_bytes.get(name, 0) <= _SMALL_REMOVED_BYTES
         namespaces.append(SortedWrites(name, partial(_pages, own), is_cleared, is_small))
-    head = replace(head, writes=list(writes.of(SYSTEM_NAMESPACE).values()))
+    head = replace(head, writes=[*writes.of(SYSTEM_NAMESPACE).values(), *head.writes])
     bulk = Bulk(head, revision, namespaces, writes.new_file, built, work.check, work.pause)
     unique = {index.name for index in built if index.unique}
     checked = {guard.index for guard in head.guards if type(guard) is base.NoDuplicates} if unique else set()

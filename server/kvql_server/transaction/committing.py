@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Callable, Collection
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection
 from itertools import chain
-from typing import TYPE_CHECKING, cast
+from typing import TYPE_CHECKING, TypeVar, cast
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -13,12 +13,14 @@ from kvql_server.engines import base
 from kvql_server.engines.base import CommitOutcome, Guard
 from kvql_server.transaction.converted import conversions_of
 from kvql_server.transaction.guards import Guards
-from kvql_server.transaction.interfaces import Admit, Work
+from kvql_server.transaction.interfaces import Admit, Permit, Work
 from kvql_server.transaction.snapshots import Snapshots
 from kvql_server.transaction.write_set import WriteSet
 
 if TYPE_CHECKING:
     from kvql_server.engines.index_entries import Index
+
+_Outcome = TypeVar("_Outcome", bound=CommitOutcome | None)
 
 
 class Commit(Struct):
@@ -38,21 +40,23 @@ class Commit(Struct):
     async def at_once(self, work: Work | None) -> CommitOutcome:
         """Commit all writes in one call. On a full disk, try again with the spare space if the commit makes room."""
         writes = list(chain.from_iterable(self.writes.pages()))
-        async with self.admit(writes) as disk:
+        async with self.admit(writes) as permit:
             commit = await self._whole(writes)
             try:
+                if permit is not None and permit.bookkeeping is not None:
+                    return await _with_bookkeeping(permit, commit, self._send)
                 return (await self.snapshots.engine.commit_many([commit]))[0]
             except base.StoreFull:
-                if disk is None or work is None or not await disk.prepare_spare(writes, work):
+                if permit is None or work is None or not await permit.disk.prepare_spare(writes, work):
                     raise
         # other requests may have run meanwhile, so the admission and the time of the snapshot are out of date
-        async with self.admit(writes):
-            return (await self.snapshots.engine.commit_many([replace(commit, time=0, makes_room=True)]))[0]
+        async with self.admit(writes) as permit:
+            return await _with_bookkeeping(permit, replace(commit, time=0, makes_room=True), self._send)
 
     async def in_pages(self, work: Work) -> CommitOutcome:
         """Commit many writes page by page, so that other requests can run in between."""
-        async with self.admit(self.writes):
-            return await self._send_pages(work)
+        async with self.admit(self.writes) as permit:
+            return await self._send_pages(permit, work)
 
     async def in_bulk(self, built: Collection[Index], work: Work) -> CommitOutcome:
         """Commit writes that have spilled. ``built`` has the indexes that the transaction creates."""
@@ -62,14 +66,18 @@ class Commit(Struct):
         file = writes.file
         writes.file = None  # ``close`` would remove it, but an ordinary commit reads it after that
         try:
-            async with self.admit(writes):
+            async with self.admit(writes) as permit:
                 head = await self._head(work, self.time)
                 first = self.snapshots.first_revision
-                outcome = await bulk_writes.commit(self.snapshots.engine, head, first, writes, built, work)
+                engine = self.snapshots.engine
+                outcome = await _with_bookkeeping(
+                    permit, head, lambda one: bulk_writes.commit(engine, one, first, writes, built, work)
+                )
                 if outcome is None and work.yields:
-                    outcome = await self._send_pages(work)
+                    outcome = await self._send_pages(permit, work)
                 elif outcome is None:
-                    outcome = await self._send(list(chain.from_iterable(writes.pages())))
+                    whole = await self._whole(list(chain.from_iterable(writes.pages())))
+                    outcome = await _with_bookkeeping(permit, whole, self._send)
             if work.yields and type(outcome) is int:
                 await self.guards.free(cast("list[Guard]", head.guards), work.pause)
             return outcome
@@ -78,8 +86,8 @@ class Commit(Struct):
             writes.file = file
             remove_file(self.snapshots, writes)
 
-    async def _send(self, writes: list[base.Write]) -> CommitOutcome:
-        return (await self.snapshots.engine.commit_many([await self._whole(writes)]))[0]
+    async def _send(self, commit: base.Transaction) -> CommitOutcome:
+        return (await self.snapshots.engine.commit_many([commit]))[0]
 
     async def _whole(self, writes: list[base.Write]) -> base.Transaction:
         """Return the commit with all its guards and writes, and close the snapshot."""
@@ -91,18 +99,22 @@ class Commit(Struct):
         self.close()
         return commit
 
-    async def _send_pages(self, work: Work) -> CommitOutcome:
+    async def _send_pages(self, permit: Permit | None, work: Work) -> CommitOutcome:
         head = await self._head(work, 0)
         self.close()
 
-        async def pages() -> AsyncIterator[list[base.Write]]:
+        async def pages(last: list[base.Write]) -> AsyncIterator[list[base.Write]]:
             for page in self.writes.pages():
                 await work.turn()
                 yield page
-            if self.writes.digests:
-                yield list(self.writes.digests)
+            if last:
+                yield last
 
-        outcome = await self.snapshots.engine.commit_large(head, pages(), work.pause)
+        async def send(commit: base.Transaction) -> CommitOutcome:
+            last = [*commit.writes, *self.writes.digests]
+            return await self.snapshots.engine.commit_large(replace(commit, writes=[]), pages(last), work.pause)
+
+        outcome = await _with_bookkeeping(permit, head, send)
         await self.writes.drop_all(work.pause)
         return outcome
 
@@ -129,6 +141,21 @@ class Commit(Struct):
         return base.Transaction(
             guards, writes, self.user, own.kept_comment, self.idempotency_key, time, own.recorded, own.origin
         )
+
+
+async def _with_bookkeeping(
+    permit: Permit | None, commit: base.Transaction, send: Callable[[base.Transaction], Awaitable[_Outcome]]
+) -> _Outcome:
+    """Send a commit together with the permit's ``Bookkeeping``, and retry as long as only that conflicts."""
+    if permit is None or permit.bookkeeping is None:
+        return await send(commit)
+    while True:
+        guards, writes = await permit.bookkeeping()
+        # other requests may have run meanwhile, so the engine must choose the time
+        whole = replace(commit, guards=[*commit.guards, *guards], writes=[*commit.writes, *writes], time=0)
+        outcome = await send(whole)
+        if not (isinstance(outcome, base.Conflict) and outcome.guard in guards):
+            return outcome
 
 
 def remove_file(snapshots: Snapshots, writes: WriteSet) -> None:

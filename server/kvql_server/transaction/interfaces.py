@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Callable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import AbstractAsyncContextManager
 from typing import Protocol, TypeAlias
 
@@ -20,7 +20,19 @@ class FullDisk(Protocol):
         """Return whether these writes may use the disk's spare space. If so, first wait until it has room for them."""
 
 
-Admit: TypeAlias = Callable[[Sequence[base.Write] | WriteSet], AbstractAsyncContextManager[FullDisk | None]]
+Bookkeeping: TypeAlias = Callable[[], Awaitable[tuple[Sequence[base.Guard], Sequence[Put]]]]
+"""Returns guards and system writes to add to a commit, or raises an error to reject it. The transaction doesn't depend
+on them, so if one of these guards fails, the function is called again and the commit is retried."""
+
+
+class Permit(NamedTuple):
+    """The result of admitting a commit."""
+
+    disk: FullDisk
+    bookkeeping: Bookkeeping | None = None
+
+
+Admit: TypeAlias = Callable[[Sequence[base.Write] | WriteSet], AbstractAsyncContextManager[Permit | None]]
 """Checks the writes of a commit, which is then made inside the ``with`` block (``executor.limits.admission``)."""
 
 

@@ -29,7 +29,7 @@ _NAMES_HISTORY: Final = (
     "it refers to this store's revisions or sessions, which would mean something else in another store"
 )
 _HISTORY_COLUMNS: Final = frozenset({"revision", "session"})
-_HISTORY_FUNCTIONS: Final = frozenset({"affected_by", "pg_cancel_backend", "pg_terminate_backend"})
+_HISTORY_FUNCTIONS: Final = frozenset({"affected_by", "unreviewed", "pg_cancel_backend", "pg_terminate_backend"})
 
 
 def save(log: SessionLog, session: Session, output: Output, path: str) -> None:
@@ -94,7 +94,7 @@ def _names_history(statement: ast.Statement) -> bool:
     selects_commits = statement.find(ast.ShowHistory, ast.ShowDiff, ast.RestoreRevision) is not None
     for node in statement.walk():
         match node:
-            case ast.AsOf() | ast.CancelSession():
+            case ast.AsOf() | ast.CancelSession() | ast.AcceptChanges():
                 return True
             case ast.RestoreRevision(first=first) | ast.ShowDiff(first=first) if first is not None:
                 return True

@@ -22,6 +22,7 @@ WITH_NAMES = (
     pb.RefreshViewCommand,
 )  # fmt: skip
 WITHOUT_TABLES = (
+    ast.AcceptChanges,
     ast.CreateUser, ast.AlterUser, ast.DropUser, ast.CreateRole, ast.DropRole, ast.Grant, ast.GrantRole,
     ast.GrantSchema, ast.CreateSchema, ast.CreateType, ast.RotateKey, ast.Lock, ast.SetConstraints,
 )  # fmt: skip

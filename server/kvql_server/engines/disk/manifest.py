@@ -17,7 +17,7 @@ from kvql_server.engines import base
 from kvql_server.engines.disk.files import SEE, File, Files, Reader, write_all
 from kvql_server.engines.entries import Meta
 
-FORMAT: Final = 15
+FORMAT: Final = 16
 """The format of a store's files. It is increased when older releases would misread a new store. Since format 2, dropped
 namespaces keep their pairs under another name. Since format 3, data in the log may be escaped (``record.escape``).
 Since format 4, namespaces can have indexes: an older release would let pairs violate the unique ones. Since format 6,

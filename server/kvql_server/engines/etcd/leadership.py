@@ -35,7 +35,7 @@ from kvql_server.engines.store_lock import Lock
 
 _log: Final = logging.getLogger(__name__)
 
-FORMAT: Final = b"10"
+FORMAT: Final = b"11"
 """``docs/internals/format/etcd.md`` lists what each format has added."""
 LEADER: Final = b"leader"
 BEAT: Final = b"beat"

@@ -22,11 +22,13 @@ if TYPE_CHECKING:
     from kvql_server.engines.bulk import Bulk
     from kvql_server.engines.hashtable.direct import Direct
     from kvql_server.engines.hashtable.fetching import Fetcher
+    from kvql_server.engines.hashtable.history_meter import HistoryMeter
     from kvql_server.engines.hashtable.saving import Saver
     from kvql_server.engines.hashtable.sharing.writers import Sharing
     from kvql_server.engines.hashtable.upkeep import Runner
     from kvql_server.engines.hashtable.upkeep.bulk import Host
     from kvql_server.engines.hashtable.wal import WriteAheadLog
+    from kvql_server.engines.history_limits import HistoryLimit
     from kvql_server.engines.index_builds import IndexBuilder
     from kvql_server.engines.interests import Interest
     from kvql_server.engines.row_layouts import Scrub
@@ -162,6 +164,17 @@ class HashTableEngine:
         from kvql_server.engines.hashtable.archive.keeper import room_on_disk
 
         return room_on_disk(store, dict(store.archive.histories), journal)
+
+    def history_limits(self, after: int) -> list[HistoryLimit]:
+        files = None if self._store.archive is None else self._folder.files
+        disk = files.space(self._folder.path) if isinstance(files, MeasuredFiles) else None
+        return self._history_meter.limits(after, disk)
+
+    @cached
+    def _history_meter(self) -> HistoryMeter:
+        from kvql_server.engines.hashtable.history_meter import HistoryMeter
+
+        return HistoryMeter(self._store)
 
     async def find_oldest(self, namespace: str) -> tuple[int, int | None]:
         store = self._store

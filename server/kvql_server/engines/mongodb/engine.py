@@ -17,6 +17,7 @@ from msgspec.structs import replace
 from kvql import errors
 from kvql_server.engines import base
 from kvql_server.engines.base import SYSTEM_NAMESPACE, CommitOutcome, Delete, Duplicate, Entry, Guard, Put, Write
+from kvql_server.engines.history_limits import HistoryLimit
 from kvql_server.engines.interests import Interest
 from kvql_server.engines.mongodb import database, records
 from kvql_server.engines.mongodb.applying import Applier
@@ -504,6 +505,9 @@ class MongoEngine:
 
     def history_room(self, namespace: str) -> int | None:
         return None  # only time limits the history
+
+    def history_limits(self, after: int) -> list[HistoryLimit]:
+        return []
 
     async def find_oldest(self, namespace: str) -> tuple[int, int | None]:
         head, keep_us = self.window.head, self._keep_us.get(namespace, base.HISTORY_US)

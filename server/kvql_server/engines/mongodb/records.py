@@ -17,7 +17,7 @@ from kvql.values import Json
 from kvql_server.engines.base import READS, Removed, WholeEntry
 from kvql_server.engines.entries import Meta
 
-FORMAT: Final = 8
+FORMAT: Final = 9
 """Since format 2, the catalog can have constraints, sequences and views. Since format 3, rows can have values that
 JSON lacks (``docs/internals/format/rows.md``). Since format 4, the log has the statements of commits."""
 NEVER: Final = 2**63 - 1

@@ -7,7 +7,7 @@ A commit must meet four conditions, in this order:
 3. Locks: no transaction has locked its rows or its unique values (``request.locks``).
 4. Space: the store and its namespaces stay within their limits (``space``). A full cache evicts after the commit.
 
-Before these, the commit of a user with ``max_changed_rows`` must be small enough and reversible (``changed_rows``).
+Before these, the commit of a limited user must be small enough and reversible (``changed_rows``, ``review_budget``).
 The fast paths always send the writes of such a user down the general path.
 
 A statement with a transaction waits for the hold and takes its locks before it gets here, because a wait can make it
@@ -31,7 +31,7 @@ from kvql_server.executor.locking.write_block import Hold
 from kvql_server.request.context import Call
 from kvql_server.request.errors import NotAdmitted
 from kvql_server.request.sessions import Sessions
-from kvql_server.transaction.interfaces import FullDisk, Work
+from kvql_server.transaction.interfaces import Permit, Work
 from kvql_server.transaction.write_set import WriteSet
 
 
@@ -44,6 +44,7 @@ class Admission:
         self._space = space
         self._hold = hold
         self._sessions = sessions
+        self._permit = Permit(self)
 
     def is_clear(self, call: Call, writes: Sequence[Write]) -> bool:
         """Return whether it is quickly seen that ``admitted`` has nothing to do, before or after the commit."""
@@ -59,18 +60,19 @@ class Admission:
     @asynccontextmanager
     async def admitted(
         self, call: Call, writes: Sequence[Write] | PutRun | WriteSet, *, has_locks: bool = True
-    ) -> AsyncIterator[FullDisk]:
+    ) -> AsyncIterator[Permit]:
         """Check some writes. Commit them inside the ``with`` block, and let no other request run before that.
 
         Pass a large transaction as its ``WriteSet``. With ``has_locks``, raise 53400 if there is no space. A fast path
         has no locks, and gets ``NotAdmitted`` instead of any wait or refusal.
         """
         account = call.lane.account
+        permit = self._permit
         if account is not None and account.rows_max is not None:
             if not has_locks or isinstance(writes, PutRun):
                 raise NotAdmitted
             pages = writes.pages() if isinstance(writes, WriteSet) else [writes]
-            await on_demand.changed_rows.check(call, pages, account.rows_max)
+            permit = Permit(self, await on_demand.changed_rows.check(call, pages, account.limits, self._space))
         await self._fetch(writes)
         locks = None if has_locks or not call.is_served else self._sessions.locks
         if locks is not None:
@@ -80,14 +82,14 @@ class Admission:
             locks.unlocked.add(call)  # a transaction that locks these rows now waits for this commit
         try:
             if not self._space.is_limited:
-                yield self
+                yield permit
             elif isinstance(writes, WriteSet):
                 async with self._space.admitted(writes.pages, call.work.pause):
-                    yield self
+                    yield permit
             else:
                 await self._check_space(writes, has_locks)
                 async with self._space.evicting(writes, call.work.pause):
-                    yield self
+                    yield permit
         finally:
             if locks is not None:
                 locks.unlocked.discard(call)
@@ -108,11 +110,11 @@ class Admission:
         await self._space.check_quotas(writes.pages(), call.work.pause)
 
     async def preview_limit(self, call: Call, writes: WriteSet) -> list[Notice]:
-        """Check uncommitted writes against the user's ``max_changed_rows``, as ``changed_rows.preview`` does."""
+        """Check uncommitted writes against the user's row limits, as ``changed_rows.preview`` does."""
         account = call.lane.account
         if account is None or account.rows_max is None:
             return []
-        return await on_demand.changed_rows.preview(call, writes.pages(), account.rows_max)
+        return await on_demand.changed_rows.preview(call, writes.pages(), account.limits, self._space)
 
     async def _fetch(self, writes: Sequence[Write] | PutRun | WriteSet) -> None:
         if self._files is None or isinstance(writes, WriteSet):  # the engine fetches for each page of a large commit

@@ -2,6 +2,7 @@
 
 ``Admission`` calls ``check`` before every commit of such a user. The fast paths don't commit for limited users, so
 nothing gets past it. The same call asks ``reversibility`` whether an administrator could undo the commit.
+``review_budget`` uses the same count for ``max_unreviewed_rows``.
 
 Each row, pair or member of a collection counts once, however often the transaction has written it:
 
@@ -15,13 +16,11 @@ Each row, pair or member of a collection counts once, however often the transact
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from contextlib import closing
 from typing import Final
 
-from kvql import errors
 from kvql.errors import Reason
-from kvql.language.dialects import dialect_of
 from kvql.language.names import counted
 from kvql.protocol import phrases
 from kvql.result import Notice
@@ -31,10 +30,12 @@ from kvql_server.collections.heads import Head
 from kvql_server.engines.base import Delete, Entry, Put, Write, members_storage
 from kvql_server.executor.limits import reversibility
 from kvql_server.executor.limits.commit_effects import CommitEffects, Effect
+from kvql_server.executor.limits.review_budget import Charge, OverLimit, RowCount
+from kvql_server.executor.limits.space import Space
 from kvql_server.model.rules import is_head
 from kvql_server.request.context import Call
 from kvql_server.statements.write import batches
-from kvql_server.system.accounts import limit_text
+from kvql_server.system.accounts import MAX_CHANGED_ROWS, MAX_UNREVIEWED_ROWS, limit_text, row_limits
 from kvql_server.transaction import Transaction
 
 _WRITES_PER_ROW: Final = 8
@@ -43,36 +44,26 @@ _SPARE_WRITES: Final = 100_000
 """A commit with this many further writes is rejected without an exact count, so that the check needs little memory."""
 
 
-async def check(call: Call, pages: Iterable[Sequence[Write]], rows_max: int) -> None:
-    """Raise 42501 if a commit couldn't be undone, and 53400 if it changes more than ``rows_max`` rows."""
-    amount = await _excess(call, pages, rows_max)
-    if amount is not None:
-        message = f"the commit would change {amount}, but {limit_text(call.principal.name, rows_max)}"
-        # Clients blame one row for an error of class 54, and would go on to import a file in smaller commits.
-        raise errors.error(
-            errors.LIMIT,
-            phrases.as_quota(message) if _may_end_copy(call) else message,
-            hint="nothing was changed; change fewer rows, or ask an administrator to raise the limit",
-        ).about(reason=Reason.ROW_LIMIT)
+async def check(call: Call, pages: Iterable[Sequence[Write]], limits: Mapping[str, int], space: Space) -> Charge | None:
+    """Raise 42501 if a commit couldn't be undone, and 53400 if it changes too many rows.
+
+    If the user has a budget, return the charge that must become part of the commit.
+    """
+    try:
+        return await _check(call, pages, limits, space)
+    except OverLimit as e:
+        raise e.as_error(call) from None
 
 
-def _may_end_copy(call: Call) -> bool:
-    """Return whether a call could be the COMMIT of a script's COPY, which arrives as an ordinary transaction."""
-    request = call.request
-    return (
-        call.lane.origin.is_remote_client
-        and request.HasField("transaction")
-        and dialect_of(request).copies_from_scripts
-    )
-
-
-async def preview(call: Call, pages: Iterable[Sequence[Write]], rows_max: int) -> list[Notice]:
+async def preview(
+    call: Call, pages: Iterable[Sequence[Write]], limits: Mapping[str, int], space: Space
+) -> list[Notice]:
     """Do the same as ``check`` for a DRY RUN, but return a notice if there are too many rows."""
-    amount = await _excess(call, pages, rows_max)
-    if amount is None:
-        return []
-    message = f"{phrases.WOULD_EXCEED}it changes {amount}, but {limit_text(call.principal.name, rows_max)}"
-    return [Notice(message).about(reason=Reason.ROW_LIMIT)]
+    try:
+        await _check(call, pages, limits, space)
+    except OverLimit as e:
+        return [Notice(f"{phrases.WOULD_EXCEED}it changes {e.problem}").about(reason=e.reason)]
+    return []
 
 
 def without_batches(call: Call, command: str) -> pb.Request:
@@ -84,22 +75,38 @@ def without_batches(call: Call, command: str) -> pb.Request:
     return whole
 
 
-async def _excess(call: Call, pages: Iterable[Sequence[Write]], rows_max: int) -> str | None:
-    """Return how many rows a commit changes, as a phrase, or None if it stays within the limit."""
+async def _check(
+    call: Call, pages: Iterable[Sequence[Write]], limits: Mapping[str, int], space: Space
+) -> Charge | None:
+    rows_max = min(row_limits(limits).values())
     with closing(Transaction(call.engine, call.principal.name, tracked=False, read_only=True)) as newest:
         effects = CommitEffects(call, newest)
         await effects.read(pages, _WRITES_PER_ROW * rows_max + _SPARE_WRITES)
         await reversibility.check_commit(effects)
-        vague = f"more than {counted(rows_max, 'row')}"
-        if not effects.is_complete:
-            return vague
-        counts = [(effect, await _count(effects, effect)) for effect in effects.namespaces.values()]
-        total = sum([count for _, count in counts])
-        if total <= rows_max:
+        count = await _total(effects, rows_max)
+        if MAX_CHANGED_ROWS in limits and count.rows > limits[MAX_CHANGED_ROWS]:
+            limit = limit_text(call.principal.name, {MAX_CHANGED_ROWS: limits[MAX_CHANGED_ROWS]})
+            advice = "change fewer rows, or ask an administrator to raise the limit"
+            raise OverLimit(f"{count.phrase}, but {limit}", advice, Reason.ROW_LIMIT)
+        if MAX_UNREVIEWED_ROWS not in limits:
             await reversibility.check_history_room(effects)
             return None
-        is_visible = all([await effects.may_read(effect) for effect, count in counts if count])
-        return counted(total, "row") if is_visible else vague
+        charge = await Charge.of(effects, space, count)
+        if charge is not None:
+            await charge.check(newest)
+        return charge
+
+
+async def _total(effects: CommitEffects, rows_max: int) -> RowCount:
+    """Count the rows of a commit. If there are far more than ``rows_max``, the result is only a lower bound."""
+    vague = f"more than {counted(rows_max, 'row')}"
+    if not effects.is_complete:
+        return RowCount(rows_max + 1, vague)
+    counts = [(effect, await _count(effects, effect)) for effect in effects.namespaces.values()]
+    total = sum([count for _, count in counts])
+    if all([await effects.may_read(effect) for effect, count in counts if count]):
+        return RowCount(total, counted(total, "row"))
+    return RowCount(total, vague if total > rows_max else "more rows")
 
 
 async def _count(effects: CommitEffects, effect: Effect) -> int:

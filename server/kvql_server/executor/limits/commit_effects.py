@@ -14,7 +14,9 @@ from typing import Final
 from kvql.language.full_names import is_temporary
 from kvql_server.catalog.auth import rights_on
 from kvql_server.catalog.records import DROPPED, NAMESPACE, Dropped, Namespace, decode, decode_entry
-from kvql_server.engines.base import MEMBERS, SYSTEM_NAMESPACE, Clear, Delete, Entry, Put, Write
+from kvql_server.engines import definitions
+from kvql_server.engines.base import MEMBERS, SYSTEM_NAMESPACE, Clear, Delete, Entry, Put, Write, members_storage
+from kvql_server.engines.journal_records import STATE_BYTES, STEP_BYTES, state_bytes
 from kvql_server.request.context import Call
 from kvql_server.transaction import Transaction
 
@@ -138,6 +140,29 @@ class CommitEffects:
             await self.call.work.turn()
             for pair in zip(page, await self.newest.snapshot.get_many(storage, page), strict=True):
                 yield pair
+
+    @property
+    def definition_keys(self) -> list[str]:
+        """The written keys of the system namespace that have a history."""
+        keys = [write.key for write in self.system if not isinstance(write, Clear)]
+        return [key for key in keys if key.startswith(definitions.PREFIXES)]
+
+    async def history_bytes(self) -> dict[str, int]:
+        """Estimate how many bytes the commit adds to the history of each storage that it changes."""
+        needed = {SYSTEM_NAMESPACE: await self._replaced_bytes(SYSTEM_NAMESPACE, self.definition_keys)}
+        for effect in self.namespaces.values():
+            for storage, writes in (effect.storage, effect.pairs), (members_storage(effect.storage), effect.members):
+                needed[storage] = await self._replaced_bytes(storage, writes)
+                if effect.is_cleared:
+                    count, size = self.call.engine.size(storage)
+                    needed[storage] += size + count * (STEP_BYTES + STATE_BYTES)
+        return {storage: size for storage, size in needed.items() if size}
+
+    async def _replaced_bytes(self, storage: str, keys: Iterable[str]) -> int:
+        size = 0
+        async for _, old in self.old_entries(storage, keys):
+            size += STEP_BYTES + (0 if old is None else state_bytes(old))
+        return size
 
     # ── for error messages ────────────────────────────────────────────────────────────────────────────────────
 

@@ -12,7 +12,7 @@ Likewise, ``statements.admin.tables.altering`` rejects new numbers for an identi
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Mapping
 from typing import Any, Final
 
 from kvql import errors
@@ -22,9 +22,7 @@ from kvql.protocol.handled import Handled
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog import records
 from kvql_server.catalog.records import EVICT, Namespace
-from kvql_server.engines import definitions
-from kvql_server.engines.base import SYSTEM_NAMESPACE, Clear, Put, members_storage
-from kvql_server.engines.journal_records import STATE_BYTES, STEP_BYTES, state_bytes
+from kvql_server.engines.base import MEMBERS, SYSTEM_NAMESPACE, Clear, Put
 from kvql_server.executor.limits.commit_effects import CommitEffects, Effect
 from kvql_server.request.context import Call
 from kvql_server.request.idempotency import OUTCOME
@@ -96,14 +94,18 @@ def check_request(call: Call, command: str) -> None:
         return
     message = getattr(call.request, command)
     if not DEFINITIONS.covers(message):
-        raise irreversible(call.principal.name, _phrase_for(command, message))
+        raise _forbidden(call, _phrase_for(command, message))
     for action in message.actions if command == "alter" else ():
         if action.action == pb.Alteration.SET_SEQUENCE:
             if not (_OWNED_BY.covers(action.sequence) or _is_new_sequence(call, message.name)):
-                raise irreversible(call.principal.name, "change the numbers of a sequence")
+                raise _forbidden(call, "change the numbers of a sequence")
         elif action.action not in _ACTIONS:
             name = pb.Alteration.Action.Name(action.action) if action.action in pb.Alteration.Action.values() else ""
-            raise irreversible(call.principal.name, f"use ALTER … {name.replace('_', ' ')}")
+            raise _forbidden(call, f"use ALTER … {name.replace('_', ' ')}")
+
+
+def _forbidden(call: Call, action: str) -> errors.Error:
+    return irreversible(call.sessions.account(call.principal.name), action)
 
 
 def _is_new_sequence(call: Call, name: str) -> bool:
@@ -123,13 +125,12 @@ def _phrase_for(command: str, message: Any) -> str:
 
 async def check_commit(effects: CommitEffects) -> None:
     """Raise 42501 unless the history will have everything that is needed to undo a commit."""
-    user = effects.call.principal.name
     for write in effects.system:
         if isinstance(write, Clear) or not write.key.startswith(_SYSTEM_KEYS):
-            raise irreversible(user, "change users, privileges or settings")
+            raise _forbidden(effects.call, "change users, privileges or settings")
     for effect in effects.namespaces.values():
         if phrase := _objection_to(effects.call, effect):
-            raise irreversible(user, phrase.format(await effects.title_of(effect)))
+            raise _forbidden(effects.call, phrase.format(await effects.title_of(effect)))
 
 
 def _objection_to(call: Call, effect: Effect) -> str:
@@ -179,32 +180,14 @@ async def check_history_room(effects: CommitEffects) -> None:
     engine = effects.call.engine
     if not engine.abilities.limits_history_size:
         return
-    defined = [
-        one.key for one in effects.system if not isinstance(one, Clear) and one.key.startswith(definitions.PREFIXES)
-    ]
-    room = engine.history_room(SYSTEM_NAMESPACE) if defined else None
-    if room is not None and await _history_bytes(effects, SYSTEM_NAMESPACE, defined) > room:
-        raise _history_full("definitions", "try again later, or ask an administrator to make this change")
-    for effect in effects.namespaces.values():
-        for storage, writes in (effect.storage, effect.pairs), (members_storage(effect.storage), effect.members):
-            room = engine.history_room(storage) if writes or effect.is_cleared else None
-            if room is None:
-                continue
-            needed = await _history_bytes(effects, storage, writes)
-            if effect.is_cleared:
-                count, size = engine.size(storage)
-                needed += size + count * (STEP_BYTES + STATE_BYTES)
-            if needed > room:
-                advice = "ask an administrator to raise the namespace's option history_bytes"
-                raise _history_full(await effects.title_of(effect), advice)
-
-
-async def _history_bytes(effects: CommitEffects, storage: str, keys: Iterable[str]) -> int:
-    """Return about how many bytes the history needs for a change of these keys."""
-    needed = 0
-    async for _, old in effects.old_entries(storage, keys):
-        needed += STEP_BYTES + (0 if old is None else state_bytes(old))
-    return needed
+    for storage, needed in (await effects.history_bytes()).items():
+        room = engine.history_room(storage)
+        if room is None or needed <= room:
+            continue
+        if storage == SYSTEM_NAMESPACE:
+            raise _history_full("definitions", "try again later, or ask an administrator to make this change")
+        title = await effects.title_of(effects.namespaces[storage.removesuffix(MEMBERS)])
+        raise _history_full(title, "ask an administrator to raise the namespace's option history_bytes")
 
 
 def _history_full(title: str, advice: str) -> errors.Error:

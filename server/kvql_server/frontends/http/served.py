@@ -105,6 +105,8 @@ class Served(StoreAccess):
         other one removes it, so that guesses cannot pass by the limit for failed logins."""
         service, place = self._service, (user, address_of(peer))
         record = await service.user(user) if place in self._known else None
+        if record is not None and not record.can_login:
+            record = None  # the full check rejects and logs the attempt
         if record is None or not hmac.compare_digest(self._known.get(place, b""), self._digest(password, record.hash)):
             self._known.pop(place, None)
             record = await service.check_password(user, password, peer)

@@ -51,6 +51,7 @@ _TAGS: Final = {
     "Select": "SELECT {}", "Insert": "INSERT 0 {}", "Update": "UPDATE {}", "Delete": "DELETE {}", "Merge": "MERGE {}",
     "Put": "INSERT 0 {}", "Upsert": "INSERT 0 {}", "UpdateKey": "UPDATE {}", "DeleteKeys": "DELETE {}",
     "Restore": "RESTORE {}", "Truncate": "TRUNCATE TABLE", "CommentOn": "COMMENT", "Explain": "EXPLAIN",
+    "AcceptChanges": "ALTER ROLE",
     "CreateUser": "CREATE ROLE", "AlterUser": "ALTER ROLE", "DropUser": "DROP ROLE", "DryRun": "SELECT {}",
     "RestoreRevision": "RESTORE {}", "GrantSchema": "GRANT", "PurgeRows": "PURGE {}",
     "RefreshView": "REFRESH MATERIALIZED VIEW",

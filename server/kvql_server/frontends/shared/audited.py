@@ -125,6 +125,10 @@ def _detail(name: str, command: Any, *, is_done: bool) -> str:
             parts = [f"owner {command.owner}"]
         case "alter_user" if command.HasField("password"):
             parts = ["password"]
+        case "alter_user" if command.HasField("login"):
+            parts = ["login" if command.login else "nologin"]
+        case "accept_changes":
+            parts = [f"until revision {command.until}" if command.HasField("until") else "all commits"]
         case "restore" | "delete_rows" | "update_rows":
             parts = ["some pairs" if command.HasField("where") or getattr(command, "keys", ()) else "all pairs"]
     return ", ".join(parts + _options(command, is_done=is_done))

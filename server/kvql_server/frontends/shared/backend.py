@@ -16,6 +16,7 @@ from kvql import errors
 from kvql.errors import Error
 from kvql.result import Result
 from kvql.v1 import kvql_pb2 as pb
+from kvql_server.catalog.auth import login_forbidden
 from kvql_server.catalog.passwords import Verifier
 from kvql_server.catalog.records import User
 from kvql_server.catalog.throttle import Throttle, address_of
@@ -62,8 +63,8 @@ class Backend:
     # ── logins ────────────────────────────────────────────────────────────────────────────────────────────────
 
     async def check_password(self, user: str, password: str, peer: str) -> User:
-        """Return the record of a user who wants to log in. Raises error 28P01 if the user or the password is wrong, and
-        53400 after too many failed logins."""
+        """Return the record of a user who wants to log in. Raises error 28P01 if the user or the password is wrong,
+        or if the user has NOLOGIN, and 53400 after too many failed logins."""
         if not rules.is_user_name(user):  # an invalid user name must not get into the log
             raise wrong_login()
         record: User | None = None
@@ -78,6 +79,9 @@ class Backend:
         if not right or record is None:
             audit.event("login", "denied", actor=user, peer=peer)
             raise wrong_login()
+        if not record.can_login:
+            audit.event("login", "denied", actor=user, peer=peer)
+            raise login_forbidden(user, errors.LOGIN_FAILED).about(specific_sqlstate=errors.TOKEN_INVALID)
         return record
 
     async def catch_up(self, since_s: float | None = None) -> None:

@@ -19,6 +19,7 @@ AFFECTED_BY: Final = "affected_by"
 Affected: TypeAlias = dict[tuple[int, int], set[int]]
 """For the first and last revision of each call, the commits that it selects. The statement fills these sets after the
 condition is translated, because that needs the history."""
+UNREVIEWED: Final = "unreviewed"
 COMMIT_STATES: Final = "commit_states"
 """The name of the variable in which a builder for commits has its ``CommitStates``."""
 CommitStates: TypeAlias = dict[str, set[int]]
@@ -77,4 +78,9 @@ define(
     ),
     volatility=Volatility.VOLATILE,  # the result differs between commits, although the arguments are constant
     translate=_translate,
+)
+_define_state(
+    UNREVIEWED,
+    "Is true for the commits of a user with `max_unreviewed_rows` that no administrator has accepted yet. See "
+    "[Reviewing a user's work](limited-users.md#reviewing-a-users-work).",
 )

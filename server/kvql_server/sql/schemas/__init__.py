@@ -16,6 +16,7 @@ from kvql_server.sql.context import sql_context
 from kvql_server.sql.operators.listings import Listing
 from kvql_server.sql.schemas import (
     activity,
+    budgets,
     built_in,
     dependencies,
     functions,
@@ -88,7 +89,11 @@ async def opened(transaction: Transaction, call: Call, name: str) -> tuple[Seque
         await schema.add_counters(transaction, schema.sequences)
     elif name == "pg_timezone_names":
         await call.work.aside(zones.all_names)  # the first call reads many files
-    return (*layout.fields, *layout.hidden), await _listing(schema, call, name), [one.name for one in layout.hidden]
+    if name == budgets.VIEW:
+        listing = Listing([layout.row(values) async for values in budgets.rows(transaction, call, schema)])
+    else:
+        listing = await _listing(schema, call, name)
+    return (*layout.fields, *layout.hidden), listing, [one.name for one in layout.hidden]
 
 
 async def _listing(schema: Schema, call: Call, name: str) -> Listing:

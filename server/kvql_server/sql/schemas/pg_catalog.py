@@ -259,8 +259,8 @@ def _roles(schema: Schema) -> Rows:
         is_admin = any(records.ADMIN in schema.accounts[role].perms for role in (name, *roles_of(schema, name)))
         yield {
             "oid": schema.role(name), "rolname": name, "rolsuper": is_admin, "rolcreaterole": is_admin,
-            "rolinherit": True, "rolcanlogin": isinstance(one, User), "rolconnlimit": -1, "rolpassword": "********",
-            "rolconfig": _limits_of(one),
+            "rolinherit": True, "rolcanlogin": isinstance(one, User) and one.can_login, "rolconnlimit": -1,
+            "rolpassword": "********", "rolconfig": _limits_of(one),
         }  # fmt: skip
     for oid, name in list(schema.role_names.items()):
         if name not in schema.accounts:  # only the name of another owner is public

@@ -19,7 +19,7 @@ from kvql_server.catalog.records import Grant, Role, User
 from kvql_server.request.context import Call
 from kvql_server.statements.admin import roles, server_settings, sessions, status
 from kvql_server.statements.admin.grants import pattern_of
-from kvql_server.system.accounts import MAX_CHANGED_ROWS, limit_text
+from kvql_server.system.accounts import MAX_UNREVIEWED_ROWS, limit_text
 from kvql_server.transaction import Transaction
 
 USERS: Final = (
@@ -69,8 +69,12 @@ async def _users(transaction: Transaction, call: Call, subject: Subject) -> Resu
             held = await call.access.with_roles(transaction, name, user)
             names = sorted(role for role, _ in held.names if role != name)
             rows.append((name, held.is_admin, ", ".join(names)))
-            if MAX_CHANGED_ROWS in user.limits:
-                notices.append(Notice(limit_text(name, user.limits[MAX_CHANGED_ROWS])))
+            if limits := limit_text(name, user.limits):
+                has_budget = MAX_UNREVIEWED_ROWS in user.limits
+                hint = "to see how much is used, run SELECT * FROM pg_user_budgets" if has_budget else None
+                notices.append(Notice(limits, hint))
+            if not user.can_login:
+                notices.append(Notice(f"user {name} has NOLOGIN"))
     return Result(USERS, rows, len(rows), notices=notices)
 
 

@@ -16,7 +16,7 @@ from kvql_server.catalog.records import ADMIN, BUILT_IN, KNOWN, ROLE, USER, Role
 from kvql_server.engines.base import SYSTEM_NAMESPACE
 from kvql_server.model.rules import check_user_name
 from kvql_server.request.context import Call
-from kvql_server.system.accounts import MAX_CHANGED_ROWS
+from kvql_server.system.accounts import row_limits
 from kvql_server.transaction import Transaction
 
 
@@ -154,7 +154,7 @@ async def keep_administrator(transaction: Transaction, call: Call) -> None:
 async def _has_administrator(transaction: Transaction, call: Call) -> bool:
     for name, user in await call.access.catalog.users(transaction):
         await call.work.turn()
-        if MAX_CHANGED_ROWS in user.limits:  # such a user can't change users, and so can't lift the limit
+        if row_limits(user.limits) or not user.can_login:  # such a user couldn't lift their own restriction
             continue
         if user.is_admin or (user.roles and (await call.access.with_roles(transaction, name, user)).is_admin):
             return True

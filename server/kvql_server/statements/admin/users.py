@@ -9,17 +9,18 @@ import msgspec
 
 from kvql import errors
 from kvql.language.full_names import is_temporary
-from kvql.language.names import short, sql_name, sql_table
-from kvql.result import Result, skip_notice
+from kvql.language.names import counted, short, sql_name, sql_table
+from kvql.result import Notice, Result, skip_notice
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog import schemas
 from kvql_server.catalog.records import NAMESPACE, USER, User
+from kvql_server.catalog.review_ledger import Ledger
 from kvql_server.engines.base import SYSTEM_NAMESPACE
 from kvql_server.model.key_ranges import prefix_end
 from kvql_server.request.context import Call
 from kvql_server.statements import formats
 from kvql_server.statements.admin import options, roles
-from kvql_server.system.accounts import IDLE_TIMEOUT, MAX_CHANGED_ROWS, STATEMENT_TIMEOUT
+from kvql_server.system.accounts import IDLE_TIMEOUT, MAX_CHANGED_ROWS, MAX_UNREVIEWED_ROWS, STATEMENT_TIMEOUT
 from kvql_server.transaction import Transaction
 
 LIMITS: Final[dict[str, options.Reader]] = {
@@ -28,6 +29,7 @@ LIMITS: Final[dict[str, options.Reader]] = {
     STATEMENT_TIMEOUT: options.time_limit(STATEMENT_TIMEOUT),
     IDLE_TIMEOUT: options.time_limit(IDLE_TIMEOUT),
     MAX_CHANGED_ROWS: options.count(MAX_CHANGED_ROWS),
+    MAX_UNREVIEWED_ROWS: options.count(MAX_UNREVIEWED_ROWS),
 }
 """The limits of ``ALTER USER u SET (…)``, which are stored in ``User.limits``."""
 _LISTED_MAX: Final = 5
@@ -51,11 +53,11 @@ async def create(transaction: Transaction, call: Call) -> Result:
 
 
 async def alter(transaction: Transaction, call: Call) -> Result:
-    """Carry out ``ALTER USER u PASSWORD 'p'`` and ``ALTER USER u SET (…)``. Users may change their own password."""
+    """Carry out ALTER USER with PASSWORD, SET, LOGIN or NOLOGIN. Users may change their own password."""
     command, principal = call.request.alter_user, call.principal
     limits = options.read(command, LIMITS)
     own = command.user == principal.name and not principal.local
-    if own and not limits:
+    if own and not limits and not command.HasField("login"):
         await call.access.subject(transaction, principal)
     else:
         await call.access.check_admin(transaction, principal, "alter user")
@@ -64,12 +66,55 @@ async def alter(transaction: Transaction, call: Call) -> Result:
         hashed = await call.work.aside(_hash, command.password)
         login = principal.login if own else ""
         user = msgspec.structs.replace(user, hash=hashed, generation=_generation(), login=login)
+    suspends = command.HasField("login") and not command.login
+    if suspends:
+        # The new generation ends every session and access token. No open transaction can commit either, because each
+        # of them has a guard on this record.
+        user = msgspec.structs.replace(
+            user, can_login=False, generation=_generation(), login="", suspensions=user.suspensions + 1
+        )
+    elif command.login:
+        user = msgspec.structs.replace(user, can_login=True)
     kept = {name: value for name, value in (user.limits | limits).items() if value is not None}
     roles.put_user(transaction, command.user, msgspec.structs.replace(user, limits=kept))
-    if limits.get(MAX_CHANGED_ROWS) is not None:
+    if MAX_UNREVIEWED_ROWS in user.limits and MAX_UNREVIEWED_ROWS not in kept:
+        await Ledger(transaction, command.user).delete(call.work.turn)
+    elif MAX_UNREVIEWED_ROWS in kept and MAX_UNREVIEWED_ROWS not in user.limits:
+        Ledger(transaction, command.user).create()
+    if suspends or limits.get(MAX_UNREVIEWED_ROWS) is not None:
+        formats.require(call.engine, formats.SUPERVISED_USERS)
+        await roles.keep_administrator(transaction, call)
+    elif limits.get(MAX_CHANGED_ROWS) is not None:
         formats.require(call.engine, formats.LIMITED_USERS)
         await roles.keep_administrator(transaction, call)
     return Result()
+
+
+async def accept_changes(transaction: Transaction, call: Call) -> Result:
+    """Carry out ``ALTER USER u ACCEPT CHANGES [UNTIL REVISION n]``."""
+    command = call.request.accept_changes
+    await call.access.check_admin(transaction, call.principal, "accept changes")
+    user = await roles.user_named(transaction, call, command.user)
+    if MAX_UNREVIEWED_ROWS not in user.limits:
+        raise errors.error(
+            "55000",
+            f"user {command.user} has no {MAX_UNREVIEWED_ROWS}, so there are no changes to accept",
+            hint=f"to start counting, run ALTER USER {sql_name(command.user)} SET ({MAX_UNREVIEWED_ROWS} = 1000)",
+        )
+    until = command.until if command.HasField("until") else transaction.revision
+    if until > transaction.revision:  # a typo must not accept work that nobody has seen
+        where = " in this transaction's snapshot" if transaction.is_block else ""
+        message = f"revision {until} does not exist yet{where}"
+        raise errors.error(errors.INVALID, message, hint="SHOW HISTORY WHERE unreviewed() lists the revisions")
+    ledger = Ledger(transaction, command.user)
+    accepted = await ledger.accept(until, call.work.turn)
+    with transaction.looking():
+        remaining = await ledger.balance()
+    message = (
+        f"accepted {counted(accepted.commits, 'commit')} with {counted(accepted.rows, 'changed row')}, "
+        f"leaving {counted(remaining.rows, 'row')} unreviewed"
+    )
+    return Result(notices=[Notice(message)])
 
 
 async def _check_owns_nothing(transaction: Transaction, user: str, number: int) -> None:
@@ -108,6 +153,8 @@ async def drop(transaction: Transaction, call: Call) -> Result:
         )
     await _check_owns_nothing(transaction, name, user.id)
     transaction.delete(SYSTEM_NAMESPACE, USER + name)
+    if MAX_UNREVIEWED_ROWS in user.limits:
+        await Ledger(transaction, name).delete(call.work.turn)
     await roles.keep_administrator(transaction, call)
     return Result()
 

@@ -33,9 +33,10 @@ from kvql_server.sql.expressions.decoding import tree_of
 from kvql_server.sql.expressions.items import NEGATED
 from kvql_server.sql.expressions.library.types import class_of
 from kvql_server.sql.expressions.trees import STARS, Node, Nodes, terms_of
-from kvql_server.sql.functions.history import AFFECTED_BY, COMMIT_STATES, Affected, CommitStates
+from kvql_server.sql.functions.history import AFFECTED_BY, COMMIT_STATES, UNREVIEWED, Affected, CommitStates
 from kvql_server.sql.reading.row_keys import key_of
 from kvql_server.statements.read.history_columns import ERASED, FIELDS, KEY, TOTALS
+from kvql_server.statements.timeline import unreviewed
 from kvql_server.statements.timeline.commits import Commit
 from kvql_server.statements.timeline.keys import Changed, Keys, PrimaryKey
 from kvql_server.statements.timeline.sight import Sight
@@ -44,7 +45,9 @@ from kvql_server.transaction import Transaction
 _LOWER: Final = (pb.OP_EQ, pb.OP_GT, pb.OP_GE)
 _UPPER: Final = (pb.OP_EQ, pb.OP_LT, pb.OP_LE)
 EVER: Final = range(sys.maxsize)
-_FINDERS: Final[dict[str, Callable[[Transaction, Sight, range], Awaitable[tuple[Collection[int], list[Notice]]]]]] = {}
+_FINDERS: Final[dict[str, Callable[[Transaction, Sight, range], Awaitable[tuple[Collection[int], list[Notice]]]]]] = {
+    UNREVIEWED: unreviewed.find
+}
 """For each function in ``CommitStates``, finds the commits that it selects, and any notices. The commits outside the
 given range don't matter."""
 
@@ -74,6 +77,8 @@ class Condition:
         self._required = _required_mistakes(constants, terms)
         """The arguments of those calls of ``affected_by`` that every selected commit must satisfy."""
         self.times = _range(constants, terms, "time")
+        self._users = _users(constants, terms)
+        """The only users whose commits can satisfy the condition, or None if it doesn't name any."""
         least = {kind: _range(constants, terms, kind).start for kind in ("inserted", "updated", "deleted")}
         self._least = [(kind, count) for kind, count in least.items() if count]
         self.notices: list[Notice] = []
@@ -94,6 +99,8 @@ class Condition:
             found, notices = await _FINDERS[name](transaction, sight, self.revisions)
             selected.update(found)
             self.notices += notices
+        if UNREVIEWED in self._states or self._users:
+            self.notices += await unreviewed.loss_warnings(transaction, sight, self._users, self.revisions, self.times)
         call = sight.call
         find = sql_context(call).find_affected
         assert find is not None
@@ -169,6 +176,11 @@ def _path(call: Call, where: pb.Expression, now: int, fields: Sequence[Field]) -
 def _required_mistakes(builder: Builder, terms: list[Node]) -> list[tuple[int, int]]:
     calls = [term for term in terms if term.op == pb.OP_CALL and term.name.lower() == AFFECTED_BY]
     return [(_value(builder, one.children[0]), _value(builder, one.children[-1])) for one in calls]
+
+
+def _users(builder: Builder, terms: list[Node]) -> set[str] | None:
+    values = [_value(builder, operand) for op, operand in _comparisons(terms, "user") if op == pb.OP_EQ]
+    return {value for value in values if type(value) is str} or None
 
 
 def _path_of_row(builder: Builder, terms: list[Node], fields: Sequence[Field]) -> Path:

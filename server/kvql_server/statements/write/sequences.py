@@ -230,7 +230,7 @@ class Numbers:
         # in a transaction, only a sequence that it has created counts without commits of its own
         is_private = is_temporary(name) or (self._transaction.is_block and not counter.is_apart)
         if account is not None and account.rows_max is not None and not is_private:
-            raise irreversible(account.user, "call setval")
+            raise irreversible(account, "call setval")
         low, high = counter.sequence.minimum, counter.sequence.maximum
         if not low <= number <= high:
             message = f'setval: value {number} is out of bounds for sequence "{name}" ({low}..{high})'

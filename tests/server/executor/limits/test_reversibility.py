@@ -62,7 +62,7 @@ def test_every_command_was_considered():
     listed = {name for name, kind in kinds.items() if kind in reversibility.DEFINITIONS.fields}
     assert HANDLERS.keys() - listed - reversibility.HARMLESS - reversibility.WRITES == {
         "purge_rows", "vacuum", "rotate_key", "grant", "grant_schema",
-        "create_user", "alter_user", "drop_user", "create_role", "drop_role",
+        "create_user", "alter_user", "accept_changes", "drop_user", "create_role", "drop_role",
     }  # fmt: skip
 
 

@@ -175,7 +175,7 @@ class Keeper:
             while keep_us and kept[name].bytes > limit and kept[name].volumes[0].last < history.volumes[-1].last:
                 kept[name] = kept[name].without_oldest()
         if sum(shared.values()) > BUDGET_BYTES:
-            budget = _budget(self.store, histories)
+            budget = shared_budget(self.store, histories)
             while sum(shared.values()) > budget:
                 name = max(shared, key=shared.__getitem__)
                 kept[name] = kept[name].without_oldest()
@@ -193,7 +193,7 @@ class Keeper:
             logger(__name__).warning(message, name, self.folder.path, timestamp_text(from_micros(began)))
 
 
-def _budget(store: Store, histories: dict[str, History]) -> int:
+def shared_budget(store: Store, histories: dict[str, History]) -> int:
     """Return how many bytes the histories without a limit of their own may have together."""
     earlier = [one.pair_bytes for history in histories.values() for one in history.volumes]
     return max(BUDGET_BYTES, BUDGET_FACTOR * max([store.pair_bytes, *earlier]))
@@ -207,4 +207,4 @@ def room_on_disk(store: Store, histories: dict[str, History], journal: Journal) 
         return journal.limit - used
     others = [size for name, size in sizes.items() if store.journal_of(name).limit == base.BY_DISK]
     # when the shared budget is used up, only the largest history loses changes
-    return max([_budget(store, histories) - sum(others), *others]) - used
+    return max([shared_budget(store, histories) - sum(others), *others]) - used

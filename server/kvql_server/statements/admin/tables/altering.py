@@ -256,7 +256,7 @@ async def _check_renumbering(schema: Schema, name: str) -> None:
     is_written = sequence.counter in transaction.writes.of(SYSTEM_NAMESPACE)
     is_new = is_written and await transaction.snapshot.get(SYSTEM_NAMESPACE, sequence.counter) is None
     if not is_new:
-        raise irreversible(account.user, "change the numbers of a sequence")
+        raise irreversible(account, "change the numbers of a sequence")
 
 
 async def rename(schema: Schema, name: str, new: str) -> None:

@@ -1,0 +1,136 @@
+"""Record which commits of a user with ``max_unreviewed_rows`` are still waiting for a review.
+
+Each such user has a *ledger* in the system namespace. After three commits, of which the first was accepted, it has:
+
+    review/agent charged                    {"commits": 3, "rows": 60}
+    review/agent accepted                   {"commits": 1, "rows": 10}
+    review/agent commit/0000000000000002    {"rows": 20, "storages": […]}
+    review/agent commit/0000000000000003    {"rows": 30, "storages": […]}
+
+A commit writes its own entry, so the count survives a crash, and the entry's revision and time are those of the commit.
+Only the user's commits write ``charged``, and only ACCEPT CHANGES writes ``accepted``. A review therefore never
+conflicts with a user who is still working. The ledger doesn't depend on the history, which can expire.
+"""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Iterable
+from hashlib import blake2b
+from typing import Final, NamedTuple
+
+from kvql.values import Json
+from kvql_server.engines.base import SYSTEM_NAMESPACE, Entry, Pause, Put, Unchanged
+from kvql_server.model.key_ranges import prefix_end
+from kvql_server.transaction import Transaction
+
+_PREFIX: Final = "review/"
+
+
+class Totals(NamedTuple):
+    commits: int = 0
+    rows: int = 0
+
+    def with_commit(self, rows: int) -> Totals:
+        return Totals(self.commits + 1, self.rows + rows)
+
+    def since(self, earlier: Totals) -> Totals:
+        return Totals(self.commits - earlier.commits, self.rows - earlier.rows)
+
+    def encode(self) -> Json:
+        return Json.dump(self._asdict())
+
+
+class UnreviewedCommit(NamedTuple):
+    revision: int
+    time: int
+    rows: int
+    storages: list[str]
+    """The ``storage_hash`` of each storage whose history is needed to undo the commit."""
+
+
+def storage_hash(storage: str) -> str:
+    """Identify a storage without its name, which must leave the store if its table is purged."""
+    return blake2b(storage.encode(), digest_size=8).hexdigest()
+
+
+def _decode(entry: Entry) -> UnreviewedCommit:
+    return UnreviewedCommit(entry.revision, entry.updated_at, **entry.value.load())
+
+
+class Ledger:
+    """One user's ledger, as a transaction sees it. It exists exactly as long as the user has a budget."""
+
+    def __init__(self, transaction: Transaction, user: str) -> None:
+        self._transaction = transaction
+        # a user name can contain a slash, but not a space
+        self._charged_key = f"{_PREFIX}{user} charged"
+        self._accepted_key = f"{_PREFIX}{user} accepted"
+        self._commit_prefix = f"{_PREFIX}{user} commit/"
+
+    def create(self) -> None:
+        self._transaction.put(SYSTEM_NAMESPACE, self._charged_key, Totals().encode(), None)
+
+    async def delete(self, turn: Pause) -> None:
+        charged = await self._totals(self._charged_key)
+        accepted = await self._totals(self._accepted_key)
+        for number in range(accepted.commits + 1, charged.commits + 1):
+            await turn()
+            self._transaction.delete(SYSTEM_NAMESPACE, self._commit_key(number))
+        self._transaction.delete(SYSTEM_NAMESPACE, self._charged_key)
+        self._transaction.delete(SYSTEM_NAMESPACE, self._accepted_key)
+
+    async def balance(self) -> Totals:
+        """Return the totals of the unreviewed commits."""
+        charged = await self._totals(self._charged_key)
+        return charged.since(await self._totals(self._accepted_key))
+
+    async def oldest(self) -> UnreviewedCommit | None:
+        accepted = await self._totals(self._accepted_key)
+        return await self._commit(accepted.commits + 1)
+
+    async def newest(self) -> UnreviewedCommit | None:
+        charged = await self._totals(self._charged_key)
+        return await self._commit(charged.commits)
+
+    async def commits(self, turn: Pause) -> AsyncIterator[UnreviewedCommit]:
+        """Yield the unreviewed commits, oldest first. A new commit doesn't make the transaction conflict."""
+        prefix = self._commit_prefix
+        async for page in self._transaction.look(SYSTEM_NAMESPACE, prefix, prefix_end(prefix)):
+            await turn()
+            for _, entry in page:
+                yield _decode(entry)
+
+    async def charge(self, rows: int, storages: Iterable[str]) -> tuple[Unchanged, list[Put]]:
+        """Return the writes with which a commit records itself, and a guard that fails if another one is faster."""
+        entry = await self._transaction.get(SYSTEM_NAMESPACE, self._charged_key)
+        assert entry is not None
+        charged = Totals(**entry.value.load()).with_commit(rows)
+        commit = Json.dump({"rows": rows, "storages": sorted(map(storage_hash, storages))})
+        writes = [
+            Put(SYSTEM_NAMESPACE, self._charged_key, charged.encode()),
+            Put(SYSTEM_NAMESPACE, self._commit_key(charged.commits), commit),
+        ]
+        return Unchanged(SYSTEM_NAMESPACE, self._charged_key, entry.revision), writes
+
+    async def accept(self, until: int, turn: Pause) -> Totals:
+        """Remove the commits up to and including a revision, and return their totals."""
+        before = accepted = await self._totals(self._accepted_key)
+        async for commit in self.commits(turn):
+            if commit.revision > until:
+                break
+            accepted = accepted.with_commit(commit.rows)
+            self._transaction.delete(SYSTEM_NAMESPACE, self._commit_key(accepted.commits))
+        if accepted != before:
+            self._transaction.put(SYSTEM_NAMESPACE, self._accepted_key, accepted.encode(), None)
+        return accepted.since(before)
+
+    def _commit_key(self, number: int) -> str:
+        return f"{self._commit_prefix}{number:016}"
+
+    async def _commit(self, number: int) -> UnreviewedCommit | None:
+        entry = await self._transaction.get(SYSTEM_NAMESPACE, self._commit_key(number))
+        return None if entry is None else _decode(entry)
+
+    async def _totals(self, key: str) -> Totals:
+        entry = await self._transaction.get(SYSTEM_NAMESPACE, key)
+        return Totals() if entry is None else Totals(**entry.value.load())
