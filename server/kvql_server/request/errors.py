@@ -51,7 +51,11 @@ def engine_error(error: base.EngineError) -> Error:
     if isinstance(error, base.Closed):
         return errors.error(errors.SHUTTING_DOWN, "the store is closing")
     if isinstance(error, base.DamagedLayer):
-        return errors.error(errors.CORRUPTED, str(error))
+        hint = (
+            "restore a backup if you have one; otherwise, kvql-server verify --repair --discard-damaged DIR "
+            "discards what can't be read and keeps the rest"
+        )
+        return errors.error(errors.CORRUPTED, str(error), hint=hint)
     logger("kvql.server").error("a statement has failed: %s", error)
     return errors.error(errors.CORRUPTED, "the data is damaged", hint="see the server's log")
 

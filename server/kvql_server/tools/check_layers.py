@@ -1,12 +1,13 @@
 """Check every piece of the layers of a store, and write a layer again if all its pairs and history can be read.
 
-A damaged block cannot be left out, because an older layer would then show outdated values for its keys.
+A damaged block cannot simply be left out, because an older layer would then show outdated values for its keys.
+``salvage`` works out what takes its place.
 """
 
 from __future__ import annotations
 
 import os
-from collections.abc import Callable, Collection, Iterator
+from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import closing, contextmanager
 from functools import partial
 
@@ -30,12 +31,14 @@ from kvql_server.engines.hashtable.layers.file import (
     Layer,
     Part,
     Section,
+    namespace_of,
     span,
 )
 from kvql_server.engines.hashtable.layers.levels import Slice, slices_of
 from kvql_server.engines.hashtable.layers.output import Output
 from kvql_server.engines.hashtable.layers.stack import PAGE_MAX, Stack, stored_pages, why_not_named
 from kvql_server.tools.findings import Effect, FileLine, Finding, refusal
+from kvql_server.tools.salvage import PartId, Salvage
 from kvql_server.tools.values import why_no_entries, why_unordered
 
 
@@ -47,6 +50,8 @@ class LayersCheck:
         self.lines: list[FileLine] = []
         self.rebuildable: list[Finding] = []
         """The findings that :func:`rebuild` repairs."""
+        self.damaged_parts: dict[PartId, Finding] = {}
+        """The parts with a damaged block of pairs, each with its first finding."""
         self._slices: dict[tuple[Layer, int], list[Slice]] | None = None
         """The slices of each part, by its layer and offset."""
         self._with_unchecked_columns: set[Layer] = set()
@@ -131,6 +136,8 @@ class LayersCheck:
                 expiring += writer.expiring_of(keys, entries)
                 last = keys[-1]
         if len(self.findings) > known:
+            if not is_spare:
+                self.damaged_parts[layer.name, part.offset] = self.findings[-1]
             return
         with self._noted(layer):
             if (firsts[:1], last, len(slots)) != (
@@ -185,10 +192,13 @@ def _lost_keys(layer: Layer, namespace: str, part: Part, offset: int) -> str:
     return f"the keys of {namespace!r} from {first!r} to {last} cannot be read"
 
 
-def rebuild(files: Files, folder: str, found: Manifest, names: Collection[str]) -> tuple[manifest.Layer, ...]:
+def rebuild(
+    files: Files, folder: str, found: Manifest, names: Collection[str], salvages: Mapping[str, Salvage]
+) -> tuple[manifest.Layer, ...]:
     """Write the blocks of some layers into new ones. Return the layers for MANIFEST; they are on the disk.
 
     The indexes of these layers are left out. The next program that needs one builds it from the pairs.
+    ``salvages`` has the storages with damaged blocks. If one loses pairs, all its indexes are left out.
     """
     stack = Stack.open(files, folder, found)
     if not stack.number:
@@ -199,21 +209,32 @@ def rebuild(files: Files, folder: str, found: Manifest, names: Collection[str]) 
     for _ in draft.count_replaced():
         pass
     output = Output(files, folder, found, stack, stack.revision, stack.erased_at)
+    shrunk = {name for name, salvage in salvages.items() if salvage.lost}
+    for name in shrunk:
+        stack.put(name, stack.sections[name]._replace(totals=salvages[name].totals))
     for name, levels in list(draft.levels.items()):
-        if INDEX in name and any(one.layer.name in names for one in slices_of(levels)):
+        is_affected = namespace_of(name) in shrunk or any(one.layer.name in names for one in slices_of(levels))
+        if INDEX in name and is_affected:
             draft.cut(name, range(len(levels)), "", None, stack.time)
             del draft.levels[name]
         for at, level in enumerate(levels):
-            copies = [_copy(draft, output, name, one) if one.layer.name in names else [one] for one in level.slices]
+            copies = [
+                _copy(draft, output, name, one, salvages.get(name)) if one.layer.name in names else [one]
+                for one in level.slices
+            ]
             levels[at] = level.having(one for some in copies for one in some)
     return draft.write(output)
 
 
-def _copy(draft: Draft, output: Output, name: str, old: Slice) -> list[Slice]:
+def _copy(draft: Draft, output: Output, name: str, old: Slice, salvage: Salvage | None) -> list[Slice]:
     section, known = Section(name, NO_PAIRS, False), len(output.layers)
-    for _, keys, entries in old.layer.blocks(old.part):
-        rows = slice(*span(keys, old.first, old.end))
-        output.add_pairs(section, keys[rows], entries[rows])
+    if salvage is not None:
+        output.add_pairs(section, *salvage.replacement(old))
+        draft.note(old.layer, name, draft.stack.time)  # erasure must find the new tombstones
+    else:
+        for _, keys, entries in old.layer.blocks(old.part):
+            rows = slice(*span(keys, old.first, old.end))
+            output.add_pairs(section, keys[rows], entries[rows])
     output.end_part(section)
     layers = output.opened(known)
     if (time := draft.outdated_at(old.layer, name)) is not None:

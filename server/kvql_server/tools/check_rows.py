@@ -51,11 +51,12 @@ class RowsCheck:
             if key.startswith(NAMESPACE)
         }
 
-    def broken(self, *, only_expressions: bool) -> Iterator[BrokenRow]:
-        """Yield the rows. With ``only_expressions``, leave out the keys that only compare columns."""
+    def broken(self, *, only_expressions: bool, all_foreign_keys: bool = False) -> Iterator[BrokenRow]:
+        """Yield the rows. With ``only_expressions``, leave out the keys that only compare columns. With
+        ``all_foreign_keys``, also check the foreign keys that are marked NOT VALID."""
         for name, record in self._records.items():
             for constraint in record.constraints:
-                if constraint.not_valid:
+                if constraint.not_valid and not (all_foreign_keys and constraint.parent):
                     continue
                 if constraint.kind == CHECK:
                     yield from self._failing(name, constraint)

@@ -24,6 +24,7 @@ from typing import TYPE_CHECKING, Any, Final
 import click
 import msgspec
 
+from kvql.errors import Error
 from kvql.language.names import counted
 from kvql.values import from_micros, timestamp_text
 from kvql_server.engines import base
@@ -103,13 +104,14 @@ def _exit_codes(target: str) -> Iterator[None]:
 @click.command()
 @click.argument("target", metavar="DIR|URL")
 @click.option("--repair", is_flag=True, help="Repair the store after confirmation, keeping the original files.")
+@click.option("--discard-damaged", is_flag=True, help="With --repair, give up the pairs in damaged blocks.")
 @click.option("--hash", "hashed", is_flag=True, help="Print a hash of all the pairs, for comparing stores.")
 @click.option("--yes", is_flag=True, help="Repair without asking for confirmation.")
 @click.option("--key-file", metavar="FILE", help="Key file for an encrypted backup.")
 @click.option("--as-of", metavar="TIME|REVISION", help="Check an earlier restore point of a continuous backup.")
 @click.option("--store", metavar="ID", help="Choose a store, if several have written to the backup.")
 @click.option("--max-age", metavar="DURATION", help="Fail if the backup's last heartbeat is older than this.")
-def verify(target: str, repair: bool, hashed: bool, yes: bool, **flags: str | None) -> None:
+def verify(target: str, repair: bool, discard_damaged: bool, hashed: bool, yes: bool, **flags: str | None) -> None:
     """Check a store or a backup for corruption. Nothing is changed unless you pass --repair.
 
     To check an on-disk store, stop its server first. A store can remain in use if it is open in embedded mode, or if it
@@ -119,6 +121,8 @@ def verify(target: str, repair: bool, hashed: bool, yes: bool, **flags: str | No
     from kvql_server.engines.disk.program_lock import ProgramLock
     from kvql_server.tools.examine import examine
 
+    if discard_damaged and not repair:
+        fail("--discard-damaged needs --repair", USAGE)
     if backup_options.is_url(target):
         if repair:
             fail("a backup at a URL cannot be repaired; restore an earlier state with --as-of", USAGE)
@@ -134,7 +138,7 @@ def verify(target: str, repair: bool, hashed: bool, yes: bool, **flags: str | No
                 done.leave_out_unfinished()
             has_broken_collections = _report(place.reader, done)
             if repair:
-                done = _repair(place, done, yes=yes)
+                done = _repair(place, done, yes=yes, discards=discard_damaged)
             if hashed:
                 _print_hash(place.reader, done)
             has_changed = isinstance(lock, ProgramLock) and lock.has_changed()
@@ -156,7 +160,7 @@ def _code(done: Examination) -> int:
             return DAMAGED
 
 
-def _report(reader: Reader, done: Examination) -> bool:
+def _report(reader: Reader, done: Examination, *, all_foreign_keys: bool = False) -> bool:
     """Print the findings, and return whether the head and the members of a collection disagree."""
     lines = done.lines()
     names = max((len(line.file) for line in lines), default=0)
@@ -173,7 +177,7 @@ def _report(reader: Reader, done: Examination) -> bool:
             click.echo(f"DAMAGE {file}: {number - _DAMAGE_LINES:,} more places")
     for name in done.leftovers:
         click.echo(f"left over: {name}; the next start removes it")
-    has_broken_collections = _report_rows(reader, done)
+    has_broken_collections = _report_rows(reader, done, all_foreign_keys=all_foreign_keys)
     click.echo(
         "inconsistent: the files are readable, but collections are not whole"
         if has_broken_collections
@@ -182,7 +186,7 @@ def _report(reader: Reader, done: Examination) -> bool:
     return has_broken_collections
 
 
-def _report_rows(reader: Reader, done: Examination) -> bool:
+def _report_rows(reader: Reader, done: Examination, *, all_foreign_keys: bool) -> bool:
     from kvql_server.tools.stored_pairs import Loaded
 
     if done.effect not in (None, Effect.CUT) or done.manifest is None:
@@ -194,7 +198,7 @@ def _report_rows(reader: Reader, done: Examination) -> bool:
         for collection in collections:
             click.echo(f"COLLECTION {collection}")
         counts: Counter[str] = Counter()
-        for row in loaded.broken_rows():
+        for row in loaded.broken_rows(all_foreign_keys=all_foreign_keys):
             counts[row.table] += 1
             if counts[row.table] <= _ROW_LINES:
                 click.echo(f"CONSTRAINT {row}")
@@ -237,12 +241,12 @@ def _print_hash(reader: Reader, done: Examination) -> None:
 # ── repair ────────────────────────────────────────────────────────────────────────────────────────────────────────
 
 
-def _repair(place: Place, done: Examination, *, yes: bool) -> Examination:
+def _repair(place: Place, done: Examination, *, yes: bool, discards: bool) -> Examination:
     from kvql_server.tools import repair
     from kvql_server.tools.examine import examine
 
     try:
-        plan = repair.plan(place.reader, done)
+        plan = repair.plan(place.reader, done, discards=discards)
     except repair.Unrepairable as e:
         fail(str(e), DAMAGED)
     if plan.is_empty:
@@ -262,9 +266,11 @@ def _repair(place: Place, done: Examination, *, yes: bool) -> Examination:
         copies = repair.carry_out(place.files, plan)
     except OSError as e:
         fail(f"the repair failed ({e.strerror or e}); the original files are kept as ….before-repair", FAILED)
+    except Error as e:  # from the temporary file of an index build
+        fail(f"the repair failed ({e.message}); the original files are kept as ….before-repair", FAILED)
     click.echo(f"repaired; the original files are kept as {', '.join(copies)}" if copies else "repaired")
     done = examine(place.reader, done.folder)
-    _report(place.reader, done)
+    _report(place.reader, done, all_foreign_keys=plan.discard is not None)
     return done
 
 
@@ -620,7 +626,7 @@ def status(target: str | None, data: str | None, engine: str | None, form: str) 
             lines = in_mongodb.lines(found := asyncio.run(in_mongodb.figures(target)))
     else:
         with _reported(target) as place:
-            found = place.state() | figures(place.reader, place.folder, time.time())
+            found = place.state() | figures(place.reader, place.folder, time.time(), with_usage=not is_url(target))
         if not is_url(target) and (reports := backups(target, found["revision"], time.time())):
             found["backups"] = reports
         lines = _status_lines(found)
@@ -658,6 +664,9 @@ def _status_lines(found: dict[str, Any]) -> Iterator[tuple[str, str]]:
     )
     if found["erasure_waits"]:
         yield "erasure", "waits for room: removed values are still in the files; free some disk space"
+    for name, usage in found.get("namespaces", {}).items():
+        sizes = "{data_bytes:,} bytes of data, {index_bytes:,} of indexes, {history_bytes:,} of history"
+        yield "namespace", f"{name} {sizes.format_map(usage)}"
     if found["checkpoint"] is None:
         yield "checkpoint", "none"
         return

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import os
 import re
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import closing, suppress
 from typing import NamedTuple
 
@@ -44,12 +44,14 @@ class _Found(NamedTuple):
     """For a layer, these fields of its directory."""
 
 
-def rebuilt(files: Reader, folder: str, store: str | None = None) -> Examination | None:
+def rebuilt(
+    files: Reader, folder: str, store: str | None = None, accepts: Callable[[Manifest], bool] | None = None
+) -> Examination | None:
     """Make a new MANIFEST, the list of the store's files, from the files in ``folder``. Check the store with it, and
     return the result.
 
     Return None if this is not possible. ``store`` is the id of the store, if it is known. If the log is damaged, choose
-    the files with which a repair loses the fewest commits.
+    the files with which a repair loses the fewest commits. Only consider the lists that ``accepts`` returns true for.
     """
     names = [name for name in files.names(folder) if OURS.fullmatch(name) and not name.endswith((".tmp", ".kvh"))]
     described = [found for name in names if (found := _described(files, folder, name))]
@@ -64,7 +66,7 @@ def rebuilt(files: Reader, folder: str, store: str | None = None) -> Examination
         (found for found in own if found not in segments), key=lambda found: (-found.position, -found.number)
     )
     fallback: Examination | None = None
-    for candidate in _candidates(files, folder, store, segments, points):
+    for candidate in filter(accepts, _candidates(files, folder, store, segments, points)):
         done = examine(files, folder, _with_history(files, folder, candidate))
         if done.effect in (None, Effect.CUT):
             return done

@@ -1,5 +1,6 @@
 """Repair a store if there is only one safe way: cut off a damaged log, write a missing MANIFEST (the list of files)
 again, rebuild the hash tables of a layer, drop damaged history, or remove the files of an interrupted change.
+Damaged blocks of pairs are only discarded on request (see ``discard``).
 
 :func:`plan` changes nothing, so that users can read the plan and confirm it. :func:`carry_out` makes the changes. Each
 file that is changed or removed is first copied to a file whose name ends in ``.before-repair``. If a repair is
@@ -11,20 +12,28 @@ from __future__ import annotations
 import contextlib
 import os
 from dataclasses import dataclass, field, replace
+from functools import partial
 from typing import Final
 
 import msgspec
 
 from kvql.language.names import counted
+from kvql_server.engines.base import SYSTEM_NAMESPACE
 from kvql_server.engines.disk import manifest, record
 from kvql_server.engines.disk.files import Files, Reader
 from kvql_server.engines.disk.manifest import Manifest, Segment
-from kvql_server.tools import check_history, check_layers
+from kvql_server.engines.hashtable import recovery
+from kvql_server.engines.hashtable.layers.levels import slices_of
+from kvql_server.engines.hashtable.layers.stack import Stack
+from kvql_server.request.idempotency import OUTCOME
+from kvql_server.tools import check_history, check_layers, discard_report
 from kvql_server.tools.check_log import LogCheck, SegmentCheck
 from kvql_server.tools.copying import copy_file
+from kvql_server.tools.discard import Discard, log_empty_commit, write_files
 from kvql_server.tools.examine import Examination
-from kvql_server.tools.findings import Effect, revisions
+from kvql_server.tools.findings import Effect, Finding, revisions
 from kvql_server.tools.rebuild import rebuilt
+from kvql_server.tools.salvage import PartId, Salvage, part_id
 
 UNKNOWN_REVISIONS: Final = 1_000_000
 """The number of revisions that the store leaves unused for each lost log file. Nobody knows how many commits the file
@@ -51,6 +60,8 @@ class Plan:
     """The names of the files to remove from the store."""
     layers: list[str] = field(default_factory=list)
     """The names of the layers to write again from their blocks."""
+    discard: Discard | None = None
+    """The damaged blocks to discard after all other changes."""
     reservation: bytes = b""
     """The content of an additional log file, which tells the server which revisions are lost and must not be used
     again. It is empty if no such file is needed."""
@@ -61,6 +72,8 @@ class Plan:
     def copied(self) -> list[str]:
         """Return the names of the files that the repair changes, but does not remove."""
         names = [*(segment.file for segment in self.headers), *(name for name, _ in self.cuts)]
+        if self.discard is not None:
+            names += self.discard.layers
         return sorted({*names, *([manifest.NAME] if self.rewrite else [])})
 
     @property
@@ -68,10 +81,11 @@ class Plan:
         return not (self.rewrite or self.copied or self.aside)
 
 
-def plan(files: Reader, done: Examination) -> Plan:
+def plan(files: Reader, done: Examination, *, discards: bool = False) -> Plan:
     """Return the changes that repair a store. ``done`` is the result of checking its files.
 
-    Raise :class:`Unrepairable` if the store cannot be repaired.
+    Raise :class:`Unrepairable` if the store cannot be repaired. Damaged blocks of pairs cause this too, unless the
+    repair ``discards`` them or the log still has their commits.
     """
     if any(finding.is_newer for finding in done.findings):
         raise Unrepairable(
@@ -80,12 +94,16 @@ def plan(files: Reader, done: Examination) -> Plan:
     mendable = [] if done.layers is None else done.layers.rebuildable
     layers = sorted({finding.file for finding in mendable})
     lost = [] if done.history is None else done.history.findings
-    chosen = done = replace(done, findings=[one for one in done.findings if one not in (*mendable, *lost)])
-    said = [f"{name}: written again from its blocks; nothing is lost" for name in layers]
-    if done.effect not in (None, Effect.CUT):
-        found = rebuilt(files, done.folder, None if done.manifest is None else done.manifest.store)
+    parts = {} if done.layers is None else done.layers.damaged_parts
+    damaged = {name for name, _ in parts}
+    handled = (*mendable, *lost, *parts.values())
+    chosen = done = replace(done, findings=[one for one in done.findings if one not in handled])
+    said = [f"{name}: written again from its blocks; nothing is lost" for name in layers if name not in damaged]
+    if damaged or done.effect not in (None, Effect.CUT):
         fits = done.manifest is not None and done.only_the_log
-        if found is not None and (not fits or found.revision > done.revision):
+        accepts = partial(_replays_layers, files, done, damaged) if damaged and fits else None
+        found = rebuilt(files, done.folder, None if done.manifest is None else done.manifest.store, accepts)
+        if found is not None and (not fits or damaged or found.revision > done.revision):
             chosen = found
             said.append(_describe_manifest(chosen))
             if manifest.SPARE not in done.names:
@@ -103,7 +121,11 @@ def plan(files: Reader, done: Examination) -> Plan:
     made = Plan(done.folder, chosen.manifest, rewrite=chosen is not done, said=said)
     if chosen.effect is not None:
         _cut(made, chosen)
-    if layers and chosen is done:
+    if damaged and chosen is done:
+        made.discard = Discard(sorted({*layers, *damaged}), _salvage(files, made, parts, discards=discards))
+        made.said += discard_report.describe(files, done.folder, chosen.manifest, made.discard)
+        made.rewrite = True
+    elif layers and chosen is done:
         made.layers, made.rewrite = layers, True
         made.aside += layers
     if lost:
@@ -137,6 +159,66 @@ def _describe_manifest(chosen: Examination) -> str:
         f"MANIFEST is written again from {on} and {log} of the log, up to revision {chosen.revision}; "
         "files with newer commits may have been lost with it"
     )
+
+
+# ── damaged blocks ────────────────────────────────────────────────────────────────────────────────────────────────
+
+
+def _replays_layers(files: Reader, done: Examination, damaged: set[str], candidate: Manifest) -> bool:
+    """Return whether a list of files has all commits without the damaged layers, thanks to spare log files.
+
+    Unlisted layers don't qualify: those of an interrupted discard are valid, but lack pairs.
+    """
+    assert done.manifest is not None
+    if not {layer.file for layer in candidate.saved} <= done.manifest.files - damaged:
+        return False
+    return LogCheck(files, done.folder, candidate).sequence.revision >= done.revision
+
+
+def _salvage(files: Reader, made: Plan, parts: dict[PartId, Finding], *, discards: bool) -> dict[str, Salvage]:
+    """Return what survives of each storage with damaged parts, or raise :class:`Unrepairable`."""
+    names = ", ".join(sorted({name for name, _ in parts}))
+    unsafe = Unrepairable(f"{made.folder} cannot be repaired safely ({names}); restore it from a backup")
+    if made.manifest.history is None:  # up to format 10, layers have no map and also hold the history
+        raise unsafe
+    stack = Stack.open(files, made.folder, made.manifest)
+    storages = [name for name in stack.namespaces if any(part_id(one) in parts for one in slices_of(stack.parts(name)))]
+    catalog = Salvage(stack, SYSTEM_NAMESPACE, parts)
+    has_only_results = all(gap.start.startswith(OUTCOME) and gap.end.startswith(OUTCOME) for gap in catalog.gaps)
+    if catalog.lost and not has_only_results:
+        raise Unrepairable(
+            f"{made.folder} has a damaged block that may hold users, grants or definitions, which a repair never "
+            "discards; restore it from a backup"
+        )
+    if not discards:
+        raise Unrepairable(
+            f"{made.folder} cannot be repaired safely ({names}); restore it from a backup, or add --discard-damaged to "
+            "give up the pairs in the damaged blocks"
+        )
+    salvages = {name: Salvage(stack, name, parts) for name in storages}
+    if not all(part.ranges for salvage in salvages.values() for part in salvage.parts.values()):
+        raise unsafe  # the checksums match but the contents are invalid, so the hash table proves nothing
+    return salvages
+
+
+def _discard(files: Files, made: Plan, discard: Discard) -> list[str]:
+    """Discard the damaged blocks, and return the names of the additional copies."""
+    folder = log_empty_commit(files, made.folder)
+    try:
+        repaired = write_files(folder, discard)
+        copies = copy_all(files, made.folder, sorted(made.manifest.files - repaired.files - set(made.copied)))
+    except Exception:
+        _remove_unlisted(files, made.folder, folder.manifest)  # the disk may be full
+        raise
+    folder.write(repaired)
+    _remove_unlisted(files, made.folder, repaired)
+    return copies
+
+
+def _remove_unlisted(files: Files, folder: str, found: Manifest) -> None:
+    for name in recovery.unlisted(files, folder, found):
+        files.remove(os.path.join(folder, name))
+    files.sync_folder(folder)
 
 
 # ── the log ───────────────────────────────────────────────────────────────────────────────────────────────────────
@@ -247,7 +329,7 @@ def carry_out(files: Files, made: Plan) -> list[str]:
         manifest.write_whole(files, os.path.join(folder, made.manifest.segments[-1].file), made.reservation)
         files.sync_folder(folder)
     if made.layers:
-        layers = check_layers.rebuild(files, folder, made.manifest, made.layers)
+        layers = check_layers.rebuild(files, folder, made.manifest, made.layers, {})
         unneeded = {one.file for one in made.manifest.layers if one not in layers}
         more = sorted(unneeded - set(made.aside))
         copies += copy_all(files, folder, more)
@@ -269,6 +351,8 @@ def carry_out(files: Files, made: Plan) -> list[str]:
         with contextlib.suppress(FileNotFoundError):
             files.remove(os.path.join(folder, name))
     files.sync_folder(folder)
+    if made.discard is not None:
+        copies += _discard(files, made, made.discard)
     return copies
 
 

@@ -16,15 +16,16 @@ from kvql_server.engines.hashtable import checkpoint_file
 from kvql_server.engines.hashtable.layers.stack import Stack
 from kvql_server.engines.hashtable.saving.room import ERASURE_WAITS
 from kvql_server.system import backup_reports
+from kvql_server.tools import disk_usage
 from kvql_server.tools.examine import NoStore
 
 AGAIN: Final = 20
 AGAIN_S: Final = 0.02
 
 
-def figures(reader: Reader, folder: str, now: float) -> dict[str, Any]:
+def figures(reader: Reader, folder: str, now: float, *, with_usage: bool = False) -> dict[str, Any]:
     """Return what the files of a store show, in the order of ``kvql-server status``. ``now`` is the time in seconds
-    since 1970.
+    since 1970. ``with_usage`` adds the disk space of each namespace.
 
     Raise :class:`NoStore`, :class:`base.Corrupted`, or OSError if a file cannot be read.
     """
@@ -35,6 +36,8 @@ def figures(reader: Reader, folder: str, now: float) -> dict[str, Any]:
             shown["time"] = max(shown["time"], shown.get("checkpoint_time", 0))
             shown.get("history", {}).pop(DEFINITIONS, None)
             shown["erasure_waits"] = ERASURE_WAITS in reader.names(folder)
+            if with_usage and found.checkpoint is None:  # a checkpoint doesn't record the sizes of its namespaces
+                shown["namespaces"] = disk_usage.by_namespace(reader, folder, found)
             return {**shown, "ahead_s": max(0, round(shown["time"] / 1_000_000 - now))}
         except FileNotFoundError as e:
             # the server may have replaced this file by a newer one, so read MANIFEST, the list of files, again

@@ -45,10 +45,11 @@ class Loaded:
         tables = self._store.tables
         return chain.from_iterable(tables[storage].pages()) if storage in tables else ()
 
-    def broken_rows(self, *, only_expressions: bool = False) -> Iterator[BrokenRow]:
+    def broken_rows(self, *, only_expressions: bool = False, all_foreign_keys: bool = False) -> Iterator[BrokenRow]:
         """Yield the rows that break a constraint."""
         sizes = {storage: table.live for storage, table in self._store.tables.items()}
-        return RowsCheck(self._pairs, sizes, time.time_ns() // 1000).broken(only_expressions=only_expressions)
+        check = RowsCheck(self._pairs, sizes, time.time_ns() // 1000)
+        return check.broken(only_expressions=only_expressions, all_foreign_keys=all_foreign_keys)
 
     def broken_collections(self) -> Iterator[BrokenRow]:
         """Yield the keys whose heads and members disagree, also in dropped namespaces."""

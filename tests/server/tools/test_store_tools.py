@@ -359,6 +359,7 @@ def test_status_of_a_stopped_store(open_folder: Opener, store: Path, monkeypatch
     label, size = ("checkpoint", 153) if open_folder is with_checkpoints else ("1 layer", 213)
     assert open_folder is with_checkpoints or shown.pop("layers") == 1
     assert open_folder is with_checkpoints or shown["history"].pop("a")["changes"] == 1
+    assert open_folder is with_checkpoints or shown.pop("namespaces")["a"]["data_bytes"] > size
     assert 0 < shown.pop("disk_writable_bytes") < shown.pop("disk_free_bytes")
     assert shown == {
         "state": "stopped",

@@ -201,7 +201,7 @@ def _take_effect(
                 catalog.owners[storage] = record.owner
                 catalog.follow_options(name, record)
                 catalog.dropped_storages.pop(storage, None)
-                engine.indexes.declare(storage, _indexes(record))
+                engine.indexes.declare(storage, index_definitions(record))
             else:
                 catalog.read_lags.pop(name, None)
             watches.look_again(name)
@@ -269,7 +269,7 @@ async def begin(engine: ManagedEngine, catalog: Catalog, *, again: bool = False)
         records += [(dropped.namespace.storage, dropped.namespace) for _, dropped in kept]
         for storage, record in records:
             _keep(engine, catalog, storage, record)
-            engine.indexes.declare(storage, _indexes(record))
+            engine.indexes.declare(storage, index_definitions(record))
         before, catalog.owners = catalog.owners, {storage: record.owner for storage, record in records}
         for storage in before.keys() - catalog.owners.keys():
             _forget(engine, storage, has_collections=storage in known and known[storage].has_collections)
@@ -284,7 +284,7 @@ async def begin(engine: ManagedEngine, catalog: Catalog, *, again: bool = False)
                     _forget(engine, key[len(STORAGE) :], has_collections=entry.value == _WITH_MEMBERS)
 
 
-def _indexes(record: Namespace) -> list[Definition]:
+def index_definitions(record: Namespace) -> list[Definition]:
     if not record.indexes:
         return []
     from kvql_server.sql.expressions.index_terms import definition

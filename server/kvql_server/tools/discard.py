@@ -1,0 +1,150 @@
+"""Discard the damaged blocks of a store, for ``kvql-server verify --repair --discard-damaged``.
+
+1. Log an empty commit, so that the repaired state has a revision of its own. Watchers and replicas then notice the
+   change, and a continuous backup still has the complete state under the revision before it.
+2. Rewrite the damaged layers with the pairs that survive (``salvage``).
+3. Replay the log onto them, correct the collections, and save the result. The history of a namespace that has lost
+   pairs ends here, because past states are computed from the current ones.
+4. Build the missing indexes.
+
+Steps 2 to 4 only add files. Until the caller writes the new MANIFEST, the store is as it was, and they are leftovers.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from contextlib import closing
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from kvql_server.engines.base import READS, SYSTEM_NAMESPACE, Transaction, members_storage
+from kvql_server.engines.disk import clock_file, manifest, record
+from kvql_server.engines.disk.files import Files, write_all
+from kvql_server.engines.disk.folder import Folder
+from kvql_server.engines.disk.manifest import Manifest
+from kvql_server.engines.entries import Meta
+from kvql_server.engines.hashtable import recovery
+from kvql_server.engines.hashtable.archive.keeper import Keeper
+from kvql_server.engines.hashtable.layers import purging
+from kvql_server.engines.hashtable.layers.draft import Draft
+from kvql_server.engines.hashtable.layers.file import NO_PAIRS, PRESENT, Section
+from kvql_server.engines.hashtable.layers.levels import Slice, stacked
+from kvql_server.engines.hashtable.layers.output import Output
+from kvql_server.engines.hashtable.layers.sorting import Sorter
+from kvql_server.engines.hashtable.layers.stack import Stack, Stored, stored_pages
+from kvql_server.engines.hashtable.layers.stored_index import adjusted_totals, entries_for, section_name
+from kvql_server.engines.hashtable.layers.writer import UNLIMITED
+from kvql_server.engines.hashtable.saving.changes import Changes
+from kvql_server.engines.hashtable.store import Store
+from kvql_server.engines.index_entries import Index, escaped
+from kvql_server.engines.store_lock import Lock
+from kvql_server.sql.history.retention import index_definitions
+from kvql_server.system.clock import SystemClock
+from kvql_server.system.temporary import Quota, TemporaryFile
+from kvql_server.tools import check_layers, stored_catalog
+from kvql_server.tools.repair_collections import CollectionRepair
+from kvql_server.tools.salvage import Salvage
+
+
+class Discard(NamedTuple):
+    """The names of the layers to rewrite, and what survives of each storage with damaged blocks."""
+
+    layers: list[str]
+    salvages: Mapping[str, Salvage]
+
+    def may_be_lost(self, storage: str, key: str) -> bool:
+        return storage in self.salvages and self.salvages[storage].may_have_lost(key)
+
+    @property
+    def incomplete(self) -> set[str]:
+        """The storages whose past states can no longer be computed. Heads and members count as one."""
+        found = set()
+        for storage, salvage in self.salvages.items():
+            if salvage.lost and storage.endswith(READS):
+                found.add(storage)
+            elif salvage.lost and storage != SYSTEM_NAMESPACE:
+                main = stored_catalog.main_storage(storage)
+                found |= {main, members_storage(main)}
+        return found
+
+
+def log_empty_commit(files: Files, path: str) -> Folder:
+    """Take the next revision. Without this commit, recovery would mistake our leftovers for newer data."""
+    state = recovery.recover(files, path, Store(budget=0))
+    clock = SystemClock()
+    clock_file.start(clock, files, path, state.time, may_write=True)
+    folder = Folder(files, path, manifest.opened_again(state.manifest), Lock())
+    segment = folder.new_segment(reserves=False)
+    payload = record.encode_transactions([Transaction((), ())])[0]
+    epoch = folder.manifest.epoch
+    data, _ = record.frame(record.COMMIT, epoch, state.crc, state.revision + 1, state.revision, clock.now(), payload)
+    with closing(segment.file) as file:
+        write_all(file, data, segment.end)
+        file.sync()
+    return folder
+
+
+def write_files(folder: Folder, discard: Discard) -> Manifest:
+    """Write and sync the files of the repaired store. Return its MANIFEST, without writing it."""
+    layers = check_layers.rebuild(folder.files, folder.path, folder.manifest, discard.layers, discard.salvages)
+    salvaged = Folder(folder.files, folder.path, replace(folder.manifest, layers=layers), Lock())
+    store = Store(budget=0)
+    state = recovery.load(folder.files, folder.path, salvaged.manifest, store)
+    store.start(state.revision)
+    incomplete = discard.incomplete
+    for storage, namespace in stored_catalog.namespaces(store).items():
+        if storage in incomplete and namespace.record.has_collections:
+            writes = list(CollectionRepair(store, storage, discard.may_be_lost, state.time).writes())
+            store.apply(writes, Meta(state.time, "", ""), state.revision)
+        store.indexes.declare(storage, index_definitions(namespace.record))
+    saved = _save(salvaged, store, state.time, incomplete)
+    return replace(saved, layers=_write_map(folder, saved, store))
+
+
+def _save(folder: Folder, store: Store, now: int, incomplete: set[str]) -> Manifest:
+    """Save the log as layers and history, and end the history of the ``incomplete`` storages."""
+    assert store.resident is not None
+    stack = store.resident.stack
+    keeper = Keeper(folder, store, lambda: UNLIMITED, 0)
+    unsaved = keeper.unsaved(stack.revision, now)
+    for storage in incomplete & store.tables.keys():
+        unsaved.floors[storage] = store.revision, now
+        unsaved.records[storage] = []
+    output = Output(folder.files, folder.path, folder.manifest, stack, store.revision, now)
+    with closing(Changes(store, stack, now, 0)) as changes:
+        layers = output.finish(changes.write(output), folder.manifest.layers)
+    return replace(folder.manifest, layers=layers, segments=(), history=keeper.save(unsaved))
+
+
+def _write_map(folder: Folder, saved: Manifest, store: Store) -> tuple[manifest.Layer, ...]:
+    """Add the missing indexes, and schedule the erasure for any PURGE that was still in the log."""
+    stack = Stack.open(folder.files, folder.path, saved)
+    output = Output(folder.files, folder.path, saved, stack, stack.revision, stack.time)
+    for storage in stack.namespaces:
+        for index in store.indexes.of(storage).values():
+            if index.definition.form and section_name(index) not in stack.sections:
+                stack.put(section_name(index), _build_index(output, stack, index))
+    draft = Draft(stack)
+    for _ in draft.count_replaced():
+        pass
+    if store.archive is not None and store.archive.erasures:
+        purging.mark(draft, store, store.archive.erasures)
+    return draft.write(output)
+
+
+def _build_index(output: Output, stack: Stack, index: Index) -> Stored:
+    section = Section(section_name(index), NO_PAIRS, False)
+    totals = NO_PAIRS
+    known = len(output.layers)
+    with closing(TemporaryFile(Quota(UNLIMITED))) as temporary:
+        sorter = Sorter(temporary)
+        for keys, states in stored_pages(stack.parts(index.namespace)):
+            entries = list(entries_for(index, zip(keys, states, strict=True)))
+            totals = adjusted_totals(totals, entries, ())
+            sorter.add(list(map(escaped, entries)))
+        for page in sorter.pages():
+            output.add_pairs(section, page, [PRESENT] * len(page))
+    output.end_part(section)
+    slices = [Slice.of(layer, part) for layer in output.opened(known) for part in layer.parts.values()]
+    return Stored(totals, stack.revision, stacked([], slices, is_index=True))

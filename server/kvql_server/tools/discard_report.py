@@ -1,0 +1,78 @@
+"""Tell the operator what ``--discard-damaged`` will lose, before anything is changed."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import suppress
+
+from kvql.language.names import counted
+from kvql_server.collections import layout
+from kvql_server.engines import base
+from kvql_server.engines.disk.files import Reader
+from kvql_server.engines.disk.manifest import Manifest
+from kvql_server.engines.hashtable import recovery
+from kvql_server.engines.hashtable.store import Store
+from kvql_server.tools import stored_catalog
+from kvql_server.tools.discard import Discard
+from kvql_server.tools.salvage import Gap, Salvage
+
+
+def describe(files: Reader, folder: str, found: Manifest, discard: Discard) -> Iterator[str]:
+    """Yield one sentence for each consequence of the repair."""
+    store = Store(budget=0)
+    names = {}
+    with suppress(base.Corrupted):  # the repair also cuts the log off at its first damage
+        recovery.load(files, folder, found, store)
+    with suppress(base.Corrupted):
+        names = {storage: one.name for storage, one in stored_catalog.namespaces(store).items()}
+    for layer in discard.layers:
+        yield f"{layer}: rewritten without its damaged blocks"
+    for storage, salvage in discard.salvages.items():
+        main = stored_catalog.main_storage(storage)
+        name = names.get(main, main)
+        if not salvage.lost:
+            yield f"{name!r} loses no pairs, because the damaged blocks held no current values"
+        elif storage == base.SYSTEM_NAMESPACE:
+            yield "the stored results of some requests are lost, so a client that retries one will run it again"
+        elif storage.endswith(base.READS):
+            yield f"{name!r} loses no pairs, but an undo can no longer tell which earlier commits have read it"
+        else:
+            yield from _describe_loss(store, storage, name, salvage)
+    yield "the indexes are rebuilt, and rows with dangling foreign keys are listed afterwards"
+
+
+def _describe_loss(store: Store, storage: str, name: str, salvage: Salvage) -> Iterator[str]:
+    if storage.endswith(base.MEMBERS):
+        yield f"{name!r} loses up to {counted(salvage.lost, 'collection member')}"
+        for gap in salvage.gaps:
+            yield f"lost: {_member_range(gap)} in {name!r}"
+    else:
+        yield f"{name!r} loses up to {counted(salvage.lost, 'pair')}; other pairs in the same key range are kept"
+        for gap in salvage.gaps:
+            yield f"lost: keys of {name!r} {_key_range(gap)}"
+            if keys := sorted(key for key in gap.keys if not _is_in_log(store, storage, key)):
+                yield f"the lost or already deleted keys include {', '.join(map(repr, keys))}"
+    yield f"the history of {name!r} is discarded, so you can't read or undo its changes from before the repair"
+
+
+def _is_in_log(store: Store, storage: str, key: str) -> bool:
+    table = store.table(storage)
+    return key in table.entries or (table.in_layers is not None and key in table.in_layers.lost)
+
+
+def _key_range(gap: Gap) -> str:
+    # a key followed by a zero character is the first possible key after it
+    start = f"after {gap.start[:-1]!r}" if gap.start.endswith("\0") else repr(gap.start)
+    end = repr(gap.end[:-1]) if gap.end.endswith("\0") else f"before {gap.end!r}"
+    return f"from {start} to {end}"
+
+
+def _member_range(gap: Gap) -> str:
+    # the expiry schedules come first, and have nothing before the separator
+    first = gap.start.partition(layout.SEPARATOR)[0]
+    last = gap.end.partition(layout.SEPARATOR)[0]
+    if not last:
+        return "only the expiry schedules, which are rebuilt, of collections"
+    if first == last:
+        return f"members of the collection {first!r}"
+    return f"members of the collections from {first!r} to {last!r}"
