@@ -537,7 +537,7 @@ _RARE: Final = frozenset(
     {
         "AT TIME ZONE", "CHARACTER VARYING", "CROSS", "EXCEPT", "FETCH", "FULL", "INNER", "INTERSECT", "JOIN",
         "LATERAL", "LEFT", "NATURAL", "RIGHT", "UNION", "WINDOW", "WITH TIME ZONE", "WITHOUT TIME ZONE",
-        "FOR", "SIMILAR TO", "OVERRIDING", "UNLOGGED", "WORK", "STRICT", "INCLUDE", "CREATE", "MEMBERS",
+        "FOR", "SIMILAR TO", "OVERRIDING", "UNLOGGED", "WORK", "STRICT", "INCLUDE", "CREATE", "MEMBERS", "TRY_CAST",
     }
 )  # fmt: skip
 """The keywords that a hint such as "expected …" leaves out, to stay short."""

@@ -20,8 +20,8 @@ from kvql.support.records import NamedTuple
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
 from kvql_server.sql.expressions.constants import Known
-from kvql_server.sql.expressions.items import AS_WRITTEN, NEGATED, Comparison, Item
-from kvql_server.sql.expressions.library import functions, readings
+from kvql_server.sql.expressions.items import AS_WRITTEN, EVERY, NEGATED, Comparison, Item
+from kvql_server.sql.expressions.library import arrays, functions, readings
 from kvql_server.sql.expressions.library.ordering import group_key
 from kvql_server.sql.expressions.library.readings import Quoted
 from kvql_server.sql.expressions.plain_columns import family_of
@@ -108,13 +108,17 @@ class Forms:
                 operands[at] = _operator(_CONVERSION, argument.type.declared, [operands[at]])
         if typed.comparison is not None:
             return self._comparison(typed.comparison, operands[typed.children.index(typed.subject)])
-        return _operator(typed.op, _detail_of(typed), operands, node.step.flags & ~AS_WRITTEN)
+        flags = node.step.flags & ~AS_WRITTEN
+        is_membership = typed.op == pb.OP_ANY and (node.step.argument, flags) in ((pb.OP_EQ, 0), (pb.OP_NE, EVERY))
+        if self._is_loose and is_membership and operands[-1].op == pb.OP_JSON_ARRAY:
+            return _operator(pb.OP_IN, None, [operands[0], *operands[-1].operands], NEGATED if flags else 0)
+        return _operator(typed.op, _detail_of(typed), operands, flags)
 
     def _constant(self, item: Item, *, beside_json: bool = False) -> Form:
         assert item.known is not None
         value = self._value_of(item.known)
-        if self._is_loose:
-            return _compared(value)
+        if self._is_loose:  # an operator such as #> reads '{a,b}' as an array by itself
+            return _compared((arrays.texts_in(value) or value) if type(value) is str else value)
         # beside JSON, the literal '[1]' can mean an array, but '[1]'::text can't
         is_ambiguous = beside_json and item.is_given and type(value) is str and readings.as_member(value) is not value
         return Form(pb.OP_CONSTANT, (type(value), spelling_of(value), family_of(item.type) or item.type, is_ambiguous))

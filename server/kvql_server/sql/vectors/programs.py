@@ -17,9 +17,8 @@ from kvql.values import Type, sql_types, to_micros, type_of
 from kvql.values.json_text import JSON_NULL
 from kvql_server.request.work import Work
 from kvql_server.sql.expressions import Builder, Item, branches, comparands, doubts, untyped, values
-from kvql_server.sql.expressions.constants import Known
 from kvql_server.sql.expressions.items import EVERY, HAS_ELSE, HAS_OPERAND, NEGATED, OR_FIELD
-from kvql_server.sql.expressions.library import arrays, casts, functions, json_scalars, readings, twins
+from kvql_server.sql.expressions.library import arrays, casts, functions, json_scalars, twins
 from kvql_server.sql.expressions.library.environment import Rules
 from kvql_server.sql.expressions.library.operand_types import FIELD_TYPE, exactly
 from kvql_server.sql.expressions.library.signatures import ARRAY
@@ -342,8 +341,8 @@ class Program:
                 return builder.applied(node, [_text(builder, given[0], show), *given[1:]])
 
             operand = field, Item("", type=FIELD_TYPE)
-            kernel = choice.of_shown_cast(self._casts[node].target)
-            return self._call(f"::{node.name}", (*what, show), [operand, *rest], cast, kernel)
+            of_cast = choice.of_shown_cast(self._casts[node].target)
+            return self._call(f"::{node.name}", (*what, show), [operand, *rest], cast, of_cast)
         return None
 
     def _operator(self, node: Node, given: Sequence[Operand]) -> Call:
@@ -403,14 +402,17 @@ class Program:
     def _constants(self, node: Node, items: list[Item]) -> dict[int, Any] | None:
         """Return the values that the constant operands have beside the others, by their indexes."""
         op, meet = node.op, _kernel_of(node).meet
+        comparison = self._items[node].comparison if op in _MEETING and node in self._items else None
+        if comparison is not None:
+            compared = [known.peek() for known in comparison.constants]
+            places = [at for at, item in enumerate(items) if item.is_constant]
+            return {1: compared} if op == pb.OP_ANY else dict(zip(places, compared, strict=True))
+        if op == pb.OP_ANY:
+            return {}
         if any(item.is_constant for item in items) and (op in _MEETING or meet is not None):
             builder = scratch(self._now)
             own = operands(builder, items)
             with suppress(Error):
-                if op == pb.OP_ANY:
-                    listed = readings.listed(own[1].value, own[0].types) if own[1].is_constant else None
-                    each = [comparands.given(builder, Known("", one)) for one in listed or ()]
-                    return {1: [one.value for one in comparands.meet(builder, [own[0], *each])[1:]]} if each else {}
                 is_ordered = op not in (pb.OP_EQ, pb.OP_NE, pb.OP_DISTINCT, pb.OP_IN)
                 met = meet(builder, own) if meet else comparands.meet(builder, own, is_ordered=is_ordered)
                 return {at: one.value for at, one in enumerate(met) if one.is_constant}

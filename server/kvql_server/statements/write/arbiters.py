@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from base64 import b64encode
+from collections.abc import Callable
 from contextlib import suppress
 from functools import lru_cache
 
@@ -11,10 +12,11 @@ from kvql.language.dialects import KVQL, POSTGRES, Dialect, dialect_of
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog.records import Field, Index, Namespace, formula_in
 from kvql_server.sql.costing import count_steps, uses
-from kvql_server.sql.expressions import Scope, canonical, partial
+from kvql_server.sql.expressions import Scope, canonical, encoding, partial
 from kvql_server.sql.expressions.canonical import Form, Forms
+from kvql_server.sql.expressions.decoding import tree_of
 from kvql_server.sql.expressions.library.environment import Rules
-from kvql_server.sql.expressions.trees import QUERIES
+from kvql_server.sql.expressions.trees import QUERIES, terms_of
 
 
 def of(request: pb.Request, namespace: str, record: Namespace) -> tuple[bool, list[Index]]:
@@ -77,7 +79,21 @@ def _matches(index: Index, columns: set[Form], conflict: pb.OnConflict, scope: S
         return not index.condition
     # a partial index must have all rows that satisfy the WHERE after the target
     required = of_index(index.condition)
-    return required is not None and canonical.implies(of_target(conflict.target_where), required)
+    return required is not None and _implies(conflict.target_where, required, of_target)
+
+
+def _implies(where: pb.Expression, required: Form, form_of: Callable[[pb.Expression], Form]) -> bool:
+    try:
+        return canonical.implies(form_of(where), required)
+    except errors.Error:
+        # a term that no index can have, such as a subquery, does no harm if the other terms are enough
+        known = []
+        for term in terms_of(tree_of(where, 0))[: partial.STEPS_MAX]:
+            with suppress(errors.Error):
+                known.append(form_of(encoding.part_of(where, term)))
+        if canonical.implies(Form(pb.OP_AND, operands=tuple(known)), required):
+            return True
+        raise
 
 
 def _encoded(target: pb.Expression) -> str:
