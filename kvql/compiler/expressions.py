@@ -109,16 +109,16 @@ def compile_expression(
                 argument = names[named]
             elif select is not None:
                 argument = parameters.nested.add(select)
-            if op >= pb.OP_EACH:
+            if op in (pb.OP_CAST, pb.OP_TRY_CAST):
+                parameters.nested.has_try_cast |= op == pb.OP_TRY_CAST
+                note_type(named[0], parameters)
+            elif pb.OP_EACH <= op <= pb.OP_EACH_VALUES:
                 parameters.nested.has_paths = True
                 parameters.nested.crosses_objects |= op in (pb.OP_EACH_VALUE, pb.OP_EACH_VALUES)
             elif op >= pb.OP_EXISTS or (op == pb.OP_CALL and not named[0][:1].isalpha()):
                 parameters.nested.is_new = True
             elif op == pb.OP_CALL and functions.writes(named[0]):
                 parameters.nested.writes = True
-            elif op in (pb.OP_CAST, pb.OP_TRY_CAST):
-                parameters.nested.has_try_cast |= op == pb.OP_TRY_CAST
-                note_type(named[0], parameters)
             steps.append(pb.Step(op=op, arity=arity, argument=argument, flags=flags, clauses=clauses))
         elif isinstance(item, ast.Literal | _Constant):
             steps.append(pb.Step(op=pb.OP_CONSTANT, argument=len(constants)))

@@ -356,3 +356,11 @@ def test_every_statement_of_the_language_is_compiled_or_refused_by_name() -> Non
     assert compiled | {type(s) for s in LATER} | set(typing.get_args(ast.PostgresSession)) == set(
         typing.get_args(ast.Statement)
     )
+
+
+@pytest.mark.parametrize(
+    "text", ["SELECT #", "UPDATE k (#)", "CREATE INDEX ON t (#)", "CREATE VIEW v AS SELECT #", "WATCH t WHERE # = 1"]
+)
+def test_try_cast_needs_a_server_that_knows_it(text):
+    [statement] = parse(text.replace("#", "TRY_CAST(a AS int)"))
+    assert compile_statement(statement).language == 8
