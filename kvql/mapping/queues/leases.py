@@ -8,6 +8,7 @@ import time
 from datetime import timedelta
 from typing import Final
 
+from kvql import errors
 from kvql.mapping.values import is_number
 
 LOG: Final = logging.getLogger("kvql.queue")
@@ -29,6 +30,11 @@ class Lease:
 
     def extend_at_once(self) -> None:
         self._begun_s -= self.length.total_seconds()
+
+    def note_failure(self, error: errors.Error) -> None:
+        """Retry at once after a lock timeout, so that a renewal is already waiting when the long write ends."""
+        if error.reason == errors.Reason.WRITE_LOCK_BUSY:
+            self.extend_at_once()
 
     @property
     def extend_in_s(self) -> float:

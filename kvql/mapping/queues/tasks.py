@@ -73,6 +73,7 @@ class AsyncKeeper:
                 if not await self._backend.run_urgently(self._extend):
                     return
             except errors.Error as e:
+                self._lease.note_failure(e)
                 LOG.warning("could not extend the lease of a job: %s", e)
             finally:
                 self._is_extending = False

@@ -104,6 +104,7 @@ class Keeper:
                 if not self._backend.run_urgently(self._extend_on):
                     return
             except errors.Error as e:
+                self._lease.note_failure(e)
                 if not self._stopped.is_set():
                     LOG.warning("could not extend the lease of a job: %s", e)
 

@@ -58,6 +58,9 @@ GROUP_S: Final = 0.05
 """After so many seconds, writes that are made durable together let other threads and programs use the store."""
 _RENEW_S: Final = 0.002
 """The interval at which prepared statements renew the write turn."""
+_BLOCKED_S: Final = 0.25
+"""A TAKE that has waited this long for the write lock lets other workers renew their leases first."""
+_GRACE_MAX_S: Final = 0.5
 _MAY_PURGE: Final = frozenset({"drop_namespace", "transaction", "text"})
 _PURGED: Final = "the rows were purged, but their values"
 POLL_S: Final = 0.02
@@ -132,6 +135,7 @@ class LocalSession:
         self._work: Work | None = None
         self._waiting: Work | None = None
         self._popping: _Wait | None = None
+        self._grace_end_s = 0.0
         self.on_commit: Callable[[int, int, int], None] | None = None
         """A function that is called after each commit of a statement with BATCHES. Its arguments are the number of
         changed pairs, the number of commits, and how much of the namespace was read, in percent (0: unknown)."""
@@ -363,6 +367,8 @@ class LocalSession:
             waits = shield is not None
             if is_block or not (template.writes and self._enter_alone(work, waits)):
                 self._enter(template.request, template.command, work, waits, postpones=is_block)
+            elif template.command == "update_rows" and template.request.update_rows.lease_ms:
+                self._yield_to_renewals(template.request, work, waits)
             if template.writes and is_block and not self._lane.open_block.is_alone:
                 return None  # the executor finds out whether its rows have changed
             result = self._prepared.run(namespace, template, statement, values, shield, work)
@@ -452,6 +458,8 @@ class LocalSession:
             has_turn = shared.has_turn and shared.turn.renew(self._lane)
             if command in _WRITES or command in ("transaction", "lock") or request.locks_rows:
                 self._get_ready(request, command, work, waits, has_turn)
+                if command == "update_rows" and request.update_rows.lease_ms:
+                    self._yield_to_renewals(request, work, waits)
             if sharing is not None and not sharing.holds:
                 sharing.follow()
             postpones = postpones and has_turn  # the counters of an earlier holder must survive a crash of this one
@@ -523,6 +531,25 @@ class LocalSession:
                 shared.release()
             if not (lane.open_block.is_alone or transaction.reads_committed):
                 self._catch_up(work, moves=lane.has_waited or is_firm)
+
+    def _yield_to_renewals(self, take: pb.Request, work: Work, waits: bool) -> None:
+        """If a TAKE has waited a long time for the write lock, give the lock up for a moment and acquire it again.
+
+        No worker could renew its lease during that wait, so a job that is still running may look abandoned.
+        """
+        now_s = time.monotonic()
+        waited_s = now_s - work.begun_s
+        if waited_s < _BLOCKED_S or self._lane.transaction is not None:
+            return
+        if self._grace_end_s < work.begun_s:  # in an event loop, the same request comes here again after its pause
+            grace_s = min(waited_s, _GRACE_MAX_S)
+            if (left_s := work.left_s) is not None:
+                grace_s = min(grace_s, left_s / 2)
+            self._grace_end_s = now_s + grace_s
+        if now_s < self._grace_end_s:
+            self._shared.release()
+            (self._pause if waits else _give_way)(work, self._grace_end_s - now_s)
+            self._get_ready(take, "update_rows", work, waits, has_turn=False)
 
     def _await_turn(self, request: pb.Request, work: Work, waits: bool, *, needs_write: bool) -> bool:
         """Wait until the write turn is free, and take WRITE. Return False to go on without both."""
