@@ -104,7 +104,7 @@ class Lane:
             request.transaction.read_committed = True
         if self.exports:
             request.export = True
-            request.exact_values = True
+            request.exact_values = request.WhichOneof("command") in ("select", "writing_select", "text")
         if self.needs_namespace:
             request.needs_namespace = True
         if self.tells_changed:

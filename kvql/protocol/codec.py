@@ -333,7 +333,7 @@ def decode_error(message: pb.Error) -> Error:
     """
     made = errors.error(
         message.sqlstate or errors.INTERNAL,
-        message.message,
+        phrases.without_quota_prefix(message.message),
         hint=message.hint or None,
         span=Span(message.span_start, message.span_end) if message.span_end else None,
     )

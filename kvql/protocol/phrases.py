@@ -46,13 +46,20 @@ DID_YOU_MEAN: Final = "did you mean {}?"
 # - the type JSON in an error about the arguments of a function or operator
 # - RESTORE in the hint about a dropped namespace, and at the start of the hint about an undo's conflicts
 
+_QUOTA_PREFIX: Final = "namespace not changed: "
+
 
 def as_quota(row_limit_message: str) -> str:
     """Make the error for ``max_changed_rows`` match ``NAMESPACE_HAS``. It already says "user … has".
 
     Before 0.9.0, a client retries a failed COPY in smaller commits unless the error looks like a namespace's quota.
     """
-    return f"namespace not changed: {row_limit_message}"
+    return _QUOTA_PREFIX + row_limit_message
+
+
+def without_quota_prefix(message: str) -> str:
+    """Reverse ``as_quota``, which only older clients need."""
+    return message.removeprefix(_QUOTA_PREFIX)
 
 
 # ── servers older than 0.9.0 ──────────────────────────────────────────────────────────────────────────────────────

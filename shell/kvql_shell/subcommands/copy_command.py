@@ -42,7 +42,7 @@ from kvql_shell.scripts import undo
 from kvql_shell.session import Access, Session
 from kvql_shell.subcommands import copy_definition, copy_guard, copy_views
 from kvql_shell.subcommands.copy_namespace import NamespaceCopy, needs_one_commit
-from kvql_shell.subcommands.copy_transactions import NoSingleCommit, in_one_commit
+from kvql_shell.subcommands.copy_transactions import NoSingleCommit, in_one_commit, row_limit
 from kvql_shell.subcommands.copying import Pass, has_pairs
 
 _PAUSE_S: Final = 1.0
@@ -104,7 +104,9 @@ def _open_target(access: Access, options: Arguments, output: Output, opened: Exi
         return empty
     if access.target.is_new and has_other_files(parsed.place):
         output.info(f"NOTICE: a new store is made among the other files of {parsed.place}")
-    return opened.enter_context(closing(Session(access))).client
+    target = opened.enter_context(closing(Session(access))).client
+    target.exports = parsed.remote  # after a pause, a server would otherwise drop pairs that may not have expired
+    return target
 
 
 def _open_source(named: config.Target, options: Arguments, settings: config.Config) -> Client:
@@ -271,8 +273,22 @@ class Command:
             try:
                 return self._counted(in_one_commit(self._source, target, partial(self._release, target), _has_changes))
             except NoSingleCommit as e:
+                self._check_row_limit(target)
                 self._use_pages(e.error.message)
         return self._counted(self._write(spares=self._of_file is not None))
+
+    def _check_row_limit(self, target: Client) -> None:
+        """Refuse to split a copy that exceeds ``max_changed_rows``, which the server only checks at COMMIT."""
+        limit = row_limit(target)
+        if limit is None:
+            return
+        count = sum(copy.count_changes() for copy in self._copies.values())
+        if count > limit:
+            raise errors.error(
+                errors.LIMIT,
+                f"the copy would change {counted(count, 'row')}, but you have max_changed_rows = {limit}",
+                hint="copy fewer rows, or ask an administrator to raise the limit",
+            ).about(reason=errors.Reason.ROW_LIMIT)
 
     def _create(self) -> None:
         """Create the namespaces. The owner of a sequence comes before the other tables that use it."""

@@ -98,6 +98,10 @@ class NamespaceCopy:
             return self.run(spares=spares, postpones=postpones).after(one)
         return one
 
+    def count_changes(self) -> int:
+        self._use()
+        return self._copy_to(self._target, None).count_changes()
+
     def preview(self) -> Iterator[Row]:
         """Yield the rows of SHOW DIFF from the target to the source, and then set ``previewed``."""
         self._use()

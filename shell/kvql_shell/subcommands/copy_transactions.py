@@ -32,9 +32,17 @@ def exceeds_row_limit(target: Client, error: Error) -> bool:
     """Return whether a commit may have failed for ``max_changed_rows``. Smaller commits would get around that limit."""
     if error.sqlstate != errors.LIMIT or target.foreign is not None or target.transaction_state != "none":
         return False
+    return row_limit(target) is not None
+
+
+def row_limit(target: Client) -> int | None:
+    """Return the user's ``max_changed_rows``, if it is set."""
     listing = target.run(ast.ShowNamespaces())
     listing.rows = list(listing.rows)  # the notices arrive after the last row
-    return any(notice.sqlstate == errors.LIMITED_USER for notice in listing.notices)
+    for notice in listing.notices:
+        if notice.reason == errors.Reason.LIMITED_USER and notice.subject:
+            return int(notice.subject)
+    return None
 
 
 def in_one_commit(

@@ -244,6 +244,18 @@ class Copy:
                 with spooled(self._writes()) as writes, spooled(self._deletions()) as deletions:
                     yield Plan(writes, deletions)
 
+    def count_changes(self) -> int:
+        """Return how many pairs and members a pass would write, plus the number of keys that it would delete."""
+        count = 0
+        with self.planned() as plan:
+            for write in chain.from_iterable(plan.writes):
+                if write.pair.collection:
+                    rows, _ = self._source.rows_of(write.pair)
+                    count += sum(1 for _ in rows)
+                else:
+                    count += 1
+            return count + sum(map(len, plan.deletions))
+
     def outcome(self, written: int, deleted: int) -> Pass:
         first = self._rejected.first
         reason = "" if first is None else f"{first[0].text}: {first[1].message}"

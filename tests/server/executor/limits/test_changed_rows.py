@@ -272,6 +272,7 @@ def test_a_copy_in_a_script_is_not_split_to_fit_the_limit(admin, server, monkeyp
     with server.connect("main", USER) as con, pytest.raises(kvql.Error, match="0 rows of this COPY stayed") as caught:
         con.executescript(f"PRAGMA rules = postgres; COPY notes (id) FROM stdin;\n{rows}\\.\n")
     assert caught.value.reason == "row_limit"
+    assert caught.value.message.startswith("the commit would change 30 rows")
     assert state(admin) == before
 
 
@@ -294,6 +295,25 @@ def test_a_copy_that_is_too_large_for_a_transaction_is_split_only_within_the_lim
             assert admin.execute("SELECT count(*) FROM t").fetchone() == (0,)
             copy(100)
             assert admin.execute("SELECT count(*) FROM t").fetchone() == (100,)
+    finally:
+        server.stop()
+
+
+def test_kvql_copy_splits_a_large_transaction_only_within_the_limit(tmp_path, monkeypatch):
+    monkeypatch.setenv("KVQL_SERVER_TRANSACTION_WRITES_MAX", "45")
+    with kvql.open(tmp_path / "source") as source:
+        source.update({f"k{number}": number for number in range(100)})
+    server = Server(tmp_path).start()
+    try:
+        with server.connect("main") as admin:
+            admin.executescript("UPSERT old 1; GRANT WRITE ON NAMESPACE main TO user")
+            admin.execute("ALTER USER user SET (max_changed_rows = 100)")
+            refused = run_kvql(server, "copy", "--replace", tmp_path / "source")
+            assert admin.execute("SELECT key").fetchall() == [("old",)]
+            assert "the copy would change 101 rows" in refused.stderr
+            admin.execute("ALTER USER user SET (max_changed_rows = 101)")
+            assert run_kvql(server, "copy", "--replace", tmp_path / "source").returncode == 0
+            assert admin.execute("COUNT").fetchone() == (100,)
     finally:
         server.stop()
 
