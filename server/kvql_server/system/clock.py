@@ -10,6 +10,9 @@ this, so statements use the system's clock at once::
                      last commit   opening   a minute later
     store's time     09:00         09:00     17:01
     statement time   09:00         17:00     17:01
+
+The commits of that minute keep their early dates. The clock remembers the latest pause, so that ``AS OF TIMESTAMP`` can
+still tell that they hadn't happened yet at 16:55.
 """
 
 from __future__ import annotations
@@ -101,6 +104,21 @@ class Reading(NamedTuple):
         return self.time + uptime - self.uptime
 
 
+class MachinePause(NamedTuple):
+    """What the two clocks showed when a pause was first noticed."""
+
+    store_time: int
+    system: Reading
+
+    def is_disproved(self, system: Reading) -> bool:
+        """Return whether the system's clock has been set back since, which means that it was merely wrong."""
+        return system.time < self.system.at(system.uptime) - LOGGED_US
+
+    def has_skipped(self, micros: int) -> bool:
+        """Return whether the store's time passes over this time when it catches up, so that no commit has it."""
+        return self.store_time + JUMP_US + LOGGED_US < micros < self.system.time + JUMP_US - LOGGED_US
+
+
 class SavedClock(NamedTuple):
     """The state that one process passes on to the next during the same boot."""
 
@@ -108,6 +126,7 @@ class SavedClock(NamedTuple):
     """The store's time."""
     doubted: Reading | None = None
     """The system's clock when it was first seen to have jumped ahead, if the store has not followed it yet."""
+    pause: MachinePause | None = None
 
 
 def _is_behind(system: Reading, newest: int) -> bool:
@@ -165,8 +184,7 @@ class SystemClock:
         self.pause_us = 0
         self._pause_limit_us = 0
         """Keeps a further jump, while the store is running, from becoming part of the pause."""
-        self._paused_at = 0
-        """The store's time when the pause was first noticed."""
+        self._pause: MachinePause | None = None
 
     def now(self) -> int:
         system = self._system() // 1000
@@ -179,9 +197,17 @@ class SystemClock:
         return self.now() + self.pause_us
 
     def store_time_at(self, micros: int) -> int:
-        if micros <= self.now() or not self.pause_us:
+        now = self.now()
+        pause = self._pause
+        if pause is None:
             return micros
-        return max(micros - self.pause_us, self._paused_at)  # nothing was committed during the pause
+        if self.pause_us and micros > now:
+            length_us = self.pause_us
+        elif pause.has_skipped(micros):
+            length_us = pause.system.time - pause.store_time
+        else:
+            return micros
+        return max(micros - length_us, pause.store_time)  # nothing was committed during the pause
 
     def steady(self) -> int:
         return self._steady() // 1000
@@ -195,13 +221,21 @@ class SystemClock:
             self._compare_at = 0
             self.now()  # call this now, because it logs a warning if the store's time differs from the system's clock
 
+    def recall_pause(self, saved: SavedClock | None, newest: int) -> None:
+        """Take over the pause that an earlier process has noticed. This is all that a read-only process needs."""
+        steady = self.steady()
+        real_uptime = uptime.from_kernel() if self._has_real_uptime else None
+        self._uptime_offset = 0 if real_uptime is None else real_uptime - steady
+        if saved is not None and saved.pause is not None and not saved.pause.has_skipped(newest):
+            self._pause = saved.pause
+            self._compare_at = 0  # the next reading checks whether the pause still holds
+
     def resume(self, saved: SavedClock | None, newest: int, save: Callable[[SavedClock], None]) -> None:
         """Continue the clock of an earlier process. Call this instead of :meth:`advance_to` when the store is opened,
         before anything depends on the time. ``save`` gets the state now, and whenever it changes."""
         self.can_resume = False
+        self.recall_pause(saved, newest)
         steady = self.steady()
-        real_uptime = uptime.from_kernel() if self._has_real_uptime else None
-        self._uptime_offset = 0 if real_uptime is None else real_uptime - steady
         system = Reading(self._system() // 1000, steady + self._uptime_offset)
         if saved is None or saved.trusted.uptime > system.uptime + LOGGED_US:
             state = SavedClock(system)
@@ -213,9 +247,13 @@ class SystemClock:
         self._jumped_at = None if state.doubted is None else state.doubted.uptime - self._uptime_offset
         self.advance_to(newest)
         jump_us = system.time - state.trusted.time
-        if state.doubted is not None and jump_us <= PAUSE_MAX_US + LOGGED_US and not _IGNORES_PAUSES.get():
-            self._pause_limit_us = jump_us + LOGGED_US
-            self._paused_at = self._last if state.doubted is system else state.trusted.at(state.doubted.uptime)
+        if state.doubted is not None and jump_us <= PAUSE_MAX_US + LOGGED_US:
+            self._pause_limit_us = 0 if _IGNORES_PAUSES.get() else jump_us + LOGGED_US
+            if state.doubted is system:
+                self._pause = MachinePause(self._last, system)
+            elif self._pause is None or self._pause.system.uptime < state.doubted.uptime - LOGGED_US:
+                # a process that was already running has noticed the jump
+                self._pause = MachinePause(state.trusted.at(state.doubted.uptime), state.doubted)
         self._save = save
         # A process whose clock is far behind must not slow the store's time down for its successors, which would then
         # take the right time for a jump. So it leaves the saved state alone.
@@ -236,7 +274,7 @@ class SystemClock:
         doubted = None
         if is_doubting and self._jumped_at is not None:
             doubted = Reading(system - (steady - self._jumped_at), self._jumped_at + self._uptime_offset)
-        self._saved = SavedClock(trusted, doubted)
+        self._saved = SavedClock(trusted, doubted, self._pause)
         self._save(self._saved)
 
     def _compare(self, system: int) -> int:
@@ -257,6 +295,12 @@ class SystemClock:
         if self._jumped_at is None or now >= system:
             self._pause_limit_us = 0
         self.pause_us = max(0, min(system - now, self._pause_limit_us))
+        if (
+            self._pause is not None
+            and not self.pause_us
+            and self._pause.is_disproved(Reading(system, steady + self._uptime_offset))
+        ):
+            self._pause = None
         self._compare_at = system + COMPARE_US if now == system else 0
         # if too little time has passed, do not set the clock, because the correction of 1 % would be rounded to 0
         if now == system or passed >= COMPARE_US:

@@ -67,6 +67,34 @@ def test_a_jump_while_the_store_is_running_is_no_pause(tmp_path):
         assert leads_s(machine, clock) == [0, pytest.approx(used_s, abs=5)]
 
 
+@pytest.mark.parametrize("reader", ["the same process", "a later process", "a read-only process"])
+def test_past_times_are_still_converted_after_the_minute(tmp_path, reader):
+    machine = Machine()
+    clock = reopened(machine, tmp_path, PAUSE_S)
+    machine.wait(10)
+    mistake = clock.now()
+    machine.wait(120)
+    if reader != "the same process":
+        clock = machine.clock()
+        clock_file.start(clock, OsFiles(), str(tmp_path), mistake, may_write=reader == "a later process")
+    now = clock.now()
+    assert [clock.store_time_at(now - ago_s * SECOND) for ago_s in (300, 120, 0)] == [machine.begun, mistake, now]
+    assert clock.store_time_at(mistake) == mistake
+
+
+@pytest.mark.parametrize("is_reopened", [False, True])
+def test_a_wrong_clock_is_not_remembered_as_a_pause(tmp_path, is_reopened):
+    machine = Machine()
+    clock = reopened(machine, tmp_path, PAUSE_S)
+    machine.wrong_s = 0
+    machine.wait(DAY_S)
+    if is_reopened:
+        clock = machine.clock()
+        clock_file.start(clock, OsFiles(), str(tmp_path), machine.begun, may_write=True)
+    an_hour_later = machine.begun + 3600 * SECOND
+    assert clock.store_time_at(an_hour_later) == an_hour_later
+
+
 def test_statements_use_the_system_clock(folder):
     with kvql.open(folder) as store:
         store.queue("jobs").push(1, delay=3600)
@@ -182,27 +210,64 @@ def test_copies_and_exports_include_hidden_pairs(folder, tmp_path):
         assert dict(copy) == {"a": 1, "token": "old"}
 
 
-@pytest.mark.long
-@pytest.mark.skipif(sys.platform != "linux", reason="faketime also shifts the uptime elsewhere")
-def test_a_copy_from_a_restarted_server_includes_hidden_pairs(tmp_path, monkeypatch):
-    server = Server(tmp_path).start()
-    with server.connect("main") as con:
-        con.executescript("UPSERT token 'old'; PUSH list 1; UPDATE main SET key.ttl = 1h")
-        con.executescript("CREATE TABLE kv (key text PRIMARY KEY); INSERT INTO kv (key, key.ttl) VALUES ('k', 1h)")
+@pytest.fixture
+def server(tmp_path, monkeypatch):
+    if sys.platform != "linux":
+        pytest.skip("faketime also shifts the uptime on this system")
+    started = Server(tmp_path).start()
+    monkeypatch.setenv("KVQL_PASSWORD", PASSWORD)
+    monkeypatch.setenv("KVQL_CA", str(started.ca))
+    yield started
+    started.stop()
+
+
+def restart_after_pause(server):
     server.stop()
     library = subprocess.check_output(["faketime", "-m", "now", "printenv", "LD_PRELOAD"], text=True).strip()
-    with monkeypatch.context() as patch:
+    with pytest.MonkeyPatch.context() as patch:
         patch.setenv("LD_PRELOAD", library)
         patch.setenv("FAKETIME", "+8h")
         patch.setenv("FAKETIME_DONT_FAKE_MONOTONIC", "1")
         server.start()
-    monkeypatch.setenv("KVQL_PASSWORD", PASSWORD)
-    monkeypatch.setenv("KVQL_CA", str(server.ca))
-    try:
-        with server.connect("main") as con:
-            assert column(con, "SELECT key") == []
-        assert main(["copy", "--all", server.url, str(tmp_path / "copy")]) == 0
-    finally:
-        server.stop()
+
+
+@pytest.mark.long
+def test_a_copy_from_a_restarted_server_includes_hidden_pairs(server, tmp_path):
+    with server.connect("main") as con:
+        con.executescript("UPSERT token 'old'; PUSH list 1; UPDATE main SET key.ttl = 1h")
+        con.executescript("CREATE TABLE kv (key text PRIMARY KEY); INSERT INTO kv (key, key.ttl) VALUES ('k', 1h)")
+    restart_after_pause(server)
+    with server.connect("main") as con:
+        assert column(con, "SELECT key") == []
+    assert main(["copy", "--all", server.url, str(tmp_path / "copy")]) == 0
     with kvql.open(tmp_path / "copy") as copy:
         assert (copy["token"], copy.pull("list"), len(copy.open("kv"))) == ("old", 1, 1)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("options", [[], ["--replace"]])
+def test_a_copy_to_a_restarted_server_drops_no_pairs(server, folder, options):
+    with kvql.connect(folder, autocommit=True) as con:
+        con.executescript("PUSH list 1, 2; UPDATE main SET key.ttl = 1h WHERE key = 'list'")
+    restart_after_pause(server)
+    assert main(["copy", "--all", *options, str(folder), server.url]) == 0
+    server.stop()
+    with server.start().connect("main") as con:
+        assert column(con, "SELECT key ORDER BY key") == ["a", "list", "token"]
+        assert column(con, "SELECT value FROM MEMBERS OF main") == [1, 2]
+
+
+@pytest.mark.long
+def test_a_large_commit_on_a_server_displaces_hidden_rows(server):
+    with server.connect("main") as con:
+        con.executescript("""
+            CREATE TABLE t (id int PRIMARY KEY, a int UNIQUE);
+            INSERT INTO t VALUES (-1, 1), (-2, -2), (2, 4000), (4500, 3); UPDATE t SET key.ttl = 1h
+        """)
+    restart_after_pause(server)
+    with server.connect("main") as con:
+        con.execute("INSERT INTO t SELECT n, n FROM generate_series(1, 5000) AS g (n)")
+    server.stop()
+    with server.start().connect("main") as con:
+        assert column(con, "SELECT id FROM t WHERE id < 0") == [-2]
+        assert column(con, "SELECT count(*) FROM t WHERE id = a AND key.version = 1") == [5000]

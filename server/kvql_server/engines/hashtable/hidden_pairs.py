@@ -8,12 +8,12 @@ for the expiry would conflict with the very transaction that needs it.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Container, Iterator, Sequence
 from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
-from kvql_server.engines.base import Clear, Delete, Put, Transaction
+from kvql_server.engines.base import Clear, Delete, Put, Transaction, Unchanged, Write
 from kvql_server.engines.unique import Check
 
 if TYPE_CHECKING:
@@ -25,20 +25,24 @@ def with_deletions(store: Store, transactions: Sequence[Transaction]) -> Iterato
     written: set[tuple[str, str]] = set()  # an earlier transaction of the batch may bring a key back to life
     for transaction in transactions:
         time = transaction.time or store.clock.statement_time()
-        deletions = []
-        for namespace, key in sorted(set(_displaced(store, transaction)) - written):
-            entry = store.current(namespace, key)
-            if entry is not None and entry.expires_at is not None and entry.expires_at <= time:
-                deletions.append(Delete(namespace, key))
+        cleared = {write.namespace for write in transaction.writes if isinstance(write, Clear)}
+        hidden = find_displaced(store, transaction.writes, cleared, time)
+        deletions = [Delete(pair.namespace, pair.key) for pair in hidden if (pair.namespace, pair.key) not in written]
         written.update((write.namespace, write.key) for write in transaction.writes if isinstance(write, Put))
         yield replace(transaction, writes=[*deletions, *transaction.writes]) if deletions else transaction
 
 
-def _displaced(store: Store, transaction: Transaction) -> Iterator[tuple[str, str]]:
-    """Yield the namespace and key of each pair that a transaction overwrites, or whose unique value it takes."""
-    cleared = {write.namespace for write in transaction.writes if isinstance(write, Clear)}
+def find_displaced(store: Store, writes: Sequence[Write], cleared: Container[str], time: int) -> Iterator[Unchanged]:
+    """Find the pairs that are hidden at ``time``, and whose key or unique value is taken by one of the writes.
+
+    Each pair is yielded as the guard that it hasn't changed. ``cleared`` has the namespaces that the commit empties.
+    """
     check = Check(store.indexes, lambda *_: None, cleared, store.clock.now())
-    for write in transaction.writes:
+    candidates: set[tuple[str, str]] = set()
+    for write in writes:
         if isinstance(write, Put) and write.namespace not in cleared:
-            for key in write.key, *check.holders(write):
-                yield write.namespace, key
+            candidates.update((write.namespace, key) for key in (write.key, *check.holders(write)))
+    for namespace, key in sorted(candidates):
+        entry = store.current(namespace, key)
+        if entry is not None and entry.expires_at is not None and entry.expires_at <= time:
+            yield Unchanged(namespace, key, entry.revision)

@@ -10,7 +10,7 @@ from typing import Final
 from zlib import crc32
 
 from kvql_server.engines import base, garbage
-from kvql_server.engines.base import Absent, Conflict, Duplicate, Guard, Pause, Put, Unchanged
+from kvql_server.engines.base import Absent, Conflict, Delete, Duplicate, Guard, Pause, Put, Unchanged
 from kvql_server.engines.disk import record
 from kvql_server.engines.disk.crc import combine
 from kvql_server.engines.hashtable.backlog import PAGE_WRITES, Backlog
@@ -62,7 +62,7 @@ class LargeCommit:
     async def prepare(self, transaction: base.Transaction, pages: AsyncIterator[Sequence[base.Write]]) -> None:
         """Encode the writes for the log. Also add them to ``backlog``, which applies them to the tables later."""
         count = 0
-        async for page in pages:
+        async for page in self._with_deletions(pages) if self._store.clock.pause_us else pages:
             self.backlog.add(page)
             for write in page:
                 if type(write) is Put and write.expires_at is not None:
@@ -78,6 +78,22 @@ class LargeCommit:
         self.payload.insert(0, head)
         self.crc = combine(crc32(head), self.crc, self.size)
         self.size += len(head)
+
+    async def _with_deletions(self, pages: AsyncIterator[Sequence[base.Write]]) -> AsyncIterator[Sequence[base.Write]]:
+        """Begin each page with the deletion of the hidden pairs that are in its way."""
+        from kvql_server.engines.hashtable.hidden_pairs import find_displaced
+
+        store = self._store
+        time = store.clock.statement_time()
+        guards = self._guards = list(self._guards)
+        async for page in pages:
+            deletions = []
+            with store.mutex:
+                for pair in find_displaced(store, page, self.backlog.cleared, time):
+                    if self.backlog.last_write(pair.namespace, pair.key) is None:
+                        deletions.append(Delete(pair.namespace, pair.key))
+                        guards.append(pair)  # another commit may reuse the key before this one ends
+            yield [*deletions, *page]
 
     async def check(self, pause: Pause) -> Conflict | Duplicate | None:
         """Check all guards, and whether a unique index forbids a write. Let other requests run in between. Return the
@@ -109,10 +125,7 @@ class LargeCommit:
         """Check one write after the other. Yield None for each write that is allowed."""
         indexes, backlog = self._store.indexes, self.backlog
         if indexes.enforced:
-            clock = self._store.clock
-            # expired pairs have been removed, except those that are only hidden
-            hidden_until = clock.statement_time() if clock.pause_us else 0
-            self._unique = Check(indexes, backlog.last_write, backlog.cleared, hidden_until)
+            self._unique = Check(indexes, backlog.last_write, backlog.cleared, 0)
             yield from map(self._unique.add, backlog.last_writes())
 
     def check_again(self) -> Conflict | Duplicate | None:

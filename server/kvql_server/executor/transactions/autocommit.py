@@ -245,6 +245,8 @@ class DryRun(Scope):
 
 def _new_transaction(call: Call, *, tracked: bool) -> Transaction:
     transaction = Transaction(call.engine, call.principal.name, tracked=tracked)
+    if call.request.export and call.request.WhichOneof("command") in ("insert", "delete_rows"):
+        transaction.use_store_time()  # these are the writes of ``kvql copy``
     transaction.writes.bytes_max = call.settings.statement_bytes_max
     transaction.writes.held = call.work.held
     transaction.writes.origin = call.lane.origin.text

@@ -131,7 +131,7 @@ async def _open(call: Call, read_only: bool) -> Transaction:
     transaction.writes.bytes_max = call.settings.transaction_bytes_max
     transaction.writes.savepoints_max = call.settings.savepoints_max
     transaction.last_used_s = time.monotonic()
-    if read_only and call.request.export:
+    if call.request.export:
         transaction.use_store_time()
         transaction.reading.expired = Expired(call.clock.now)
     else:

@@ -465,4 +465,6 @@ def end_of(column: str, value: Any, now: int) -> int | None:
 def time_of(transaction: Transaction, call: Call) -> int:
     """Return the time at which a new time to live starts. Inside BEGIN … COMMIT this is the current time, not the time
     of BEGIN."""
-    return transaction.time if call.lane.transaction is None else call.clock.statement_time()
+    if call.lane.transaction is None:
+        return transaction.time
+    return call.clock.now() if call.request.export else call.clock.statement_time()
