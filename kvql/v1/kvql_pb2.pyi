@@ -882,7 +882,8 @@ class Request(_message.Message):
     """For SHOW DATA, and for a SELECT that has only plain columns, FROM and WHERE: the server's statement timeout begins
     again with each page of pairs, so that a namespace of any size can be read from one snapshot. deadline_ms still
     applies to the whole request. If a read only selects by key, it includes the pairs that have expired by a jump of the
-    clock that the server does not trust yet. So does BEGIN READ ONLY. Other commands ignore this field.
+    clock that the server does not trust yet. So do BEGIN, INSERT and DELETE FROM, which a copy uses.
+    Other commands ignore this field.
     """
     language: _builtins.int
     """2 if the request uses a field or an Op that is marked "language 2". Older servers ignore unknown fields, so send such
