@@ -286,7 +286,7 @@ class Command:
         if count > limit:
             raise errors.error(
                 errors.LIMIT,
-                f"the copy would change {counted(count, 'row')}, but you have max_changed_rows = {limit}",
+                f"the copy would change {counted(count, 'row')}, but your account is limited to {limit:,}",
                 hint="copy fewer rows, or ask an administrator to raise the limit",
             ).about(reason=errors.Reason.ROW_LIMIT)
 

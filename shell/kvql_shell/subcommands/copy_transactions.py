@@ -36,7 +36,7 @@ def exceeds_row_limit(target: Client, error: Error) -> bool:
 
 
 def row_limit(target: Client) -> int | None:
-    """Return the user's ``max_changed_rows``, if it is set."""
+    """Return the most rows that the user may change in one commit, or None if there is no limit."""
     listing = target.run(ast.ShowNamespaces())
     listing.rows = list(listing.rows)  # the notices arrive after the last row
     for notice in listing.notices:
