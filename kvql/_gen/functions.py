@@ -429,6 +429,7 @@ FUNCTIONS: tuple[tuple[str, str, int, int | None, bool], ...] = (
     ('txid_current', 'scalar', 0, 0, False),
     ('typeof', 'scalar', 1, 1, False),
     ('unaccent', 'scalar', 1, 2, False),
+    ('undone', 'scalar', 0, 0, False),
     ('unistr', 'scalar', 1, 1, False),
     ('unnest', 'rows', 1, 1, False),
     ('unreviewed', 'scalar', 0, 0, False),

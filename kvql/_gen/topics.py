@@ -244,6 +244,7 @@ TOPICS: tuple[tuple[str, tuple[str, ...], str, str, tuple[str, ...]], ...] = (
     ('function', ('enum_last',), 'enum_last(x)', "Returns the enum's last label.", ()),
     ('function', ('enum_range',), 'enum_range(x [, y])', "Returns the enum's labels in order, or those from x to y. enum_range('m'::size, NULL) gives m and all later labels.", ()),
     ('function', ('affected_by',), 'affected_by(revision [, last])', 'Is true for the commits that read a value which revision had changed, or which another such commit had changed. With last, the mistake is a range of revisions. See Commits that read a wrong value.', ()),
+    ('function', ('undone',), 'undone()', 'Is true for the commits that RESTORE REVISION has completely reverted, unless that undo was itself reverted. See Repeating an undo.', ()),
     ('function', ('unreviewed',), 'unreviewed()', "Is true for the commits of a user with max_unreviewed_rows that no administrator has accepted yet. See Reviewing a user's work.", ()),
     ('function', ('current_database',), 'current_database()', 'Returns the name of the database. A store has only one.', ('SELECT current_database() → kvql TEXT',)),
     ('function', ('current_schema',), 'current_schema()', 'Returns the schema in which tables are created.', ('SELECT current_schema() → public TEXT',)),

@@ -14,6 +14,10 @@ from typing import Final, NamedTuple, TypeAlias
 
 Path: TypeAlias = tuple[str, ...]
 """The names that lead to a part of a value. The empty path is the whole value. An array is one part."""
+Remainders: TypeAlias = dict[int, frozenset[str]]
+"""The changes of one row that an undo has left in place: for each revision, the names of the fields."""
+ALL_FIELDS: Final[frozenset[str]] = frozenset()
+"""Stands for a change of which nothing was reverted."""
 
 _LENGTH_MAX: Final = 2_000
 """A longer text is replaced by a less exact one, which does not name each part."""
@@ -22,6 +26,8 @@ _PART: Final = "\t"
 _NAME: Final = "."
 _CAST: Final = ".%c"
 """Separates a path from the type of a cast. No escaped name begins in this way."""
+_REMAINDER: Final = "?.%u"
+"""Begins an entry of ``Remainders``. Older releases read it as a member that never changes."""
 _ESCAPES: Final = (("%", "%25"), (_KEY, "%0A"), (_PART, "%09"), (_NAME, "%2E"))
 
 
@@ -119,6 +125,25 @@ def earlier_key(text: str) -> str:
     return text.partition(_KEY)[2]
 
 
+def with_remainders(text: str, left: Remainders) -> str:
+    """Replace the remainders in a text."""
+    parts, _, key = text.partition(_KEY)
+    entries = [one for one in (parts or SET).split(_PART) if not one.startswith(_REMAINDER)]
+    for revision, fields in left.items():
+        entries.append(_NAME.join([f"{_REMAINDER}{revision}", *map(_escaped, sorted(fields))]))
+    return with_earlier_key(_PART.join(entries), key)
+
+
+def remainders(text: str) -> Remainders:
+    """Return the changes that an undo has left in place in a row that it wrote."""
+    found = {}
+    for entry in text.partition(_KEY)[0].split(_PART):
+        if entry.startswith(_REMAINDER):
+            revision, *fields = entry.removeprefix(_REMAINDER).split(_NAME)
+            found[int(revision)] = frozenset(map(_unescaped, fields))
+    return found
+
+
 def parsed(text: str) -> Facts:
     """Read the text of a put. A put without one has set the whole value."""
     parts, _, key = text.partition(_KEY)
@@ -135,7 +160,8 @@ def combined(first: str, second: str) -> str:
 
 @lru_cache(maxsize=256)
 def _combined(first: str, second: str) -> str:
-    return parsed(first).then(parsed(second)).text
+    text = parsed(first).then(parsed(second)).text
+    return with_remainders(text, remainders(first)) if second and _REMAINDER in first else text
 
 
 @lru_cache(maxsize=256)
@@ -148,7 +174,7 @@ def _of_parts(text: str) -> Facts:
         path = tuple(map(_unescaped, names))
         if type_name:
             casts.add((path, type_name))
-        elif part != KEPT:
+        elif part != KEPT and not part.startswith(_REMAINDER):
             parts[path] = Kind(sign)
     return Facts(parts, casts=frozenset(casts))
 

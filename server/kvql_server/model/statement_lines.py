@@ -50,6 +50,10 @@ ANY_WRITE: Final = INSERTS + DELETES + OVERWRITES
 ASSIGNS: Final = "="
 SCALES: Final = "*"
 UNDOES: Final = "#"
+REVERTED: Final = "%"
+"""A set of revisions in the record of an undo (``sql.history.undo_records``)."""
+RESTORED_TO: Final = "$"
+"""A RESTORE has given pairs of this storage the state that they had at this revision."""
 READS_OWN: Final = "<"
 SEARCHES: Final = "@"
 FILTERS: Final = "~"
@@ -62,6 +66,10 @@ RETURNS_OWN: Final = "^"
 """The client has got this path of the pairs that its transaction then wrote."""
 HAS_DIGEST: Final = "&"
 """A whole word: the client has read other pairs of the table, which a digest describes (``model.digests``)."""
+BY_KEY: Final = "/"
+"""A whole word: the WHERE of the write on this line tests the key, so it may have searched only some rows."""
+IN_TRANSACTION: Final = "["
+"""A whole word: the commit was a transaction. It is left out if the client's reads show that already."""
 # whole words, with paths of ``sql.history.reads``, for writes that have no plan
 OWN_KEYS: Final = READS_OWN + "x"
 """The write depends on whether the keys existed that its commit has written."""
@@ -69,6 +77,9 @@ ANY_KEYS: Final = SEARCHES + "x"
 OWN_MEMBERS: Final = READS_OWN + "m"
 ANY_MEMBERS: Final = SEARCHES + "m"
 
+TRANSACTION_LINE: Final = f"\n\t{NOTHING} {IN_TRANSACTION}"
+UNDO_RECORD: Final = f"\n\t{NOTHING} {REVERTED}"
+"""The start of the line with an undo's record. It is never cut, and doesn't count toward the limit on facts."""
 _CUT_LINE: Final = f"\n{CUT}\t{NOTHING}"
 _DIGEST_FACTS: Final = f"\t{NOTHING} {HAS_DIGEST}"
 
@@ -108,12 +119,17 @@ def added(lines: str, more: str) -> str:
         new = [line_of(names, text, facts)]
         if _has(lines, new[0]):
             continue
-        if len(lines) + len(facts) > _WITH_FACTS_MAX:
+        if not new[0].startswith(UNDO_RECORD) and _limited_length(lines) + len(facts) > _WITH_FACTS_MAX:
             new = [_CUT_LINE, line_of((), "", UNKNOWN)]
         elif text and len(lines) >= COMMIT_MAX and (_CUT_LINE in lines or len(without_facts(lines)) >= COMMIT_MAX):
             new = [_CUT_LINE, line_of(names, "", facts)]
         lines += "".join([line for line in new if not _has(lines, line)])
     return lines
+
+
+def _limited_length(lines: str) -> int:
+    records = [rest.partition("\n")[0] for rest in lines.split(UNDO_RECORD)[1:]]
+    return len(lines) - sum(map(len, records))
 
 
 def _has(lines: str, line: str) -> bool:

@@ -292,6 +292,20 @@ class Work:
             self._deadline_s = deadline_s + spent_s
             self._end_s += spent_s
 
+    @contextmanager
+    def time_share(self, share: float) -> Iterator[None]:
+        """Bring the deadline forward inside this context, so that it uses at most this share of the remaining time.
+
+        After a timeout in the context, ``check`` shows whether the request itself can continue.
+        """
+        deadline_s = self._deadline_s
+        now_s = time.monotonic()
+        self._deadline_s = min(deadline_s, now_s + (deadline_s - now_s) * share)
+        try:
+            yield
+        finally:
+            self._deadline_s = deadline_s
+
     def page_done(self) -> None:
         """Start the timeout of an export again. Call this when a page of pairs was read or sent."""
         if self.page_limit_s:

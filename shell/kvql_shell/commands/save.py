@@ -29,7 +29,9 @@ _NAMES_HISTORY: Final = (
     "it refers to this store's revisions or sessions, which would mean something else in another store"
 )
 _HISTORY_COLUMNS: Final = frozenset({"revision", "session"})
-_HISTORY_FUNCTIONS: Final = frozenset({"affected_by", "unreviewed", "pg_cancel_backend", "pg_terminate_backend"})
+_HISTORY_FUNCTIONS: Final = frozenset(
+    {"affected_by", "undone", "unreviewed", "pg_cancel_backend", "pg_terminate_backend"}
+)
 
 
 def save(log: SessionLog, session: Session, output: Output, path: str) -> None:

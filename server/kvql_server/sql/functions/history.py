@@ -19,6 +19,7 @@ AFFECTED_BY: Final = "affected_by"
 Affected: TypeAlias = dict[tuple[int, int], set[int]]
 """For the first and last revision of each call, the commits that it selects. The statement fills these sets after the
 condition is translated, because that needs the history."""
+UNDONE: Final = "undone"
 UNREVIEWED: Final = "unreviewed"
 COMMIT_STATES: Final = "commit_states"
 """The name of the variable in which a builder for commits has its ``CommitStates``."""
@@ -78,6 +79,11 @@ define(
     ),
     volatility=Volatility.VOLATILE,  # the result differs between commits, although the arguments are constant
     translate=_translate,
+)
+_define_state(
+    UNDONE,
+    "Is true for the commits that RESTORE REVISION has completely reverted, unless that undo was itself reverted. See "
+    "[Repeating an undo](undo.md#repeating-an-undo).",
 )
 _define_state(
     UNREVIEWED,

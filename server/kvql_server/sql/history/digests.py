@@ -40,6 +40,7 @@ def attach(transaction: Transaction, call: Call) -> None:
     writes = transaction.writes
     if digest is None or not writes.statements:
         return
+    without_reads = writes.statements
     for storage, groups in digest.tables.items():
         if not _has_history(call, storage):
             continue
@@ -54,6 +55,8 @@ def attach(transaction: Transaction, call: Call) -> None:
         if sharing is None or sharing.folder_format >= FORMAT:
             key = digests.KEY if transaction.abilities.is_only_server else _SERVER_KEY
             writes.digests += (Put(reads_storage(storage), key, None, None, text),)
+    if writes.statements is without_reads:  # an undo must be able to tell "read nothing" from "not recorded"
+        writes.statements = statement_lines.added(without_reads, statement_lines.TRANSACTION_LINE)
 
 
 def _has_history(call: Call, storage: str) -> bool:

@@ -17,7 +17,7 @@ from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog.records import Field, Index, formula_in
 from kvql_server.model import statement_lines
 from kvql_server.model.facts import Path
-from kvql_server.model.statement_lines import AS_OF, FILTERS, NOTHING, READS_OWN, SEARCHES, SELECTS, UNKNOWN
+from kvql_server.model.statement_lines import AS_OF, BY_KEY, FILTERS, NOTHING, READS_OWN, SEARCHES, SELECTS, UNKNOWN
 from kvql_server.sql.expressions.decoding import nodes_with
 from kvql_server.sql.expressions.partial import decoded
 from kvql_server.sql.expressions.scope import Scope
@@ -62,6 +62,8 @@ class Read(NamedTuple):
     """By an INSERT that handles conflicts in a unique index."""
     earlier: frozenset[tuple[int, Path]] = frozenset()
     """By a query with AS OF. Each path comes with that revision."""
+    unbounded: frozenset[Path] = frozenset()
+    """Those of the searched paths for which no condition on the key has limited the rows."""
 
 
 class ClientRead(NamedTuple):
@@ -156,6 +158,8 @@ def of_commit(lines: str) -> tuple[Read, ...] | None:
 def _with_search(read: Read, paths: list[Path], facts: str, *, may_insert: bool) -> Read:
     """Add the searched paths of one line to the field for its kind of search."""
     line_words = facts.split(" ")
+    if BY_KEY not in line_words:
+        read = read._replace(unbounded=read.unbounded.union(paths))
     if all(path[:1] == (CONSTRAINED,) for path in paths):
         # older commits don't mark their cascades, but only an INSERT searches a unique index
         if FILTERS in line_words or not may_insert:

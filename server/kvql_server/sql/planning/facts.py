@@ -88,18 +88,28 @@ def _of_target(planner: Planner, write: BoundWrite, target: Pairs) -> str:
         if write.command.on_conflict.HasField("where") and proposes_several(write.command):
             return reads.line_of(storage_of(target), own, paths_of(target, tested) | {existence_of(target)})
         return reads.line_of(storage_of(target), own | paths_of(target, tested))
-    chosen_by = paths_of(target, names_in([*choosing, *planner.binder.compared, *planner.passed_on]))
+    choosing_names = names_in([*choosing, *planner.binder.compared, *planner.passed_on])
+    chosen_by = paths_of(target, choosing_names)
     fixed = _fixed(write.conditions, target) if not isinstance(write.command, pb.MergeCommand) else set()
     if any(one.target.path in key for one in write.assignments):
         own.add(())  # the whole row goes to another key
     if KEY not in fixed and not (key and key <= fixed):
         filters = not (isinstance(write.command, pb.MergeCommand) or write.command.sources or target.table.of_members)
         how = lines.FILTERS if filters else ""
+        if any(_is_key(name, target) for name in choosing_names):
+            how = f"{how} {lines.BY_KEY}".lstrip()
         return reads.line_of(storage_of(target), own, chosen_by | {existence_of(target)}, how=how)
     # with one key, the statement has either written the pair that it has read, or nothing
     if target.table.of_members and MEMBER not in fixed:
         own.add((reads.MEMBERS,))
     return reads.line_of(storage_of(target), own | chosen_by)
+
+
+def _is_key(name: Node, target: Pairs) -> bool:
+    reference = name.reference
+    if reference is None or reference.slot not in target.slots:
+        return False
+    return reference.found.column == KEY or reference.found.path in key_columns(target)
 
 
 def _inputs(assignment: Assignment, target: Pairs) -> list[Node]:

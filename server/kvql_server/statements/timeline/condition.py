@@ -33,10 +33,10 @@ from kvql_server.sql.expressions.decoding import tree_of
 from kvql_server.sql.expressions.items import NEGATED
 from kvql_server.sql.expressions.library.types import class_of
 from kvql_server.sql.expressions.trees import STARS, Node, Nodes, terms_of
-from kvql_server.sql.functions.history import AFFECTED_BY, COMMIT_STATES, UNREVIEWED, Affected, CommitStates
+from kvql_server.sql.functions.history import AFFECTED_BY, COMMIT_STATES, UNDONE, UNREVIEWED, Affected, CommitStates
 from kvql_server.sql.reading.row_keys import key_of
 from kvql_server.statements.read.history_columns import ERASED, FIELDS, KEY, TOTALS
-from kvql_server.statements.timeline import unreviewed
+from kvql_server.statements.timeline import undone, unreviewed
 from kvql_server.statements.timeline.commits import Commit
 from kvql_server.statements.timeline.keys import Changed, Keys, PrimaryKey
 from kvql_server.statements.timeline.sight import Sight
@@ -46,7 +46,8 @@ _LOWER: Final = (pb.OP_EQ, pb.OP_GT, pb.OP_GE)
 _UPPER: Final = (pb.OP_EQ, pb.OP_LT, pb.OP_LE)
 EVER: Final = range(sys.maxsize)
 _FINDERS: Final[dict[str, Callable[[Transaction, Sight, range], Awaitable[tuple[Collection[int], list[Notice]]]]]] = {
-    UNREVIEWED: unreviewed.find
+    UNDONE: undone.find_undone,
+    UNREVIEWED: unreviewed.find,
 }
 """For each function in ``CommitStates``, finds the commits that it selects, and any notices. The commits outside the
 given range don't matter."""

@@ -25,4 +25,7 @@ parts, which are undone newest first in one transaction. ``driver.part`` runs th
 Each phase adds its conflicts and findings to ``driver.report``, from which ``driver.advice`` writes the error. If
 something must be skipped that was merged already, it is *withdrawn*: the writes are rolled back, and the phases start
 again without it. ``side_effects.together`` and ``side_effects.moves`` withdraw whatever is safe only together with it.
+
+After the last part, ``driver.recording`` records what was reverted, and ``side_effects.readers`` reports the commits
+that read a wrong value. The next undo replays these records (``timeline.undone``), and leaves those changes out.
 """

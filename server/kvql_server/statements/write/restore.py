@@ -41,7 +41,7 @@ from kvql_server.sql.expressions.access_path import FULL, Path, point
 from kvql_server.sql.expressions.decoding import nodes_with
 from kvql_server.sql.expressions.generated import PageFunction
 from kvql_server.sql.expressions.misspelt_names import TRUE, Program
-from kvql_server.sql.history import as_of, erased, former_tables, reads
+from kvql_server.sql.history import as_of, erased, former_tables, reads, undo_records
 from kvql_server.sql.history.deletions import Deletions, names_deletions
 from kvql_server.sql.reading import pairs
 from kvql_server.sql.reading.explain import Stage, described, explained, with_totals
@@ -114,6 +114,7 @@ async def restore(transaction: Transaction, call: Call, some: batches.Batches | 
             return explained(stages)
         if transaction.has_checks:
             transaction.checks.restored = before.revision
+        transaction.writes.record(undo_records.restore_line(transaction.storage(namespace), before.revision))
         started = time.perf_counter()
         await restoring.count_erased(before.revision)
         if command.keys:

@@ -9,7 +9,7 @@ import pytest
 
 import kvql
 from kvql.errors import DOUBT, LATER_KEPT, STILL_WRONG
-from tests.server.statements.undoing.twins import Store
+from tests.server.statements.undoing.twins import Store, findings_of
 
 MERGE = " ON CONFLICT MERGE"
 NOT_UNDONE = "not undone"
@@ -40,7 +40,7 @@ def test_a_restored_field_does_not_hide_one_that_stays_wrong(store):
     store('PUT ann {"notes": ["x"], "facts": ["a", "b"]}')
     undo = store.happen('UPDATE ann {"notes": [], "facts": ["summary"]}')
     store('UPSERT ann {"notes": [], "facts": ["summary", "c"]}')
-    kept, saved = store.first.result(undo + MERGE).notices
+    kept, saved = findings_of(store.first.result(undo + MERGE))
     assert kept.message.endswith("main key ann: facts was changed later")
     assert saved.message == f"{SAVED_AGAIN}: 1 pair: main key ann: notes was saved again"
     assert (kept.sqlstate, saved.sqlstate) == (LATER_KEPT, DOUBT)
@@ -70,7 +70,7 @@ def test_do_update_reports_the_fields_that_it_has_not_overwritten(store):
 def test_every_field_that_is_not_undone_is_named(store, clause):
     store("CREATE TABLE t (id int PRIMARY KEY, a text, b text); INSERT INTO t VALUES (1, 'a', 'b')")
     undo = store.happen("UPDATE t SET a = '', b = ''")
-    [notice] = store.first.result(f"UPDATE t SET a = 'x', b = 'y'; {undo} ON CONFLICT {clause}").notices
+    [notice] = findings_of(store.first.result(f"UPDATE t SET a = 'x', b = 'y'; {undo} ON CONFLICT {clause}"))
     assert notice.message.startswith(NOT_UNDONE)
     assert "a was changed later" in notice.message and "b was changed later" in notice.message
 
@@ -78,7 +78,7 @@ def test_every_field_that_is_not_undone_is_named(store, clause):
 def test_a_changed_field_does_not_hide_a_changed_expiry(store):
     store("PUT k 1")
     undo = store.happen("UPSERT k 2 TTL 1h")
-    [notice] = store.first.result(f"UPSERT k 3 TTL 2h; {undo}{MERGE}").notices
+    [notice] = findings_of(store.first.result(f"UPSERT k 3 TTL 2h; {undo}{MERGE}"))
     assert notice.message.endswith("value was changed later, its time to live was changed later")
 
 
@@ -97,7 +97,7 @@ def test_counters_is_suggested_only_where_it_works(store, values, counter):
     right, wrong, later = [f"UPSERT k {value}" for value in values]
     store(right)
     undo = store.happen(wrong)
-    [notice] = store.first.result(f"{later}; {undo}{MERGE}").notices
+    [notice] = findings_of(store.first.result(f"{later}; {undo}{MERGE}"))
     assert notice.hint.partition("add ")[2] == (f"COUNTERS ({counter})" if counter else "")
     if counter:
         store(f"{undo} COUNTERS ({counter}){MERGE}")
@@ -110,7 +110,7 @@ def test_a_restored_price_is_not_called_wrong(store, purchases, code):
     undo = store.happen("UPDATE main SET price = 1")
     for number in range(purchases):
         store(f'UPSERT pen {{"price": 1, "stock": {number}}}')
-    [notice] = store.first.result(undo).notices
+    [notice] = findings_of(store.first.result(undo))
     assert (notice.sqlstate, notice.message.partition(":")[0]) == (code, SAVED_AGAIN)
     assert "wrong" not in notice.message + notice.hint
 

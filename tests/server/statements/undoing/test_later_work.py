@@ -7,7 +7,7 @@ from decimal import Decimal
 
 import pytest
 
-from tests.server.statements.undoing.twins import Store
+from tests.server.statements.undoing.twins import Store, findings_of
 
 KEEP = " ON CONFLICT KEEP LATER"
 SHELF = """
@@ -97,7 +97,7 @@ def test_a_row_of_old_and_later_cells_must_satisfy_the_constraints(rule: str, ac
     with closing(Store(script=script)) as store:
         undo = store.happen(f"UPDATE t SET {accident} WHERE id = 1")
         rows = store(f"UPDATE t SET {later} WHERE id = 1; SELECT * FROM t")
-        assert [one.message[:30] for one in store.first.result(undo + KEEP).notices] == [
+        assert [one.message[:30] for one in findings_of(store.first.result(undo + KEEP))] == [
             "not undone: 1 conflict skipped"
         ]
         assert store("SELECT * FROM t") == rows

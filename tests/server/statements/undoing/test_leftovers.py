@@ -6,7 +6,7 @@ from contextlib import closing
 
 import pytest
 
-from tests.server.statements.undoing.twins import Store
+from tests.server.statements.undoing.twins import Store, findings_of
 
 TABLES = """
 CREATE TABLE t (id int PRIMARY KEY, name text, price int);
@@ -24,7 +24,7 @@ def store(request, tmp_path):
 
 
 def said(store: Store, undo: str) -> str:
-    return "\n".join([one.message for one in store.first.result(undo).notices if "this undoes" not in one.message])
+    return "\n".join([one.message for one in findings_of(store.first.result(undo)) if "this undoes" not in one.message])
 
 
 @pytest.mark.parametrize(

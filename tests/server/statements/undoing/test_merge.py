@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from kvql.result import WarningNotice
-from tests.server.statements.undoing.twins import Store
+from tests.server.statements.undoing.twins import Store, findings_of
 
 MERGE = " ON CONFLICT MERGE"
 BANK = """
@@ -35,7 +35,7 @@ def bank() -> Iterator[Store]:
 
 def said(store: Store, undo: str) -> list[str]:
     """Return the notices about pairs."""
-    messages = [one.message for one in store.first.result(undo).notices]
+    messages = [one.message for one in findings_of(store.first.result(undo))]
     return [one for one in messages if not re.match(r"this undoes|computed from the mistake: \d+ later commit", one)]
 
 

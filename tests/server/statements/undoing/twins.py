@@ -9,6 +9,8 @@ from typing import Any
 from kvql_server.engines.hashtable.memory import in_memory
 from kvql_server.executor import Executor, step
 
+from kvql.errors import Reason
+from kvql.result import Notice, Result
 from tests.server.timed import TimedStore
 
 SHOP = """
@@ -70,6 +72,11 @@ class Store(TimedStore):
 
     def state(self) -> dict[str, Any]:
         return state_of(self) | {"expiry": self("SELECT key.expires_at FROM main")}
+
+
+def findings_of(result: Result) -> list[Notice]:
+    """Return the notices of an undo, except for the one that only counts the commits outside a transaction."""
+    return [notice for notice in result.notices if notice.reason != Reason.UNCHECKED_COMMITS]
 
 
 def state_of(ask: Callable[[str], list[Any]]) -> dict[str, Any]:

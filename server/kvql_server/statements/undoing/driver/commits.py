@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator, Collection
 from contextlib import AbstractContextManager, closing
+from itertools import compress
 from typing import Final
 
 from kvql import errors
@@ -19,6 +20,7 @@ from kvql_server.engines.definitions import ERASED_KEY
 from kvql_server.model import statement_lines
 from kvql_server.request.context import Call
 from kvql_server.sql.history import erased, retention
+from kvql_server.statements.timeline.undone import Reverted
 from kvql_server.statements.undoing.catalog import catalogs
 from kvql_server.statements.undoing.catalog.catalogs import Definitions, Id, Relation, Sides
 from kvql_server.statements.undoing.catalog.labels import Renamings
@@ -58,6 +60,10 @@ class Commits:
         first, self.last, self.is_mixed = part or whole
         self.before = first - 1
         self.chosen = chosen
+        self.reverted = Reverted()
+        """The changes that the statement leaves out, because earlier undos have reverted them."""
+        self.definers: dict[int, str] = {}
+        """The statements of the commits that have changed definitions."""
         self.has_other_parts = False
         self.follows_writes = bool(transaction.writes)
         """Whether the transaction has written before the statement."""
@@ -265,6 +271,8 @@ class Commits:
                 if not commit.expired:
                     is_written = True
                     self._erased += commit.erased
+                    if storage == SYSTEM_NAMESPACE:
+                        self.definers[commit.revision] = commit.meta.statements
                     self.traces.add(commit.revision, commit.meta.statements)
                     if commit.meta.statements and commit.revision <= self._defined_from:
                         self._has_lost_definitions = True
@@ -313,6 +321,11 @@ class Commits:
         rights = rights_on(self.user, relation.record)
         return bool(rights.right) and not rights.published and (rights.reach is None or rights.reach.reads is None)
 
+    @property
+    def revisions(self) -> list[int]:
+        """The commits of this part that are in the history. Call ``read`` first."""
+        return list(compress(range(self.before + 1, self.last + 1), self._found))
+
     def is_chosen(self, revision: int) -> bool:
         """Return whether the statement undoes a commit, in this part or in another."""
         return self.before < revision <= self.last if self.chosen is None else revision in self.chosen
@@ -327,5 +340,12 @@ class Commits:
             await self.call.work.turn()
             if storage in self.staying:
                 page = [change for change in page if change.key not in self.staying[storage]]
+            if self.last in self.reverted.partly:  # then all commits of this part are retried
+                page = [change for change in page if self._remains(storage, change.key)]
             async for piece in self.call.work.pieces(page):
                 yield piece
+
+    def _remains(self, storage: str, key: str) -> bool:
+        rows = self.reverted.rows.get(storage)
+        revisions = self.reverted.intact.get(storage, ()) if rows is None else rows.get(key, ())
+        return any(revision in revisions for revision in range(self.before + 1, self.last + 1))

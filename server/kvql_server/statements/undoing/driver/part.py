@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Hashable, Sequence
 
 from kvql.result import Notice
+from kvql_server.engines.base import SYSTEM_NAMESPACE, members_storage
+from kvql_server.model import statement_lines
 from kvql_server.statements.admin.tables.schema import Schema
 from kvql_server.statements.undoing.catalog import definitions, sequences
 from kvql_server.statements.undoing.catalog.catalogs import Id, open_table
@@ -151,8 +153,37 @@ class PartUndo:
         await self._schemas.finish(report, names.values())
         live = commits.catalogs.now.live
         others = {id: name for id, name in self._schemas.tables.items() if id not in live or id in target.relations}
+        self._note_unreverted(report, target)
         self.tables = others | names
         self.has_installed = bool(installed)
+
+    def _note_unreverted(self, report: Report, target: definitions.Target) -> None:
+        """Note the definitions and whole tables that stay as they are. ``PairUndo`` notes single rows."""
+        commits = self.commits
+        _, after, now = commits.catalogs
+        for id in commits.written:
+            was_wanted = commits.is_mixed or id in after.live or id in report.withdrawn
+            if id[0] in commits.staying or (was_wanted and id in now.dropped and id not in target.relations):
+                for storage in (id[0], members_storage(id[0])):
+                    report.unreverted.add_commits(storage, commits.revisions)
+        names = {one.namespace for one in report.skipped.first if one.key is None}
+        for id in self._changed:
+            own = {table.name for catalog in commits.catalogs if (table := catalog.stored(id))}
+            if id in report.withdrawn or own & names or any(_is_rule_of(id, one, report) for one in report.withdrawn):
+                names |= own
+            elif id in now.live and id not in target.relations:
+                report.unreverted.dropped[id[0]] = self._definers_of(own)
+        if names and not commits.is_mixed:
+            report.unreverted.add_commits(SYSTEM_NAMESPACE, self._definers_of(names))
+
+    def _definers_of(self, names: set[str]) -> set[int]:
+        """Return the commits that may have changed the definitions with these names."""
+        wanted = {*names, statement_lines.UNNAMED}
+        found = set()
+        for revision, lines in self.commits.definers.items():
+            if any(not line.names or wanted.intersection(line.names) for line in statement_lines.parsed(lines)):
+                found.add(revision)
+        return found
 
     def _skip_dropped(self, report: Report) -> None:
         """Report the tables whose rows the commits have changed, and that others have dropped."""
@@ -167,3 +198,8 @@ class PartUndo:
             await undo.run(self._epochs)
             await moves.skip_together(self.commits, report, undo)
         report.settle()
+
+
+def _is_rule_of(id: Id, part: Hashable, report: Report) -> bool:
+    """Return whether a withdrawn part is a constraint, index or option of a table, rather than one of its rows."""
+    return isinstance(part, tuple) and part[0] == id and part[1] != report.withdrawn[part].key

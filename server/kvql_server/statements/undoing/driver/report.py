@@ -18,6 +18,7 @@ from kvql.values import Type
 from kvql_server.engines.sizes import pair_bytes
 from kvql_server.request.context import Call
 from kvql_server.statements.jobs import may_run_again
+from kvql_server.statements.undoing.driver.recording import Unreverted
 from kvql_server.statements.undoing.findings import Certainty, Findings, Group, Section, skipped_remark
 
 COLUMNS: Final = (
@@ -210,10 +211,13 @@ class Report:
         self.has_documents = False
         """Whether a namespace without columns takes part. Otherwise the pairs are called rows."""
         self.lists = call.request.mode == pb.MODE_DRY_RUN
+        self.unreverted = Unreverted(call.work, is_needed=self.skips and not self.lists)
         self.rows: list[tuple[Any, ...]] = []
         """The result of DRY RUN, in the order of the changes."""
         self.notices: list[Notice] = []
         """The notices that belong to no group, such as those that describe restored definitions."""
+        self.unchecked: list[Notice] = []
+        """The notice about later commits whose reads aren't known."""
         self.hint = ""
         """The hint of the notice about skipped conflicts."""
         self.pairs = 0
@@ -313,6 +317,7 @@ class Report:
     def absorb(self, older: Report) -> None:
         """Add the findings for an older part of the statement."""
         self.skipped.absorb(older.skipped)
+        self.unreverted.absorb(older.unreverted)
         self.overwritten.absorb(older.overwritten)
         self.exact += older.exact
         for section, pairs in older._flagged.items():
@@ -342,7 +347,7 @@ class Report:
             Group.SAVED_AGAIN: self._saved_again(noun),
         }
         grouped = [one._replace(message=group.label(one.message)) for group in Group for one in by_group[group]]
-        return [*grouped, *self._ungrouped(noun), *of_commits]
+        return [*grouped, *self._ungrouped(noun), *self.unchecked, *of_commits]
 
     def _of_section(self, section: Section, noun: str) -> list[Notice]:
         return [self._flagged[section].notice(section, noun)] if section in self._flagged else []

@@ -12,7 +12,7 @@ from contextlib import closing, suppress
 from functools import partial
 from typing import Final, NamedTuple
 
-from kvql.errors import Error
+from kvql.errors import Error, Reason
 from kvql.language.names import counted, listed
 from kvql.result import Notice
 from kvql.v1 import kvql_pb2 as pb
@@ -20,6 +20,7 @@ from kvql.values import quote
 from kvql_server.catalog.auth import Subject
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Compacted, Summary
 from kvql_server.engines.definitions import ERASED_KEY
+from kvql_server.engines.entries import Meta
 from kvql_server.model import statement_lines
 from kvql_server.request import time_slices
 from kvql_server.request.context import Call
@@ -28,16 +29,16 @@ from kvql_server.sql.context import sql_context
 from kvql_server.sql.costing import count_steps
 from kvql_server.sql.expressions.execution import placed
 from kvql_server.sql.history import retention
-from kvql_server.sql.history.recorded import statements_of
 from kvql_server.statements.read.history_columns import ERASED, ORIGIN, TOTALS
 from kvql_server.statements.timeline.commits import Commit, described, fullest
 from kvql_server.statements.timeline.condition import Condition, inputs_of
 from kvql_server.statements.timeline.sight import Sight, Table
+from kvql_server.statements.timeline.undone import Replay, Reverted, is_undo
 from kvql_server.transaction import Transaction
 
 _WINDOW: Final = 16_384
 """The number of revisions whose summaries are in memory at a time."""
-_REVISION_BYTES: Final = 80
+_REVISION_BYTES: Final = 240
 _ORIGINS_NAMED: Final = 10
 _UNDOS_NAMED: Final = 100
 _OF_META: Final = frozenset({"user", "comment", *ORIGIN})
@@ -58,6 +59,18 @@ class Part(NamedTuple):
         return f"revision {self.last}" if self.first == self.last else f"revisions {self.first} to {self.last}"
 
 
+class _Match(NamedTuple):
+    """A commit that satisfies the condition."""
+
+    meta: Meta
+    has_catalog: bool
+    """Whether it has written the catalog at all."""
+    defines: bool
+    is_listed: bool
+    ends_series: bool
+    """Whether the next newer commit doesn't match."""
+
+
 class Selection:
     """The commits of a range that the user sees, and that satisfy the condition."""
 
@@ -72,12 +85,17 @@ class Selection:
         self._last = last
         self._condition: Condition | None = None
         self._inputs: set[str] = set()
+        self._matches: dict[int, _Match] = {}
+        """The newest one comes first."""
+        self._has_gap = False
+        self.reverted = Reverted()
         self.chosen: set[int] = set()
         self.parts: list[Part] = []
         """The newest one comes first."""
         self._series: list[int] = []
         """The last and the first revision of the chosen commits since the last other one."""
         self._series_defines = False
+        self._series_is_retried = False
         self._may_extend = False
         """Whether the last of the ``parts`` changes only rows."""
         self._origins = Counter[tuple[str, str]]()
@@ -92,7 +110,8 @@ class Selection:
         self.of_condition: list[Notice] = []
         """The notices about the condition itself."""
 
-    async def read(self, transaction: Transaction, where: pb.Expression | None) -> None:
+    async def read(self, transaction: Transaction, where: pb.Expression | None, *, skips_undone: bool = False) -> None:
+        """Choose the commits. With ``skips_undone``, leave out what earlier undos have reverted."""
         call = self._call
         with closing(transaction.newest()) as newest:
             self._sight = await Sight.read(newest, call, self._user)
@@ -104,11 +123,11 @@ class Selection:
                     self.of_condition = self._condition.notices
                     make_inputs = partial(inputs_of, call, where, transaction.time)
                     self._inputs = await time_slices.aside(call.work, count_steps(where), make_inputs)
-                await self._read_all()
+                await self._read_all(transaction, skips_undone=skips_undone)
             except Error as e:
                 raise placed(e, sql_context(call).places) from None
 
-    async def _read_all(self) -> None:
+    async def _read_all(self, transaction: Transaction, *, skips_undone: bool) -> None:
         after = self._first - 1
         until = self._last
         if self._condition is not None:
@@ -120,7 +139,10 @@ class Selection:
         for end in range(until, after, -_WINDOW):
             commits = await self._listed(max(after, end - _WINDOW), end)
             await self._add(commits, await self._matching(commits))
-        self._end_series()
+        if skips_undone and self._matches:
+            replay = await Replay.read(self._sight, min(self._matches) - 1, transaction.writes)
+            self.reverted = await replay.run(self._matches)
+        await self._divide()
         for storage, table in self._sight.tables.items() if self._condition is not None else ():
             if not self._has_range and self.is_unrelated_cache(table):
                 continue
@@ -132,7 +154,7 @@ class Selection:
     def is_unrelated_cache(self, table: Table) -> bool:
         """Return whether a table keeps no history, and the chosen commits have only written other tables."""
         keeps_history = all(retention.of(table.record, self._call.engine.history_defaults))
-        return bool(self.chosen) and not keeps_history and table.storage not in self._written
+        return bool(self._matches) and not keeps_history and table.storage not in self._written
 
     async def _before_history(self) -> int:
         """Return a revision that is older than every commit which is still in the history."""
@@ -216,25 +238,52 @@ class Selection:
 
     async def _add(self, commits: dict[int, _Parts], matching: dict[int, Commit]) -> None:
         self._call.work.take(_REVISION_BYTES * len(matching))
-        self.chosen.update(matching)
         async for piece in self._call.work.pieces(list(commits)):
             for revision in piece:
-                if (commit := matching.get(revision)) is None:
+                if (commit := matching.get(revision)) is not None:
+                    has_catalog = SYSTEM_NAMESPACE in commits[revision]
+                    is_listed = not has_catalog or bool(commit.changes)
+                    defines = has_catalog and _defines(commit)
+                    meta = fullest(commits[revision]).meta
+                    self._matches[revision] = _Match(meta, has_catalog, defines, is_listed, self._has_gap)
+                self._has_gap = commit is None
+
+    async def _divide(self) -> None:
+        """Divide the matching commits that aren't undone yet into parts."""
+        async for piece in self._call.work.pieces(list(self._matches.items())):
+            for revision, match in piece:
+                if revision in self.reverted.commits:
                     self._end_series()
-                    continue
-                self._written.update(statement_lines.storages_in(fullest(commits[revision]).meta.statements))
-                self._series = [self._series[0] if self._series else revision, revision]
-                if SYSTEM_NAMESPACE in commits[revision] and not commit.changes:
-                    self._series_defines = True
-                    self._unlisted += 1
-                    continue
-                if SYSTEM_NAMESPACE in commits[revision]:
-                    self._series_defines |= any("definition" in one for one in commit.changes.values())
-                    # a REFRESH goes back as a whole, together with the record that identifies it
-                    self._series_defines |= any(table.record.materialized for table in commit.tables)
-                if self._condition is not None and _is_undo(fullest(commits[revision]).meta.statements):
-                    self._undos.append(revision)
-                self._origins[commit.meta.user, parts_of(commit.meta.origin).application or ""] += 1
+                else:
+                    self._choose(revision, match)
+        self._end_series()
+
+    def _choose(self, revision: int, match: _Match) -> None:
+        is_retried = revision in self.reverted.partly
+        # if only rows are left of a commit, it must not join a series whose definitions go back
+        has_only_rows = is_retried and match.has_catalog and revision in self.reverted.definitions
+        if match.ends_series or has_only_rows or is_retried != self._series_is_retried:
+            self._end_series()
+        self.chosen.add(revision)
+        self._written.update(statement_lines.storages_in(match.meta.statements))
+        self._series = [self._series[0] if self._series else revision, revision]
+        self._series_is_retried = is_retried
+        if has_only_rows:
+            self._end_series()
+        else:
+            self._series_defines |= match.defines
+        if not match.is_listed:
+            self._unlisted += 1
+            return
+        if self._condition is not None and is_undo(match.meta.statements):
+            self._undos.append(revision)
+        self._origins[match.meta.user, parts_of(match.meta.origin).application or ""] += 1
+
+    @property
+    def has_undone(self) -> bool:
+        """Whether earlier undos have any bearing on the matching commits."""
+        reverted = self.reverted
+        return bool(reverted.overridden) or not self._matches.keys().isdisjoint(reverted.commits | reverted.partly)
 
     def _end_series(self) -> None:
         if not self._series:
@@ -243,7 +292,9 @@ class Selection:
         if self._may_extend and not self._series_defines:
             self.parts[-1] = Part(first, self.parts[-1].last, is_mixed=True)
         else:
-            self.parts.append(Part(first, last))
+            # only a mixed part looks at the single changes of each row
+            has_exceptions = self._series_is_retried or bool(self.reverted.overridden)
+            self.parts.append(Part(first, last, is_mixed=has_exceptions and not self._series_defines))
         self._may_extend = not self._series_defines
         self._series = []
         self._series_defines = False
@@ -261,6 +312,12 @@ class Selection:
             if not self._has_range:
                 message = f"the history of {names} has partly expired, so any older commits that match stay as they are"
             found.append(Notice(message))
+        if not any(notice.reason == Reason.UNRECORDED_UNDO for notice in found):
+            found += self.reverted.notices
+        left_out = self._of_undone()
+        found += left_out
+        if left_out and not self._count:
+            return found
         if self._condition is not None and not self._count:
             hint = "SHOW HISTORY VERBOSE"
             if self._has_range:
@@ -271,6 +328,18 @@ class Selection:
         if self._undos:
             found.append(self._of_undos())
         return found
+
+    def _of_undone(self) -> list[Notice]:
+        listed_commits = {revision for revision, match in self._matches.items() if match.is_listed}
+        parts = []
+        if whole := len(listed_commits & self.reverted.commits):
+            parts.append(f"{counted(whole, 'commit')} that {'is' if whole == 1 else 'are'} already undone")
+        if partly := len(listed_commits & self.reverted.partly):
+            parts.append(f"the changes that are already undone in {counted(partly, 'partly undone commit')}")
+        if not parts:
+            return []
+        hint = "SHOW HISTORY WHERE undone()" if whole else None
+        return [Notice(f"left out {', and '.join(parts)}", hint).about(reason=Reason.ALREADY_UNDONE)]
 
     def _of_undos(self) -> Notice:
         """Point out earlier undos, because a condition such as ``user = 'admin'`` easily matches them by accident."""
@@ -290,9 +359,12 @@ class Selection:
         return Notice(f"this undoes {counted(self._count, 'commit')}: {', '.join(parts)}", hint)
 
 
-def _is_undo(lines: str) -> bool:
-    # most commits lack the sign, and need not be parsed
-    return statement_lines.UNDOES in lines and any(write.undone for write in statements_of(lines))
+def _defines(commit: Commit) -> bool:
+    """Return whether a commit that has written the catalog needs a part whose definitions go back."""
+    if not commit.changes or any("definition" in one for one in commit.changes.values()):
+        return True
+    # a REFRESH goes back as a whole, together with the record that identifies it
+    return any(table.record.materialized for table in commit.tables)
 
 
 def _by(user: str, application: str) -> str:

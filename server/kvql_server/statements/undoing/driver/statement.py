@@ -11,7 +11,7 @@ from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog.auth import Subject
 from kvql_server.engines.base import Compacted
 from kvql_server.request.context import Call
-from kvql_server.sql.history import actions
+from kvql_server.sql.history import actions, undo_records
 from kvql_server.sql.reading.explain import Stage, explained, with_totals
 from kvql_server.statements.admin.tables.schema import Schema
 from kvql_server.statements.returned_pairs import ExpiryChanges
@@ -22,7 +22,6 @@ from kvql_server.statements.undoing.driver.commits import Commits
 from kvql_server.statements.undoing.driver.part import PartUndo
 from kvql_server.statements.undoing.driver.report import COLUMNS, Report, Withdrawn
 from kvql_server.statements.undoing.driver.selection import Part, Selection
-from kvql_server.statements.undoing.findings import Group
 from kvql_server.statements.undoing.side_effects import readers
 from kvql_server.statements.undoing.side_effects.moves import Item
 from kvql_server.statements.undoing.values import counters
@@ -57,6 +56,8 @@ class Undo:
         self._selection = Selection(
             call, self.commits.before + 1, self.commits.last, user, has_range=not command.whole_history
         )
+        self._parts: list[Part] = []
+        """The parts of the selection, or none for a range that is undone as a whole."""
         self._newest: PartUndo | None = None
         """The part that runs first. The others are prepared again in their turn, because definitions may change."""
         self._counters: counters.Counters = {}
@@ -71,13 +72,20 @@ class Undo:
             found = await self._newest.prepare()
             before, after, now = self.commits.catalogs
             self._counters = await counters.resolve(self.commits, command.counters, now, [before, after])
-            return found
-        if not command.whole_history:
-            self.commits.check_numbers()
-        await self._selection.read(transaction, command.where)
+            if self.commits.last == self.commits.before + 1:
+                return found
+            await self._selection.read(transaction, None, skips_undone=True)
+            if not self._selection.has_undone:
+                return found
+            self._newest = None  # the range has gaps now, like the commits that a condition selects
+        else:
+            if not command.whole_history:
+                self.commits.check_numbers()
+            await self._selection.read(transaction, command.where, skips_undone=True)
+        self._parts = self._selection.parts
         needs: dict[Id, rights.Need] = {}
         earlier: list[Definitions] = []
-        for part in self._selection.parts:
+        for part in self._parts:
             undo = self._undo_of(part)
             for need in await undo.prepare():
                 needs[need.relation.id] = max(need, needs.get(need.relation.id, need), key=lambda one: one.right)
@@ -91,7 +99,8 @@ class Undo:
     def _undo_of(self, part: Part) -> PartUndo:
         chosen = self._selection.chosen
         commits = Commits(self._transaction, self._call, self._command, self.commits.user, part, chosen)
-        commits.has_other_parts = len(self._selection.parts) > 1
+        commits.has_other_parts = len(self._parts) > 1
+        commits.reverted = self._selection.reverted
         commits.follows_writes = self.commits.follows_writes
         return PartUndo(self._schema, commits)
 
@@ -106,13 +115,12 @@ class Undo:
         try:
             with transaction.names.unrestricted():
                 report = await self._run_parts()
-                if not self._command.HasField("where") and self.commits.last > self.commits.before + 1:
-                    await self._selection.read(transaction, None)
+                if not is_dry:
+                    await self._record(report)
                 if self._newest is not None:
-                    report.add(Group.COMPUTED, *await readers.notices(self._newest.commits))
+                    await readers.report_all(self._newest.commits, report)
                 notices = report.finish(self._selection.notices())
                 if not is_dry:
-                    self._record_range()
                     return Result(row_count=report.pairs, notices=notices, of_tables=not report.has_documents)
                 await self._call.check_quotas(transaction)
                 notices += await self._call.preview_limit(transaction)
@@ -122,7 +130,7 @@ class Undo:
                 await expiry.add_all(transaction, self._call, mark)
                 notices += expiry.notices()
                 if self._newest is not None:
-                    await self._newest.take_back(mark, has_older=len(self._selection.parts) > 1)
+                    await self._newest.take_back(mark, has_older=len(self._parts) > 1)
                 rows = report.rows
                 return Result(COLUMNS, rows, len(rows), notices=notices, changes=changes)
         finally:
@@ -130,10 +138,14 @@ class Undo:
             transaction.statement_writes = counted
             transaction.writes.forget()
 
-    def _record_range(self) -> None:
-        """Record which revisions an undo without a range has reverted. A later undo must not revert them twice."""
+    async def _record(self, report: Report) -> None:
+        """Record what the statement has reverted, so that a later undo doesn't revert it again."""
+        if self._newest is None:  # without any record, it would look like the undo of an older release
+            self._transaction.writes.record(undo_records.UndoRecord(set(), {}, {}).line)
+            return
+        await report.unreverted.record(self._newest.commits)
         chosen = self._selection.chosen
-        if self._command.whole_history and chosen:
+        if self._command.whole_history:
             self._transaction.writes.record(actions.undo_line(self._command, min(chosen), max(chosen)))
 
     async def _run_parts(self) -> Report:
@@ -146,7 +158,7 @@ class Undo:
         has_installed = undo.has_installed
         lost: list[Item] = []
         changes: Changes = ()
-        for part in self._selection.parts[1:]:
+        for part in self._parts[1:]:
             if total.skipped.count:
                 lost += await undo.lost()
             if transaction.statement_writes is not None:  # a new attempt clears them

@@ -11,12 +11,13 @@ from collections import deque
 from collections.abc import Collection
 from typing import Any, Final, NamedTuple
 
-from kvql_server.engines.base import Removed, Snapshot
+from kvql_server.engines.base import Removed
 from kvql_server.model import facts
 from kvql_server.model.facts import Facts, Kind, Path
 from kvql_server.model.rules import is_head
 from kvql_server.request.work import Work
 from kvql_server.sql.history import reads
+from kvql_server.statements.undoing.side_effects.table_history import TableHistory
 from kvql_server.statements.undoing.values import cells
 from kvql_server.statements.undoing.values.effects import differences
 
@@ -40,9 +41,8 @@ class _Pair(NamedTuple):
 class Overwrites:
     """The corrections in one table. Ask for ascending revisions."""
 
-    def __init__(self, snapshot: Snapshot, storage: str, work: Work) -> None:
-        self._snapshot = snapshot
-        self._storage = storage
+    def __init__(self, history: TableHistory, work: Work) -> None:
+        self._history = history
         self._work = work
         self.wrong_revisions: set[int] = set()
         """The visited commits whose changes are wrong, or may have brought a wrong value back."""
@@ -78,15 +78,10 @@ class Overwrites:
         return self._first_other is not None
 
     async def _writes(self, key: str, since: int) -> deque[_Write]:
-        snapshot = self._snapshot
-        texts: dict[int, str] = {}
-        async for some in snapshot.facts(self._storage, since, snapshot.revision, key, key + "\0"):
-            await self._work.turn()
-            texts |= {one.revision: one.text for one in some}
         writes = deque[_Write]()
         old = None
-        async for page in snapshot.history(self._storage, key, key + "\0", since):
-            async for piece in self._work.pieces(list(page.entries)):
+        async for states, texts in self._history.rows(key, since):
+            async for piece in self._work.pieces(states):
                 for state in piece:
                     if state.revision > since:
                         self._work.take(_WRITE_BYTES)

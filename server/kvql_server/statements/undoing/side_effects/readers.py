@@ -16,6 +16,7 @@ from itertools import groupby
 from typing import Final, NamedTuple
 
 from kvql import errors
+from kvql.errors import Error, Reason
 from kvql.language.full_names import is_temporary
 from kvql.language.names import counted, listed
 from kvql.result import Notice
@@ -23,7 +24,7 @@ from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog import layouts
 from kvql_server.catalog.auth import Subject
 from kvql_server.catalog.records import SET_DEFAULT, Namespace
-from kvql_server.engines.base import SYSTEM_NAMESPACE, Summary
+from kvql_server.engines.base import SYSTEM_NAMESPACE, Summary, members_storage
 from kvql_server.model import statement_lines
 from kvql_server.model.facts import Path
 from kvql_server.request.context import Call
@@ -32,7 +33,10 @@ from kvql_server.sql.history import erased, reads
 from kvql_server.sql.history.recorded import statements_of, writes_to
 from kvql_server.statements.undoing.catalog.catalogs import Definitions, Relation
 from kvql_server.statements.undoing.driver.commits import Commits
+from kvql_server.statements.undoing.driver.report import Report
+from kvql_server.statements.undoing.findings import Group
 from kvql_server.statements.undoing.side_effects.client_reads import ClientReads
+from kvql_server.statements.undoing.side_effects.unchecked import UncheckedCommits
 from kvql_server.statements.undoing.side_effects.wrong_values import WHOLE, Reading, Span, WrongValues, in_value
 from kvql_server.statements.undoing.values import cells
 from kvql_server.transaction import Transaction
@@ -42,6 +46,8 @@ _TABLES_MAX: Final = 5
 _COMMIT_BYTES: Final = 200
 _RUN_MIN: Final = 10
 """So many successive revisions are written as a range."""
+_TIME_SHARE: Final = 0.5
+"""The share of a statement's remaining time that its report may use. The rest is for the commit."""
 _LESS_CERTAIN: Final = "(less certain, because KVQL can't tell whether the values that were read were wrong)"
 _Written = dict[WrongValues, Summary]
 
@@ -74,9 +80,34 @@ class _OtherSources:
         return may_know and bool(read.searched) and read.table not in self._lasting
 
 
-async def notices(commits: Commits) -> list[Notice]:
-    """Return the notices for a whole undo, the certain readers first. ``commits`` are those of any of its parts."""
-    readers = await _Search(commits).readers()
+async def report_all(commits: Commits, report: Report) -> None:
+    """Report the readers of a whole undo. ``commits`` are those of any of its parts.
+
+    The repair matters more than the report. If the search runs out of time, report what it has found so far.
+    """
+    work = commits.call.work
+    search = _Search(commits)
+    try:
+        with work.time_share(_TIME_SHARE):
+            await search.readers()
+    except Error as e:
+        if e.sqlstate != errors.CANCELLED:
+            raise
+        work.check()  # the statement itself may have been cancelled, or have timed out too
+        report.notices.insert(0, _incomplete(search))
+    report.add(Group.COMPUTED, *_of_readers(commits, search.found))
+    report.unchecked = search.unchecked
+
+
+def _incomplete(search: _Search) -> Notice:
+    message = "the report is incomplete: there was no time to check whether the commits after revision"
+    message += f" {search.checked_until} read a wrong value"
+    hint = f"with a longer timeout, run SHOW HISTORY WHERE affected_by({search.mistake[0]}, {search.mistake[-1]})"
+    return Notice(message, hint, errors.DOUBT).about(reason=Reason.REPORT_INCOMPLETE)
+
+
+def _of_readers(commits: Commits, readers: list[Reader]) -> list[Notice]:
+    """Return the notices about the readers, the certain ones first."""
     hint = _statement_for(commits, [one.revision for one in readers])
     found = []
     for reading, deed in ((Reading.CERTAIN, "read"), (Reading.POSSIBLE, "possibly read")):
@@ -92,7 +123,10 @@ async def notices(commits: Commits) -> list[Notice]:
 async def affected_by(
     transaction: Transaction, call: Call, user: Subject, first: int, last: int
 ) -> tuple[list[int], list[Notice]]:
-    """Return the commits that an undo of these revisions reports, or has reported, and notices about them."""
+    """Return the commits that an undo of these revisions reports, or has reported, and notices about them.
+
+    Unlike the report, this has no deadline of its own: the result is complete, or the statement fails.
+    """
     commits = Commits(transaction, call, pb.RestoreRevisionCommand(first=first, last=last), user)
     await commits.read_catalogs()
     search = _Search(commits)
@@ -121,6 +155,11 @@ class _Search:
         self._undos: list[int] = []
         """The commits that have undone the mistake."""
         self._last_purge = 0
+        self.mistake = range(self._before + 1, self._last + 1)
+        self.found: list[Reader] = []
+        """The readers up to the revision ``checked_until``."""
+        self.checked_until = self._before + 1
+        self.unchecked: list[Notice] = []
 
     async def readers(self) -> list[Reader]:
         commits = self._commits
@@ -129,16 +168,16 @@ class _Search:
         self._client_reads = {one.storage: ClientReads(commits, one, self._before) for one in self._tables}
         self._last_purge = await erased.last(commits.transaction)
         others = _OtherSources(commits, earliest)
-        found = []
         for revision, written in sorted((await self._relevant_commits()).items()):
             await commits.call.work.turn()
             if commits.is_chosen(revision):
                 self._add_mistake(revision, written)
             elif reading := await self._visit(others, revision, written):
-                found.append(Reader(revision, reading, written))
+                self.found.append(Reader(revision, reading, written))
             for table in written:
                 table.add_to_all(table.misdefined.get(revision, ()))
-        return found
+            self.checked_until = revision
+        return self.found
 
     async def has_mistake(self) -> bool:
         """Return whether the user's tables, or the definitions, have any commit of the mistake in their history."""
@@ -154,17 +193,18 @@ class _Search:
         """Return the commits of the mistake, and those that read or restore, each with the tables that it wrote."""
         commits = self._commits
         snapshot = commits.transaction.snapshot
-        before = self._before
         found: dict[int, _Written] = {}
+        unchecked = UncheckedCommits(commits)
+        before = self._before
         read_until = [await snapshot.statements_until(one.storage, before, _has_read) for one in self._tables]
         last_reader = max(read_until, default=before)
-        if last_reader <= before:
-            return found  # without a reader, the undone commits need no visit either
         for table in self._tables:
             # a write can correct a value for a client that reads it, and then writes to another table
             until = max(last_reader, self._last, *table.misdefined)
+            await unchecked.add_after(table.relation, max(until, table.since))
             async for page in snapshot.commits(table.storage, max(before, table.since), until):
                 await commits.call.work.turn()
+                unchecked.add(table.relation.name, page)
                 table.overwrites.commit_revisions += [commit.revision for commit in page]
                 for commit in page:
                     is_wrong = commits.is_chosen(commit.revision) or commit.revision in table.misdefined
@@ -172,6 +212,16 @@ class _Search:
                     if not commit.expired and (is_wrong or _has_read(lines) or _restores(lines)):
                         commits.call.work.take(_COMMIT_BYTES)
                         found.setdefault(commit.revision, {})[table] = commit
+                        table.history.expect(commit)
+        self.unchecked = unchecked.notices()
+        if last_reader <= before:
+            return {}  # without a reader, the undone commits need no visit either
+        for table in [one for one in self._tables if one.relation.record.has_collections]:
+            async for page in snapshot.commits(members_storage(table.storage), before, last_reader):
+                await commits.call.work.turn()
+                for commit in page:
+                    if commit.revision in found:
+                        table.members.expect(commit)
         return found
 
     def _add_mistake(self, revision: int, written: _Written) -> None:
@@ -257,9 +307,14 @@ class _Search:
         revision = commit.revision
         if table.has_wrong_constraint(read.searched):
             return Reading.CERTAIN
-        found = await table.judge_search(read.consulted, revision)
+        searched = read.consulted
         if await table.may_have_missed(read.filtered, revision):
-            found = max(found, await table.judge_search(read.filtered, revision))
+            searched |= read.filtered
+        found = await table.judge_search(searched & read.unbounded, revision)
+        if found is not Reading.CERTAIN and await table.is_wrong_in_some(searched - read.unbounded, revision):
+            # the history doesn't say which keys a condition allowed, except for those that the commit wrote
+            own = await table.judge_own(searched, revision) if table in written else Reading.NO
+            found = max(own, Reading.POSSIBLE)
         if await table.is_wrong_in_some(read.selected, revision):
             found = max(found, await self._judge_selected(table, commit, written))
             # a digest leaves out the pairs that the transaction has replaced, but a subquery sees their old values
@@ -310,7 +365,7 @@ async def _tables(commits: Commits, before: int, earliest: Definitions) -> list[
         await commits.call.work.turn()
         if one.record.view is None and not is_temporary(one.name) and commits.may_read(one):
             past = await layouts.of(commits.transaction, one.record)
-            found.append(WrongValues(commits, one, past.since(before)))
+            found.append(WrongValues(commits, one, past.since(before), before))
             changed = commits.transaction.snapshot.changed(one.storage)
             if (changed is None or changed > before) and not await commits.is_kept(one):
                 found[-1].has_gap = True
@@ -407,7 +462,7 @@ def _statement_for(commits: Commits, revisions: list[int]) -> str:
     chosen = commits.chosen or range(commits.before + 1, commits.last + 1)
     first = min(chosen)
     last = max(chosen)
-    if commits.call.request.restore_revision.HasField("where") and len(chosen) <= last - first:
+    if len(chosen) <= last - first:
         return f"SHOW HISTORY WHERE {_condition(revisions)}"  # the range also has commits that were not undone
     arguments = f"{first}" if first == last else f"{first}, {last}"
     return f"SHOW HISTORY WHERE affected_by({arguments})"

@@ -20,10 +20,11 @@ from kvql_server.engines.base import Change, Compacted, members_storage
 from kvql_server.model import digests
 from kvql_server.model.facts import Path
 from kvql_server.model.rules import is_head
-from kvql_server.sql.history import reads, row_facts
+from kvql_server.sql.history import reads
 from kvql_server.statements.undoing.catalog.catalogs import Relation
 from kvql_server.statements.undoing.driver.commits import Commits
 from kvql_server.statements.undoing.side_effects.overwrites import Overwrites
+from kvql_server.statements.undoing.side_effects.table_history import TableHistory
 from kvql_server.statements.undoing.values import cells
 from kvql_server.statements.undoing.values.effects import differences
 
@@ -63,7 +64,8 @@ class Span(NamedTuple):
 class WrongValues:
     """The wrong paths of one table, at the commit that is being visited."""
 
-    def __init__(self, commits: Commits, relation: Relation, columns: list[ColumnChange]) -> None:
+    def __init__(self, commits: Commits, relation: Relation, columns: list[ColumnChange], before: int) -> None:
+        """``before`` is the last revision before the mistake."""
         self._commits = commits
         self._snapshot = commits.transaction.snapshot
         self._work = commits.call.work
@@ -83,7 +85,9 @@ class WrongValues:
         """Whether commits are no longer kept that may have copied wrong values to the table."""
         self.erased_until = 0
         """If PURGE has erased a wrong pair: a revision before which a scan may still have met it."""
-        self.overwrites = Overwrites(self._snapshot, self.storage, self._work)
+        self.history = TableHistory(commits, self.storage, before)
+        self.members = TableHistory(commits, members_storage(self.storage), before)
+        self.overwrites = Overwrites(self.history, self._work)
         self._unread = deque[Span]()
         self._mistaken: dict[str, frozenset[Path]] = {}
         """The paths that the mistake itself has changed."""
@@ -314,7 +318,7 @@ class WrongValues:
         if key in self._mistaken and not self._only_pushed.get(key):
             return False
         has_popped = False
-        async for change in self._changes(revision - 1, revision, members_storage(self.storage)):
+        async for change in self._changes(revision - 1, revision, self.members):
             item = change.previous
             if item is not None and change.key.startswith(key + SEPARATOR):
                 # an item that was updated may have been computed from its wrong value
@@ -378,8 +382,7 @@ class WrongValues:
     async def _follow_moves(self, until: int) -> None:
         if until <= self._moved_until:
             return
-        moves = row_facts.moves(self._snapshot, self.storage, self._moved_until, until, self._work)
-        for revision, old_key, new_key in sorted([move async for move in moves]):
+        for revision, old_key, new_key in await self.history.moves(self._moved_until, until):
             for by_key in (self._mistaken, self._computed):
                 if old_key in by_key:
                     self._add_pair(by_key, new_key, by_key[old_key], revision)
@@ -387,11 +390,10 @@ class WrongValues:
                 self._certain.add(new_key)
         self._moved_until = until
 
-    async def _changes(self, after: int, until: int, storage: str = "") -> AsyncIterator[Change]:
-        async for page in self._snapshot.changes(storage or self.storage, after, until):
-            async for piece in self._work.pieces(page):
-                for change in piece:
-                    yield change
+    async def _changes(self, after: int, until: int, history: TableHistory | None = None) -> AsyncIterator[Change]:
+        async for page in (history or self.history).changes(after, until):
+            for change in page:
+                yield change
 
     async def _compare_all(self) -> None:
         while self._unread:

@@ -1,7 +1,8 @@
 """Track the fields of one pair that COUNTERS names, so that no amount is subtracted twice.
 
 Subtraction is not idempotent. If a mistake added 30 and an earlier undo has subtracted it, running the same undo again
-must leave the number alone.
+must leave the number alone. A condition or a range never selects such a change (``timeline.undone``). This module
+covers the remaining cases: a single revision, and an earlier undo by a release that kept no record.
 """
 
 from __future__ import annotations
@@ -11,13 +12,13 @@ from collections.abc import Collection
 from kvql_server.model.facts import Kind, Path
 from kvql_server.statements.undoing.values import cells, counters
 from kvql_server.statements.undoing.values.pair_history import PairHistory
-from kvql_server.statements.undoing.values.trails import Episode
+from kvql_server.statements.undoing.values.trails import Episode, Undone
 
 
 class CounterHistory:
     def __init__(self, history: PairHistory) -> None:
         self._history = history
-        self._subtracted: dict[Path, list[range]] = {}
+        self._subtracted: dict[Path, list[Undone]] = {}
         self.later_kinds: dict[str, Collection[Kind]] = {}
         """The kinds of the later writes to each counter that ``is_due`` was asked about."""
 
@@ -30,27 +31,27 @@ class CounterHistory:
         if not self.names(path):
             return False
         if path not in self._subtracted:
-            self._subtracted[path] = await self._undone_ranges(path)
+            self._subtracted[path] = await self._earlier_undos(path)
             self.later_kinds[cells.name_of(path)] = (await self._history.effect(path)).kinds
-        return not any(episode.until in one for one in self._subtracted[path])
+        return bool(episode.fields) or not any(one.covers(episode.until) for one in self._subtracted[path])
 
     def was_subtracted(self, path: Path) -> bool:
         """Return whether an earlier undo has subtracted anything from a counter. Call ``is_due`` first."""
         return bool(self._subtracted[path])
 
-    async def _undone_ranges(self, path: Path) -> list[range]:
-        """Return the ranges of the earlier undos that have subtracted exactly what this one would."""
+    async def _earlier_undos(self, path: Path) -> list[Undone]:
+        """Return the earlier undos that have subtracted exactly what this one would."""
         history = self._history
         whole = history.rules.values.whole
-        standing: list[range] = []
+        standing: list[Undone] = []
         found = []
         for touch in reversed((await history.touches()).get(path, ())):
-            if touch.undone is None or any(touch.revision in one for one in standing):
+            if touch.undone is None or any(one.covers(touch.revision) for one in standing):
                 continue
-            undone = touch.undone.revisions
+            undone = touch.undone
             standing.append(undone)
             rest = counters.added(touch.before, touch.after)
-            covered = [one for one in history.episodes if one.until in undone]
+            covered = [one for one in history.episodes if undone.covers(one.until)]
             for episode in covered:
                 await history.rules.turn()
                 taken = counters.added(cells.at(whole(episode.after), path), cells.at(whole(episode.before), path))

@@ -143,12 +143,16 @@ async def summed(touches: Sequence[Touch], episodes: Sequence[Episode], turn: Pa
 def _apply_undo(standing: list[Touch], touch: Touch, undone: Undone, episodes: Sequence[Episode]) -> None:
     """An undo cancels the writes that it has taken back. If it has merged a number instead, it is an addition."""
     revisions = undone.revisions
-    covered = [at for at, one in enumerate(standing) if one.revision in revisions]
+    covered = [at for at, one in enumerate(standing) if undone.covers(one.revision)]
     if covered and is_same_value(standing[covered[0]].before, touch.after):
         del standing[covered[0] :]
         return
     # what an undo has subtracted already must not be subtracted again
-    is_repeated = any(one.since < revisions.stop - 1 and revisions.start <= one.until for one in episodes)
+    overlapping = [one for one in episodes if one.since < revisions.stop - 1 and revisions.start <= one.until]
+    # an episode with ``fields`` consists of exactly what that undo left in place
+    is_repeated = any(
+        not one.fields and any(map(undone.covers, range(one.since + 1, one.until + 1))) for one in overlapping
+    )
     is_unclear = not undone.is_whole and any(standing[at].kind is not Kind.ADDED for at in covered)
     kind = Kind.ADDED
     if is_repeated or is_unclear or undone.overwrites or counters.amount(touch.before, touch.after) is None:

@@ -29,8 +29,16 @@ class Later:
         self.counters = CounterHistory(history)
         self.findings = Findings()
         """The findings of the merge so far, for all episodes."""
+        self.kept: list[tuple[Episode, frozenset[str]]] = []
+        """The episodes that conflict, each with the fields that KEEP LATER or MERGE doesn't revert."""
 
     # ── one field ─────────────────────────────────────────────────────────────────────────────────────────────
+
+    def includes(self, path: Path) -> bool:
+        """Return False if an earlier undo has already reverted this part of the episode."""
+        if not (path and self.episode.fields):
+            return True
+        return any(self.episode.includes(cells.name_of(alias)) for alias in self.rules.values.aliases(path))
 
     async def kind_at(self, path: Path) -> Kind | None:
         """Return how a part depends on the value that the episode left, or None if nothing has written it."""
@@ -76,10 +84,13 @@ class Later:
         standing = {step.revision for step in await self.history.standing() if step.revision > self.episode.until}
         return [touch.after for touch in touches if touch.revision in standing]
 
-    async def was_removed(self, time: int) -> bool:
-        """Return whether an absent pair has existed since the episode, and was removed on purpose."""
+    async def was_removed(self, time: int, lost: Entry | None = None) -> bool:
+        """Return whether an absent pair has existed since the episode, and was removed on purpose.
+
+        The expiry of the state ``lost`` doesn't count, because the episode has caused it."""
         steps = await self.history.standing()
-        return await removals.last_intended(self.rules.trails, steps, time, self.rules.turn) > self.episode.until
+        loss = None if lost is None else removals.Loss(lost, lost.revision)
+        return await removals.last_intended(self.rules.trails, steps, time, self.rules.turn, loss) > self.episode.until
 
     async def counts(self, path: Path) -> bool:
         """Return whether the episode's difference must be subtracted from a field."""

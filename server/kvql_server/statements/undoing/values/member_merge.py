@@ -10,7 +10,7 @@ from kvql.values import Json
 from kvql_server.collections import heads, layout
 from kvql_server.collections.base import Collection
 from kvql_server.collections.member_pairs import Placed
-from kvql_server.engines.base import Entry
+from kvql_server.engines.base import MEMBERS, Entry
 from kvql_server.model.redis_texts import bytes_of, value_of
 from kvql_server.model.sameness import is_same_value
 from kvql_server.sql.expressions.fields import json_in
@@ -120,7 +120,10 @@ class MemberMerge:
             if clashes and is_same_value(sides.before, part):
                 later.findings.add(findings.changed_later(cells.VALUE) if steps else None)
             elif clashes and not merges and not self._overwrites(title, now):
+                self._leave(place, [one for one in changes if one.until <= change.until])
                 return part
+            elif clashes and merges and is_same_value(value, part):
+                self._leave(place, [change])
             part = value
         own = Findings()
         for finding in later.findings:
@@ -132,6 +135,12 @@ class MemberMerge:
         if own and is_same_value(part, whole(now)):
             self._report.show("SKIP", self.collection.namespace, key, None, None, own.remark())
         return part
+
+    def _leave(self, place: str, changes: Sequence[Episode]) -> None:
+        """Note changes that stay. A later undo finds a member through its head, so the head must be retried too."""
+        key = self.collection.key
+        self._report.unreverted.add_row(self._storage, key + layout.SEPARATOR + place, changes)
+        self._report.unreverted.add_row(self._storage.removesuffix(MEMBERS), key, changes)
 
     def title(self, place: str, entry: Entry | None) -> str:
         assert entry is not None

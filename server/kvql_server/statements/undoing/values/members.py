@@ -20,7 +20,7 @@ from kvql_server.collections.heads import Head
 from kvql_server.collections.kinds import CLASSES
 from kvql_server.collections.member_pairs import PAGE
 from kvql_server.collections.restoring import returned_notice
-from kvql_server.engines.base import Entry, members_storage
+from kvql_server.engines.base import MEMBERS, Entry, members_storage
 from kvql_server.model.redis_texts import bytes_of_field, field_of
 from kvql_server.model.rules import is_head
 from kvql_server.sql.history.recorded import statements_of
@@ -101,6 +101,7 @@ class CollectionUndo:
             present = await self._as_collection(key, now.value, now.expires_at)
         elif not kind or (now is not None and _kind_of(now) != kind):
             if not self._may_replace(key, episodes, now):
+                await self._leave(key, episodes)
                 return False
             self._transaction.delete(self._name, key, effect=None)
             self.removes = True
@@ -131,6 +132,13 @@ class CollectionUndo:
             self._report.add_pair(Conflict(self._name, "", key), found)
         return not (self._report.merges and life.removed_at and before is not None)
 
+    async def _leave(self, key: str, episodes: Sequence[Episode]) -> None:
+        """Note that a whole collection stays as it is, so that a later undo can retry it."""
+        unreverted = self._report.unreverted
+        unreverted.add_row(self._storage.removesuffix(MEMBERS), key, episodes)
+        trail = await self._heads.of(key)
+        unreverted.add_commits(self._storage, [one.revision for one in trail if self._heads.reverts(key, one.revision)])
+
     async def _life(self, key: str, episodes: Sequence[Episode], now: Entry | None) -> _Life:
         first = episodes[0]
         if first.is_update and now is not None and first.after is not None and now.revision == first.after.revision:
@@ -138,7 +146,8 @@ class CollectionUndo:
         turn = self._commits.call.work.turn
         trail = await self._heads.of(key)
         loss = removals.lost_by_expiry(self._commits, trail)
-        steps = await removals.standing(self._heads, trail, first.until, turn)
+        others = [step for step in trail if self._heads.stays(key, step.revision)]
+        steps = await removals.standing(self._heads, others, first.until, turn)
         removed_at = await removals.last_intended(self._heads, steps, self._transaction.time, turn, loss)
         is_written = any(step.revision > first.until and not step.is_expiry for step in trail)
         return _Life(is_written, steps, removed_at, loss)
@@ -197,6 +206,7 @@ class CollectionUndo:
         self._report.expired += any(map(self._has_expired, episodes))
         if self._report.merges and life.removed_at > episodes[-1].until:
             members.findings.add(findings.REMOVED_LATER)
+            await self._leave(collection.key, episodes)
             return False
         is_changed = existed and expires_at != collection.expires_at
         loss = life.loss
@@ -240,8 +250,9 @@ class CollectionUndo:
     ) -> list[Step]:
         """Return the changes of a member after a revision that stay. Its removal after a ``loss`` does not."""
         steps = []
-        for step in await trails.of(collection.key + layout.SEPARATOR + place):
-            if step.revision <= since or trails.is_chosen(step.revision):
+        key = collection.key + layout.SEPARATOR + place
+        for step in await trails.of(key):
+            if step.revision <= since or not trails.stays(key, step.revision):
                 continue
             if not (loss and step.before and step.before.revision <= loss.head.revision < step.revision):
                 steps.append(step)

@@ -86,7 +86,9 @@ class PairHistory:
                 steps = [Step(self.now.revision, self.now.updated_at, first.after, self.now)]
             elif not self.is_empty:
                 steps = await trails.of(self._key)
-            self._staying = [one for one in steps if one.revision > first.until and not trails.is_chosen(one.revision)]
+            self._staying = [
+                one for one in steps if one.revision > first.until and trails.stays(self._key, one.revision)
+            ]
         return self._staying
 
     async def writes(self) -> list[Step]:

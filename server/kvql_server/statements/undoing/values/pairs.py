@@ -6,9 +6,10 @@ from collections.abc import Sequence
 from typing import Any, Final, NamedTuple
 
 from kvql_server.engines.base import Entry, WholeEntry
+from kvql_server.model.facts import ALL_FIELDS
 from kvql_server.model.sameness import is_same_value
 from kvql_server.statements.undoing import findings
-from kvql_server.statements.undoing.values import review
+from kvql_server.statements.undoing.values import removals, review
 from kvql_server.statements.undoing.values.later import Later
 from kvql_server.statements.undoing.values.merge_rules import Rules
 from kvql_server.statements.undoing.values.trails import Episode, is_successor
@@ -18,6 +19,8 @@ GONE: Final = object()
 """The value of a pair that is deleted."""
 _REUSED: Final = findings.KEY_REUSED.reason
 _NEW_EXPIRY: Final = findings.EXPIRY_CHANGED.reason
+_EXPIRY: Final = "key.expires_at"
+"""Stands for the time of expiry among the fields of an episode."""
 REMOVED: Final = "it was created again and removed later"
 
 
@@ -48,6 +51,49 @@ class PairMerge:
         self._trails = rules.trails
         self._time = time
 
+    async def with_late_expiry(
+        self, key: str, merges: Sequence[tuple[Episode, Documents]], now: Entry | None
+    ) -> Sequence[tuple[Episode, Documents]]:
+        """If a pair was written again before a wrong time to live ended it, move the mistake behind these writes.
+
+        ``EXPIRE k 8; INCR k`` has the same effect as ``INCR k; EXPIRE k 8``, and undoing that restores the last value.
+        """
+        newest, values = merges[-1]
+        if newest.after is None or not self.has_passed(wrong := newest.after.expires_at):
+            return merges
+        causes = [at for at, (one, _) in enumerate(merges) if one.changes_expiry and one.includes(_EXPIRY)]
+        if not causes or (now is not None and is_successor(newest.after, now)):
+            return merges
+        before, after, *_ = merges[causes[-1]][0]
+        assert before is not None and after is not None
+        right = before.expires_at
+        if after.expires_at != wrong or any(revision > newest.until for revision in values.alterations):
+            return merges
+        if (last := await self._last_before_expiry(key, newest.after, newest.until)) is None:
+            return merges
+        moved = list(merges[: causes[-1]])
+        for one, merger in merges[causes[-1] :]:
+            moved.append((one._replace(before=_expiring(one.before, right), after=_expiring(one.after, right)), merger))
+        late = Episode(_expiring(last, right), last, last.revision, last.revision, last.updated_at)
+        return [*moved, (late, values)]
+
+    async def _last_before_expiry(self, key: str, entry: Entry, since: int) -> Entry | None:
+        """Return the state in which a pair expired. Return None if nothing has written it after a revision, or if a
+        later commit has deleted it or set its expiry."""
+        last = None
+        for step in await self._trails.of(key):
+            await self._rules.turn()
+            if step.revision <= since:
+                continue
+            if step.is_expiry or (step.creates and removals.has_expired(entry, step.time)):
+                break
+            if step.after is None or step.creates or step.after.expires_at != entry.expires_at:
+                return None
+            if not (await self._trails.facts.of(key, step.revision, step.before, step.after)).parts:
+                return None  # it has asked for the same expiry again
+            last = step.after
+        return last
+
     async def outcome(
         self, key: str, episodes: Sequence[tuple[Episode, Documents]], now: Entry | None, later: Later
     ) -> Outcome | None:
@@ -59,6 +105,8 @@ class PairMerge:
             later.episode = episode
             if (outcome := await self._of_episode(key, episode, values, state, later)) is None:
                 continue
+            if outcome.conflict and (fields := _kept_fields(outcome, episode, state)) is not None:
+                later.kept.append((episode, fields))
             if total is not None:
                 is_other = now is not None and state is None and outcome.value is not GONE
                 outcome = _joined(total, outcome, replaces=is_other)
@@ -102,6 +150,9 @@ class PairMerge:
                 return Outcome(value, now.expires_at, clash.conflict, columns=clash.columns, stays=True)
         if after is None and now is None and self._rules.merges and await later.was_removed(self._time):
             return Outcome(GONE, conflict=REMOVED, stays=True)
+        has_expired = episode.changes_expiry and now is None and not clash.conflict
+        if has_expired and self._rules.merges and await later.was_removed(self._time, after):
+            return Outcome(GONE, conflict=REMOVED, stays=True)
         if before is not None and after is None and now is not None and self.has_passed(before.expires_at):
             if now.created_at < (before.expires_at or 0):
                 later.findings.add(findings.KEY_REUSED)
@@ -142,7 +193,7 @@ class PairMerge:
         """The time of expiry is merged like a cell."""
         conflict = merged.conflict
         expires_at = now.expires_at
-        if before.expires_at != after.expires_at:
+        if before.expires_at != after.expires_at and later.episode.includes(_EXPIRY):
             is_changed_later = now.expires_at != after.expires_at
             conflict = conflict or (_NEW_EXPIRY if is_changed_later else "")
             if is_changed_later and self._rules.keeps:
@@ -200,6 +251,33 @@ class PairMerge:
         if endings and all(endings) and not now.revision and now.created_at >= self._time:
             return True  # a newer part has brought it back
         return is_successor(own, now) or content(own, is_stored=True) == content(now, is_stored=False)
+
+
+def _expiring(entry: Entry | None, expires_at: int | None) -> Entry | None:
+    if entry is None:
+        return None
+    return WholeEntry(
+        entry.value, entry.revision, entry.version, entry.created_at, entry.updated_at, "", "", expires_at
+    )
+
+
+def is_repaired(episode: Episode, now: Entry | None) -> bool:
+    """Return whether somebody has already removed a pair that the episode inserted, or put back one that it deleted."""
+    if episode.before is None or now is None:
+        return episode.before is now
+    return episode.after is None and is_same_value(episode.before.value, now.value)
+
+
+def _kept_fields(outcome: Outcome, episode: Episode, state: Entry | None) -> frozenset[str] | None:
+    """Return the fields of a conflicting episode that a later undo may retry, or None if there are none."""
+    if is_repaired(episode, state):
+        return None
+    if outcome.stays or state is None:
+        return ALL_FIELDS
+    if not (episode.before and episode.is_update):
+        return ALL_FIELDS if is_same_value(outcome.value, state.value) else None
+    keeps_expiry = episode.changes_expiry and outcome.expires_at != episode.before.expires_at
+    return frozenset([*outcome.columns, *([_EXPIRY] if keeps_expiry else [])])
 
 
 def _joined(newer: Outcome, older: Outcome, *, replaces: bool) -> Outcome:

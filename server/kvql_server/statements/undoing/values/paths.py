@@ -32,6 +32,8 @@ class Part(NamedTuple):
 
 async def merged(path: Path, sides: Sides[Any], later: Later) -> Part:
     """Merge a part that the commits have changed, and add any finding about the result to ``later``."""
+    if not later.includes(path):
+        return Part(sides.now)
     if later.history.is_empty:
         return Part(sides.before)
     if cells.is_object(sides.now) and (part := await _by_members(path, sides, later)):

@@ -10,7 +10,7 @@ from kvql_server.engines.base import Entry, Pause
 from kvql_server.model.sameness import is_same_value
 from kvql_server.statements.undoing.catalog.catalogs import Relation
 from kvql_server.statements.undoing.driver.commits import Commits
-from kvql_server.statements.undoing.values.trails import Step, Trails
+from kvql_server.statements.undoing.values.trails import Step, Trails, Undone
 
 
 class Loss(NamedTuple):
@@ -25,20 +25,20 @@ def has_expired(entry: Entry | None, time: int) -> bool:
 
 
 async def standing(trails: Trails, steps: Sequence[Step], since: int, turn: Pause) -> list[Step]:
-    """Return the steps after a revision, without those that an undo has taken back, and without that undo."""
+    """Filter the steps that stay: keep those after a revision, without earlier undos and what these reverted."""
     found: list[Step] = []
-    undos: list[range] = []
+    undos: list[Undone] = []
     for step in reversed(steps):
         await turn()
-        if step.revision <= since or trails.is_chosen(step.revision):
+        if step.revision <= since:
             continue
-        while undos and undos[-1].start > step.revision:
+        while undos and undos[-1].revisions.start > step.revision:
             undos.pop()
-        if any(step.revision in one for one in undos):
+        if any(one.covers(step.revision) for one in undos):
             continue
         undone = None if step.is_expiry else (await trails.statements(step.revision)).undone
         if undone is not None and undone.is_whole and undone.revisions.start > since:
-            undos.append(undone.revisions)
+            undos.append(undone)
         else:
             found.append(step)
     return found[::-1]

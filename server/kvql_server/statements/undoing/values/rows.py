@@ -36,8 +36,8 @@ from kvql_server.statements.undoing.values.later import Later
 from kvql_server.statements.undoing.values.members import CollectionUndo, meets_head
 from kvql_server.statements.undoing.values.merge_rules import Rules
 from kvql_server.statements.undoing.values.pair_history import PairHistory
-from kvql_server.statements.undoing.values.pairs import GONE, REMOVED, Outcome, PairMerge
-from kvql_server.statements.undoing.values.trails import Episode, Trails, is_successor
+from kvql_server.statements.undoing.values.pairs import GONE, REMOVED, Outcome, PairMerge, is_repaired
+from kvql_server.statements.undoing.values.trails import Episode, Step, Trails, is_successor
 from kvql_server.statements.undoing.values.value_merge import STAYS_CONVERTED, Documents, Rows, Span
 from kvql_server.transaction import scratch
 from kvql_server.transaction.spilled_reading import stored_entries
@@ -292,6 +292,7 @@ class PairUndo:
         episodes = [episode for episode, _ in merges]
         self._evicted.discard(key)
         if self.is_held or (self.id, key) in report.withdrawn:
+            report.unreverted.add_row(self.id[0], key, episodes)
             if self.is_held:
                 report.left[self.name] += 1
             if not self.is_held or episodes[0].before is not None:
@@ -301,7 +302,9 @@ class PairUndo:
             if not await self._collections.undo(key, episodes, now):
                 self._note_skip(key, episodes)
             return True
-        later = Later(PairHistory(self._rules, key, episodes, now, [] if key in self._absent else None))
+        merges = await self._merge.with_late_expiry(key, merges, now)
+        steps: list[Step] | None = [] if key in self._absent else None
+        later = Later(PairHistory(self._rules, key, [episode for episode, _ in merges], now, steps))
         current = None if now is None else now.value
         try:
             if (outcome := await self._merge.outcome(key, merges, now, later)) is None:
@@ -318,6 +321,7 @@ class PairUndo:
                 raise
             revisions = await later.history.revisions(()) if report.fails else ()
             report.skip(self._conflict(key, e.message, now, episodes)._replace(revisions=revisions), current)
+            report.unreverted.add_row(self.id[0], key, episodes)
             self._note_skip(key, episodes)
             return False
         if outcome.conflict:
@@ -367,10 +371,14 @@ class PairUndo:
             span=(episodes[-1].since, episodes[-1].until),
         )
         if not report.keeps and not report.overwrites(conflict, current):
+            if not is_repaired(episodes[0], now):
+                report.unreverted.add_row(self.id[0], key, episodes)
             self._note_skip(key, episodes)
             return report.fails  # then the row needs no further look
         if outcome.other_unit and now is not None:
             self._report_unit(key, outcome.other_unit, now)
+        for episode, fields in later.kept:
+            report.unreverted.add_row(self.id[0], key, [episode], fields)
         is_skipped = outcome.stays and outcome.conflict != REMOVED
         remark: str | None
         if is_skipped:

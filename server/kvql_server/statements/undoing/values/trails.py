@@ -13,10 +13,11 @@ from typing import Any, Final, NamedTuple, TypeAlias
 
 from kvql_server.engines.base import Change, Entry, Page, Removed, members_storage
 from kvql_server.engines.sizes import pair_bytes
-from kvql_server.model.facts import Path
+from kvql_server.model.facts import ALL_FIELDS, Path
 from kvql_server.model.sameness import is_same_value
+from kvql_server.sql.history import undo_records
 from kvql_server.sql.history.reads import CONSTRAINED, MEMBERS, VALUE, of_commit, overlap
-from kvql_server.sql.history.recorded import Recorded, statements_of, writes_to
+from kvql_server.sql.history.recorded import statements_of, writes_to
 from kvql_server.sql.history.row_facts import FactReader, moves
 from kvql_server.statements.undoing.driver.commits import Commits
 
@@ -43,11 +44,16 @@ class Step(NamedTuple):
 
 
 class Undone(NamedTuple):
-    """The range of an earlier undo. Unless it ``is_whole``, only some of these commits were undone."""
+    """The range of an earlier undo. If it ``is_whole``, its commit has undone all that it ``covers``, and no more."""
 
     revisions: range
     is_whole: bool
     overwrites: bool
+    commits: Container[int] | None = None
+    """The commits that it has selected. Releases before 0.9 didn't record them."""
+
+    def covers(self, revision: int) -> bool:
+        return revision in (self.revisions if self.commits is None else self.commits)
 
 
 class Statements(NamedTuple):
@@ -74,14 +80,20 @@ class Statements(NamedTuple):
         return overlap([(VALUE, *path), (MEMBERS, *path), (CONSTRAINED, *path)], self.paths)
 
 
-def _undone_by(statements: Sequence[Recorded]) -> Undone | None:
+def _undone_by(lines: str) -> Undone | None:
+    statements = statements_of(lines)
     ranges = [one.undone for one in statements if one.undone]
     if not ranges:
         return None
     revisions = range(min([one.start for one in ranges]), max([one.stop for one in ranges]))
     # beside other writes, the share of the undo is not known
     overwrites = any(one.overwrites or not one.undone for one in statements)
-    return Undone(revisions, len(statements) == 1 and statements[0].is_whole, overwrites)
+    record = undo_records.of_commit(lines)
+    if record is None:
+        return Undone(revisions, len(statements) == 1 and statements[0].is_whole, overwrites)
+    if record.commits:
+        revisions = range(min(record.commits), max(record.commits) + 1)
+    return Undone(revisions, len(statements) == 1, overwrites, record.commits)
 
 
 class Episode(NamedTuple):
@@ -93,6 +105,14 @@ class Episode(NamedTuple):
     since: int
     until: int
     time: int
+    fields: frozenset[str] = ALL_FIELDS
+    """If an earlier undo has reverted some fields of these changes, the names of the others."""
+
+    def includes(self, name: str) -> bool:
+        """Return whether a field, or anything inside it, is still to be undone."""
+        if self.fields == ALL_FIELDS:
+            return True
+        return any(name == one or name.startswith(f"{one}.") or one.startswith(f"{name}.") for one in self.fields)
 
     @property
     def is_update(self) -> bool:
@@ -134,6 +154,17 @@ class Trails:
         self._is_of_pairs = any(table.storage == storage for table in tables)
         later = self._since if commits.is_mixed else commits.last  # a large accident need not be read again
         self.facts = FactReader(commits.transaction.snapshot, storage, later, self._work, self._names)
+
+    def _fields_to_revert(self, key: str, revision: int) -> frozenset[str] | None:
+        return self._commits.reverted.remaining(self._storage, key, revision) if self.is_chosen(revision) else None
+
+    def reverts(self, key: str, revision: int) -> bool:
+        """Return whether the statement undoes a change of a pair."""
+        return self._fields_to_revert(key, revision) is not None
+
+    def stays(self, key: str, revision: int) -> bool:
+        """Return whether a change of a pair counts as other work, which the merge must respect."""
+        return not (self.reverts(key, revision) or self._commits.reverted.is_overridden(self._storage, key, revision))
 
     async def of(self, key: str) -> list[Step]:
         if key not in self._known:
@@ -215,25 +246,27 @@ class Trails:
         async for groups in self._groups("", None, commits.chosen):
             async for piece in self._work.pieces(groups):
                 self._known = {key: self._steps(states) for key, states in piece}
-                found = [(key, self._episodes(steps, boundaries)) for key, steps in self._known.items()]
+                found = [(key, self._episodes(key, steps, boundaries)) for key, steps in self._known.items()]
                 yield [(key, episodes) for key, episodes in found if episodes and key not in staying]
 
     def episode_of(self, change: Change) -> Episode:
         commits = self._commits
         return Episode(change.previous, change.entry, commits.before, commits.last, commits.began_at)
 
-    def _episodes(self, steps: list[Step], boundaries: Sequence[int]) -> list[Episode]:
+    def _episodes(self, key: str, steps: list[Step], boundaries: Sequence[int]) -> list[Episode]:
         found: list[Episode] = []
         goes_on = False
         for step in steps:
             if step.revision > self._commits.last:
                 break
-            if not self.is_chosen(step.revision):
-                goes_on = False
-            elif goes_on and bisect_left(boundaries, found[-1].until) == bisect_left(boundaries, step.revision):
+            fields = self._fields_to_revert(key, step.revision)
+            goes_on = goes_on and fields == found[-1].fields
+            if fields is None:
+                continue
+            if goes_on and bisect_left(boundaries, found[-1].until) == bisect_left(boundaries, step.revision):
                 found[-1] = found[-1]._replace(after=step.after, until=step.revision)
             else:
-                found.append(Episode(step.before, step.after, step.revision - 1, step.revision, step.time))
+                found.append(Episode(step.before, step.after, step.revision - 1, step.revision, step.time, fields))
                 goes_on = True
         return [one for one in found if one.before is not None or one.after is not None]
 
@@ -311,7 +344,7 @@ class Trails:
                 changes_rows=any(one.on_old is not None for one in writes),
                 updates=any(one.on_old is not None and not one.inserts for one in writes),
                 restores=any(one.restores for one in writes),
-                undone=_undone_by(statements_of(lines)),
+                undone=_undone_by(lines),
                 pops=any(one.pops for one in writes),
                 drains=not lines or any(one.drains for one in writes),
                 needs_number=not lines or any(one.needs_value for one in writes),

@@ -1,0 +1,88 @@
+"""Write and read the record of what an undo has reverted (``docs/internals/format/log.md``).
+
+The record is one of the commit's statement lines, so it expires with the commit. It holds revisions and the names of
+storages, but no keys or fields, because PURGE doesn't rewrite these lines. Details about a single row belong to that
+row's facts (``model.facts.remainders``). ``statements.timeline.undone`` combines the two.
+"""
+
+from __future__ import annotations
+
+import zlib
+from base64 import b64decode, b64encode
+from collections.abc import Collection, Mapping
+from itertools import accumulate, chain, pairwise
+from typing import Final, NamedTuple
+
+from kvql_server.model import statement_lines
+from kvql_server.model.statement_lines import NOTHING, RESTORED_TO, REVERTED
+from kvql_server.sql.history.reads import paths_in, word
+
+_SKIPPED: Final = "s"
+_DROPPED: Final = "d"
+
+
+class UndoRecord(NamedTuple):
+    """The commits that an undo has reverted, with the exceptions."""
+
+    commits: set[int]
+    skipped: dict[str, set[int]]
+    """For each storage, the commits with a change that stayed. The system namespace stands for definitions."""
+    dropped: dict[str, set[int]]
+    """For each storage whose table the undo has dropped, the commits that had defined the table."""
+
+    @property
+    def line(self) -> str:
+        words = [NOTHING, REVERTED + _encode(self.commits)]
+        words += _words(_SKIPPED, self.skipped) + _words(_DROPPED, self.dropped)
+        return statement_lines.line_of((), "", " ".join(words))
+
+
+def of_commit(lines: str) -> UndoRecord | None:
+    """Return the combined record of a commit's undos. Return None if it has none, or was made before release 0.9."""
+    if statement_lines.UNDO_RECORD not in lines:
+        return None
+    record = UndoRecord(set(), {}, {})
+    for line in statement_lines.entries(lines):
+        for *labels, text in paths_in(line.facts, REVERTED):
+            revisions = _decode(text)
+            if labels:
+                kind, storage = labels
+                by_storage = record.skipped if kind == _SKIPPED else record.dropped
+                by_storage.setdefault(storage, set()).update(revisions)
+                continue
+            record.commits.update(revisions)
+            for skipped in record.skipped.values():  # a second undo in the transaction has retried them
+                skipped.difference_update(revisions)
+    return record
+
+
+def restore_line(storage: str, revision: int) -> str:
+    """Return the line for a ``RESTORE … AS OF``, which gives pairs the state that they had at a revision."""
+    return statement_lines.read_line(storage, f"{RESTORED_TO}{revision}")
+
+
+def restored_revisions(lines: str, storage: str) -> list[int]:
+    """Return the revisions to which a commit has restored pairs of a storage, in the order of its statements."""
+    own = [line for line in statement_lines.entries(lines) if line.names == [storage]]
+    return [int(revision) for line in own for (revision,) in paths_in(line.facts, RESTORED_TO)]
+
+
+def _words(kind: str, by_storage: Mapping[str, Collection[int]]) -> list[str]:
+    return [word(REVERTED, (kind, storage, _encode(some))) for storage, some in sorted(by_storage.items()) if some]
+
+
+def _encode(revisions: Collection[int]) -> str:
+    """Run-length encode a set: 3, 4, 5 and 9 become "3 3 3 1", the lengths of the gaps and runs. Then compress it."""
+    bounds: list[int] = []
+    for revision in sorted(revisions):
+        if bounds and bounds[-1] == revision:
+            bounds[-1] += 1
+        else:
+            bounds += [revision, revision + 1]
+    lengths = " ".join([str(end - start) for start, end in pairwise([0, *bounds])])
+    return b64encode(zlib.compress(lengths.encode())).decode()
+
+
+def _decode(text: str) -> set[int]:
+    bounds = list(accumulate(map(int, zlib.decompress(b64decode(text)).split())))
+    return set(chain.from_iterable(map(range, bounds[::2], bounds[1::2])))

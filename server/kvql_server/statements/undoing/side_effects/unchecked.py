@@ -1,0 +1,78 @@
+"""Count the later commits that the report can't check, because they were made outside a transaction.
+
+Only a transaction records what its client has read (``sql.history.digests``). With autocommit, an application can read
+a wrong price in one statement and write an order in the next, and the history shows no connection between them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from functools import lru_cache
+from typing import Final
+
+from kvql.errors import Reason
+from kvql.language.names import counted, listed
+from kvql.result import Notice
+from kvql_server.engines.base import Summary
+from kvql_server.model import statement_lines
+from kvql_server.sql.history import reads
+from kvql_server.sql.history.recorded import statements_of
+from kvql_server.statements.undoing.catalog.catalogs import Relation
+from kvql_server.statements.undoing.driver.commits import Commits
+
+COUNTED_MAX = 5_000
+"""How many commits of a table are read just to count them. A small undo must stay fast in a long history."""
+_TABLES_MAX: Final = 20
+_REVISION_BYTES: Final = 60
+_HINT: Final = "KVQL records a client's reads only inside a transaction; with Django, set ATOMIC_REQUESTS"
+
+
+class UncheckedCommits:
+    def __init__(self, commits: Commits) -> None:
+        self._commits = commits
+        self._revisions: set[int] = set()
+        self._tables: set[str] = set()
+        self._is_exact = True
+
+    def add(self, table: str, page: Iterable[Summary]) -> None:
+        """Count commits after the start of the mistake. The user must be allowed to read the whole table."""
+        commits = self._commits
+        found = [one.revision for one in page if not one.expired and _is_unchecked(one.meta.statements)]
+        found = [one for one in found if not (commits.is_chosen(one) or one in commits.reverted.commits)]
+        if found:
+            commits.call.work.take(_REVISION_BYTES * len(found))
+            self._revisions.update(found)
+            self._tables.add(table)
+
+    async def add_after(self, table: Relation, revision: int) -> None:
+        """Count a table's commits after a revision, which the report has no other reason to read."""
+        snapshot = self._commits.transaction.snapshot
+        count = 0
+        async for page in snapshot.commits(table.storage, revision, snapshot.revision):
+            await self._commits.call.work.turn()
+            if page and count >= COUNTED_MAX and table.name in self._tables:
+                self._is_exact = False
+                return
+            self.add(table.name, page)
+            count += len(page)
+
+    def notices(self) -> list[Notice]:
+        if not self._revisions:
+            return []
+        names = sorted(self._tables)
+        if len(names) > _TABLES_MAX:
+            names[_TABLES_MAX:] = [counted(len(names) - _TABLES_MAX, "other table")]
+        commits = counted(len(self._revisions), "commit")
+        if not self._is_exact:
+            commits = f"at least {commits}"
+        message = f"not checked: {commits} made outside a transaction later wrote to {listed(names)}"
+        return [Notice(message, _HINT).about(reason=Reason.UNCHECKED_COMMITS)]
+
+
+@lru_cache(maxsize=512)
+def _is_unchecked(lines: str) -> bool:
+    if statement_lines.TRANSACTION_LINE in lines or reads.of_client(lines):
+        return False
+    # a RESTORE takes its values from the history, and an ALTER from the table itself
+    writes = statements_of(lines)
+    return not writes or any(not one.restores and (one.inserts or one.deletes or one.updates) for one in writes)

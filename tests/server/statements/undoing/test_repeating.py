@@ -1,0 +1,216 @@
+"""An undo records what it has reverted, so that the next one leaves those changes out and retries only the rest."""
+
+from contextlib import closing
+from random import Random
+
+import pytest
+from kvql_server.model import statement_lines
+from kvql_server.sql.history import undo_records
+from kvql_server.statements.undoing.driver.statement import Undo
+
+import kvql
+from kvql.errors import Reason
+from tests.folders import add_layer
+from tests.server.statements.undoing.mishaps import Wait, wait
+from tests.server.statements.undoing.twins import Store
+
+SETUP = """CREATE TABLE t (id int PRIMARY KEY, plan text, credit int);
+    INSERT INTO t VALUES (1, 'pro', 50), (2, 'pro', 50), (3, 'pro', 50)"""
+START = [(1, "pro", 50), (2, "pro", 50), (3, "pro", 50)]
+UNDO = "RESTORE REVISION WHERE application = 'bad'"
+MERGE = f"{UNDO} ON CONFLICT MERGE"
+ROWS = "SELECT * FROM t ORDER BY id"
+
+
+@pytest.fixture(params=["folder", pytest.param("memory", marks=pytest.mark.long)])
+def store(request, tmp_path):
+    with closing(Store(tmp_path if request.param == "folder" else None, SETUP)) as made:
+        yield made
+
+
+def mistake(store, statement):
+    store.release([f"!{statement}"])
+    return store.revision
+
+
+def undone(store):
+    return sorted(row[0] for row in store("SHOW HISTORY WHERE undone()"))
+
+
+def reasons(store, statement):
+    return [notice.reason for notice in store.first.result(statement).notices]
+
+
+@pytest.mark.parametrize("by_range", [False, True])
+def test_changes_that_were_repeated_on_purpose_stay(store, by_range):
+    changes = ["DELETE FROM t WHERE id = 1", "UPDATE t SET plan = 'free'", "INSERT INTO t VALUES (9, 'pro', 1)"]
+    revisions = [mistake(store, change) for change in changes]
+    last = mistake(store, "UPDATE t SET credit = 0 WHERE id = 3")
+    store(f"RESTORE REVISION {revisions[0]} TO {revisions[-1]}")
+    assert undone(store) == revisions
+    store.release(changes)
+    if store.kind == "hashtable":
+        add_layer(store.engine)
+        store.reopen()
+    assert Reason.ALREADY_UNDONE in reasons(store, f"RESTORE REVISION {revisions[0]} TO {last}" if by_range else UNDO)
+    assert store(ROWS) == [(2, "free", 50), (3, "free", 50), (9, "pro", 1)]
+    assert reasons(store, UNDO) == [Reason.ALREADY_UNDONE]
+    store(f"RESTORE REVISION {revisions[-1]}")  # a single revision is never left out
+    assert len(store(ROWS)) == 2
+
+
+@pytest.mark.parametrize("script", ["{0}", "BEGIN; {0}; {0}; COMMIT"])
+def test_a_counter_is_subtracted_once(store, script):
+    for credit in range(50, 54):
+        store.release([f"!UPDATE t SET credit = {credit + 25}", f"UPDATE t SET credit = {credit + 26}"])
+        store(script.format(f"{UNDO} COUNTERS (t.credit) ON CONFLICT MERGE"))
+        assert store("SELECT DISTINCT credit FROM t") == [(credit + 1,)]
+
+
+@pytest.mark.parametrize("clause", ["DO NOTHING", "MERGE", "KEEP LATER"])
+def test_only_the_skipped_rows_are_retried(store, clause):
+    revision = mistake(store, "UPDATE t SET plan = 'free'")
+    store(f"UPDATE t SET plan = 'gold' WHERE id = 1; {UNDO} ON CONFLICT {clause}")
+    assert undone(store) == []
+    store(f"UPDATE t SET plan = 'free' WHERE id = 2; {UNDO} ON CONFLICT DO UPDATE")
+    assert store("SELECT plan FROM t ORDER BY id") == [("pro",), ("free",), ("pro",)]
+    assert undone(store) == [revision]
+
+
+def test_only_the_kept_fields_are_retried(store):
+    revision = mistake(store, "UPDATE t SET plan = 'free', credit = 75 WHERE id = 1")
+    store(f"UPDATE t SET credit = 76 WHERE id = 1; {MERGE}")
+    store("UPDATE t SET plan = 'free' WHERE id = 1; ALTER TABLE t RENAME credit TO balance")
+    store(f"{UNDO} COUNTERS (t.balance)")
+    assert store(ROWS)[0] == (1, "free", 51)
+    assert undone(store) == [revision]
+
+
+def test_only_the_skipped_members_are_retried(store):
+    score = "UPDATE MEMBERS OF main SET score = {} WHERE key = 'z' AND member LIKE '{}'".format
+    store("INSERT INTO MEMBERS OF main (key, member, score) VALUES ('z', 'a', 1), ('z', 'b', 2)")
+    revision = mistake(store, score(0, "%"))
+    store(f"{score(7, 'a')}; {UNDO} ON CONFLICT DO NOTHING; {score(0, 'b')}; {UNDO} ON CONFLICT DO UPDATE")
+    assert store("SELECT member, score FROM MEMBERS OF main ORDER BY member") == [("a", 1), ("b", 0)]
+    assert undone(store) == [revision]
+
+
+def test_changes_that_cancel_each_other_are_not_retried(store):
+    store.release(["!UPDATE t SET credit = credit + 5", "!UPDATE t SET credit = credit - 5 WHERE id = 2"])
+    store(f"UPDATE t SET credit = credit + 1 WHERE id = 1; {UNDO} ON CONFLICT DO NOTHING; {MERGE}")
+    assert store("SELECT credit FROM t ORDER BY id") == [(51,), (50,), (50,)]
+
+
+def test_a_skipped_definition_is_retried_without_the_rows(store):
+    store("CREATE UNIQUE INDEX rich ON t (credit) WHERE credit > 90")
+    revision = mistake(store, "BEGIN; DROP INDEX rich; DELETE FROM t WHERE id = 1; COMMIT")
+    store(f"UPDATE t SET credit = 99; {MERGE}")
+    assert undone(store) == []
+    store(f"DELETE FROM t WHERE id < 3; {UNDO}")
+    assert store(ROWS) == [(3, "pro", 99)]
+    assert store.first.refusal("INSERT INTO t VALUES (4, 'pro', 99)").sqlstate == "23505"
+    assert undone(store) == [revision]
+
+
+def test_skipped_rows_are_retried_without_the_definition(store):
+    mistake(store, "BEGIN; ALTER TABLE t ADD note text; UPDATE t SET credit = 0; COMMIT")
+    store(f"UPDATE t SET credit = 7 WHERE id = 1; {UNDO} ON CONFLICT DO NOTHING")
+    store(f"ALTER TABLE t ADD note text; {UNDO} ON CONFLICT DO UPDATE")
+    assert store(ROWS) == [(*row, None) for row in START]
+
+
+@pytest.mark.parametrize("clause", ["", "ON CONFLICT MERGE", "COUNTERS (t.credit)"])
+@pytest.mark.parametrize(
+    "redo",
+    [
+        "RESTORE REVISION {undo}",
+        "RESTORE REVISION WHERE revision = {undo}",
+        "RESTORE FROM t AS OF REVISION {last}",
+        "RESTORE FROM t WHERE id <> 3 AS OF REVISION {last}",
+    ],
+)
+def test_reverting_an_undo_makes_its_changes_eligible_again(store, redo, clause):
+    first = mistake(store, "DELETE FROM t WHERE id = 1")
+    last = mistake(store, "UPDATE t SET credit = credit + 25")
+    store(UNDO)
+    store(redo.format(undo=store.revision, last=last))
+    assert not {first, last} & {*undone(store)}
+    store(f"{UNDO} {clause}")
+    assert store(ROWS) == START
+    assert {first, last} <= {*undone(store)}
+
+
+def test_a_restored_table_can_be_undone_again(store):
+    store.release(["!CREATE TABLE extra (id int PRIMARY KEY)", "!INSERT INTO extra VALUES (1)"])
+    store(UNDO)
+    assert len(undone(store)) == 2
+    store("RESTORE NAMESPACE extra")
+    assert undone(store) == []
+    store(UNDO)
+    assert store.first.refusal("SELECT * FROM extra").sqlstate == "3F000"
+
+
+def test_a_dry_run_or_a_rollback_records_nothing(store):
+    mistake(store, "DELETE FROM t")
+    store(f"BEGIN; DRY RUN {UNDO}; SAVEPOINT s; {UNDO}; ROLLBACK TO s; PUT k 1; COMMIT")
+    assert reasons(store, "SHOW HISTORY WHERE undone()") == undone(store) == []
+
+
+def test_an_undo_without_a_record_gets_a_warning(store, monkeypatch):
+    async def record_nothing(self, report):
+        pass
+
+    revision = mistake(store, "DELETE FROM t WHERE id = 1")
+    with monkeypatch.context() as patch:
+        patch.setattr(Undo, "_record", record_nothing)
+        store(f"RESTORE REVISION {revision}")
+    mistake(store, "DELETE FROM t WHERE id = 2")
+    assert Reason.UNRECORDED_UNDO in reasons(store, "SHOW HISTORY WHERE undone()")
+    assert Reason.UNRECORDED_UNDO in reasons(store, f"DRY RUN {MERGE}")
+    assert Reason.UNRECORDED_UNDO not in reasons(store, f"{UNDO} AND revision > {revision}")
+
+
+def test_purge_leaves_no_trace_of_a_skipped_row(tmp_path):
+    with kvql.connect(tmp_path, autocommit=True) as con:
+        for number in (1, 2):
+            con.execute("UPSERT secretkey ?, other ?", [{"secretfield": number, "n": number}, number])
+        revision = con.last_revision
+        con.execute("UPSERT secretkey ?", [{"secretfield": 3, "n": 2}])
+        with pytest.warns(kvql.DoubtWarning):
+            con.execute(f"RESTORE REVISION {revision} ON CONFLICT MERGE")
+        assert con.execute("SHOW HISTORY WHERE undone()").fetchall() == []
+        con.execute("PURGE FROM main WHERE key = 'secretkey'")
+        assert [row[0] for row in con.execute("SHOW HISTORY WHERE undone()")] == [revision]
+        assert not [path for path in tmp_path.rglob("*") if path.is_file() and b"secret" in path.read_bytes()]
+
+
+def test_a_long_record_is_not_cut():
+    record = undo_records.UndoRecord(set(Random(1).sample(range(10**9), 8_000)), {"a b.c": {3, 4}}, {})
+    statement = statement_lines.line_of(["t"], "DELETE FROM t", "d")
+    lines = statement_lines.added(statement_lines.added("", record.line), statement)
+    assert lines == record.line + statement
+    assert undo_records.of_commit(lines) == record
+
+
+INCR = "INSERT VALUES ('k', 1) ON CONFLICT DO UPDATE SET value = value + 1"
+
+
+@pytest.mark.parametrize("sweeps", [False, True])
+@pytest.mark.parametrize(
+    ("before_expiry", "after_expiry", "expected"),
+    [
+        ([INCR, INCR], [], [(12, None)]),
+        ([INCR, f"!{INCR}", INCR], [], [(12, None)]),
+        ([INCR, "!EXPIRE k 9s", INCR], [], [(12, None)]),
+        ([INCR], [INCR], [(12, None)]),
+        ([INCR, "DELETE k"], [], []),
+        ([INCR, "EXPIRE k 5s"], [], []),
+        ([INCR], [INCR, "DELETE k"], []),
+    ],
+)
+def test_a_key_with_a_wrong_ttl_comes_back_with_its_last_value(store, before_expiry, after_expiry, expected, sweeps):
+    store.release(["PUT k 10", "!EXPIRE k 8s", *before_expiry])
+    wait(store, Wait(20, sweeps))
+    store.release(after_expiry)
+    store(MERGE)
+    assert store("SELECT value, key.ttl FROM main") == expected
