@@ -4,8 +4,8 @@ The collector visits each item of a new container twice, and later only in full 
 500,000 items, a visit takes 20 to 70 ms. So a container must be old before it gets that large.
 
 Python begins a collection only if the number of objects has grown. While new JSON values replace old ones, it does not
-grow, and the next collection would visit all new values at once. So a server settles ten times a second while its store
-changes. This also makes the objects of running statements old, so avoid reference cycles between them.
+grow, and the next collection would visit all new values at once. So a server settles ten times a second.
+This also makes the objects of running statements old, so avoid reference cycles between them.
 
 A full collection visits every object that the collector tracks, which takes a second for two million JSON values. They
 can't be part of a cycle, so ``hide_json`` untracks them, as Python itself does with tuples of strings. ``gc.freeze``
@@ -25,12 +25,17 @@ from kvql.values import Json
 
 LARGE: Final = 4_096
 """The number of items at which a container that may get many more must become old."""
+_YOUNG_COLLECTIONS: Final = 50
+"""After this many collections, Python makes the survivors old by itself. ``settle`` should usually come first."""
+_hides_young_json = False
 shortages = 0
 """How often the process has run out of memory. A cache that was growing at such a moment may be inconsistent."""
 
 
 def settle() -> None:
     """Let the collector visit all new containers now, while they are small. From then on they count as old."""
+    if _hides_young_json:
+        _hide_young_json()
     gc.collect(1)
 
 
@@ -42,20 +47,23 @@ def hide_json(values: Iterable[object]) -> None:
             untrack(value)
 
 
-def _hide_young_json(phase: str, info: dict[str, int]) -> None:
-    """Hide all JSON values before they become old."""
-    if phase == "start" and info["generation"]:
-        # This must stay one call into C. The lists may contain another thread's unfinished tuple, and that thread
-        # would fail if it ran while they exist.
-        young = chain.from_iterable(map(gc.get_objects, (0, 1)))
-        with suppress(ReferenceError, MemoryError):  # a dead weak proxy raises the former
-            hide_json(list(filter(Json.__instancecheck__, young)))
+def _hide_young_json() -> None:
+    # This must stay one call into C. The lists may contain another thread's unfinished tuple, and that thread would
+    # fail if it ran while they exist.
+    young = chain.from_iterable(map(gc.get_objects, (0, 1)))
+    with suppress(ReferenceError, MemoryError):  # a dead weak proxy raises the former
+        hide_json(list(filter(Json.__instancecheck__, young)))
 
 
 def hide_all_json() -> None:
-    """Keep this process's full collections short from now on, however many JSON values it holds."""
-    _untracker()  # a callback of the collector must not import anything
-    gc.callbacks.append(_hide_young_json)
+    """Make ``settle`` hide JSON values before they become old. The caller must then settle about ten times a second.
+
+    Don't use ``gc.callbacks`` for this. In Python 3.11, a callback lets other threads run in the middle of calls that
+    we rely on to be atomic, such as ``list(a_dict.items())``.
+    """
+    global _hides_young_json
+    _hides_young_json = True
+    gc.set_threshold(gc.get_threshold()[0], _YOUNG_COLLECTIONS)
 
 
 @cache

@@ -77,15 +77,37 @@ def test_a_statement_leaves_no_cycles(store: TimedStore, statement: str) -> None
         gc.garbage.clear()
 
 
+@pytest.fixture
+def hidden_json(monkeypatch):
+    monkeypatch.setattr(garbage, "_hides_young_json", False)
+    thresholds = gc.get_threshold()
+    gc.set_threshold(700)
+    gc.enable()
+    garbage.hide_all_json()
+    garbage.settle()
+    yield
+    gc.set_threshold(*thresholds)
+
+
+@pytest.mark.usefixtures("hidden_json")
+def test_copying_the_items_of_a_dict_stays_atomic():
+    """Another thread could run, and change the dict, during any call of a Python function."""
+    pairs = dict.fromkeys(range(20_000))
+    modules = set()
+    sys.setprofile(lambda frame, *_: modules.add(frame.f_globals["__name__"]))
+    try:
+        list(pairs.items())
+    finally:
+        sys.setprofile(None)
+    assert garbage.__name__ not in modules
+
+
+@pytest.mark.usefixtures("hidden_json")
 def test_json_values_are_hidden_from_the_collector_and_still_freed():
     text = str([1, 2])
     references = sys.getrefcount(text)
-    garbage.hide_all_json()
-    try:
-        values = [Json(text) for _ in range(20_000)]
-        garbage.settle()
-    finally:
-        gc.callbacks.remove(garbage._hide_young_json)
+    values = [Json(text) for _ in range(20_000)]
+    garbage.settle()
     assert not any(map(gc.is_tracked, values))
     assert gc.is_tracked(values)
     del values

@@ -274,7 +274,7 @@ class Resident:
         """Read all pairs of a table. The worker may do this; it is in vain if the table moves to other layers."""
         if (in_layers := table.in_layers) is None:
             return
-        load = TableLoad()
+        load = TableLoad(hides_values=True)
         layers = in_layers.layers
         in_layers.check_whole()
         while load.read_page(layers, 2 * PAGE_WEIGHT):

@@ -218,10 +218,9 @@ class Service(Backend, kvql_pb2_grpc.KvqlServicer):
                 # upkeep looks at each table, so a quiet store with very many of them gets it less often
                 interval = min(1 + len(self.executor.catalog.owners) // _TABLES_PER_TICK, _QUIET_TICKS_MAX)
                 is_due = state != settled or turn % interval == 0
-                if state != settled:
-                    await self.scheduler.pause()
-                    garbage.settle()
-                    settled = state
+                settled = state
+                await self.scheduler.pause()
+                garbage.settle()  # also if nothing was written, because reads fill the caches
                 await self.scheduler.pause()
                 for _ in self.engine.upkeep() if is_due else ():
                     await self.scheduler.pause()
