@@ -5,6 +5,7 @@ import random
 import pytest
 from kvql_server.engines.hashtable import resident
 from kvql_server.engines.hashtable.frame_cache import Frames
+from kvql_server.engines.hashtable.layers import stored_index
 from kvql_server.frontends import local
 
 import kvql
@@ -56,6 +57,25 @@ def test_small_reads_of_a_large_table_fill_only_a_bounded_cache(store, tables, t
     assert len(table.in_layers.cache) + len(table.in_layers.older) < COUNT // 10
     assert not any(load.pairs for load in tables.resident._loads.values())
     assert [index.is_stored for index in table.indexes.values()] == [True]
+
+
+def test_repeated_searches_in_a_large_index_use_a_bounded_cache_and_see_writes(store, table, monkeypatch):
+    def find(number):
+        return [name for name, _ in store.find("n = ?", [number])]
+
+    monkeypatch.setattr(stored_index, "CACHE_BYTES", 5000)
+    for number in range(100):
+        assert find(number) == [key(number)]
+    [index] = table.indexes.values()
+    assert len(index.entries._cache) < 20
+    monkeypatch.setattr(stored_index, "CACHE_BYTES", 50_000)
+    find(99)
+    with monkeypatch.context() as patch:
+        patch.setattr(stored_index, "merged", lambda *_, **__: pytest.fail("the search read the layers again"))
+        assert find(99) == [key(99)]
+    store[key(99)] = {"n": -1}
+    store["new"] = {"n": 99}
+    assert find(99) == ["new"]
 
 
 def test_small_reads_load_a_small_table_and_its_index_gradually(store, tables, table, monkeypatch):

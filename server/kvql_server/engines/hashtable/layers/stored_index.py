@@ -41,6 +41,10 @@ if TYPE_CHECKING:
 _GAPS: Final = 64
 _BLOCK_ENTRIES: Final = 64
 """The number of entries that can be loaded in the time of one search in a layer."""
+CACHE_BYTES = 4 << 20
+"""The memory that the results of recent searches may use, for each index of an embedded store."""
+_CACHED_ENTRIES: Final = 256
+"""Larger results aren't cached, because large searches load the index instead."""
 
 
 def section_name(index: Index) -> str:
@@ -51,7 +55,7 @@ class StoredEntries(SortedTexts):
     """The entries of an index that layers have. Only those of the table's unsaved keys are in memory, and they take the
     place of the stored entries of these keys."""
 
-    __slots__ = ("_gaps", "_may_read", "_sources", "_table", "outlines", "read", "totals")
+    __slots__ = ("_cache", "_cache_bytes", "_gaps", "_may_read", "_sources", "_table", "outlines", "read", "totals")
 
     def __init__(self, stack: Stack, table: Table, index: Index, unsaved: list[str], *, may_read: bool) -> None:
         """Unless an estimate ``may_read`` files, the caller must have the ``outlines`` read."""
@@ -59,6 +63,9 @@ class StoredEntries(SortedTexts):
         self._may_read = may_read
         self._sources = sources_of(stack.parts(section_name(index)))
         self._table = table
+        self._cache: dict[tuple[str, str | None], list[str]] = {}
+        """All stored entries of some short ranges. Their keys may have become unsaved since."""
+        self._cache_bytes = 0
         self._gaps: dict[tuple[str | None, bool], str] = {}
         """For searches that began with removed entries, as at the head of a queue: where to go on after these.
         The key is the bound at which a search begins, and its direction; the other bound may move, as ``now()`` does.
@@ -72,7 +79,26 @@ class StoredEntries(SortedTexts):
         return next(iter(self.page(text, None, 1)), None)
 
     def page(self, start: str, end: str | None, limit: int) -> list[str]:
-        return sorted(super().page(start, end, limit) + self._stored(start, end, limit, False, self._unsaved))[:limit]
+        unsaved = self._table.unsaved
+        if (start, end) in self._cache:
+            stored = self._cache[start, end]
+            self.read += _BLOCK_ENTRIES  # a small index is still worth loading
+            if unsaved:
+                stored = [entry for entry in stored if key_of(entry) not in unsaved]
+        else:
+            stored = self._stored(start, end, limit, False, unsaved)
+            if self._may_read and len(stored) < min(limit, _CACHED_ENTRIES):
+                self._add_to_cache(start, end, stored)
+        return sorted(super().page(start, end, limit) + stored)[:limit]
+
+    def _add_to_cache(self, start: str, end: str | None, entries: list[str]) -> None:
+        texts = [start, end or "", *entries]
+        size = ENTRY_BYTES * (len(texts) + 2) + sum(map(len, texts))  # the tuple and the list count, too
+        if self._cache_bytes + size > CACHE_BYTES:
+            self._cache = {}
+            self._cache_bytes = 0
+        self._cache[start, end] = entries
+        self._cache_bytes += size
 
     def page_reverse(self, start: str, end: str | None, limit: int) -> list[str]:
         entries = super().page_reverse(start, end, limit) + self._stored(start, end, limit, True, self._unsaved)
