@@ -57,5 +57,8 @@ class IndexBuilder(Protocol):
 
         Only an embedded store can do this. The caller holds the write lock, and holds it again inside the context."""
 
+    def admitting_threads(self, work: Work, locks: Locks) -> AbstractContextManager[None]:
+        """Return a context in which the request's ``build`` calls ``Locks.admit_threads`` for its long steps."""
+
     async def save_committed(self, indexes: list[Index]) -> None:
         """Save the indexes that a commit has created. A failure is only logged, because the commit stands."""

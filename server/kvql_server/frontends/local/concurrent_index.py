@@ -4,6 +4,7 @@ The index is built before the statement begins, with no lock and no transaction.
 under the write lock. It repeats all its checks, and finds that the index only has to catch up with the last changes.
 
 CREATE UNIQUE INDEX without CONCURRENTLY takes the same steps, but keeps the write lock, so others can only read.
+Inside a transaction, the statement itself builds the index, and other threads can likewise only read.
 """
 
 from __future__ import annotations
@@ -11,7 +12,7 @@ from __future__ import annotations
 import threading
 import time
 from collections.abc import Callable, Iterator
-from contextlib import closing, contextmanager, suppress
+from contextlib import AbstractContextManager, closing, contextmanager, nullcontext, suppress
 from functools import partial
 from importlib import import_module
 from typing import TYPE_CHECKING, Final
@@ -100,6 +101,14 @@ def building_ahead(shared: Shared, call: Call, enter: Callable[[bool], None], *,
         yield
     with suppress(errors.Error):  # the engine tries it again
         shared.erase()  # the index may have entries of rows that were purged during the build
+
+
+def admitting_readers(shared: Shared, call: Call, enter: Callable[[bool], None]) -> AbstractContextManager[None]:
+    """Return the context in which to run a CREATE INDEX inside a transaction."""
+    builder = management.index_builder(shared.engine)
+    if builder is None:
+        return nullcontext()
+    return builder.admitting_threads(call.work, _ExclusiveLocks(shared, call, enter))
 
 
 async def _plan(call: Call, builder: IndexBuilder) -> BuildRequest | None:

@@ -183,7 +183,7 @@ class LocalSession:
             try:
                 if command == "text":
                     return self._settle(self._text(request, work, was_purging), work)
-                if command in _QUERIES:
+                if command in _QUERIES or request.mode == pb.MODE_DRY_RUN:
                     self._allow_pauses(request, work)
                 return self._settle([step(self._executor.execute(request, self._lane, self._principal, work))], work)
             finally:
@@ -203,23 +203,26 @@ class LocalSession:
         finally:
             self._leave()
 
-    def _allow_pauses(self, query: pb.Request, work: LocalWork) -> None:
-        """Let other threads run during a query, unless it locks rows or reads a foreign store, which has no MVCC."""
-        work.may_pause = not query.locks_rows and self._shared.foreign is None
+    def _allow_pauses(self, request: pb.Request, work: LocalWork) -> None:
+        """Let other threads run during a query or a DRY RUN. The exceptions are statements that lock rows, a DRY RUN
+        of ALTER, which may build an index in the engine, and foreign stores, which have no snapshots."""
+        defines = request.mode == pb.MODE_DRY_RUN and handler_of(request).defines
+        work.may_pause = not (request.locks_rows or defines) and self._shared.foreign is None
 
     @contextmanager
     def _creating_index(self, request: pb.Request, work: Work, waits: bool) -> Iterator[None]:
         """Do what ``_enter`` does for a CREATE INDEX. Outside a transaction, also build the index."""
-        from kvql_server.frontends.local.concurrent_index import building_ahead
+        from kvql_server.frontends.local.concurrent_index import admitting_readers, building_ahead
 
         enter = partial(self._enter, request, "create_index", work)
         try:
+            call = self._executor.call(request, self._lane, self._principal, work)
             if self.in_transaction or request.mode:
                 enter(waits)
-                yield
+                with admitting_readers(self._shared, call, enter):
+                    yield
                 return
             self._enter(request, "select", work)
-            call = self._executor.call(request, self._lane, self._principal, work)
             with building_ahead(self._shared, call, enter, waits=waits):
                 yield
         except base.EngineError as e:
@@ -708,7 +711,7 @@ class LocalSession:
                     results.append(step(text.carry_out(self._executor, single, self._lane, self._principal, work)))
                 continue
             self._enter(single.request, command, work)
-            if command in _QUERIES:
+            if command in _QUERIES or single.request.mode == pb.MODE_DRY_RUN:
                 self._allow_pauses(single.request, work)
             results.append(step(text.carry_out(self._executor, single, self._lane, self._principal, work)))
             if single.request.HasField("purge_rows"):

@@ -48,8 +48,8 @@ class WriteTurn:
         """The last lane of this program that took the turn."""
         self.is_firm = False
         self.suspended_by = 0
-        """The thread whose statement keeps WRITE outside a transaction while other threads read, or 0. Their writes
-        wait without a time limit, as they do for the store's lock."""
+        """The thread that is building an index while other threads may only read, or 0. Their writes wait
+        without a time limit, as they do for the store's lock."""
 
     @property
     def _words(self) -> Words | list[int]:

@@ -21,6 +21,7 @@ from kvql_server.engines.hashtable import recovery
 from kvql_server.engines.hashtable.indexed_pairs import IndexedPairs
 from kvql_server.engines.hashtable.layers import index_build, sorting
 from kvql_server.engines.hashtable.layers.index_build import Pass
+from kvql_server.engines.hashtable.sharing import following
 from kvql_server.engines.hashtable.upkeep import indexes
 from kvql_server.frontends.local.write_turn import WriteTurn
 from kvql_server.request import work
@@ -349,6 +350,32 @@ def test_a_transaction_uses_its_index_and_saves_it_with_the_commit(con, folder, 
     if saved:
         check_queries(con, "n")
     check_files(con, folder, saved=saved)
+
+
+@pytest.mark.parametrize("reloads", [False, True])
+@pytest.mark.usefixtures("only_on_disk")
+def test_other_threads_read_while_a_transaction_builds_an_index(con, folder, monkeypatch, reloads):
+    shared = con._client._transport._store._shared
+    write = Pass.write
+
+    def read_and_write(self):
+        monkeypatch.setattr(Pass, "write", write)
+        assert shared.lock.paused
+        if reloads:
+            shared.sharing._following.seen = following.LOST
+        in_thread(folder, "GET k0007", "SELECT sum(n) FROM main")()
+        yield from write(self)
+
+    monkeypatch.setattr(Pass, "write", read_and_write)
+    con.executescript(f"BEGIN; {PLAIN}; {DUPLICATE}; COMMIT")
+    check_queries(con, "n")
+    check_files(con, folder, saved=1)
+
+
+def test_a_small_index_is_saved_if_its_pairs_are(con, folder):
+    con.executescript("DELETE FROM main WHERE key > 'k0100'; VACUUM")
+    con.execute(PLAIN)
+    check_files(con, folder, saved=1)
 
 
 def test_a_commit_catches_a_duplicate_that_came_after_the_build(con, folder):

@@ -63,7 +63,12 @@ def test_other_threads_read_write_and_run_jobs_during_a_query(con, tmp_path, mon
 
 @pytest.mark.parametrize(
     ("statement", "pauses"),
-    [("SELECT sum(n) FROM main", True), ("UPDATE main SET n = n + 1", False), ("SELECT n FROM main FOR UPDATE", False)],
+    [
+        ("SELECT sum(n) FROM main", True),
+        ("DRY RUN UPDATE main SET n = n + 1", True),
+        ("UPDATE main SET n = n + 1", False),
+        ("SELECT n FROM main FOR UPDATE", False),
+    ],
 )
 def test_only_a_read_only_statement_pauses(con, lock, monkeypatch, statement, pauses):
     handed_over = []
@@ -110,6 +115,7 @@ def test_a_query_keeps_its_snapshot_whatever_happens_in_its_pauses(con, lock, tm
         "SELECT key, n FROM main WHERE n > 10 ORDER BY n, key",
         "SELECT sum(a.n + b.n) FROM main a JOIN main b ON b.key = a.key || '1'",
         "SHOW DATA",
+        "DRY RUN UPDATE main SET n = n * 2",
     ]
     done = []
 

@@ -23,6 +23,7 @@ from kvql.support.stepping import step
 from kvql_server.engines import base
 from kvql_server.engines.disk import manifest
 from kvql_server.engines.hashtable.layers.index_build import IndexBuild, Pass
+from kvql_server.engines.hashtable.layers.stored_index import section_name
 from kvql_server.engines.hashtable.saving import new_indexes
 from kvql_server.engines.hashtable.upkeep import observing
 from kvql_server.engines.hashtable.upkeep.pending_index import PendingIndex
@@ -68,6 +69,8 @@ class IndexBuilder:
         self._host = host
         self._ahead: dict[Work, IndexBuild] = {}
         """The builds of ``building_ahead`` that their statements haven't taken yet."""
+        self._locks: dict[Work, Locks] = {}
+        """The locks of the statements that are inside ``admitting_threads``."""
 
     def is_large(self, namespace: str) -> bool:
         table = self._host.saver.store.tables.get(namespace)
@@ -123,6 +126,14 @@ class IndexBuilder:
             return index
         return None
 
+    @contextmanager
+    def admitting_threads(self, work: Work, locks: Locks) -> Iterator[None]:
+        self._locks[work] = locks
+        try:
+            yield
+        finally:
+            del self._locks[work]
+
     def _take_ahead(self, request: BuildRequest) -> IndexBuild | None:
         """Return the statement's earlier build, unless the table has been replaced or altered in a way that matters."""
         build = self._ahead.get(request.work)
@@ -141,9 +152,13 @@ class IndexBuilder:
                     await self._host.save_log(work.turn)
             if not self._has_layers(build.namespace):
                 return False
-            saver = self._host.saver
-            revision = saver.store.revision
-            await self._run_pass(build.begin_pass(saver.stack), work)
+            revision = self._host.saver.store.revision
+            current = build.begin_pass(self._host.saver.stack)
+            if work in self._locks:
+                self._locks[work].admit_threads(partial(step, self._run_pass(current, work)))
+            else:
+                await self._run_pass(current, work)
+            saver = self._host.saver  # another thread may have reloaded the store
             if saver.resident.stack.revision > build.staged.revision:
                 continue  # the tables no longer know which keys have changed since this pass
             if saver.store.revision == revision or self._lag(build) <= FEW_CHANGES:
@@ -242,6 +257,7 @@ class IndexBuilder:
 
     async def save_committed(self, indexes: list[Index]) -> None:
         pending = [index.pending for index in indexes if isinstance(index.pending, PendingIndex)]
+        in_memory = [index for index in indexes if index.pending is None]
         threads = self._host.saver.store.threads
         try:
             if pending:
@@ -249,8 +265,19 @@ class IndexBuilder:
         finally:
             if not threads.is_on:  # the job may not have got its lock; a server's job runs even if nobody waits for it
                 _finish(pending)
-        if len(pending) < len(indexes) and observing.has_new_index(self._host.saver):
+        if in_memory and (observing.has_new_index(self._host.saver) or any(map(self._is_missing, in_memory))):
             await self._host.save_log(base.at_once)
+
+    def _is_missing(self, index: Index) -> bool:
+        """Return whether the layers have pairs of a namespace, but not its new index.
+
+        Even a small index must be saved then. Other processes only update the indexes that the layers already have, so
+        this one would stay unsaved however much the namespace grew. If all pairs are still in the log, the index is
+        saved together with them."""
+        saver = self._host.saver
+        if saver.folder.manifest.format != manifest.FORMAT or not saver.stack.totals(index.namespace).pairs:
+            return False
+        return section_name(index) not in saver.stack.sections and self._host.can_change_files()
 
     def _publish(self, pending: list[PendingIndex]) -> None:
         saver = self._host.saver
