@@ -30,7 +30,7 @@ from kvql_server.tools import check_history, check_layers, discard_report
 from kvql_server.tools.check_log import LogCheck, SegmentCheck
 from kvql_server.tools.copying import copy_file
 from kvql_server.tools.discard import Discard, log_empty_commit, write_files
-from kvql_server.tools.examine import Examination
+from kvql_server.tools.examine import Examination, examine
 from kvql_server.tools.findings import Effect, Finding, revisions
 from kvql_server.tools.rebuild import rebuilt
 from kvql_server.tools.salvage import PartId, Salvage, part_id
@@ -105,7 +105,11 @@ def plan(files: Reader, done: Examination, *, discards: bool = False) -> Plan:
         found = rebuilt(files, done.folder, None if done.manifest is None else done.manifest.store, accepts)
         if found is not None and (not fits or damaged or found.revision > done.revision):
             chosen = found
-            said.append(_describe_manifest(chosen))
+            if accepts is None:
+                said.append(_describe_manifest(chosen))
+            else:
+                chosen = _with_older_history(files, done, found)
+                said.append("the damaged layers are removed, because the log still has all their commits")
             if manifest.SPARE not in done.names:
                 said.append("history is kept for an hour, unless the setting history was given")
             if any(name.endswith(".kvh") for name in chosen.leftovers):
@@ -173,6 +177,25 @@ def _replays_layers(files: Reader, done: Examination, damaged: set[str], candida
     if not {layer.file for layer in candidate.saved} <= done.manifest.files - damaged:
         return False
     return LogCheck(files, done.folder, candidate).sequence.revision >= done.revision
+
+
+def _with_older_history(files: Reader, done: Examination, replayed: Examination) -> Examination:
+    """Give a store that falls back to older layers its history up to those layers. The log provides the rest."""
+    assert done.manifest is not None and replayed.manifest is not None
+    if not replayed.manifest.layers or replayed.manifest.history is None:
+        return replayed
+    stack = Stack.open(files, done.folder, replayed.manifest)
+    histories = {history.namespace: history for history in replayed.manifest.history}
+    damaged = [] if done.history is None else [finding.file for finding in done.history.findings]
+    for history in check_history.without_files(done.manifest, damaged).history or ():
+        older = history.between(history.floor, stack.revision)
+        # a volume can't be split, so a history is lost if a save has merged older and newer steps
+        if history.floor < stack.revision and all(volume.last <= stack.revision for volume in older):
+            histories[history.namespace] = msgspec.structs.replace(history, volumes=older).tidied()
+        else:
+            histories[history.namespace] = manifest.History(history.namespace, stack.revision, stack.time)
+    kept = tuple(history for _, history in sorted(histories.items()))
+    return examine(files, done.folder, msgspec.structs.replace(replayed.manifest, history=kept))
 
 
 def _salvage(files: Reader, made: Plan, parts: dict[PartId, Finding], *, discards: bool) -> dict[str, Salvage]:

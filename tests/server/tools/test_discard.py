@@ -298,3 +298,25 @@ def test_a_table_that_the_log_removes_stays_removed(shop, statement):
         con.execute("CREATE TABLE IF NOT EXISTS customers (id int)")
         con.execute("VACUUM")
         assert con.execute("SELECT * FROM customers").fetchall() == []
+
+
+@pytest.mark.long
+def test_replaying_a_spare_log_loses_no_pairs_and_keeps_the_older_history(tmp_path):
+    with kvql.connect(tmp_path / "live", autocommit=True) as con:
+        runner = con._client._transport._store._shared.engine.runner
+        con.executescript("CREATE NAMESPACE quiet; USE quiet; PUT a 1; UPSERT a 2; USE main; PUT b 1")
+        runner.save()
+        con.executescript("UPSERT b 2; UPSERT b 3")
+        runner.save()
+        folder = shutil.copytree(tmp_path / "live", tmp_path / "crashed")  # closing would remove the spare log
+    damage_first_block(folder, "main")
+
+    discarded(folder)
+
+    with kvql.connect(folder, autocommit=True) as con:
+        for _ in range(2):
+            assert con.execute("SELECT value FROM main").fetchall() == [(3,)]
+            assert con.execute("SELECT value FROM main AS OF REVISION 5").fetchall() == [(2,)]
+            assert con.execute("SELECT value FROM quiet AS OF REVISION 2").fetchall() == [(1,)]
+            con.execute("VACUUM")
+    assert run(commands.verify, folder).exit_code == 0
