@@ -17,7 +17,7 @@ class HistoryLimit(NamedTuple):
     recent: Mapping[str, int]
     """The part of each size that belongs to recent changes."""
     is_shared_with_data: bool = False
-    """Whether the capacity shrinks when the current data grows."""
+    """Whether the capacity shrinks when the current data grows. Dropped namespaces then take up this room too."""
 
     def is_half_full(self, added: Mapping[str, int], data_bytes: int) -> bool:
         """Return whether recent changes would fill over half the room after a commit.

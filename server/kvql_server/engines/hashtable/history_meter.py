@@ -50,7 +50,8 @@ class HistoryMeter:
         if shared:
             limits.append(HistoryLimit("the history budget", shared_budget(store, histories), shared, recent))
         if disk is not None:
-            capacity = disk.free - disk.spare + sum(history.bytes for history in histories.values())
+            # the engine regards the disk as full a little before only the spare space is left
+            capacity = disk.free - disk.spare * 3 // 2 + sum(history.bytes for history in histories.values())
             limits.append(HistoryLimit("the disk", capacity, sizes, recent, is_shared_with_data=True))
         return limits
 

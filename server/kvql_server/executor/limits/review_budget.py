@@ -134,10 +134,13 @@ class Charge:
         oldest = await ledger.oldest()
         after = newest.revision if oldest is None else oldest.revision - 1
         limits = self._call.engine.history_limits(after)
-        if (capacity := self._space.history_capacity(self._data_bytes)) is not None:
-            limits.append(await self._max_bytes_limit(newest, after, capacity, limits))
+        if (capacity := self._space.history_capacity) is not None:
+            sizes = {name: size for limit in limits for name, size in limit.sizes.items()}
+            recent = {name: limit.recent[name] for limit in limits for name in limit.sizes}
+            limits.append(HistoryLimit("max_bytes", capacity, sizes, recent, is_shared_with_data=True))
         for limit in limits:
-            if limit.is_half_full(self._history_bytes, self._data_bytes):
+            whole = await self._with_dropped(limit, newest, after) if limit.is_shared_with_data else limit
+            if whole.is_half_full(self._history_bytes, self._data_bytes):
                 message = (
                     f"user {self._user} has {MAX_UNREVIEWED_ROWS}, and the history since their oldest unreviewed "
                     f"commit would fill more than half of the room that {limit.name} allows"
@@ -145,21 +148,18 @@ class Charge:
                 advice = _ASK_FOR_REVIEW if oldest else "ask an administrator to review this change and make more room"
                 raise _rejection(self._call, message, advice, Reason.HISTORY_FULL)
 
-    async def _max_bytes_limit(
-        self, newest: Transaction, after: int, capacity: int, engine_limits: Sequence[HistoryLimit]
-    ) -> HistoryLimit:
-        """Describe the room under ``max_bytes``, which all histories share with the dropped namespaces."""
-        sizes = Counter({name: size for limit in engine_limits for name, size in limit.sizes.items()})
-        recent = Counter({name: limit.recent[name] for limit in engine_limits for name in limit.sizes})
+    async def _with_dropped(self, limit: HistoryLimit, newest: Transaction, after: int) -> HistoryLimit:
+        """Count the pairs of dropped namespaces as history, because they are also removed early to make room."""
+        is_recent = dict.fromkeys(self._dropped, True)
         for storage, key in list(self._call.access.catalog.dropped_storages.items()):
-            sizes[storage] += self._size_of(storage)
             record = await newest.get(SYSTEM_NAMESPACE, key)
-            if record is not None and record.revision > after:
-                recent[storage] += self._size_of(storage)
-        for storage in self._dropped:
-            recent[storage] += self._size_of(storage)
-            capacity += self._size_of(storage)  # its pairs no longer count as data
-        return HistoryLimit("max_bytes", capacity, sizes, recent)
+            is_recent.setdefault(storage, record is not None and record.revision > after)
+        dropped = Counter({storage: self._size_of(storage) for storage in is_recent})
+        sizes = Counter(limit.sizes)
+        sizes.update(dropped)
+        recent = Counter(limit.recent)
+        recent.update({storage: size for storage, size in dropped.items() if is_recent[storage]})
+        return limit._replace(capacity=limit.capacity + dropped.total(), sizes=sizes, recent=recent)
 
     def _size_of(self, storage: str) -> int:
         return sum(self._call.engine.size(name)[1] for name in (storage, members_storage(storage)))

@@ -67,9 +67,10 @@ class Space:
         """Whether the store or a namespace has a limit, so that commits must be checked."""
         return bool(self._max_bytes or self._catalog.quotas)
 
-    def history_capacity(self, data_bytes: int) -> int | None:
-        """Return what ``max_bytes`` leaves for history and dropped namespaces if the pairs grow by ``data_bytes``."""
-        return self._max_bytes - min(self._live + data_bytes, self._pairs_max) if self._max_bytes else None
+    @property
+    def history_capacity(self) -> int | None:
+        """The part of ``max_bytes`` that no pairs take, not even dropped ones. It is None without this setting."""
+        return self._max_bytes - self._engine.pair_bytes if self._max_bytes else None
 
     def fits(self, writes: Sequence[Write]) -> bool:
         """Return whether it is quickly seen that these writes need neither a refusal nor an eviction."""

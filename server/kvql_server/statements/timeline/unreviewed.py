@@ -10,7 +10,7 @@ from collections.abc import Collection
 from kvql import errors
 from kvql.errors import Reason
 from kvql.language.names import counted
-from kvql.result import Notice
+from kvql.result import Notice, WarningNotice
 from kvql_server.catalog.review_ledger import Ledger, storage_hash
 from kvql_server.engines.base import SYSTEM_NAMESPACE, members_storage
 from kvql_server.statements.timeline.sight import Sight
@@ -54,7 +54,7 @@ async def loss_warnings(
 
 def _warning(user: str, lost: list[int]) -> Notice:
     where = f"revision {lost[0]}" if len(lost) == 1 else f"revisions {lost[0]} to {lost[-1]}"
-    return Notice(
+    return WarningNotice(
         f"the history has lost changes from {counted(len(lost), 'unreviewed commit')} by {user} ({where})",
         "these changes can't be shown or undone; compare the data with a backup before you accept them",
         sqlstate=errors.WARNING,
