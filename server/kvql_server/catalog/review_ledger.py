@@ -16,7 +16,7 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator, Iterable
 from hashlib import blake2b
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from kvql.values import Json
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Entry, Pause, Put, Unchanged
@@ -53,8 +53,13 @@ def storage_hash(storage: str) -> str:
     return blake2b(storage.encode(), digest_size=8).hexdigest()
 
 
+def _fields(entry: Entry) -> Any:
+    assert isinstance(entry.value, Json)
+    return entry.value.load()
+
+
 def _decode(entry: Entry) -> UnreviewedCommit:
-    return UnreviewedCommit(entry.revision, entry.updated_at, **entry.value.load())
+    return UnreviewedCommit(entry.revision, entry.updated_at, **_fields(entry))
 
 
 class Ledger:
@@ -104,7 +109,7 @@ class Ledger:
         """Return the writes with which a commit records itself, and a guard that fails if another one is faster."""
         entry = await self._transaction.get(SYSTEM_NAMESPACE, self._charged_key)
         assert entry is not None
-        charged = Totals(**entry.value.load()).with_commit(rows)
+        charged = Totals(**_fields(entry)).with_commit(rows)
         commit = Json.dump({"rows": rows, "storages": sorted(map(storage_hash, storages))})
         writes = [
             Put(SYSTEM_NAMESPACE, self._charged_key, charged.encode()),
@@ -133,4 +138,4 @@ class Ledger:
 
     async def _totals(self, key: str) -> Totals:
         entry = await self._transaction.get(SYSTEM_NAMESPACE, key)
-        return Totals() if entry is None else Totals(**entry.value.load())
+        return Totals() if entry is None else Totals(**_fields(entry))

@@ -63,7 +63,18 @@ class Pace:
 class Account:
     """The limits of one user, and what the user's requests use of them."""
 
-    __slots__ = ("_outcomes", "bytes_max", "is_admin", "limits", "pace", "rows_max", "temporary", "used", "user")
+    __slots__ = (
+        "_outcomes",
+        "bytes_max",
+        "is_admin",
+        "large_commits",
+        "limits",
+        "pace",
+        "rows_max",
+        "temporary",
+        "used",
+        "user",
+    )
 
     def __init__(self, user: str, bytes_max: int) -> None:
         self.limits: Mapping[str, int] = {}
@@ -72,6 +83,8 @@ class Account:
         """Delays the user's statements, or None if the user may run as many as the server can."""
         self.rows_max: int | None = None
         """The lowest of the user's ``row_limits``, which no commit may exceed, or None if the user isn't limited."""
+        self.large_commits = 0
+        """The number of large commits under way that must charge the user's budget. Small ones wait for them."""
         self.user = user
         self.is_admin = False
         """Whether the user was an administrator a second ago. It decides only on limits, never on rights."""

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, TypeVar, cast
 from msgspec import Struct
 from msgspec.structs import replace
 
-from kvql_server.engines import base
+from kvql_server.engines import base, peers
 from kvql_server.engines.base import CommitOutcome, Guard
 from kvql_server.transaction.converted import conversions_of
 from kvql_server.transaction.guards import Guards
@@ -44,14 +44,14 @@ class Commit(Struct):
             commit = await self._whole(writes)
             try:
                 if permit is not None and permit.bookkeeping is not None:
-                    return await _with_bookkeeping(permit, commit, self._send)
+                    return await self._with_bookkeeping(permit, commit, self._send)
                 return (await self.snapshots.engine.commit_many([commit]))[0]
             except base.StoreFull:
                 if permit is None or work is None or not await permit.disk.prepare_spare(writes, work):
                     raise
         # other requests may have run meanwhile, so the admission and the time of the snapshot are out of date
         async with self.admit(writes) as permit:
-            return await _with_bookkeeping(permit, replace(commit, time=0, makes_room=True), self._send)
+            return await self._with_bookkeeping(permit, replace(commit, time=0, makes_room=True), self._send)
 
     async def in_pages(self, work: Work) -> CommitOutcome:
         """Commit many writes page by page, so that other requests can run in between."""
@@ -70,14 +70,14 @@ class Commit(Struct):
                 head = await self._head(work, self.time)
                 first = self.snapshots.first_revision
                 engine = self.snapshots.engine
-                outcome = await _with_bookkeeping(
+                outcome = await self._with_bookkeeping(
                     permit, head, lambda one: bulk_writes.commit(engine, one, first, writes, built, work)
                 )
                 if outcome is None and work.yields:
                     outcome = await self._send_pages(permit, work)
                 elif outcome is None:
                     whole = await self._whole(list(chain.from_iterable(writes.pages())))
-                    outcome = await _with_bookkeeping(permit, whole, self._send)
+                    outcome = await self._with_bookkeeping(permit, whole, self._send)
             if work.yields and type(outcome) is int:
                 await self.guards.free(cast("list[Guard]", head.guards), work.pause)
             return outcome
@@ -85,6 +85,30 @@ class Commit(Struct):
             self.close()
             writes.file = file
             remove_file(self.snapshots, writes)
+
+    async def _with_bookkeeping(
+        self, permit: Permit | None, commit: base.Transaction, send: Callable[[base.Transaction], Awaitable[_Outcome]]
+    ) -> _Outcome | int:
+        """Send a commit together with the permit's ``Bookkeeping``, and retry as long as only that conflicts."""
+        if permit is None or permit.bookkeeping is None:
+            return await send(commit)
+        bookkeeping = permit.bookkeeping
+
+        async def attempt() -> _Outcome:
+            while True:
+                guards, writes = await bookkeeping()
+                # other requests may have run meanwhile, so the engine must choose the time
+                whole = replace(commit, guards=[*commit.guards, *guards], writes=[*commit.writes, *writes], time=0)
+                outcome = await send(whole)
+                if not (isinstance(outcome, base.Conflict) and outcome.guard in guards):
+                    return outcome
+
+        shared = peers.of(self.snapshots.engine)
+        if shared is None:
+            return await attempt()
+        # the engine retries a group itself, and holds back the other servers if it keeps losing
+        outcome, shift = await shared.as_group(attempt)
+        return outcome + shift if isinstance(outcome, int) else outcome
 
     async def _send(self, commit: base.Transaction) -> CommitOutcome:
         return (await self.snapshots.engine.commit_many([commit]))[0]
@@ -114,7 +138,7 @@ class Commit(Struct):
             last = [*commit.writes, *self.writes.digests]
             return await self.snapshots.engine.commit_large(replace(commit, writes=[]), pages(last), work.pause)
 
-        outcome = await _with_bookkeeping(permit, head, send)
+        outcome = await self._with_bookkeeping(permit, head, send)
         await self.writes.drop_all(work.pause)
         return outcome
 
@@ -141,21 +165,6 @@ class Commit(Struct):
         return base.Transaction(
             guards, writes, self.user, own.kept_comment, self.idempotency_key, time, own.recorded, own.origin
         )
-
-
-async def _with_bookkeeping(
-    permit: Permit | None, commit: base.Transaction, send: Callable[[base.Transaction], Awaitable[_Outcome]]
-) -> _Outcome:
-    """Send a commit together with the permit's ``Bookkeeping``, and retry as long as only that conflicts."""
-    if permit is None or permit.bookkeeping is None:
-        return await send(commit)
-    while True:
-        guards, writes = await permit.bookkeeping()
-        # other requests may have run meanwhile, so the engine must choose the time
-        whole = replace(commit, guards=[*commit.guards, *guards], writes=[*commit.writes, *writes], time=0)
-        outcome = await send(whole)
-        if not (isinstance(outcome, base.Conflict) and outcome.guard in guards):
-            return outcome
 
 
 def remove_file(snapshots: Snapshots, writes: WriteSet) -> None:

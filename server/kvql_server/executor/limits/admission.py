@@ -68,11 +68,15 @@ class Admission:
         """
         account = call.lane.account
         permit = self._permit
+        charge = None
         if account is not None and account.rows_max is not None:
             if not has_locks or isinstance(writes, PutRun):
                 raise NotAdmitted
             pages = writes.pages() if isinstance(writes, WriteSet) else [writes]
-            permit = Permit(self, await on_demand.changed_rows.check(call, pages, account.limits, self._space))
+            charge = await on_demand.changed_rows.check(call, pages, account.limits, self._space)
+            permit = Permit(self, charge)
+            if charge is not None and not isinstance(writes, WriteSet):
+                await charge.wait_for_large_commits()
         await self._fetch(writes)
         locks = None if has_locks or not call.is_served else self._sessions.locks
         if locks is not None:
@@ -80,6 +84,8 @@ class Admission:
             if self._must_wait(call, writes):
                 raise NotAdmitted
             locks.unlocked.add(call)  # a transaction that locks these rows now waits for this commit
+        if charge is not None and isinstance(writes, WriteSet):
+            charge.account.large_commits += 1
         try:
             if not self._space.is_limited:
                 yield permit
@@ -91,6 +97,8 @@ class Admission:
                 async with self._space.evicting(writes, call.work.pause):
                     yield permit
         finally:
+            if charge is not None and isinstance(writes, WriteSet):
+                charge.account.large_commits -= 1
             if locks is not None:
                 locks.unlocked.discard(call)
 

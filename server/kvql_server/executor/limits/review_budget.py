@@ -10,6 +10,7 @@ commit must fit into half the room. The other half is left for other users, and 
 
 from __future__ import annotations
 
+import asyncio
 from collections import Counter
 from collections.abc import Sequence
 from contextlib import closing
@@ -22,6 +23,7 @@ from kvql.language.full_names import is_temporary
 from kvql.language.names import counted
 from kvql.protocol import phrases
 from kvql_server.catalog.review_ledger import Ledger
+from kvql_server.engines import peers
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Guard, Put, members_storage
 from kvql_server.engines.history_limits import HistoryLimit
 from kvql_server.engines.sizes import pair_bytes
@@ -33,6 +35,7 @@ from kvql_server.transaction import Transaction
 
 EXTRA_COMMITS_MAX: Final = 10_000
 """How many more unreviewed commits than rows a ledger may have. Changing a definition can count as no rows at all."""
+_POLL_S: Final = 0.01
 _ASK_FOR_REVIEW: Final = "ask an administrator to review and accept the earlier changes"
 
 
@@ -68,6 +71,7 @@ class Charge:
     """What one commit takes from its user's budget and from the room for history."""
 
     def __init__(self, call: Call, space: Space, count: RowCount) -> None:
+        self.account = call.sessions.account(call.principal.name)
         self._call = call
         self._user = call.principal.name
         self._space = space
@@ -94,6 +98,14 @@ class Charge:
             async for piece in effects.call.work.pieces([*effect.pairs.values(), *effect.members.values()]):
                 charge._data_bytes += sum(pair_bytes(one.key, one.value) for one in piece if isinstance(one, Put))
         return charge
+
+    async def wait_for_large_commits(self) -> None:
+        """Let the user's large commits finish, or a busy loop would always beat them to the ledger."""
+        if peers.of(self._call.engine) is not None:
+            return  # this engine gives precedence to a commit that keeps losing
+        while self.account.large_commits and self._call.work.yields:
+            self._call.work.check()
+            await asyncio.sleep(_POLL_S)
 
     async def __call__(self) -> tuple[Sequence[Guard], Sequence[Put]]:
         """See ``transaction.interfaces.Bookkeeping``."""

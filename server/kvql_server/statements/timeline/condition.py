@@ -78,6 +78,7 @@ class Condition:
         self._required = _required_mistakes(constants, terms)
         """The arguments of those calls of ``affected_by`` that every selected commit must satisfy."""
         self.times = _range(constants, terms, "time")
+        self._only_unreviewed = any(term.op == pb.OP_CALL and term.name.lower() == UNREVIEWED for term in terms)
         self._users = _users(constants, terms)
         """The only users whose commits can satisfy the condition, or None if it doesn't name any."""
         least = {kind: _range(constants, terms, kind).start for kind in ("inserted", "updated", "deleted")}
@@ -109,8 +110,10 @@ class Condition:
             revisions, notices = await find(transaction, call, sight.subject, first, last)
             selected.update(revisions)
             self.notices += notices
-        for arguments in self._required:
-            selected = self._affected[arguments]
+        required = [self._affected[arguments] for arguments in self._required]
+        if self._only_unreviewed and UNREVIEWED in self._states:
+            required.append(self._states[UNREVIEWED])
+        for selected in required:
             start = max(self.revisions.start, min(selected, default=0))
             self.revisions = range(start, min(self.revisions.stop, max(selected, default=0) + 1))
 

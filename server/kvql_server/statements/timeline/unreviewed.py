@@ -11,7 +11,7 @@ from kvql import errors
 from kvql.errors import Reason
 from kvql.language.names import counted
 from kvql.result import Notice, WarningNotice
-from kvql_server.catalog.review_ledger import Ledger, storage_hash
+from kvql_server.catalog.review_ledger import Ledger, UnreviewedCommit, storage_hash
 from kvql_server.engines.base import SYSTEM_NAMESPACE, members_storage
 from kvql_server.statements.timeline.sight import Sight
 from kvql_server.system.accounts import MAX_UNREVIEWED_ROWS
@@ -42,14 +42,30 @@ async def loss_warnings(
     unknown_floor = transaction.revision if sight.subject.is_admin else 0
     warnings = []
     for name in names:
+        recorded = ledgers[name].commits(sight.call.work.turn)
+        commits = [one async for one in recorded if one.revision in revisions and one.time in times]
+        purged = await _purged_revisions(sight, commits)
         lost = []
-        async for commit in ledgers[name].commits(sight.call.work.turn):
-            is_wanted = commit.revision in revisions and commit.time in times
-            if is_wanted and any(commit.revision <= floors.get(one, unknown_floor) for one in commit.storages):
+        for commit in commits:
+            await sight.call.work.turn()
+            has_expired = any(commit.revision <= floors.get(one, unknown_floor) for one in commit.storages)
+            if has_expired or commit.revision in purged:
                 lost.append(commit.revision)
         if lost:
             warnings.append(_warning(name, lost))
     return warnings
+
+
+async def _purged_revisions(sight: Sight, commits: list[UnreviewedCommit]) -> set[int]:
+    """Return the revisions, among these commits or between them, from which PURGE FROM has erased a change."""
+    written = {storage for commit in commits for storage in commit.storages}
+    purged: set[int] = set()
+    for storage, table in sight.tables.items():
+        if table.reach is None and storage_hash(storage) in written:
+            async for page in sight.snapshot.commits(storage, commits[0].revision - 1, commits[-1].revision):
+                await sight.call.work.turn()
+                purged.update(summary.revision for summary in page if summary.erased)
+    return purged
 
 
 def _warning(user: str, lost: list[int]) -> Notice:

@@ -107,6 +107,17 @@ def test_eight_sessions_share_one_budget(servers):
         assert key_count(admin) == written - 2
 
 
+@pytest.mark.parametrize("servers", ["hashtable", "mongodb"], indirect=True)
+def test_small_commits_do_not_starve_a_large_one(servers):
+    with servers[0].connect() as admin, servers[0].connect("main", USER) as agent:
+        admin.execute("ALTER USER user SET (max_unreviewed_rows = 15000)")
+        with ExitStack() as stack:
+            start_loops(servers, stack, "key")
+            stack.callback(admin.execute, "ALTER USER user SET (max_unreviewed_rows = 0)")  # ends the loops
+            agent.execute("INSERT INTO main SELECT 'large' || i, i FROM generate_series(1, 5000) i")
+        assert admin.execute("SELECT unreviewed_rows FROM pg_user_budgets").fetchone() == (key_count(admin),)
+
+
 def test_nologin_stops_every_session(servers):
     other = servers[-1]
     with ExitStack() as stack, servers[0].connect() as admin:

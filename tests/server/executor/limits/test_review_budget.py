@@ -117,13 +117,16 @@ def test_a_limited_administrator_cannot_accept(admin, ports):
     assert "permission denied" in ports.run("grpc", "ALTER USER user ACCEPT CHANGES")
 
 
-@pytest.mark.parametrize("loss", ["ALTER NAMESPACE notes SET (history = '1s')", "DROP NAMESPACE notes PURGE"])
+@pytest.mark.parametrize(
+    "loss",
+    ["ALTER NAMESPACE notes SET (history = '1s')", "DROP NAMESPACE notes PURGE", "PURGE FROM notes WHERE id <= 3"],
+)
 def test_the_diff_and_the_undo_warn_about_lost_history(admin, ports, loss):
     ports.grpc.execute("DELETE FROM notes")
     lost = newest(admin)
     ports.grpc.execute(FOUR_ROWS)
     admin.execute(loss)
-    wait_until(lambda: not admin.execute(f"SHOW HISTORY WHERE revision = {lost}").fetchall())
+    wait_until(lambda: not admin.execute(f"SHOW HISTORY WHERE revision = {lost} AND deleted > 0").fetchall())
     for text in f"SHOW DIFF {UNREVIEWED}", "SHOW DIFF REVISION WHERE user = 'user'", f"RESTORE {UNREVIEWED}":
         with pytest.warns(kvql.ResultWarning, match=rf"1 unreviewed commit by user \(revision {lost}\)"):
             admin.execute(text)
