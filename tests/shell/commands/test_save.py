@@ -73,6 +73,7 @@ def test_the_script_gives_the_same_result(shell, entries, capsys, monkeypatch):
     [
         "RESTORE\nREVISION 2",
         "RESTORE a AS OF REVISION 1",
+        "RESTORE REVISION WHERE unreviewed()",
         "SHOW HISTORY WHERE session = 'x'",
         "DELETE FROM main WHERE key.revision = 9",
     ],
@@ -82,6 +83,14 @@ def test_statements_that_name_revisions_or_sessions_are_commented_out(shell, ent
     active = [line for line in script.splitlines() if not line.startswith("--")]
     assert active == ["PUT a 1;", "UPDATE a 2;", "SELECT key WHERE session = 1;"]
     assert f"WARNING: {' '.join(entry.split())} was commented out" in printed
+
+
+def test_accepting_changes_is_commented_out(shell):
+    accept = "ALTER USER agent ACCEPT CHANGES UNTIL REVISION 1"
+    _, printed = saved(
+        shell, f"CREATE USER agent PASSWORD 'x' | ALTER USER agent SET (max_unreviewed_rows = 5) | {accept}"
+    )
+    assert f"WARNING: {accept} was commented out" in printed
 
 
 def test_work_that_cannot_be_repeated_is_reported(shell):

@@ -2,7 +2,7 @@
 
 ``changed_rows`` counts a commit once, which can take a while. Its ``Charge`` is then compared with the user's ledger
 (``catalog.review_ledger``) at the last moment, and is written as part of the commit. If another session or server has
-charged the ledger in between, only this last step is repeated, so the budget never causes a serialization failure.
+charged the ledger in between, only this last step is repeated, and not the whole transaction.
 
 The same step keeps the user from pushing unreviewed work out of the history: everything since the oldest unreviewed
 commit must fit into half the room. The other half is left for other users, and for the undo.
