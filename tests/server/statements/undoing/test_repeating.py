@@ -86,6 +86,12 @@ def test_only_the_kept_fields_are_retried(store):
     assert undone(store) == [revision]
 
 
+def test_a_change_that_was_repaired_by_hand_is_not_retried(store):
+    store.release(["!UPDATE t SET plan = 'free'", "!INSERT INTO t VALUES (9, 'pro', 1)"])
+    store(f"UPDATE t SET plan = 'pro' WHERE id = 1; DELETE FROM t WHERE id = 9; {MERGE}")
+    assert len(undone(store)) == 2
+
+
 def test_only_the_skipped_members_are_retried(store):
     score = "UPDATE MEMBERS OF main SET score = {} WHERE key = 'z' AND member LIKE '{}'".format
     store("INSERT INTO MEMBERS OF main (key, member, score) VALUES ('z', 'a', 1), ('z', 'b', 2)")
@@ -190,6 +196,17 @@ def test_a_long_record_is_not_cut():
     lines = statement_lines.added(statement_lines.added("", record.line), statement)
     assert lines == record.line + statement
     assert undo_records.of_commit(lines) == record
+
+
+@pytest.mark.parametrize("clause", ["", "ON CONFLICT DO NOTHING", "ON CONFLICT DO UPDATE", "ON CONFLICT KEEP LATER"])
+def test_every_clause_restores_the_last_value_of_an_expired_document(store, clause):
+    store('PUT k {"a": 1} TTL 30d')
+    expiry = store("SELECT key.expires_at FROM main")[0][0]
+    revision = mistake(store, "EXPIRE k 8s")
+    store("UPDATE main SET b = 2 WHERE key = 'k'")
+    wait(store, Wait(20, sweeps=True))
+    store(f"RESTORE REVISION {revision} {clause}")
+    assert store("SELECT a, b, key.expires_at FROM main") == [(1, 2, expiry)]
 
 
 INCR = "INSERT VALUES ('k', 1) ON CONFLICT DO UPDATE SET value = value + 1"

@@ -118,3 +118,31 @@ def test_independent_work_stays_exact_in_every_round(subject):
             for _ in range(ROUNDS):
                 wrong, notices = account.play_round()
                 assert not wrong, (seed, account.story, notices)
+
+
+@pytest.mark.parametrize("clause", ["ON CONFLICT MERGE", "COUNTERS (t.n)"])
+def test_no_amount_is_lost_or_subtracted_twice(clause):
+    """The mistakes add thousands and good work adds ones, so a total shows exactly what is left of each."""
+    undo = "RESTORE REVISION WHERE application = 'bad'"
+    setup = "CREATE TABLE t (id int PRIMARY KEY, n bigint); INSERT INTO t VALUES (1, 0), (2, 0), (3, 0)"
+    for seed in range(enough(12, soak=200)):
+        random = Random(seed)
+        story = []
+        with closing(Store(script=setup)) as store:
+            for _ in range(ROUNDS):
+                for _ in range(random.randint(1, 4)):
+                    rows = f"WHERE id {random.choice(['=', '<>'])} {random.randint(1, 3)}"
+                    wrong = f"!UPDATE t SET n = n + {random.randint(1, 3)}000 {rows}"
+                    good = f"UPDATE t SET n = n + 1 {rows}"
+                    before = store.revision
+                    steps = [random.choice([wrong, wrong, good, f"{undo} ON CONFLICT DO NOTHING", f"{undo} {clause}"])]
+                    store.release(steps)
+                    if steps[0].startswith(undo) and store.revision > before:
+                        redo = f"RESTORE REVISION {store.revision} ON CONFLICT {random.choice(['MERGE', 'DO NOTHING'])}"
+                        steps += random.choice([[], [good, redo], [f"RESTORE FROM t {rows} AS OF REVISION {before}"]])
+                        store.release(steps[1:])
+                    story.append((before + 1, steps))
+                right = store("SELECT n % 1000 FROM t ORDER BY id")
+                story.append((store.revision + 1, "undo"))
+                store(f"{undo} {clause}")
+                assert store("SELECT n FROM t ORDER BY id") == right, f"{seed}: {story}"

@@ -86,6 +86,27 @@ def test_each_engine_reads_a_recreated_table(server_of: Callable[[str], Server],
         recover_a_recreated_table(con, con.execute)
 
 
+@pytest.mark.parametrize("engine", ["etcd", "mongodb"])
+def test_each_engine_retries_only_what_an_undo_left(server_of: Callable[[str], Server], engine: str) -> None:
+    server = server_of(engine)
+    server.drop_namespaces()
+    with server.connect("main") as con:
+        con.execute("CREATE TABLE t (id int PRIMARY KEY, a int, b int)")
+        con.execute("INSERT INTO t SELECT n, 0, 0 FROM generate_series(1, 12) AS n")
+        con.execute("UPDATE t SET a = 1, b = 1")
+        mistake = con.last_revision
+        for n in range(1, 13):
+            con.executescript(f"BEGIN; SELECT b FROM t WHERE id = {n}; UPSERT copy{n} 1; COMMIT")
+        con.execute("UPDATE t SET a = 2 WHERE id = 1")
+        undo = f"RESTORE REVISION WHERE revision = {mistake} ON CONFLICT"
+        with pytest.warns(kvql.DoubtWarning):
+            assert "12 later commits have read" in con.execute(f"{undo} MERGE").notices[1].message
+            con.execute("UPDATE t SET b = 1")
+            con.execute(f"{undo} DO UPDATE")
+        assert con.execute("SELECT DISTINCT a, b FROM t").fetchall() == [(0, 1)]
+        assert con.execute("SHOW HISTORY WHERE undone() LIMIT 1").fetchall()[0][0] == mistake
+
+
 def test_the_postgres_port_reads_a_recreated_table() -> None:
     with started() as server, server.connect("main") as con, connect(server) as postgres:
         recover_a_recreated_table(con, postgres.execute)

@@ -20,7 +20,6 @@ from kvql.values import quote
 from kvql_server.catalog.auth import Subject
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Compacted, Summary
 from kvql_server.engines.definitions import ERASED_KEY
-from kvql_server.engines.entries import Meta
 from kvql_server.model import statement_lines
 from kvql_server.request import time_slices
 from kvql_server.request.context import Call
@@ -38,7 +37,7 @@ from kvql_server.transaction import Transaction
 
 _WINDOW: Final = 16_384
 """The number of revisions whose summaries are in memory at a time."""
-_REVISION_BYTES: Final = 240
+_REVISION_BYTES: Final = 120
 _ORIGINS_NAMED: Final = 10
 _UNDOS_NAMED: Final = 100
 _OF_META: Final = frozenset({"user", "comment", *ORIGIN})
@@ -62,7 +61,9 @@ class Part(NamedTuple):
 class _Match(NamedTuple):
     """A commit that satisfies the condition."""
 
-    meta: Meta
+    user: str
+    origin: str
+    statements: str
     has_catalog: bool
     """Whether it has written the catalog at all."""
     defines: bool
@@ -238,6 +239,7 @@ class Selection:
 
     async def _add(self, commits: dict[int, _Parts], matching: dict[int, Commit]) -> None:
         self._call.work.take(_REVISION_BYTES * len(matching))
+        shared: dict[_Match, _Match] = {}  # the commits of a loop are all alike
         async for piece in self._call.work.pieces(list(commits)):
             for revision in piece:
                 if (commit := matching.get(revision)) is not None:
@@ -245,7 +247,9 @@ class Selection:
                     is_listed = not has_catalog or bool(commit.changes)
                     defines = has_catalog and _defines(commit)
                     meta = fullest(commits[revision]).meta
-                    self._matches[revision] = _Match(meta, has_catalog, defines, is_listed, self._has_gap)
+                    about = meta.user, meta.origin, meta.statements
+                    match = _Match(*about, has_catalog, defines, is_listed, self._has_gap)
+                    self._matches[revision] = shared.setdefault(match, match)
                 self._has_gap = commit is None
 
     async def _divide(self) -> None:
@@ -265,7 +269,7 @@ class Selection:
         if match.ends_series or has_only_rows or is_retried != self._series_is_retried:
             self._end_series()
         self.chosen.add(revision)
-        self._written.update(statement_lines.storages_in(match.meta.statements))
+        self._written.update(statement_lines.storages_in(match.statements))
         self._series = [self._series[0] if self._series else revision, revision]
         self._series_is_retried = is_retried
         if has_only_rows:
@@ -275,9 +279,9 @@ class Selection:
         if not match.is_listed:
             self._unlisted += 1
             return
-        if self._condition is not None and is_undo(match.meta.statements):
+        if self._condition is not None and is_undo(match.statements):
             self._undos.append(revision)
-        self._origins[match.meta.user, parts_of(match.meta.origin).application or ""] += 1
+        self._origins[match.user, parts_of(match.origin).application or ""] += 1
 
     @property
     def has_undone(self) -> bool:

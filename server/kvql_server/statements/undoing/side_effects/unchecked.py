@@ -37,7 +37,9 @@ class UncheckedCommits:
     def add(self, table: str, page: Iterable[Summary]) -> None:
         """Count commits after the start of the mistake. The user must be allowed to read the whole table."""
         commits = self._commits
-        found = [one.revision for one in page if not one.expired and _is_unchecked(one.meta.statements)]
+        # nothing is left to check of a commit whose changes PURGE has erased
+        writers = [one for one in page if not one.expired and (one.inserted or one.updated or one.deleted)]
+        found = [one.revision for one in writers if _is_unchecked(one.meta.statements)]
         found = [one for one in found if not (commits.is_chosen(one) or one in commits.reverted.commits)]
         if found:
             commits.call.work.take(_REVISION_BYTES * len(found))

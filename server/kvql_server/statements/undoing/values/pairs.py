@@ -9,7 +9,7 @@ from kvql_server.engines.base import Entry, WholeEntry
 from kvql_server.model.facts import ALL_FIELDS
 from kvql_server.model.sameness import is_same_value
 from kvql_server.statements.undoing import findings
-from kvql_server.statements.undoing.values import removals, review
+from kvql_server.statements.undoing.values import cells, counters, removals, review
 from kvql_server.statements.undoing.values.later import Later
 from kvql_server.statements.undoing.values.merge_rules import Rules
 from kvql_server.statements.undoing.values.trails import Episode, is_successor
@@ -105,7 +105,7 @@ class PairMerge:
             later.episode = episode
             if (outcome := await self._of_episode(key, episode, values, state, later)) is None:
                 continue
-            if outcome.conflict and (fields := _kept_fields(outcome, episode, state)) is not None:
+            if outcome.conflict and (fields := _kept_fields(outcome, episode, state, values)) is not None:
                 later.kept.append((episode, fields))
             if total is not None:
                 is_other = now is not None and state is None and outcome.value is not GONE
@@ -268,7 +268,7 @@ def is_repaired(episode: Episode, now: Entry | None) -> bool:
     return episode.after is None and is_same_value(episode.before.value, now.value)
 
 
-def _kept_fields(outcome: Outcome, episode: Episode, state: Entry | None) -> frozenset[str] | None:
+def _kept_fields(outcome: Outcome, episode: Episode, state: Entry | None, values: Documents) -> frozenset[str] | None:
     """Return the fields of a conflicting episode that a later undo may retry, or None if there are none."""
     if is_repaired(episode, state):
         return None
@@ -276,8 +276,18 @@ def _kept_fields(outcome: Outcome, episode: Episode, state: Entry | None) -> fro
         return ALL_FIELDS
     if not (episode.before and episode.is_update):
         return ALL_FIELDS if is_same_value(outcome.value, state.value) else None
-    keeps_expiry = episode.changes_expiry and outcome.expires_at != episode.before.expires_at
-    return frozenset([*outcome.columns, *([_EXPIRY] if keeps_expiry else [])])
+    fields = set(outcome.columns)
+    if episode.changes_expiry and outcome.expires_at != episode.before.expires_at:
+        fields.add(_EXPIRY)
+    if not fields:
+        return ALL_FIELDS
+    earlier = values.stored_cells(episode.before)
+    current = cells.of_document(state.value) if cells.is_document(state.value) else {cells.VALUE: state.value}
+    for name in fields & earlier.keys():
+        # somebody has put the old value back, but a counter can also get there by chance
+        if is_same_value(earlier[name], current.get(name)) and counters.number_of(earlier[name]) is None:
+            fields.remove(name)
+    return frozenset(fields) or None
 
 
 def _joined(newer: Outcome, older: Outcome, *, replaces: bool) -> Outcome:
