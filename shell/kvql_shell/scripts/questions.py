@@ -217,7 +217,7 @@ def _of_undo(client: Client, undo: ast.RestoreRevision, parameters: dict[str, An
     ending = " (ROLLBACK undoes it)" if client.transaction_state == "open" else ""
     is_write = ast.Compare("=", ast.Column(("expired",)), ast.Literal(0))
     if undo.first is None and undo.where is not None:
-        commits = _commits_where(client, ast.And((undo.where, is_write)), parameters)
+        commits = _commits_to_undo(client, ast.And((undo.where, is_write)), parameters)
         if commits is None:
             return f"this undoes every commit that matches, and they could not be counted{ending}{_GO_ON}"
         if not commits.origins:
@@ -229,7 +229,7 @@ def _of_undo(client: Client, undo: ast.RestoreRevision, parameters: dict[str, An
     if undo.first is None or undo.last is None or undo.where is not None:
         return None
     in_range = ast.Between(ast.Column(("revision",)), undo.first, undo.last)
-    commits = _commits_where(client, ast.And((in_range, is_write)), parameters)
+    commits = _commits_to_undo(client, ast.And((in_range, is_write)), parameters)
     if commits is None or len(commits.origins) < 2:
         return None
     count = commits.origins.total()
@@ -250,6 +250,12 @@ class _Commits(NamedTuple):
             for (user, name), count in self.origins.most_common(_SEVERAL)
         ]
         return ", ".join(named) + (", and others" if len(self.origins) > _SEVERAL else "")
+
+
+def _commits_to_undo(client: Client, condition: ast.Expression, parameters: dict[str, Any]) -> _Commits | None:
+    """Leave out the commits that are already undone. A server before 0.9 lacks ``undone()``, and undoes them again."""
+    remaining = ast.And((condition, ast.Not(ast.Call("undone"))))
+    return _commits_where(client, remaining, parameters) or _commits_where(client, condition, parameters)
 
 
 def _commits_where(client: Client, condition: ast.Expression, parameters: dict[str, Any]) -> _Commits | None:

@@ -236,6 +236,7 @@ def test_an_undo_of_several_applications_asks(undo: str, asks: bool) -> None:
     [
         ("RESTORE REVISION WHERE application = 'v2'", "this undoes 2 commits in revisions 2 to 3: 2 by admin with"),
         ("LET n = 3; BEGIN; RESTORE REVISION WHERE revision = :n", "this undoes 1 commit in revision 3: 1 by admin"),
+        ("RESTORE REVISION 3; RESTORE REVISION WHERE revision IN (2, 3)", "this undoes 1 commit in revision 2"),
         ("RESTORE REVISION WHERE application = 'v3'", None),
         ("DRY RUN RESTORE REVISION WHERE application = 'v2'", None),
     ],
