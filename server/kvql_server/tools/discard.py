@@ -3,8 +3,8 @@
 1. Log an empty commit, so that the repaired state has a revision of its own. Watchers and replicas then notice the
    change, and a continuous backup still has the complete state under the revision before it.
 2. Rewrite the damaged layers with the pairs that survive (``salvage``).
-3. Replay the log onto them, correct the collections, and save the result. The history of a namespace that has lost
-   pairs ends here, because past states are computed from the current ones.
+3. Replay the log onto them, correct the collections, and save the result. The lost pairs are erased from the history
+   (``salvage_history``). Where that isn't possible, their namespace's history ends here.
 4. Build the missing indexes.
 
 Steps 2 to 4 only add files. Until the caller writes the new MANIFEST, the store is as it was, and they are leftovers.
@@ -14,7 +14,8 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from contextlib import closing
-from typing import NamedTuple
+from itertools import chain
+from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
@@ -28,23 +29,25 @@ from kvql_server.engines.hashtable import recovery
 from kvql_server.engines.hashtable.archive.keeper import Keeper
 from kvql_server.engines.hashtable.layers import purging
 from kvql_server.engines.hashtable.layers.draft import Draft
-from kvql_server.engines.hashtable.layers.file import NO_PAIRS, PRESENT, Section
-from kvql_server.engines.hashtable.layers.levels import Slice, stacked
+from kvql_server.engines.hashtable.layers.index_build import IndexBuild
 from kvql_server.engines.hashtable.layers.output import Output
-from kvql_server.engines.hashtable.layers.sorting import Sorter
-from kvql_server.engines.hashtable.layers.stack import Stack, Stored, stored_pages
-from kvql_server.engines.hashtable.layers.stored_index import adjusted_totals, entries_for, section_name
+from kvql_server.engines.hashtable.layers.stack import Stack
+from kvql_server.engines.hashtable.layers.stored_index import section_name
 from kvql_server.engines.hashtable.layers.writer import UNLIMITED
+from kvql_server.engines.hashtable.saving import new_indexes
 from kvql_server.engines.hashtable.saving.changes import Changes
 from kvql_server.engines.hashtable.store import Store
-from kvql_server.engines.index_entries import Index, escaped
+from kvql_server.engines.journal_records import Erased
 from kvql_server.engines.store_lock import Lock
+from kvql_server.model.statement_lines import TRANSACTION_LINE
 from kvql_server.sql.history.retention import index_definitions
 from kvql_server.system.clock import SystemClock
 from kvql_server.system.temporary import Quota, TemporaryFile
-from kvql_server.tools import check_layers, stored_catalog
+from kvql_server.tools import check_layers, salvage_history, stored_catalog
 from kvql_server.tools.repair_collections import CollectionRepair
 from kvql_server.tools.salvage import Salvage
+
+_COMMENT: Final = "discarded damaged blocks"
 
 
 class Discard(NamedTuple):
@@ -52,6 +55,8 @@ class Discard(NamedTuple):
 
     layers: list[str]
     salvages: Mapping[str, Salvage]
+    with_history: set[str]
+    """The storages that lose pairs, but keep the history of their other pairs."""
 
     def may_be_lost(self, storage: str, key: str) -> bool:
         return storage in self.salvages and self.salvages[storage].may_have_lost(key)
@@ -63,7 +68,7 @@ class Discard(NamedTuple):
         for storage, salvage in self.salvages.items():
             if salvage.lost and storage.endswith(READS):
                 found.add(storage)
-            elif salvage.lost and storage != SYSTEM_NAMESPACE:
+            elif salvage.lost and storage != SYSTEM_NAMESPACE and storage not in self.with_history:
                 main = stored_catalog.main_storage(storage)
                 found |= {main, members_storage(main)}
         return found
@@ -98,19 +103,26 @@ def write_files(folder: Folder, discard: Discard) -> Manifest:
             writes = list(CollectionRepair(store, storage, discard.may_be_lost, state.time).writes())
             store.apply(writes, Meta(state.time, "", ""), state.revision)
         store.indexes.declare(storage, index_definitions(namespace.record))
-    saved = _save(salvaged, store, state.time, incomplete)
+    saved = _save(salvaged, store, state.time, discard)
     return replace(saved, layers=_write_map(folder, saved, store))
 
 
-def _save(folder: Folder, store: Store, now: int, incomplete: set[str]) -> Manifest:
-    """Save the log as layers and history, and end the history of the ``incomplete`` storages."""
+def _save(folder: Folder, store: Store, now: int, discard: Discard) -> Manifest:
+    """Save the log as layers and history, and remove the history that is no longer complete."""
     assert store.resident is not None
     stack = store.resident.stack
     keeper = Keeper(folder, store, lambda: UNLIMITED, 0)
     unsaved = keeper.unsaved(stack.revision, now)
-    for storage in incomplete & store.tables.keys():
+    for storage in discard.incomplete & store.tables.keys():
         unsaved.floors[storage] = store.revision, now
         unsaved.records[storage] = []
+    for storage in discard.with_history:
+        salvage = discard.salvages[storage]
+        unsaved = unsaved._replace(erasures=[*unsaved.erasures, salvage_history.lost_steps(store, storage, salvage)])
+        # as a transaction without reads, so that an undo doesn't report it as affected by the mistake
+        meta = Meta(now, "", _COMMENT, TRANSACTION_LINE)
+        removal = Erased(store.revision, meta, "", None, None, rows=-1)
+        unsaved.records.setdefault(storage, []).extend([removal] * salvage.lost)
     output = Output(folder.files, folder.path, folder.manifest, stack, store.revision, now)
     with closing(Changes(store, stack, now, 0)) as changes:
         layers = output.finish(changes.write(output), folder.manifest.layers)
@@ -121,30 +133,23 @@ def _write_map(folder: Folder, saved: Manifest, store: Store) -> tuple[manifest.
     """Add the missing indexes, and schedule the erasure for any PURGE that was still in the log."""
     stack = Stack.open(folder.files, folder.path, saved)
     output = Output(folder.files, folder.path, saved, stack, stack.revision, stack.time)
-    for storage in stack.namespaces:
-        for index in store.indexes.of(storage).values():
-            if index.definition.form and section_name(index) not in stack.sections:
-                stack.put(section_name(index), _build_index(output, stack, index))
-    draft = Draft(stack)
-    for _ in draft.count_replaced():
-        pass
-    if store.archive is not None and store.archive.erasures:
-        purging.mark(draft, store, store.archive.erasures)
-    return draft.write(output)
-
-
-def _build_index(output: Output, stack: Stack, index: Index) -> Stored:
-    section = Section(section_name(index), NO_PAIRS, False)
-    totals = NO_PAIRS
-    known = len(output.layers)
     with closing(TemporaryFile(Quota(UNLIMITED))) as temporary:
-        sorter = Sorter(temporary)
-        for keys, states in stored_pages(stack.parts(index.namespace)):
-            entries = list(entries_for(index, zip(keys, states, strict=True)))
-            totals = adjusted_totals(totals, entries, ())
-            sorter.add(list(map(escaped, entries)))
-        for page in sorter.pages():
-            output.add_pairs(section, page, [PRESENT] * len(page))
-    output.end_part(section)
-    slices = [Slice.of(layer, part) for layer in output.opened(known) for part in layer.parts.values()]
-    return Stored(totals, stack.revision, stacked([], slices, is_index=True))
+        for storage in stack.namespaces:
+            for index in store.indexes.of(storage).values():
+                if index.definition.form and section_name(index) not in stack.sections:
+                    _build_index(IndexBuild(storage, index.definition, folder, temporary), stack, output)
+        draft = Draft(stack)
+        for _ in draft.count_replaced():
+            pass
+        if store.archive is not None and store.archive.erasures:
+            purging.mark(draft, store, store.archive.erasures)
+        return draft.write(output)
+
+
+def _build_index(build: IndexBuild, stack: Stack, output: Output) -> None:
+    """Write the layers of an index, and add them to the stack and the output."""
+    scan = build.begin_pass(stack)
+    for _ in chain(scan.read(), scan.write(), new_indexes.copy_layers(build)):
+        pass
+    output.layers += [manifest.Layer(layer.name, layer.directory.revision) for layer in build.layers]
+    stack.put(build.name, build.staged.sections[build.name])

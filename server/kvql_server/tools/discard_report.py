@@ -38,6 +38,10 @@ def describe(files: Reader, folder: str, found: Manifest, discard: Discard) -> I
             yield f"{name!r} loses no pairs, but an undo can no longer tell which earlier commits have read it"
         else:
             yield from _describe_loss(store, storage, name, salvage)
+            if storage in discard.with_history:
+                yield f"the lost pairs are erased from the history of {name!r}, so its past states lack them too"
+            else:
+                yield f"the history of {name!r} is discarded, so you can't read or undo its earlier changes"
     yield "the indexes are rebuilt, and rows with dangling foreign keys are listed afterwards"
 
 
@@ -52,7 +56,6 @@ def _describe_loss(store: Store, storage: str, name: str, salvage: Salvage) -> I
             yield f"lost: keys of {name!r} {_key_range(gap)}"
             if keys := sorted(key for key in gap.keys if not _is_in_log(store, storage, key)):
                 yield f"the lost or already deleted keys include {', '.join(map(repr, keys))}"
-    yield f"the history of {name!r} is discarded, so you can't read or undo its changes from before the repair"
 
 
 def _is_in_log(store: Store, storage: str, key: str) -> bool:

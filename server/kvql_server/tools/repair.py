@@ -26,7 +26,7 @@ from kvql_server.engines.hashtable import recovery
 from kvql_server.engines.hashtable.layers.levels import slices_of
 from kvql_server.engines.hashtable.layers.stack import Stack
 from kvql_server.request.idempotency import OUTCOME
-from kvql_server.tools import check_history, check_layers, discard_report
+from kvql_server.tools import check_history, check_layers, discard_report, salvage_history
 from kvql_server.tools.check_log import LogCheck, SegmentCheck
 from kvql_server.tools.copying import copy_file
 from kvql_server.tools.discard import Discard, log_empty_commit, write_files
@@ -126,7 +126,9 @@ def plan(files: Reader, done: Examination, *, discards: bool = False) -> Plan:
     if chosen.effect is not None:
         _cut(made, chosen)
     if damaged and chosen is done:
-        made.discard = Discard(sorted({*layers, *damaged}), _salvage(files, made, parts, discards=discards))
+        salvages = _salvage(files, made, parts, discards=discards)
+        with_history = salvage_history.salvageable(files, done.folder, chosen.manifest, salvages)
+        made.discard = Discard(sorted({*layers, *damaged}), salvages, with_history)
         made.said += discard_report.describe(files, done.folder, chosen.manifest, made.discard)
         made.rewrite = True
     elif layers and chosen is done:

@@ -205,9 +205,7 @@ def test_tables_indexes_history_and_backups_work_afterwards(shop, tmp_path):
     stack = stack_of(shop)
     assert {stack.totals(name).pairs for name in stack.indexes["people"]} == {left}
     with kvql.connect(shop, autocommit=True) as con:
-        with pytest.raises(kvql.Error) as caught:
-            con.execute(f"SELECT * FROM customers AS OF REVISION {revision}").fetchall()
-        assert caught.value.sqlstate == "72000"
+        assert con.execute(f"SELECT count(*) FROM customers AS OF REVISION {revision}").fetchone() == (left,)
         assert con.execute(f"SELECT count(*) FROM orders AS OF REVISION {revision - 1}").fetchone() == (2,)
         with pytest.raises(kvql.IntegrityError):
             con.execute("INSERT INTO customers VALUES (2, 'm200')")
@@ -320,3 +318,57 @@ def test_replaying_a_spare_log_loses_no_pairs_and_keeps_the_older_history(tmp_pa
             assert con.execute("SELECT value FROM quiet AS OF REVISION 2").fetchall() == [(1,)]
             con.execute("VACUUM")
     assert run(commands.verify, folder).exit_code == 0
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("seed", range(6))
+def test_the_other_pairs_keep_their_history(tmp_path, monkeypatch, seed):
+    def state(revision):
+        return dict(con.execute(f"SELECT key, value FROM main AS OF REVISION {revision}"))
+
+    rng = random.Random(seed)
+    monkeypatch.setattr(writer, "BLOCK_PAIRS", 6)
+    with kvql.connect(tmp_path, autocommit=True) as con:
+        for revision, count in enumerate([150, 60, 60, 30], 1):
+            with con.transaction():
+                con.executemany("UPSERT ? ?", [(key, revision) for key in rng.sample(KEYS, count)])
+                con.executemany("DELETE FROM main WHERE key = ?", [(key,) for key in rng.sample(KEYS, 10)])
+            con._client._transport._store._shared.engine.runner.save()
+        con.execute("PUT logged 5")
+        past = {revision: state(revision) for revision in range(1, 6)}
+    for one, offset, _ in rng.sample(blocks_of(tmp_path, "main"), 4):
+        flip(tmp_path / one.layer.name, offset + 10)
+
+    assert "erased from the history" in discarded(tmp_path)
+
+    with kvql.connect(tmp_path, autocommit=True) as con:
+        lost = past[5].keys() - state(6).keys()
+        for revision, expected in past.items():
+            found = state(revision)
+            assert found.items() <= expected.items()
+            assert expected.keys() - found.keys() <= lost
+            assert con.execute(f"SELECT count(*) FROM main AS OF REVISION {revision}").fetchone() == (len(found),)
+        [(changes,)] = con.execute("SELECT changes FROM (SHOW HISTORY WHERE revision = 6) AS h")
+        assert changes == {"main": {"erased": len(lost)}}
+        with pytest.raises(kvql.Error) as caught:
+            next(iter(con.watch("WATCH main FROM REVISION 5", timeout=60)))
+        assert caught.value.sqlstate == "72000"
+        assert con.execute("SHOW HISTORY WHERE affected_by(4) AND revision = 6").fetchall() == []
+        con.execute("RESTORE REVISION 4")
+        assert state(7) == {key: value for key, value in past[3].items() if key not in lost} | {"logged": 5}
+        con.execute("VACUUM")
+    assert run(commands.verify, tmp_path).exit_code == 0
+
+
+@pytest.mark.long
+def test_the_history_ends_if_the_log_has_overwritten_a_lost_value(shop):
+    with kvql.connect(shop, autocommit=True) as con:
+        con.execute("UPDATE customers SET mail = 'new' WHERE id = 1")
+    revision = examine(OsReader(), str(shop)).revision
+    damage_first_block(shop, "people")
+    assert "the history of 'customers' is discarded" in discarded(shop)
+    with kvql.connect(shop, autocommit=True) as con:
+        with pytest.raises(kvql.Error) as caught:
+            con.execute(f"SELECT * FROM customers AS OF REVISION {revision - 1}").fetchall()
+        assert caught.value.sqlstate == "72000"
+        assert con.execute("SELECT mail FROM customers WHERE id = 1").fetchall() == [("new",)]
