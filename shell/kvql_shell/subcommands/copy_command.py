@@ -262,7 +262,7 @@ class Command:
         if self._options.if_revision is None:
             return
         has_views = self._options.all and self._source.foreign is None
-        views = views_of(self._source) if has_views else []
+        views = views_of(self._source, copy_views.KINDS) if has_views else []
         names = [copy.target_name for copy in self._copies.values()]
         copy_guard.check_unchanged(target, self._options.if_revision, names, views)
 

@@ -12,9 +12,11 @@ from typing import TYPE_CHECKING, Final
 
 from kvql import ast, errors
 from kvql.errors import Error
+from kvql.files.description import views_of
 from kvql.files.host import namespaces
 from kvql.language.names import listed
 from kvql_shell.scripts.undo import revision_now
+from kvql_shell.subcommands import copy_views
 from kvql_shell.subcommands.key_sample import KeySample
 
 if TYPE_CHECKING:
@@ -35,8 +37,9 @@ def check_unchanged(target: Client, revision: int, names: Sequence[str], views: 
         message = f"the target has no revision {revision}: its newest revision is {newest}"
         raise errors.error(errors.NOT_READY, message, hint=_HINT)
     existing = set(namespaces(target))
-    missing = sorted(set(names) - existing)
-    changed = dict(_changed_definitions(target, revision, {*names, *views}, lacks_some=bool(missing)))
+    guarded = {*names, *views}
+    missing = sorted(guarded.difference(existing, views_of(target, copy_views.KINDS)))
+    changed = dict(_changed_definitions(target, revision, guarded, lacks_some=bool(missing)))
     lines = []
     for name, change in sorted(changed.items()):
         lines.append(f"{listed(missing)} may have been erased" if change == "erased" else f"{name} was {change}")
@@ -58,8 +61,8 @@ def _changed_definitions(
     for _, _, _, changes, *_ in target.run("SHOW HISTORY WHERE revision > ?", (revision,)).rows:
         for name, counts in changes.to_python().items():
             change = counts.get("definition")
-            # A renamed table is listed under its new name, and an erased one without its name. Either may be the one
-            # that is missing now.
+            # A renamed table or view is listed under its new name, and an erased one without its name. Either may be
+            # the one that is missing now.
             if change is not None and (name in names or (lacks_some and change in ("renamed", "erased"))):
                 yield name, change
 

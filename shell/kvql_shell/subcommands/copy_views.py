@@ -20,12 +20,12 @@ from kvql_shell.subcommands import copy_definition
 from kvql_shell.subcommands.copy_transactions import atomically, recoverable
 
 MATERIALIZED: Final = "materialized view"
-_KINDS: Final = ("view", MATERIALIZED)
+KINDS: Final = ("view", MATERIALIZED)
 
 
 def copy(source: Client, target: Client, output: Output, *, replaces: bool) -> bool:
     """Create the views that the target lacks, and return whether all are equal. ``replaces`` also changes others."""
-    wanted = {name: reading.read(source, name) for name in views_of(source, _KINDS)}
+    wanted = {name: reading.read(source, name) for name in views_of(source, KINDS)}
     readers_first = TopologicalSorter({name: one.description.readers for name, one in wanted.items()}).static_order()
     is_equal = True
     for name in reversed([name for name in readers_first if name in wanted]):
@@ -44,10 +44,10 @@ def copy(source: Client, target: Client, output: Output, *, replaces: bool) -> b
 
 def different(source: Client, target: Client) -> list[str]:
     """Return the views that the target lacks, or has in another form."""
-    present = views_of(target, _KINDS)
+    present = views_of(target, KINDS)
     return [
         name
-        for name in views_of(source, _KINDS)
+        for name in views_of(source, KINDS)
         if name not in present or not _is_same(reading.read(source, name), reading.read(target, name))
     ]
 
@@ -55,7 +55,7 @@ def different(source: Client, target: Client) -> list[str]:
 def _copy(target: Client, name: str, views: dict[str, Definition], output: Output, *, replaces: bool) -> str:
     """Copy one view. Return what is wrong with it afterwards, or an empty text."""
     wanted = views[name]
-    if name not in views_of(target, _KINDS):
+    if name not in views_of(target, KINDS):
         creation.view_step(wanted, replaces=False).run(target)
     elif _is_same(wanted, found := reading.read(target, name)):
         if not wanted.description.materialized:

@@ -94,6 +94,9 @@ def test_a_change_after_the_review_stops_the_copy(copy, prod, hotfix, words):
     ("hotfix", "words"),
     [
         ("DROP VIEW v", "v was dropped"),
+        ("ALTER VIEW v RENAME TO w", "w was renamed"),
+        ("DROP MATERIALIZED VIEW m", "m was dropped"),
+        ("ALTER MATERIALIZED VIEW m RENAME TO w", "w was renamed"),
         ("CREATE OR REPLACE VIEW v AS SELECT 2 AS n", "v was altered"),
         ("CREATE VIEW new AS SELECT 2 AS n", "new was created"),
         ("INSERT INTO other VALUES ('b', 1)", "changed keys in other: b"),
@@ -101,6 +104,7 @@ def test_a_change_after_the_review_stops_the_copy(copy, prod, hotfix, words):
 )
 def test_a_copy_of_everything_guards_each_view_and_namespace(copy, hotfix, words):
     common = ("PUT a 1", "INSERT INTO other VALUES ('a', 1)", "CREATE VIEW v AS SELECT 1 AS n")
+    common += ("CREATE MATERIALIZED VIEW m AS SELECT key FROM other",)
     ask("./staging", *common, "CREATE VIEW new AS SELECT 1 AS n")
     [(revision, *_)] = ask("./prod", *common, "SHOW HISTORY LIMIT 1")
     before = ask("./prod", hotfix, "SHOW HISTORY")
@@ -129,6 +133,17 @@ def test_a_change_to_an_unrelated_table_is_ignored(target, names, change):
     target.run("PUT b 1")
     with pytest.raises(errors.Error, match=r"\d: main was altered; changed keys in main: b\n"):
         copy_guard.check_unchanged(target, revision, names, ["v"])
+
+
+def test_refreshing_a_materialized_view_does_not_stop_the_copy(target):
+    revision = target.run("CREATE MATERIALIZED VIEW m AS SELECT key FROM main").revision
+    target.run("PUT b 1")
+    target.run("REFRESH MATERIALIZED VIEW m")
+    copy_guard.check_unchanged(target, revision, [], ["m"])
+    target.run("DROP MATERIALIZED VIEW m")
+    target.run("CREATE MATERIALIZED VIEW m AS SELECT value FROM main")
+    with pytest.raises(errors.Error, match="m was "):
+        copy_guard.check_unchanged(target, revision, [], ["m"])
 
 
 def test_a_strict_copy_that_the_target_would_round_changes_nothing(copy):
