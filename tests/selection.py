@@ -1,7 +1,8 @@
 """Choose the cases that ``make test`` and CI run, from the recorded times in ``times.txt``.
 
 ``make test`` runs the cheap tests, and takes a sample of the cases if a test has many. The other recorded cases count
-as long. A test without a recorded time is new, and runs in full unless it is marked as long.
+as long. A test without a recorded time is new, and runs in full unless it is marked as long. So do all the tests
+of a file with uncommitted changes, because any of them may have a new case or a new assertion.
 
 With ``--rotation N``, as in CI, slow cases take turns: each N runs about a third of them, and three consecutive
 numbers cover them all. A test with a great many cases is spread over more turns. Old stores, the comparison with the
@@ -12,8 +13,10 @@ from __future__ import annotations
 
 import math
 import re
+import subprocess
 import zlib
 from collections import Counter, defaultdict
+from functools import cache
 
 import pytest
 
@@ -95,6 +98,17 @@ def has_new_tests(source, tests):
     return not Counter(_TEST_NAME.findall(source)) <= known
 
 
+@cache
+def _edited_files(root):
+    """Return the paths of the tracked files that have uncommitted changes."""
+    command = ["git", "diff", "--name-only", "--relative", "-z", "HEAD", "--"]
+    try:
+        names = subprocess.check_output(command, cwd=root, stderr=subprocess.DEVNULL, encoding="utf-8")
+    except (OSError, subprocess.CalledProcessError):  # git is missing, or this is a source archive
+        return set()
+    return {root / name for name in names.split("\0") if name}
+
+
 def _key(item):
     return recorded.Key(item.nodeid.partition("[")[0], is_marked(item))
 
@@ -117,7 +131,7 @@ class Selection:
 
     def _is_long_file(self, path, config):
         """Return whether all the tests of a file are recorded, and none of them is quick."""
-        if not path.is_relative_to(config.rootpath):
+        if not path.is_relative_to(config.rootpath) or path in _edited_files(config.rootpath):
             return False
         tests = self._tests_by_file.get(path.relative_to(config.rootpath).as_posix())
         if not tests or not self._quick_tests.isdisjoint(tests):
@@ -141,7 +155,7 @@ class Selection:
     def pytest_collection_modifyitems(self, config, items):
         long_files = {path for path in {item.path for item in items} if self._is_long_file(path, config)}
         for key, cases in _group(items, _key).items():
-            if not key.is_marked:
+            if not key.is_marked and cases[0].path not in _edited_files(config.rootpath):
                 quick = 0 if cases[0].path in long_files else self._count_quick(key, len(cases))
                 for item in _shuffled(cases)[quick:]:
                     item.add_marker(pytest.mark.costly)

@@ -131,6 +131,13 @@ def test_every_case_is_quick_or_in_one_of_three_turns(tmp_path):
     (tmp_path / "tests/test_slow.py").write_text(IMPORTS + FILES["test_slow.py"] + added)
     assert collected("-m", "not long") == quick_cases | {"test_added"}
 
+    for command in ("init", "add .", "-c user.name=a -c user.email=a@b commit -m first"):
+        subprocess.run(["git", *command.split()], cwd=tmp_path, env={"PATH": os.environ["PATH"]}, check=True)
+    (tmp_path / "tests/test_slow.py").write_text(IMPORTS + FILES["test_slow.py"].replace("(9)", "(10)"))
+    (tmp_path / "tests/stores/test_old.py").write_text(IMPORTS + FILES["stores/test_old.py"].replace("(3)", "(4)"))
+    cases = collected("-m", "not long")
+    assert (count(cases, "test_many["), count(cases, "test_slow["), count(cases, "test_opens[")) == (20, 10, 0)
+
 
 @pytest.mark.long
 def test_each_commit_has_its_own_rotation_unless_a_variable_sets_it(tmp_path):
