@@ -235,6 +235,8 @@ class Statements(ByKeys):
             if returning is not None:
                 code.add(f"{_variables(returning.plan.old)} = None if e is None else k, e")
                 self._returning(returning, Loops(code, self._pairs_max))
+        if record.fields:  # the general path reports no values if it has stored none
+            code.unless("notices and not count")
         self._count(inserted="count - replaced", updated="replaced")
         return self._ending(returning, made, "count")
 
