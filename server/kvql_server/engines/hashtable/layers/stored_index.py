@@ -158,7 +158,9 @@ class StoredEntries(SortedTexts):
         while len(out) < limit and (end is None or start < end):
             keys, states, at = merged(self._sources, start, end, min(limit - len(out), PAGE_MAX), reverse=reverse)
             self.read += len(keys) + _BLOCK_ENTRIES * len(self._sources)
-            entries = map(unescaped, without_removed(keys, states)[0])
+            entries = without_removed(keys, states)[0]
+            if not all(map(str.isascii, entries)):  # this saves a call for each entry
+                entries = list(map(unescaped, entries))
             out += [entry for entry in entries if key_of(entry) not in unsaved] if unsaved else entries
             if at is None:
                 break
