@@ -69,6 +69,11 @@ class Test(NamedTuple):
     last: Operator
     number: Slot
 
+    def prepare(self) -> frozenset[Slot]:
+        """Prepare the plan, and return the slots that it reads."""
+        self.last.need(frozenset({self.number}))
+        return self.given.wanted
+
     async def passing(self, batch: Batch, *, as_array: bool) -> Any:
         """Return the numbers of the rows that pass, as a list or as a numpy array."""
         if as_array:
@@ -100,8 +105,7 @@ class Join(Operator):
     def need(self, wanted: frozenset[Slot]) -> None:
         self.carried = wanted
         if self.test is not None:
-            self.test.last.need(frozenset({self.test.number}))
-            self.carried |= self.test.given.wanted
+            self.carried |= self.test.prepare()
         super().need(self.carried)
         self.wanted = wanted
 
@@ -291,10 +295,21 @@ class HashJoin(Join):
             one.sought = batch[probe.values]
             is_few = is_few and index_choice.finds_few(transaction, namespace, one.lookup, most)
         if not is_few:
-            self.indexed = scan.lookup = None
-            scan.branches = [one for one in scan.branches if one not in searches]
-            scan.prepare()
+            self._stop_looking_up(scan, searches)
         self._rows = None
+
+    def _stop_looking_up(self, scan: Scan, searches: dict[Scan, Probe]) -> None:
+        self.indexed = scan.lookup = None
+        scan.branches = [one for one in scan.branches if one not in searches]
+        scan.prepare()
+
+    def read_all_partners(self) -> None:
+        """Stop choosing the rows of the second input by the keys of the first."""
+        if self.indexed is not None and not self.indexed[0].is_narrowed:
+            self._stop_looking_up(*self.indexed)
+        if self.listed is not None:
+            self.listed[0].asked = []
+        self.listed = self.for_few_rows = None
 
     def look_within(self, scan: Scan, span: Span) -> None:
         self.spanned = scan, span

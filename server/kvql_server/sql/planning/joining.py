@@ -312,7 +312,8 @@ class Joiner:
                 narrowing.join_listed(join, unit.listed)
             if len(unit.sides) == 1:
                 narrowing.join_nested(join)
-            if not guards or all(link.known.reference for link in links):  # it would compute keys without their guard
+            is_guarded = unit.on is not None and (guards or _protects_keys(conditions, unit.slots))
+            if not is_guarded or all(link.known.reference for link in links):  # it would compute unguarded keys
                 narrowing.join_unions(join, is_outer=unit.on is not None)
             if (start := unit.start) is not None and start.scan.path.keys is None and start.scan.chosen is None:
                 found = [(unit.index_for(link.own), one) for link, one in zip(links, join.on, strict=True)]
@@ -337,14 +338,30 @@ class Joiner:
         """Return a join by a hash table, and the conditions that it does not check."""
         links = _links(conditions, slots)
         guards = conditions if is_outer else ()  # an inner join has filtered its sides already
-        known = self._keys(left, [one.known for one in links], [one for one in guards if one.slots.isdisjoint(slots)])
-        own = self._keys(right, [one.own for one in links], [one for one in guards if one.slots <= slots])
+        computed = (
+            [one.condition for one in links if not (one.known.reference and one.own.reference)] if is_outer else []
+        )
+        may_fall_back = bool(computed) and _protects_keys(conditions, slots)
+        of_left = [one for one in guards if one.slots.isdisjoint(slots)]
+        of_right = [one for one in guards if one.slots <= slots]
+        known = self._keys(left, [one.known for one in links], of_left, may_fall_back=may_fall_back)
+        own = self._keys(right, [one.own for one in links], of_right, may_fall_back=may_fall_back)
+        keys = [left.last, right.last]
         # the second input ends at this join, so nothing else can mistake its keys for the expressions' values
         right.known.update(zip([one.own.identity for one in links], own, strict=True))
         both = zip(left.comparable(known, own), right.comparable(own, known), strict=True)
         on = [Equality(a, b, _mixes_times(a, b) or _mixes_times(b, a)) for a, b in both]
         checked = [link.condition for link, one in zip(links, on, strict=True) if not one.reads_times]
-        join = HashJoin(left.last, right.last, slots, on)
+        rest = [one for one in conditions if one not in checked]
+        join: HashJoin
+        if may_fall_back and (test := self._test([one for one in rest if one not in computed], last=computed)):
+            from kvql_server.sql.operators.join_keys import FallbackJoin
+
+            join = fallback = FallbackJoin(left.last, right.last, slots, on)
+            plain = [one for link, one in zip(links, on, strict=True) if link.condition not in computed]
+            fallback.allow_fallback(keys, plain, test)
+        else:
+            join = HashJoin(left.last, right.last, slots, on)
         builder = self._context.builder
         for link, one in zip(links, on, strict=True):
             bindings = self._check(link.condition)
@@ -359,20 +376,23 @@ class Joiner:
                 join.mixed.append(MixedKeys(self._context, comparison, (one.left, one.right)))
         shown = self._context.text([link.condition for link in links], " AND ")
         join.detail = f"by a hash table: {shown}" if links else "each row with each"
-        return join, [one for one in conditions if one not in checked]
+        return join, rest
 
-    def _keys(self, flow: Flow, keys: Sequence[Node], guards: Sequence[Node]) -> list[Slot]:
+    def _keys(
+        self, flow: Flow, keys: Sequence[Node], guards: Sequence[Node], *, may_fall_back: bool = False
+    ) -> list[Slot]:
         """Return a slot for each key of one side of a join. A key raises no error for a row that ``guards`` reject."""
         computed = [key for key in keys if key.reference is None]
         guard = self._test([one for one in guards if not one.contains & VOLATILE]) if computed else None
-        if guard is None:
+        if guard is None and not (computed and may_fall_back):
             return flow.slots(keys)
         from kvql_server.sql.operators.join_keys import GuardedKeys
 
+        slots = {key: flow.slots([key])[0] for key in keys if key.reference is not None}
         lowered = [flow.lowered(key) for key in computed]
         flow.last = guarded = GuardedKeys(flow.last, lowered, guard)
-        slots = dict(zip(computed, guarded.added, strict=True))
-        return [slots.get(key) or flow.slots([key])[0] for key in keys]
+        slots.update(zip(computed, guarded.added, strict=True))
+        return [slots[key] for key in keys]
 
     def _check(self, condition: Node) -> Bindings:
         """Bind a condition that a join replaces, for its errors and notices."""
@@ -381,15 +401,22 @@ class Joiner:
             binder.bind(self._context.builder, condition, bindings)
         return bindings
 
-    def _test(self, conditions: Sequence[Node]) -> Test | None:
-        if not conditions:
+    def _test(self, conditions: Sequence[Node], last: Sequence[Node] = ()) -> Test | None:
+        if not (conditions or last):
             return None
         if len(conditions) > 1:  # those that can't fail come first, so that they protect the others
             conditions = sorted(conditions, key=lambda one: not _is_safe(self._context, one))
         given = Given(self._context, [])
         flow = Flow(given)
         flow.filter(conditions)
+        flow.filter(last)
         return Test(given, flow.last, self._context.slot())
+
+
+def _protects_keys(conditions: Sequence[Node], slots: frozenset[Slot]) -> bool:
+    """Return whether several conditions read both sides of a join, so that one may protect the key of another."""
+    spanning = [one for one in conditions if one.slots & slots and one.slots - slots]
+    return len(spanning) > 1 and not any(one.contains for one in conditions)
 
 
 def _mixes_times(a: Slot, b: Slot) -> bool:

@@ -12,6 +12,8 @@ INSERT INTO kinds VALUES ('id');
 INSERT INTO p SELECT n FROM generate_series(1, {size}) n;
 INSERT INTO m SELECT id, CASE id % 3 WHEN 1 THEN 'id' WHEN 2 THEN 'name' END,
                      CASE id % 3 WHEN 1 THEN id::text ELSE 'x' || id END FROM p;
+CREATE TABLE owners (id int PRIMARY KEY, kind text);
+INSERT INTO owners SELECT id, 'id' FROM p WHERE id < 8;
 CREATE NAMESPACE pairs;
 INSERT INTO pairs SELECT id::text, json_build_object('id', id) FROM p;
 """
@@ -75,3 +77,24 @@ def test_a_guard_does_not_fail_on_rows_without_a_partner(con):
 @pytest.mark.parametrize("on", ["m.kind = 'id' AND m.val::int < p.id", "m.val::int < p.id AND m.kind = 'id'"])
 def test_a_condition_that_is_no_key_is_guarded_too(con, on):
     assert rows(con, f"p LEFT JOIN m ON {on} WHERE p.id < 3") == [(1, None), (2, 1)]
+
+
+@pytest.mark.parametrize("guard", ["m.kind = p.kind", "m.kind <= p.kind", "lower(m.kind) = p.kind AND m.id > 0"])
+@pytest.mark.parametrize("join", JOINS)
+def test_a_condition_on_both_tables_protects_a_key(con, join, guard):
+    join = join.replace("p", "owners p")
+    expected = rows(con, f"{join} ON {SAFE_KEY} = p.id")
+    assert (4, 4) in expected
+    for _ in range(3):  # later runs reuse the plan
+        assert rows(con, f"{join} ON {guard} AND m.val::int = p.id") == expected
+
+
+@pytest.mark.parametrize("join", JOINS)
+def test_a_pair_that_passes_the_other_conditions_still_fails(con, join):
+    with pytest.raises(kvql.DataError, match="'x2'"):
+        rows(con, f"{join} ON m.val::int = p.id AND m.id = p.id")
+
+
+def test_a_failed_key_no_longer_chooses_partners_by_an_index(con):
+    found = rows(con, "m LEFT JOIN p ON m.val::int = p.id AND m.id % 3 <= least(p.id, 1) WHERE m.id IN (1, 2, 4)")
+    assert set(found) == {(1, 1), (None, 2), (4, 4)}
