@@ -59,7 +59,8 @@ def plain(builder: Builder, function: Scalar, operands: list[Item]) -> Item:
     operands = prepared(builder, function, operands)
     compute = builder.bind(builder.checked(function.call))
     arguments = builder.spread([one.code for one in operands])
-    return Item(f"{compute}({arguments})", deepest(operands, 3), function.result_type([one.type for one in operands]))
+    result = function.result_type([one.type for one in operands])
+    return Item(f"{compute}({arguments})", deepest(operands, 3), result, passed=operands)
 
 
 def in_order(name: str, arguments: Sequence[tuple[str, T]], constant: Callable[[Any], T]) -> list[T]:

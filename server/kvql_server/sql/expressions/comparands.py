@@ -263,16 +263,16 @@ def as_json(builder: Builder, item: Item) -> Item:
     return with_json_null(builder, json) if builder.rules.dialect.has_json_scalars else json
 
 
-def beside_array(builder: Builder, item: Item, other: Item) -> str | None:
-    """Return the code of a constant such as ``'{1,2}'`` whose items are texts if ``other`` or its items are. Return
-    None for all other operands. The code reads ``other`` from the variable ``v``."""
+def beside_array(builder: Builder, item: Item, other: Item) -> Item | None:
+    """Return a ``Quoted`` constant such as ``'{1,2}'`` whose items are texts if ``other`` or its items are. Return
+    None for all other operands. Its code reads ``other`` from the variable ``v``."""
     if not item.is_given or item.known is None or item.kind is not str or other.is_given:
         return None
     if not builder.constants.derive(_depends_on_array, item.known).value:
         return None
     builder.needs_rows = True
-    both = builder.variable(builder.constants.derive(partial(readings.quoted, types=_JSON_OR_TEXT), item.known))
-    return f"{builder.bind(_fitted)}({both}, v)"
+    both = builder.constants.derive(partial(readings.quoted, types=_JSON_OR_TEXT), item.known)
+    return Item(f"{builder.bind(_fitted)}({builder.variable(both)}, v)", known=both)
 
 
 def _fitted(constant: Quoted, other: Any) -> Any:

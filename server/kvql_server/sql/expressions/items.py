@@ -111,6 +111,8 @@ class Item:
     mismatch: Error | None = None
     """For a condition that is never TRUE because of its types: the error that says so."""
     comparison: Comparison | None = None
+    passed: Sequence[Item] = ()
+    """For a call: the arguments that its function receives, after all conversions. It is empty if they are unknown."""
 
     # other forms of the code
     test: str = ""

@@ -100,9 +100,10 @@ def _fitting_items(builder: Builder, function: Scalar, operands: list[Item]) -> 
             continue
         other = operands[1 - at]
         if (fitted := comparands.beside_array(builder, operands[at], other)) is not None:
-            arguments = f"v, {fitted}" if at else f"{fitted}, v"
+            arguments = f"v, {fitted.code}" if at else f"{fitted.code}, v"
             code = builder.function(f" v = {other.code}\n return {builder.bind(function.call)}({arguments})")
-            return Item(code, 1, function.result_type([ANY_TYPE, ANY_TYPE]))
+            passed = [other, fitted] if at else [fitted, other]
+            return Item(code, 1, function.result_type([ANY_TYPE, ANY_TYPE]), passed=passed)
     return calls.plain(builder, function, operands)
 
 
@@ -143,6 +144,9 @@ def _of_arrays(builder: Builder, name: str, operands: list[Item], plain: Plain) 
     if are_typed and all(one.types <= {Type.INTEGER} for one in items[len(places) :]) and name in sql_arrays.FUNCTIONS:
         compute = sql_arrays.bound(sql_arrays.FUNCTIONS[name], array, builder.rules)
         result = conversions.computed_with_null(builder, compute, kind, *items)
+        categories = {(sql_of(item).element or UNKNOWN).category for item in items}
+        if kind is BOOL and len(categories) == 1:  # the items are compared as those of the wider type
+            result.passed = [marked(item, array) if item.is_constant else item for item in items]
         if name == "@>" and not items[0].is_constant and _suits_kernel(builder, items[1]):
             plain(items)  # it records the converted operands for the kernel
             builder.is_special = was_special

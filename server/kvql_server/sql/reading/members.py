@@ -1,13 +1,13 @@
 """Find the conditions that an index ``USING gin`` answers, and the entries to read for them.
 
-A search may find too many pairs, because the statement checks its condition again. So if a constant can be read in
-several ways, such as ``'{1}'`` with a number or a text, the search covers all of them.
+A search may find too many pairs, because the statement checks its condition again. The binder has converted the
+constants already. If it has left one with several meanings, such as ``'{1}'`` with a number or a string, the search
+covers all of them.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import suppress
 from functools import partial
 from itertools import islice
 from typing import Any, Final, NamedTuple, TypeAlias
@@ -15,16 +15,20 @@ from typing import Any, Final, NamedTuple, TypeAlias
 from kvql.errors import Error
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json, Type
-from kvql.values.sql_types import SqlType, named
+from kvql.values.sql_types import named
 from kvql_server.catalog.records import Index, Namespace, formula_in
 from kvql_server.engines.index_entries import entries_of
-from kvql_server.sql.expressions import Item, member_terms
+from kvql_server.sql.expressions import member_terms
+from kvql_server.sql.expressions.constants import Known
 from kvql_server.sql.expressions.fields import MISSING
 from kvql_server.sql.expressions.index_terms import UNTIL, part
-from kvql_server.sql.expressions.library import array_items, arrays, casts
+from kvql_server.sql.expressions.library import arrays
+from kvql_server.sql.expressions.library.operand_types import of_type
 from kvql_server.sql.expressions.library.ordering import json_python
+from kvql_server.sql.expressions.library.readings import Quoted
 from kvql_server.sql.expressions.library.readings import read as read_beside
 from kvql_server.sql.expressions.member_terms import SCALARS, has_members
+from kvql_server.sql.expressions.plain_columns import compare_as_stored
 from kvql_server.sql.expressions.restrictions import Condition, Members, Ranges, Written, equality_of, restricted
 from kvql_server.sql.expressions.trees import walk
 from kvql_server.sql.expressions.typed_tree import TypedNode
@@ -64,18 +68,14 @@ def with_members(record: Namespace, where: Condition, usable: Sequence[Index]) -
         operands = _operands(call)
         if operands is None:
             continue
-        subject, constant = operands
-        known, array = constant.item.known, _array_type(subject.item)
-        if known is None or not _are_compared_as_stored(call, subject.item, constant.item, call.item):
-            continue
+        subject, known = operands
         paths = [path for path in (indexed.get(subject), _path_of(record, subject)) if path is not None]
         found = [(index, place) for path in paths for index, place in _places(record, usable, path)]
         if found:
             where = where.with_constants([known])
-            read = _itself if call.node.name in _OF_NAME else partial(_readings, array, subject.item.type.element)
             for index, place in found:
                 members.append(
-                    Members(index, partial(_searches, _OPERATORS[call.node.name], read, place, where.places[known]))
+                    Members(index, partial(_searches, _OPERATORS[call.node.name], place, where.places[known]))
                 )
     for written in where.written:
         if written is not None and written.operator in (pb.OP_EQ, pb.OP_IN) and _is_json(record, written.field.path):
@@ -98,13 +98,23 @@ def with_members(record: Namespace, where: Condition, usable: Sequence[Index]) -
 # ── the operands ──────────────────────────────────────────────────────────────────────────────────────────────────
 
 
-def _operands(call: TypedNode) -> tuple[TypedNode, TypedNode] | None:
-    """Return the operand whose members are sought, and the one that names them."""
-    if len(call.children) != 2:
+def _operands(call: TypedNode) -> tuple[TypedNode, Known[Any]] | None:
+    """Return the operand whose members are sought and the constant that names them, if an index can compare the two."""
+    passed = call.item.passed
+    if len(passed) != 2:
         return None
-    first, second = call.children
-    is_reversed = call.node.name == "<@" or (call.node.name == "&&" and not first.node.slots)
-    return (second, first) if is_reversed else (first, second)
+    is_reversed = call.node.name == "<@" or (call.node.name == "&&" and passed[0].is_constant)
+    subject = call.children[is_reversed]
+    compared, constant = passed[::-1] if is_reversed else passed
+    if constant.known is None or Type.JSON not in subject.type.stored:
+        return None
+    is_unchanged = compared.code == subject.item.code or (subject.type.is_json and compared.type.element is None)
+    if (own := subject.type.element) is not None:
+        if not (has_members(own.array) and has_members((constant.type.element or own).array)):
+            return None
+        if (cast := compared.type.element) is not None:
+            is_unchanged |= compare_as_stored(of_type(own), of_type(cast))
+    return (subject, constant.known) if is_unchanged else None
 
 
 def _searched_array(record: Namespace, term: TypedNode) -> _Path | None:
@@ -120,26 +130,6 @@ def _searched_array(record: Namespace, term: TypedNode) -> _Path | None:
     if array.type.element is not None and array.type.element.stored not in constant.types:
         return None
     return _path_of(record, term.children[1], through_items=True)
-
-
-def _array_type(item: Item) -> SqlType | None:
-    sql = item.type.sql
-    return sql.sized(()) if sql is not None and sql.element is not None else None
-
-
-def _are_compared_as_stored(call: TypedNode, subject: Item, constant: Item, result: Item) -> bool:
-    """Return whether an operator leaves the items of its subject as they are."""
-    own, given = _array_type(subject), _array_type(constant)
-    if subject.type.array_of is not None and not has_members(subject.type.array_of.array):
-        return False
-    if Type.JSON not in subject.types or (own is not None and not has_members(own)):
-        return False
-    if given is None or given.element is None or call.node.name not in _OF_ARRAYS:
-        return True
-    if own is None or own.element is None:
-        return not result.is_special  # otherwise the subject may be cast to the type of the constant
-    is_integer = own.element.stored is given.element.stored is Type.INTEGER
-    return is_integer or given.element.name in (own.element.name, "text", "varchar")
 
 
 def _path_of(record: Namespace, operand: TypedNode, *, through_items: bool = False) -> _Path | None:
@@ -190,30 +180,11 @@ def _places(record: Namespace, usable: Sequence[Index], path: _Path) -> list[tup
 # ── the constants ─────────────────────────────────────────────────────────────────────────────────────────────────
 
 
-def _itself(value: Any) -> list[Any]:
-    return [value]
-
-
-def _readings(array: SqlType | None, element: SqlType | None, value: Any) -> list[Any]:
-    """Return the values that a constant may stand for, beside an operand of the type ``array`` or with such items."""
-    readings = [value]
-    if type(value) is str:
-        readings += filter(None, (arrays.array_in(value), arrays.texts_in(value)))
-        with suppress(Error):
-            readings.append(casts.json_value(value))
-    if array is not None and value is not None:
-        with suppress(Error):
-            readings.append(casts.caster(array.key)(value))
-    if element is not None and (typed := array_items.as_array(element, value)) not in readings:
-        readings.append(typed)
-    return readings
-
-
-def _searches(
-    choices: _Choices, read: Callable[[Any], list[Any]], place: _Place, at: int, constants: Sequence[Any]
-) -> list[Ranges]:
+def _searches(choices: _Choices, place: _Place, at: int, constants: Sequence[Any]) -> list[Ranges]:
+    value = constants[at]
+    meanings = value.arrays if type(value) is Quoted and value.arrays else [value]
     try:
-        each = [choices(place, reading) for reading in read(constants[at])]
+        each = [choices(place, meaning) for meaning in meanings]
     except Error:  # the statement reports it
         return []
     return [
@@ -301,11 +272,10 @@ def _names(value: Any) -> list[str]:
     return [name for name in map(arrays.text_of, _items(value)) if name is not None]
 
 
-_OF_ARRAYS: Final[dict[str, _Choices]] = {"@>": _containing, "<@": _containing, "&&": _overlapping}
-_OF_NAME: Final = ("?", "jsonb_exists")
 _OPERATORS: Final[dict[str, _Choices]] = {
-    **_OF_ARRAYS,
-    **dict.fromkeys(_OF_NAME, _with_name),
+    **dict.fromkeys(("@>", "<@"), _containing),
+    "&&": _overlapping,
+    **dict.fromkeys(("?", "jsonb_exists"), _with_name),
     **dict.fromkeys(("?|", "jsonb_exists_any"), _with_any_name),
     **dict.fromkeys(("?&", "jsonb_exists_all"), _with_all_names),
 }

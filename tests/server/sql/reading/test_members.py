@@ -59,6 +59,19 @@ def test_only_the_matching_rows_are_read(port, condition, index, count):
     assert read(port, condition) == (f"index t {index}", count, count)
 
 
+@pytest.mark.parametrize(
+    "condition", ["n @> '{1}'::text[]", "n && '{1}'", "n @> ARRAY[1]", "'{1}'::int[] <@ n", "v @> '{a}'::bpchar[]"]
+)
+def test_an_index_does_not_change_how_a_constant_is_read(port, condition):
+    port.execute("DROP TABLE IF EXISTS u; CREATE TABLE u (id int PRIMARY KEY, n numeric[], v varchar[])")
+    port.execute("""INSERT INTO u VALUES (1, '{1.0}', '{a}'), (2, '{1.4}', '{"a "}'), (3, '{2}', '{b}')""")
+    query = f"SELECT id FROM u WHERE {condition} ORDER BY id"
+    expected = port.execute(query).fetchall()
+    assert (1,) in expected
+    port.execute("CREATE INDEX ON u USING gin (n); CREATE INDEX ON u USING gin (v)")
+    assert port.execute(query).fetchall() == expected
+
+
 def test_a_document_with_very_many_members_is_found():
     with kvql.connect(":memory:", autocommit=True) as con:
         con.execute("PUT plain 1")
