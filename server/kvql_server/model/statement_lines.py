@@ -45,6 +45,8 @@ WHOLE: Final = "w"
 POPS: Final = "p"
 DRAINS: Final = "e"
 NEEDS_VALUE: Final = "n"
+CHECKS_CASTS: Final = "k"
+"""The assignments have casts, which the facts of the rows account for. Releases before 0.9 ignored casts."""
 ANY_WRITE: Final = INSERTS + DELETES + OVERWRITES
 # the first characters of words
 ASSIGNS: Final = "="

@@ -14,7 +14,7 @@ Each rule lists the cases that are proven. Any other cast, such as one to a new 
 
 from __future__ import annotations
 
-from decimal import Decimal, InvalidOperation
+from decimal import MAX_PREC, Context, Decimal, InvalidOperation
 from functools import lru_cache
 from typing import Any, Final
 
@@ -32,6 +32,9 @@ from kvql_server.sql.expressions.plain_columns import family_of
 _HOLD_ANY_VALUE: Final = ("any", "text", "varchar", "json", "jsonb")
 _REAL_BITS_MAX: Final = 24
 """PostgreSQL reads ``float(n)`` as ``real`` up to this precision."""
+_EXACT: Final = Context(prec=MAX_PREC)
+_NEARLY_HALF: Final = Decimal("0.4999")
+"""A sum of floats can miss a tie by a rounding error."""
 
 
 @lru_cache(maxsize=512)
@@ -100,12 +103,37 @@ class Cast(NamedTuple):
         return OF_STORED[self.target.stored]
 
     @property
+    def recorded_name(self) -> str:
+        """The ``enforced_type`` as the history records it, such as ``numeric,10,2``."""
+        sql = self.enforced_type
+        return ",".join([sql.name, *map(str, sql.arguments)])
+
+    @property
     def _widens(self) -> bool:
         own = self.source.sql
         family = family_of(self.source)
         if own is None or family is None or self.target.arguments:
             return False
         return family == family_of(of_type(self.target)) and own.size <= self.target.size
+
+
+def scale_of(operand: OperandType) -> int | None:
+    """Return the number of decimal places that the values of a type have at most, or None if there is no limit."""
+    if operand.stored <= {Type.INTEGER}:
+        return 0
+    sql = operand.declared
+    if sql is None or sql.stored is not Type.DECIMAL or not sql.arguments:
+        return None
+    return sql.arguments[1] if len(sql.arguments) > 1 else 0
+
+
+def is_tie(scale: int, value: Any) -> bool:
+    """Return whether a number lies halfway between two numbers with ``scale`` decimal places."""
+    try:
+        shifted = Decimal(value).scaleb(scale, _EXACT)
+        return abs(shifted - shifted.to_integral_value()) > _NEARLY_HALF
+    except (ArithmeticError, TypeError):  # NULL, NaN or not a number at all
+        return False
 
 
 def _is_lossless(source: OperandType, target: SqlType) -> bool:

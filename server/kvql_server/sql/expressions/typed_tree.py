@@ -18,7 +18,7 @@ from typing import Any, Final, TypeAlias
 
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
-from kvql_server.sql.expressions.cast_rules import Cast
+from kvql_server.sql.expressions.cast_rules import Cast, scale_of
 from kvql_server.sql.expressions.constants import Known
 from kvql_server.sql.expressions.items import Comparison, Item
 from kvql_server.sql.expressions.library.operand_types import OperandType
@@ -26,6 +26,7 @@ from kvql_server.sql.expressions.trees import Node, walk
 from kvql_server.sql.expressions.weights import COMPARISONS
 
 _COMPARING: Final = COMPARISONS | {pb.OP_IN, pb.OP_BETWEEN, pb.OP_ANY}
+_SUMS: Final = (pb.OP_ADD, pb.OP_SUBTRACT)
 
 
 @dataclass(slots=True, eq=False)
@@ -78,6 +79,16 @@ class TypedNode:
     def can_fail(self) -> bool:
         """Whether the expression may raise an error for some row. If not, a plan can compute it for any rows."""
         return not all(map(_never_raises, walk([self], lambda one: one.constant is None)))
+
+    def terms_beyond(self, scale: int) -> list[TypedNode]:
+        """Return the terms of a sum whose types allow more than ``scale`` decimal places."""
+        found = []
+        for term in walk([self], lambda one: one.op in _SUMS):
+            if term.op not in _SUMS:
+                own = None if term.has_inferred_type else scale_of(term.type)
+                if own is None or own > scale:
+                    found.append(term)
+        return found
 
 
 Bindings: TypeAlias = dict[Node, TypedNode]

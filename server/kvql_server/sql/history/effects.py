@@ -10,6 +10,8 @@ A recorded statement has no values, so its probes have no answers, and its facts
 from __future__ import annotations
 
 from collections.abc import Callable, Hashable, Iterator, Mapping, Sequence
+from dataclasses import replace
+from functools import partial
 from itertools import islice, takewhile
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias
 
@@ -17,12 +19,16 @@ import msgspec
 
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json
+from kvql.values.sql_types import named
+from kvql_server.catalog.records import Field
 from kvql_server.model.facts import Facts, Kind, Path
 from kvql_server.sql.expressions import binder
-from kvql_server.sql.expressions.cast_rules import Cast
+from kvql_server.sql.expressions.cast_rules import Cast, is_tie, scale_of
+from kvql_server.sql.expressions.constants import Constants
 from kvql_server.sql.expressions.generated import cells
 from kvql_server.sql.expressions.items import HAS_ELSE, VIEW_RULES, Item
 from kvql_server.sql.expressions.library.environment import OWN
+from kvql_server.sql.expressions.library.operand_types import of_type
 from kvql_server.sql.expressions.trees import EFFECT, QUERIES, VOLATILE, WILDCARDS, Node, walk
 from kvql_server.sql.expressions.typed_tree import TypedNode
 
@@ -58,6 +64,8 @@ class Write(NamedTuple):
     value: Node | None
     hidden: Sequence[Node] = ()
     """The subqueries of the value, if the planner has replaced them by their results."""
+    column: Field | None = None
+    """The declared column that converts the value to its type."""
 
 
 class _Probe(NamedTuple):
@@ -65,18 +73,27 @@ class _Probe(NamedTuple):
     answer: Callable[[Any], Hashable]
     equal_to: Node | None = None
     """If it is set, the probe computes whether both expressions are equal."""
-    cast: Cast | None = None
-    """If it is set, the probe computes whether this cast keeps the value of its operand."""
+    test: tuple[Callable[[Any], bool], Node] | None = None
+    """If it is set, the probe applies this function to this expression."""
 
 
 class Effects:
     """The facts that some assignments give to each row."""
 
-    def __init__(self, writes: Sequence[Write], locate: Locate, bindings: Mapping[Node, TypedNode] = {}) -> None:
+    def __init__(
+        self,
+        writes: Sequence[Write],
+        locate: Locate,
+        bindings: Mapping[Node, TypedNode] = {},
+        constants: Constants | None = None,
+    ) -> None:
         self.writes = writes
         self.lossy = lossy_casts([one for own in writes for one in (own.value, *own.place)], bindings)
         self._locate = locate
-        self._probes = list(islice(_probes(writes, _Judge(locate, {}, self.lossy)), _PROBES_MAX))
+        judge = _Judge(locate, {}, self.lossy)
+        self._ties = {} if constants is None else dict(_of_ties(writes, judge, bindings, constants))
+        self._bindings = bindings
+        self._probes = [*islice(_probes(writes, judge), _PROBES_MAX), *self._ties.values()]
         self.has_probes = bool(self._probes)
         self._texts: dict[Hashable, str] = {}
         self._last: tuple[object, str] = None, ""
@@ -85,9 +102,10 @@ class Effects:
         """Return the code of a tuple, which :meth:`text` takes."""
         items = []
         for probe in self._probes:
-            item = builder.translate(probe.node if probe.cast is None else probe.node.children[0])
-            if probe.cast is not None:
-                item = Item(f"{builder.bind(probe.cast.keeps_number)}({item.code})")
+            test, node = probe.test or (None, probe.node)
+            item = self._bindings[node].item if probe in self._ties.values() else builder.translate(node)
+            if test is not None:
+                item = Item(f"{builder.bind(test)}({item.code})")
             if probe.equal_to is not None:
                 item = Item(f"(({item.code}) == ({builder.translate(probe.equal_to).code}))")
             items.append(item)
@@ -112,6 +130,9 @@ class Effects:
         parts: Parts = {}
         for write in self.writes:
             parts |= judge.assignment(write)
+        for path, probe in self._ties.items():
+            if answers.get(probe.node) and parts.get(path) is Kind.ADDED:
+                parts[path] = Kind.COMPUTED
         return judge.with_casts(parts)
 
     def reads(self, node: Node, path: Path) -> bool:
@@ -281,8 +302,7 @@ class _Judge:
             # without a probe, the undo can still check a cast of the old value, because the history has that value
             is_kept = self._answers.get(node, self._path(node) == path)
             if is_kept and parts.get(path) is Kind.ADDED and cast is not None and cast.target.category == "N":
-                sql = cast.enforced_type
-                casts.add((path, ",".join([sql.name, *map(str, sql.arguments)])))
+                casts.add((path, cast.recorded_name))
             else:
                 parts[path] = Kind.COMPUTED
         return Facts(parts, casts=frozenset(casts))
@@ -433,7 +453,33 @@ def _of_casts(nodes: Sequence[Node], judge: _Judge) -> Iterator[_Probe]:
     for node in nodes:
         cast = judge.lossy.get(node)
         if cast and cast.target.category == "N" and not node.contains & (VOLATILE | EFFECT) and judge.reads(node, ()):
-            yield _Probe(node, bool, cast=cast)
+            yield _Probe(node, bool, test=(cast.keeps_number, node.children[0]))
+
+
+def _of_ties(
+    writes: Sequence[Write], judge: _Judge, bindings: Mapping[Node, TypedNode], constants: Constants
+) -> Iterator[tuple[Path, _Probe]]:
+    """Check each sum that its column may round. This computes the sum again.
+
+    Rounding adds the same amount to any old value, except in a tie: ``n + 0.5`` turns the integer 17 into 18, but
+    leaves -10 as it is."""
+    for write in writes:
+        value = write.value
+        if write.column is None or value is None or not value.children or value.contains & (VOLATILE | EFFECT):
+            continue
+        scale = scale_of(of_type(named(write.column.type, write.column.arguments)))
+        if scale is None or not (terms := bindings[value].terms_beyond(scale)):
+            continue
+        if len(terms) == 1 and (amount := terms[0].constant) is not None:
+            # checking the amount once is cheaper. Reading ``value`` makes a prepared statement check each new amount
+            causes_tie = constants.derive(partial(is_tie, scale), amount)
+            if not causes_tie.peek() and not causes_tie.value:
+                continue
+        path = (write.column.name,)
+        outermost = walk([value], lambda node: node.op not in _SUMS)
+        if any(node.op in _SUMS and judge.reads(node, path) for node in outermost):
+            # the copy keeps this answer apart from that of another probe for the same node
+            yield path, _Probe(replace(value), bool, test=(partial(is_tie, scale), value))
 
 
 def _of_bounds(nodes: Sequence[Node], path: Path, judge: _Judge) -> Iterator[_Probe]:

@@ -29,7 +29,7 @@ from kvql_server.model.statement_lines import CUT
 from kvql_server.sql.expressions.decoding import tree_of
 from kvql_server.sql.expressions.trees import Node, walk
 from kvql_server.sql.history import texts
-from kvql_server.sql.history.effects import Effects, Write
+from kvql_server.sql.history.effects import Effects, Write, lossy_casts
 from kvql_server.sql.history.reads import paths_in
 
 _Change: TypeAlias = ast.Assignment | ast.Removal
@@ -77,6 +77,8 @@ class Recorded(NamedTuple):
     """The same for a new row."""
     adds_to_field: bool = False
     """Whether it adds to a field that the history does not name."""
+    casts: Collection[tuple[Path, str]] = ()
+    """The lossy casts of old values that its text shows, each with the assigned path."""
 
 
 _NO_ROWS: Final = Recorded(inserts=False, deletes=False, on_old=None, on_new=None)
@@ -171,6 +173,17 @@ def writes_to(lines: str, names: Collection[str]) -> list[Recorded]:
     own = [one for one in writes if any(name in names for name in ([one.table] if one.table else one.names))]
     # without a statement of its own, the table was reached by a foreign key or a view, or had a further name
     return own + [one for one in writes if not one.names] if own else list(writes)
+
+
+def unchecked_casts(lines: str, names: Collection[str]) -> list[tuple[Path, str]]:
+    """Return the casts in the writes to a table, if a release before 0.9 has left them out of the rows' facts."""
+    entries = statement_lines.entries(lines)
+    if any(statement_lines.CHECKS_CASTS in line.facts.partition(" ")[0] for line in entries):
+        return []
+    # parsing is slow, and few statements have a cast
+    suspects = [line for line in entries if "::" in line.text or "CAST" in line.text]
+    own = [line for line in suspects if any(name in names for name in line.names)]
+    return [cast for line in own for write in _writes_in(line.text) for cast in write.casts]
 
 
 # ── from the text to a tree ───────────────────────────────────────────────────────────────────────────────────────
@@ -306,7 +319,8 @@ def _of_changes(write: ast.RowWrite, changes: Sequence[_Change]) -> Recorded:
     effects = Effects(writes, lambda node: path_of(node.parts))
     assigned = []
     scaled = []
-    for change, (steps, value, _) in zip(changes, writes, strict=True):
+    casts = []
+    for change, (steps, value, *_) in zip(changes, writes, strict=True):
         path = tuple([step for step in steps if isinstance(step, str)])
         column = path[0] if path else "value"
         assigned.append(column)
@@ -314,8 +328,18 @@ def _of_changes(write: ast.RowWrite, changes: Sequence[_Change]) -> Recorded:
             continue
         if any(node.op in (pb.OP_MULTIPLY, pb.OP_DIVIDE) and effects.reads(node, path) for node in walk([value], bool)):
             scaled.append(column)
+        for node, cast in lossy_casts([value], {}).items():
+            if cast is not None and cast.target.category in "NS" and effects.reads(node, path):
+                # the text hides the scale of a numeric, so only whole numbers are sure to be kept
+                has_scale = cast.target.category == "N" and cast.target.arguments
+                casts.append((path, "int8" if has_scale else cast.recorded_name))
     return _NO_ROWS._replace(
-        table=_table(write), assigned=tuple(assigned), scaled=tuple(scaled), needs_value=True, on_old=effects.facts({})
+        table=_table(write),
+        assigned=tuple(assigned),
+        scaled=tuple(scaled),
+        needs_value=True,
+        on_old=effects.facts({}),
+        casts=tuple(casts),
     )
 
 

@@ -15,7 +15,7 @@ from kvql_server.engines.base import Entry, RowFacts, Snapshot
 from kvql_server.model import facts
 from kvql_server.model.facts import Facts, Kind, Path
 from kvql_server.request.work import Work
-from kvql_server.sql.history.recorded import Recorded, writes_to
+from kvql_server.sql.history.recorded import Recorded, unchecked_casts, writes_to
 
 _LOOK_UPS_MAX: Final = 8
 """After so many single keys, a scan reads the following ones, because each look-up goes through all recent changes."""
@@ -71,6 +71,7 @@ class FactReader:
         self._scanned_to = ""
         self._windows: dict[int, dict[int, str]] = {}
         self._writes: dict[str, list[Recorded]] = {}
+        self._casts: dict[str, list[tuple[Path, str]]] = {}
         self._is_recorded: dict[int, bool] = {}
 
     async def of(self, key: str, revision: int, before: Entry | None, after: Entry | None) -> Facts:
@@ -80,7 +81,12 @@ class FactReader:
         if key != self._key:
             await self._read(key)
         if text := self._texts.get(revision):
-            return facts.parsed(text)
+            found = facts.parsed(text)
+            return (
+                self._with_casts(found, await self.statements(revision))
+                if Kind.ADDED in found.parts.values()
+                else found
+            )
         writes = self._dependent_writes(await self.statements(revision))
         if not writes:
             return _SET
@@ -113,6 +119,16 @@ class FactReader:
             self._work.take(_ITEM_BYTES * len(window))
             self._windows[after] = window
         return self._windows[after].get(revision, "")
+
+    def _with_casts(self, found: Facts, lines: str) -> Facts:
+        """Add the casts through which the additions of an older release may have gone."""
+        if lines not in self._casts:
+            self._casts[lines] = unchecked_casts(lines, self._names)
+        if not self._casts[lines]:
+            return found
+        added = [path for path, kind in found.parts.items() if kind is Kind.ADDED]
+        casts = {(path, name) for place, name in self._casts[lines] for path in added if path[: len(place)] == place}
+        return found._replace(casts=found.casts | casts)
 
     def _dependent_writes(self, lines: str) -> list[Recorded]:
         """Return the writes of a commit, or none if they all set whole values."""

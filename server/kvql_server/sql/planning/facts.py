@@ -70,7 +70,8 @@ def path_in(source: Pairs, node: Node) -> Path | None:
 
 
 def write_of(assignment: Assignment) -> Write:
-    return Write([*assignment.target.path, *assignment.subscripts], assignment.value, assignment.subqueries)
+    target = assignment.target
+    return Write([*target.path, *assignment.subscripts], assignment.value, assignment.subqueries, target.field)
 
 
 def _of_target(planner: Planner, write: BoundWrite, target: Pairs) -> str:
@@ -149,6 +150,8 @@ def _of_assignments(write: BoundWrite, target: Pairs) -> str:
         signs += lines.WHOLE
     if any(one.value and needs_value(one.value, partial(path_in, target)) for one in write.assignments):
         signs += lines.NEEDS_VALUE
+    if any(node.is_cast for one in write.assignments for node in walk(one.nodes, bool)):
+        signs += lines.CHECKS_CASTS
     words = [signs]
     for one in write.assignments:
         words.append(reads.word(lines.SCALES if _scales(one, target) else lines.ASSIGNS, (one.target.root,)))

@@ -81,7 +81,7 @@ class Assignments:
                 item = Item(cells(builder, [item, *map(builder.translate, assignment.subscripts)]))
             items.append(item)
         writes = [write_of(one) for one in plan.assignments if one.target.column in ("", "value")]
-        self.effects = Effects(writes, partial(path_in, plan.old), bindings)
+        self.effects = Effects(writes, partial(path_in, plan.old), bindings, builder.constants)
         if self.effects.has_probes:
             items.append(Item(self.effects.probe_code(builder)))
         self._editor: Editor | None = None

@@ -1,9 +1,14 @@
 """After a later write with a cast, an undo gives the right value or says that it may be wrong."""
 
 from contextlib import closing
+from decimal import Decimal
+from types import SimpleNamespace
 
 import pytest
+from kvql_server.sql.history import effects, recorded
+from kvql_server.sql.planning import facts
 
+import kvql
 from tests.server.statements.undoing.twins import Store
 
 TABLE = "CREATE TABLE t (id int PRIMARY KEY, n numeric); INSERT INTO t VALUES (1, #)"
@@ -66,3 +71,54 @@ def test_every_kind_of_write_records_its_cast(later, right, expected):
 def test_an_upsert_that_inserts_is_an_addition_only_if_the_amount_is_not_rounded(amount, expected):
     later = UPSERT.format(amount, "t.n + excluded.n::int")
     assert merged(TABLE.replace("#", "10"), "DELETE FROM t", later) == expected
+
+
+@pytest.mark.parametrize(
+    ("column", "later", "expected"),
+    [
+        ("int", "n + 0.5", None),
+        ("int", "n + 0.5::float8", None),
+        ("int", "greatest(n + 0.5, -99)", None),
+        ("numeric(10, 1)", "n + 0.05", None),
+        ("numeric(10, 1)", "n + 0.5::numeric(2, 1) * 0.1::numeric(2, 1)", None),
+        ("numeric(10)", "n - id / 2.0", None),
+        # without a tie, the column rounds the right sum just as it has rounded the wrong one
+        ("int", "n + 0.6", "-9"),
+        ("numeric(10, 1)", "n + 0.5", "-9.5"),
+        ("numeric(10, 1)", "n + 0.26", "-9.7"),
+    ],
+)
+def test_an_addition_is_not_repeated_if_its_column_has_rounded_a_tie(column, later, expected):
+    setup = TABLE.replace("numeric", column).replace("#", "-10")
+    assert merged(setup, "UPDATE t SET n = 17", f"UPDATE t SET n = {later}") == expected
+
+
+def test_a_prepared_statement_notices_a_tie(tmp_path):
+    with kvql.connect(tmp_path / "store", autocommit=True) as con:
+        con.executescript(TABLE.replace("numeric", "int").replace("#", "-100") + "; UPDATE t SET n = 17")
+        revision = con.execute("SHOW HISTORY").fetchall()[0][0]
+        for amount in [*["1.0"] * 10, "0.5"]:
+            con.execute("UPDATE t SET n = n + ? WHERE id = 1", [Decimal(amount)])
+        with pytest.warns(kvql.DoubtWarning):
+            con.execute(f"RESTORE REVISION {revision} ON CONFLICT MERGE")
+        assert con.execute("SELECT n FROM t").fetchall() == [(28,)]
+
+
+@pytest.mark.parametrize(
+    ("right", "wrong", "later", "expected"),
+    [
+        ("10", "17", "n = (n + 1)::int", "11"),
+        ("10", "17", "n = (n + 1)::numeric(10, 2)", "11.00"),
+        ("10", "17.44", "n = (n + 1)::numeric(10, 1)", None),
+        ("10.25", "17.44", "n = n + 1::int", "11.25"),
+        ("10", "17.44", "n = (n + 1)::int", None),
+        ("10.44", "17", "n = CAST(n AS int) + 1", None),
+        ("10.44", "17", "value = jsonb_set(value, '{n}', to_jsonb((value ->> 'n')::int + 1))", None),
+    ],
+)
+def test_casts_that_an_older_release_ignored_are_found(monkeypatch, right, wrong, later, expected):
+    monkeypatch.setattr(recorded, "_writes_in", recorded._writes_in.__wrapped__)  # keep the cache clean
+    # write the facts as 0.8.0 did
+    monkeypatch.setattr(effects, "lossy_casts", lambda roots, bindings: {})
+    monkeypatch.setattr(facts, "lines", SimpleNamespace(**vars(facts.lines) | {"CHECKS_CASTS": ""}))
+    assert merged(DOCUMENT.replace("#", right), f"UPDATE t SET n = {wrong}", f"UPDATE t SET {later}") == expected
