@@ -8,6 +8,7 @@ from pathlib import PurePath
 from typing import Final
 
 from kvql import ast, errors
+from kvql.files.hints import add_format
 from kvql.files.source import PACKED_ENDINGS, Source
 from kvql.files.text import encoding_of
 from kvql.language.names import is_slip, nearest
@@ -161,8 +162,8 @@ def doubts(
         return []
     if settings := of_settings(source.member or source.name):
         message = f"{source.name} looks like a table, so it is read as csv"
-        return [Notice(message, f"add FORMAT {settings} or FORMAT csv", errors.DOUBT)]
+        return [Notice(message, add_format(settings) + ", or " + add_format(CSV), errors.DOUBT)]
     if len(names()) != 1:
         return []
     message = f"the format of {source.name} was guessed to be csv, but it has only one column"
-    return [Notice(message, "if that is right, add FORMAT csv", errors.DOUBT)]
+    return [Notice(message, "if that is right, " + add_format(CSV), errors.DOUBT)]

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any, Final
 from kvql import ast, errors
 from kvql.errors import Error
 from kvql.files import copying, formats, options
+from kvql.files.hints import join_hints
 from kvql.files.host import Host, Report
 from kvql.files.json_columns import admitted, respelt
 from kvql.files.keys import Keys, Pairs
@@ -190,7 +191,7 @@ class _Import:
                     self._target.finish()
             except Error as e:
                 hints = [e.hint, self._findings.hint_for(e), self._by_position(e), self._state(writer, e)]
-                e.hint = "; ".join(filter(None, hints)) or None
+                e.hint = join_hints(hints) or None
                 raise
         if not writer.accepted:
             rejected.check_any_left(self._findings)

@@ -8,6 +8,7 @@ from typing import Any, Final, NamedTuple
 from kvql import ast, errors
 from kvql.errors import Error
 from kvql.files.column_notices import ColumnNotice
+from kvql.files.hints import add_key, add_option
 from kvql.files.options import Options
 from kvql.files.pages import NAME, BuiltObjects, Findings, Origin, Page
 from kvql.language.names import KEY, RESERVED, VALUE, exact, listed, nearest, quoted, short, sql_name
@@ -115,7 +116,7 @@ class Keys:
     def hint(self) -> str | None:
         """The hint for a row whose key exists."""
         is_chosen = self._key is not None or self._column != _Place(KEY) or self._is_pair
-        return None if is_chosen else "to keep the column key as a field, add WITH (generate_keys = true)"
+        return None if is_chosen else "to keep the column key as a field, " + add_option("generate_keys", True)
 
     def begin(self, page: Page, names: list[str]) -> None:
         """Decide by the first page where the keys come from."""
@@ -148,7 +149,7 @@ class Keys:
         repeats = 2 * count < len(keys) or (count < len(keys) and names[0] != KEY and VALUE not in names)
         if self._generates is None and repeats and not self._is_pair:
             message = "the column key repeats its cells, so it stays a field, and the keys are generated"
-            self._findings.note(message, "to use it as the key and reject the repeats, add KEY key")
+            self._findings.note(message, "to use it as the key and reject the repeats, " + add_key(KEY))
             return False
         return True
 
@@ -200,10 +201,7 @@ class Keys:
         if name is None:
             return "", "to compute them, add KEY and an expression such as (city || ':' || name)"
         where = f" in the first {self._looked_at:,} rows" if self._looked_at < self._count else ""
-        return (
-            f"; column {short(quoted(name))} is unique{where}",
-            f"to use it as the key, add KEY {short(sql_name(name))}",
-        )
+        return (f"; column {short(quoted(name))} is unique{where}", "to use it as the key, " + add_key(sql_name(name)))
 
 
 def _note_hidden(fields: Sequence[str], findings: Findings) -> None:

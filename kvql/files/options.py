@@ -12,7 +12,7 @@ from kvql.errors import Error
 from kvql.files.option_aliases import HINTS, canonical
 from kvql.files.pages import ROW_LENGTH_MAX
 from kvql.language.names import exact, listed, nearest
-from kvql.values import Json, literal, quote
+from kvql.values import Json, literal
 from kvql.values.date_texts import converter
 from kvql.values.sql_types import TYPE_NAMES
 from kvql.values.types import Type
@@ -106,11 +106,6 @@ def _entry(by_name: Mapping[str, _T], name: str, names: Collection[str]) -> _T |
     if name in by_name:
         return by_name[name]
     return next((value for key, value in by_name.items() if key.lower() == name.lower() and key not in names), None)
-
-
-def clause(option: str, value: str, column: str | None = None) -> str:
-    """Return the WITH clause that a hint suggests. With ``column``, the option applies only to this column."""
-    return f"WITH ({option} = {quote(value) if column is None else Json.dump({column: value}).text})"
 
 
 class _Wrong(Exception):

@@ -16,8 +16,10 @@ from kvql.compiler.sources import parts_of, unquoted
 from kvql.errors import Error, Reason
 from kvql.files import formats
 from kvql.files.column_types import declare_numbers, typed_source
+from kvql.files.hints import add_option, clauses_in
 from kvql.files.host import STANDARD_INPUT, Host
 from kvql.files.reading import Active, DataFile
+from kvql.files.source_hints import in_source
 from kvql.files.used_columns import column_paths, readable_columns, used_columns
 from kvql.language.names import VALUE, listed, quoted, short
 from kvql.node import changed, found, replaced
@@ -25,7 +27,7 @@ from kvql.protocol import phrases
 from kvql.protocol.inputs import Input, Piece
 from kvql.result import Notice, WarningNotice
 from kvql.support.visible import safe
-from kvql.values import TIMES_AS_WRITTEN, Json
+from kvql.values import TIMES_AS_WRITTEN
 from kvql.values.date_texts import TimeForm
 
 _NOTICES_MAX: Final = 20
@@ -33,7 +35,7 @@ _NOTICES_MAX: Final = 20
 _REJECTED: Final = ".rejected.jsonl"
 _UNTYPED: Final = Notice(
     "the columns that come from the file get the type any, so their values aren't checked",
-    "to declare the types that DESCRIBE shows, add WITH (typed = true)",
+    "to declare the types that DESCRIBE shows, " + add_option("typed", True),
 ).about(reason=Reason.UNTYPED_COLUMNS)
 _FILENAME: Final = "filename"
 _NUMBERS: Final = {"integer": "number", "decimal": "number"}
@@ -118,10 +120,10 @@ class Files:
         is_obvious = self._is_one and list(opened.files) == [opened.name]
         for path, notice in notices:
             message = notice.message if is_obvious or path is None else f"{path}: {notice.message}"
-            shown = notice._replace(message=message, hint=_in_source(notice.hint, opened.source))
+            shown = notice._replace(message=message, hint=in_source(notice.hint, opened.source))
             self.notices.append(shown)
             self.identities[shown] = os.path.abspath(path or opened.name), notice
-            if phrases.shows_option(notice.hint, "date_format"):
+            if any(clause.option == "date_format" for clause in clauses_in(notice.hint)):
                 self._date_hints.append(shown.hint)
 
     def _opened(self, node: ast.File) -> ast.File | ast.Derived:
@@ -152,7 +154,7 @@ class Files:
                 )
             except Error as e:
                 e.message = e.message if path == STANDARD_INPUT else phrases.with_path(e.message, path)
-                e.hint = _in_source(e.hint, source)
+                e.hint = in_source(e.hint, source)
                 e.hint = e.hint or (unquoted(node) if e.sqlstate == errors.NO_SUCH_FILE else None)
                 raise e.at(node.path.span) from None
             files[path] = self._closing.enter_context(file)
@@ -188,14 +190,6 @@ class Files:
             opened.rows = described(rows)
             opened.used = set(names)
         return opened
-
-
-def _in_source(hint: str | None, source: ast.File) -> str | None:
-    if hint is None:
-        return None
-    from kvql.files.source_hints import in_source  # it loads the printer, which most queries don't need
-
-    return in_source(hint, source)
 
 
 def _copies_columns(statement: ast.Statement) -> bool:
@@ -345,5 +339,5 @@ def _differences(tables: dict[str, DataFile], used: Container[str]) -> Iterator[
             break
     if mixed := [column for column, own in kinds.items() if len(own) > 1]:
         where = ", ".join([f"{kind} in {path}" for kind, path in kinds[mixed[0]].items()])
-        hint = f"to read all as text, add WITH (types = {Json.dump(dict.fromkeys(mixed, 'text')).text})"
+        hint = "to read all as text, " + add_option("types", dict.fromkeys(mixed, "text"))
         yield WarningNotice(f"the files have different types: column {short(quoted(mixed[0]))} is {where}", hint)

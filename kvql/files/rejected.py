@@ -10,6 +10,7 @@ from typing import Final, TextIO
 
 from kvql import errors
 from kvql.errors import Error, Reason
+from kvql.files.hints import join_hints
 from kvql.files.pages import Findings, Origin
 from kvql.language.names import counted
 from kvql.result import Notice, WarningNotice
@@ -46,7 +47,7 @@ class Rejected:
             origin, error = self.first
             rows = "the only row was rejected:" if self.count == 1 else f"all {self.count:,} rows were rejected:"
             hints = [error.hint, *[n.message for n in findings.notices], self.path and ALL_ROWS_IN + self.path]
-            hint = "; ".join(filter(None, hints))
+            hint = join_hints(hints)
             failure = errors.error(error.sqlstate, f"{rows} line {origin.line}: {error.message}", hint=hint)
             raise failure.about(reason=Reason.ROWS_REJECTED, subject=self.path)
         if findings.options.get("header"):
@@ -59,7 +60,7 @@ class Rejected:
             rows = f"{counted(self.count, 'row')} {verb} rejected{':' if self.count == 1 else ', such as'}"
             hints = [error.hint, hint, self.path and REJECTED_ROWS_IN + self.path]
             kind = Notice if is_dry else WarningNotice
-            notice = kind(f"{rows} line {origin.line}: {reason(error)}", "; ".join(filter(None, hints)) or None)
+            notice = kind(f"{rows} line {origin.line}: {reason(error)}", join_hints(hints) or None)
             findings.notices.append(notice.about(reason=Reason.ROWS_REJECTED, subject=self.path))
 
     def _open(self, path: str) -> TextIO:

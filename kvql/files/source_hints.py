@@ -1,6 +1,4 @@
-"""Show the options that a hint suggests as part of the complete source, so that the user can paste it after FROM.
-
-The readers serve IMPORT as well as queries, so their hints only have the clause to add:
+"""Print the clauses that a hint suggests as part of the complete source or statement, so that the user can paste it.
 
     to keep such cells, add WITH (types = {"zip": "text"})
 
@@ -11,38 +9,44 @@ For ``FROM read_csv('a.csv', skip = 1) AS a``, this becomes:
 
 from __future__ import annotations
 
-import re
-
 from kvql import ast
-from kvql.files import formats, options
+from kvql.files import options
+from kvql.files.hints import Clause, FileHint
 from kvql.files.option_aliases import canonical
 from kvql.node import changed
-from kvql.printer.queries import source as source_text
-from kvql.printer.words import Verbatim
-from kvql.protocol import phrases
-from kvql.values import Json
 
 
-def in_source(hint: str | None, file: ast.File) -> str | None:
-    """Return a hint in which each suggested clause is replaced by ``file`` with this clause."""
-
-    def corrected(clause: re.Match[str]) -> str:
-        if clause["format"]:
-            new = changed(file, format=ast.Name(clause["format"]))
-        else:
-            new = _with_option(file, clause["option"], clause["value"])
-        return ("write " if clause["verb"] else "") + source_text(new)
-
-    return hint and phrases.replace_file_clauses(hint, formats.FORMATS, corrected)
+def in_source(hint: str | None, source: ast.File | ast.Import, *, prefix: str = "") -> str | None:
+    """Return a hint as a plain string, with each clause replaced by ``prefix`` and the corrected source."""
+    if not isinstance(hint, FileHint):
+        return hint
+    return "".join(_printed(part, source, prefix) if isinstance(part, Clause) else part for part in hint.parts)
 
 
-def _with_option(file: ast.File, name: str, value: str) -> ast.File:
-    """Set an option. If its value is an object, the other columns keep what the option has said about them so far."""
-    others = []
-    for option in canonical(file.options):
-        if options.name_of(option) != name:
-            others.append(option)
-        elif value.startswith("{"):
-            value = Json.dump(options.by_column(option) | Json.parse(value).load()).text
-    result: ast.File = changed(file, options=(*others, ast.Option(ast.Name(name), ast.Literal(Verbatim(value)))))
-    return result
+def _printed(clause: Clause, source: ast.File | ast.Import, prefix: str) -> str:
+    # Most statements get no hint, and shouldn't have to load the printer.
+    from kvql.printer import queries, unparse
+    from kvql.printer.words import Verbatim
+
+    if clause.keyword == "FORMAT":
+        source = changed(source, format=ast.Name(clause.value))
+    elif clause.keyword == "KEY":
+        prefix = prefix if isinstance(source, ast.Import) else ""
+        source = changed(_as_import(source), key=ast.Column((Verbatim(clause.value),)))
+    else:
+        given = {options.name_of(option): option for option in canonical(source.options)}
+        earlier = given.pop(clause.option, None)
+        if earlier is not None and isinstance(clause.value, dict):  # the other columns keep their settings
+            clause = clause._replace(value=options.by_column(earlier) | clause.value)
+        added = ast.Option(ast.Name(clause.option), ast.Literal(Verbatim(clause.value_text)))
+        source = changed(source, options=(*given.values(), added))
+    verb = "write " if clause.has_verb else ""
+    return verb + prefix + (queries.source(source) if isinstance(source, ast.File) else unparse(source))
+
+
+def _as_import(source: ast.File | ast.Import) -> ast.Import:
+    """Return an IMPORT of the same file, because neither a query nor COPY has a KEY clause."""
+    allowed = tuple(option for option in canonical(source.options) if options.name_of(option) in options.OF_IMPORT)
+    if isinstance(source, ast.File):
+        return ast.Import(source.path, format=source.format, options=allowed)
+    return source.replace(is_copy=False, columns=(), options=allowed)

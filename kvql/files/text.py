@@ -14,6 +14,7 @@ from typing import BinaryIO, Final
 
 from kvql import errors
 from kvql.errors import Error
+from kvql.files.hints import add_option
 from kvql.support.patterns import lazy_pattern
 
 CHUNK_BYTES: Final = 1 << 18
@@ -132,8 +133,8 @@ def settings(data: bytes) -> str:
 
 def _invalid(message: str, likely: str, has_options: bool) -> Error:
     hint = "save the file as UTF-8"
-    if has_options:
-        hint = f"if the file is {likely}, add WITH (encoding = '{likely}'); or {hint}" if likely else hint
+    if has_options and likely:
+        hint = f"if the file is {likely}, " + add_option("encoding", likely) + f"; or {hint}"
     return errors.error(errors.SYNTAX, message, hint=hint)
 
 

@@ -14,7 +14,6 @@ All other code uses ``sqlstate``, ``reason`` and the other facts.
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterable
 from typing import Final
 
 # Released clients look for these at the start of a message.
@@ -114,7 +113,6 @@ def infer_facts(sqlstate: str, message: str, hint: str, *, is_notice: bool) -> t
 # These functions look for names, SQL and punctuation, which a rewording leaves alone. Use their results only
 # to build another message.
 
-_VALUE: Final = r"""(?:'[^']*'|"(?:[^"\\]|\\.)*"|[^'")])+"""
 _PLACEHOLDER: Final = r"\b(FROM|UPDATE) ns\b"
 
 
@@ -132,7 +130,7 @@ def suggesting(meant: str, hint: str | None) -> str:
     question = DID_YOU_MEAN.format(meant)
     if not hint:
         return f"the namespace does not exist yet; {question}"
-    return hint if question in hint else f"{question} if not, {hint}"
+    return hint if question in hint else f"{question} if not, " + hint
 
 
 def with_namespace(hint: str | None, statement: str, namespace: str) -> str | None:
@@ -145,22 +143,3 @@ def with_namespace(hint: str | None, statement: str, namespace: str) -> str | No
 def without_indexes(message: str) -> str:
     """Remove subscripts such as ``[3]``, so that the messages about all the items of a list are the same."""
     return re.sub(r"\[[^]]*\]", "", message)
-
-
-def file_clauses(hint: str | None) -> list[str]:
-    """Return the keywords of the IMPORT clauses that a hint shows."""
-    return re.findall(r"\b(?:WITH|KEY|FORMAT)\b", hint or "")
-
-
-def replace_file_clauses(hint: str, formats: Iterable[str], replace: Callable[[re.Match[str]], str]) -> str:
-    """Replace each WITH or FORMAT clause in a hint, along with the word "add" if that comes before it."""
-    clause = (
-        rf"(?P<verb>add )?(?:WITH \((?P<option>\w+) = (?P<value>{_VALUE})\)"
-        rf"|(?<!\()FORMAT (?P<format>{'|'.join(formats)})\b)"
-    )
-    return re.sub(clause, replace, hint)
-
-
-def shows_option(hint: str | None, option: str) -> bool:
-    """Return whether a hint shows a WITH clause that sets this option of a file."""
-    return f"{option} = " in (hint or "")

@@ -22,7 +22,7 @@ from kvql.files.readers.blocks import EMPTY_TEXT, Block, Row, as_columns
 from kvql.files.readers.delimited import chunks_from, columns_of, open_quote
 from kvql.files.readers.dialects import NO_QUOTE, Dialect
 from kvql.files.readers.header import SAMPLE_ROWS
-from kvql.files.readers.sniffing import shown
+from kvql.files.readers.sniffing import delimiter_hint, shown
 from kvql.files.source import Source
 from kvql.parser.dumps.postgres import unescaped
 
@@ -148,7 +148,7 @@ class Copied:
         if fitting:
             other = shown(fitting[0].delimiter)
             message = f"the delimiter is taken to be {shown(usual.delimiter)}, but {other} fits, too"
-            self._findings.warn(message, f"for that, add WITH (delimiter = {other})")
+            self._findings.warn(message, delimiter_hint(fitting[0].delimiter))
         return usual
 
     def _ended(self, text: str) -> str:

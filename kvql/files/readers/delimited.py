@@ -18,6 +18,7 @@ from typing import Final
 from kvql import errors
 from kvql.errors import Error
 from kvql.files import text as texts
+from kvql.files.hints import add_option
 from kvql.files.options import ALIGNED, Options
 from kvql.files.pages import COLUMNS_MAX, Findings, too_long
 from kvql.files.readers.blocks import Block, Row, as_columns, block_of
@@ -141,7 +142,7 @@ class Delimited:
         count, line = len(self._above) + self._comments[0], [*self._above, self._comments[1]][0]
         if count and self._options.comment is None:
             message = f"{counted(count, 'comment')} left out, {'first ' * (count > 1)}in line {line}"
-            self._findings.warn(message, "if the file has no comments, add WITH (comment = '')")
+            self._findings.warn(message, "if the file has no comments, " + add_option("comment", ""))
 
     def _block(self, text: str, line: int, widths: range, *, is_whole: bool) -> tuple[Block, int]:
         """Return the rows of a text, and the length of their text. The rest belongs to a row that goes on later.

@@ -18,6 +18,7 @@ import msgspec
 from kvql import errors
 from kvql.errors import Error
 from kvql.files import text as texts
+from kvql.files.hints import add_option, with_option
 from kvql.files.options import Options
 from kvql.files.pages import (
     ABSENT,
@@ -383,11 +384,12 @@ class JsonRows:
         self._findings.notices += self._remarks.notices()
         if self._shape.path and self._options.path is None:
             others = f"; left out: {listed([short(name) for name in self._left_out])}" if self._left_out else ""
-            hint = "for another member, add WITH (path = '…'); to make a pair of each member, WITH (path = '')"
-            hint += "; for one document, WITH (layout = 'record')"
+            hint = "for another member, " + add_option("path", "…")
+            hint += "; to make a pair of each member, " + with_option("path", "")
+            hint += "; for one document, " + with_option("layout", "record")
             note(f"the rows are those in the member {quote(short('.'.join(self._shape.path)))}{others}", hint)
         if (doubt := self._shape.doubt) is not None:
-            note(_DOUBTS[self._shape.layout][0], f"{_DOUBTS[doubt][1]}, add WITH (layout = '{doubt.name.lower()}')")
+            note(_DOUBTS[self._shape.layout][0], f"{_DOUBTS[doubt][1]}, " + add_option("layout", doubt.name.lower()))
         for kind, (count, line) in self._changes.items():
             what = "NaN was read as null" if kind == "NaN" else "MongoDB's $oid, $date or $number… became plain values"
             note(f"{what} in {counted(count, 'row')}, {'first ' * (count > 1)}in line {line}")

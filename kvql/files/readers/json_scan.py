@@ -13,6 +13,7 @@ from typing import Any, Final
 
 from kvql import errors
 from kvql.errors import Error
+from kvql.files.hints import with_option
 from kvql.files.pages import ROW_LENGTH_MAX
 from kvql.files.text import line_ends
 from kvql.values import NESTING_MAX, quote
@@ -111,7 +112,7 @@ class Scanner:
     def _grow(self) -> bool:
         if len(self._text) - self._at > self._row_length_max:
             message = f"the row in line {self.line} has more than {self._row_length_max:,} characters"
-            hint = "if the rows are inside it, name their member: WITH (path = 'data')"
+            hint = "if the rows are inside it, name their member: " + with_option("path", "data")
             raise errors.error(errors.TOO_COMPLEX, message, hint=hint)
         return self._more()
 

@@ -10,6 +10,7 @@ from enum import Enum
 from typing import Final, NamedTuple
 
 from kvql import errors
+from kvql.files.hints import add_option, with_option
 from kvql.files.readers.json_scan import Scanner, is_whole
 from kvql.language.names import KEY, listed, short
 from kvql.values import quote
@@ -202,8 +203,9 @@ def _wrapped(survey: _Survey, path: tuple[str, ...] = ()) -> Shape | None:
             return Shape(Layout.MEMBERS, (*path, name))
     if len(survey.arrays) > 1:
         paths = [quote(short(".".join((*path, name)))) for name in survey.arrays]
-        hint = f"choose one: WITH (path = {paths[0]}); to make a pair of each member, add WITH (path = '')"
-        hint += "; for one document, WITH (layout = 'record')"
+        hint = "choose one: " + with_option("path", ".".join((*path, survey.arrays[0])))
+        hint += "; to make a pair of each member, " + add_option("path", "")
+        hint += "; for one document, " + with_option("layout", "record")
         raise errors.error(errors.INVALID, f"the file has several arrays of rows: {listed(paths)}", hint=hint)
     return Shape(Layout.ARRAY, (*path, survey.arrays[0])) if survey.arrays else None
 

@@ -11,6 +11,7 @@ from typing import Final
 
 from kvql import errors
 from kvql.errors import Error
+from kvql.files.hints import add_option
 from kvql.files.pages import Findings
 from kvql.files.readers.json_scan import Scanner
 from kvql.files.readers.json_shape import is_header
@@ -49,10 +50,12 @@ class Arrays:
             self._names.append(f'{own[:-1]}_{number}"' if own in self._names else own)
         if has_header is None and not names and self.header_rows:
             message = "the rows are arrays, and the first one is taken for the names of the columns"
-            findings.note(message, "if it is a row, add WITH (header = false)")
+            findings.note(message, "if it is a row, " + add_option("header", False))
         elif has_header is None and not names:
             message = f"the rows are arrays, so the columns are called {listed([one[1:-1] for one in self._names[:3]])}"
-            findings.note(message + " …" * (len(found) > 3), "if the first has their names, add WITH (header = true)")
+            findings.note(
+                message + " …" * (len(found) > 3), "if the first has their names, " + add_option("header", True)
+            )
 
     def object(self, row: str) -> str | Error:
         """Return a row as an object. Items that are missing at its end are null. Other rows stay as they are."""

@@ -9,7 +9,8 @@ from typing import Any, Final
 import msgspec
 
 from kvql.files.column_notices import ColumnNotice
-from kvql.files.options import Options, clause
+from kvql.files.hints import add_option
+from kvql.files.options import Options
 from kvql.files.pages import ABSENT, Findings
 from kvql.files.readers.blocks import Block, Row
 from kvql.files.types.times import Times, TimeSurvey, note_unused_formats
@@ -86,7 +87,7 @@ class MemberTimes:
                 times = times.as_written(name, is_for_query=is_for_query, is_alone=is_alone)
             if times.notice:
                 severity = WarningNotice if times.is_doubtful else Notice
-                hint = times.hint or f"to keep them, add {clause('date_format', '', None if is_alone else name)}"
+                hint = times.hint or "to keep them, " + add_option("date_format", "", None if is_alone else name)
                 findings.note_columns([ColumnNotice((name,), severity(times.notice, hint))])
             if times.form is not None:
                 findings.times[name] = times.form

@@ -9,6 +9,7 @@ from itertools import islice, takewhile
 from typing import Final, NamedTuple
 
 from kvql.files import formulas
+from kvql.files.hints import add_option
 from kvql.files.options import ALIGNED, Options
 from kvql.files.pages import Findings
 from kvql.files.readers.blocks import Row, length
@@ -37,8 +38,12 @@ _QUOTED_WORDS: Final = re.compile(r'"[^"]*"(?: "[^"]*")+\s*').fullmatch
 def quote_hint(text: str) -> str:
     """Return the option that may help with a text whose quotes break the rules."""
     if '\\"' in text:
-        return "if a backslash escapes a quote in this file, add WITH (escape = '\\')"
-    return "if quotes have no meaning in this file, add WITH (quote = '')"
+        return "if a backslash escapes a quote in this file, " + add_option("escape", "\\")
+    return "if quotes have no meaning in this file, " + add_option("quote", "")
+
+
+def delimiter_hint(delimiter: str) -> str:
+    return "for that, " + add_option("delimiter", "\\t" if delimiter == "\t" else delimiter)
 
 
 def shown(delimiter: str) -> str:
@@ -126,7 +131,7 @@ class Sniffer:
         others = [mark for mark in fits if mark != best and fits[mark][:2] == fits[best][:2] and fits[mark][0] == 1]
         if others and not prefers_tabs:
             message = f"the delimiter is taken to be {shown(best)}, but {shown(others[0])} fits, too"
-            self._findings.warn(message, f"for that, add WITH (delimiter = {shown(others[0])})")
+            self._findings.warn(message, delimiter_hint(others[0]))
         return best
 
     def _try_spaces(self, start: str, *, is_given: bool, is_one: bool) -> None:
@@ -144,11 +149,11 @@ class Sniffer:
         if best is not None and (is_given or is_padded):
             self.dialect = best.dialect
             if not is_given:
-                hint = "if the file has one column, add WITH (delimiter = '\\t')"
+                hint = "if the file has one column, " + add_option("delimiter", "\\t")
                 self._findings.note("the columns are taken to be aligned by spaces", hint)
         elif is_one and by_words and by_words.is_whole and (is_better or len(by_words.dialect.spans) > 2):
             message = f"the file is read as one column, but each line has {len(by_words.dialect.spans)} words"
-            self._findings.note(message, "if spaces separate the columns, add WITH (delimiter = ' ')")
+            self._findings.note(message, "if spaces separate the columns, " + add_option("delimiter", " "))
 
     def _aligned(self, lines: Sequence[str], cell: re.Pattern[str], *, is_given: bool) -> _Aligned | None:
         """Try to read lines as columns whose names match a pattern. The first lines may be titles."""
@@ -180,11 +185,13 @@ class Sniffer:
         before = _faults(start, self.dialect)
         if (are_all and faults <= before) or faults == 0 < before:
             self.dialect, self._knows_quote = trial, True
-            self._findings.note("the cells are taken to be in single quotes", "to keep these, add WITH (quote = '\"')")
+            self._findings.note(
+                "the cells are taken to be in single quotes", "to keep these, " + add_option("quote", '"')
+            )
         elif count and not faults:
             example = next(filter(_is_in_apostrophes, body))
             message = f"single quotes are read as a part of the cell, as in {example[:40]}"
-            self._findings.note(message, "if they enclose cells, add WITH (quote = '''')")
+            self._findings.note(message, "if they enclose cells, " + add_option("quote", "'"))
 
     def _find_comments(self, lines: Sequence[str], mark: str, first_line: int) -> None:
         """Decide which lines with a mark are comments. Those that have the cells of a row may be rows."""
@@ -245,7 +252,7 @@ class Sniffer:
             if line.startswith(mark) and self.dialect.standard(line).strip():
                 mark = mark.strip()
                 message = f"line {first_line + at} begins with {mark}, but is read as a row"
-                self._findings.warn(message, f"if it is a comment, add WITH (comment = {quote(mark)})")
+                self._findings.warn(message, "if it is a comment, " + add_option("comment", mark))
                 return
 
     # ── quotes ────────────────────────────────────────────────────────────────────────────────────────────────────
@@ -261,7 +268,7 @@ class Sniffer:
             if _faults(text, trial) < _faults(text, dialect):
                 self.dialect, self._knows_quote = trial, True
                 message = f"a backslash is taken to escape a quote, as {where}"
-                self._findings.note(message, "if it is a part of the cell, add WITH (escape = '')")
+                self._findings.note(message, "if it is a part of the cell, " + add_option("escape", ""))
             elif re.search(rf'{dialect.cell_start}[^"\r\n]*\\"[^"\r\n]*\\"', text):
                 self._findings.note(f"backslashes before quotes are kept, as {where}", quote_hint(text))
         if dialect.delimiter == "\t" and not dialect.spans and not self._has_warned:
@@ -291,7 +298,7 @@ class Sniffer:
         if is_first and not is_written_so:
             self.dialect = self.dialect._replace(quote=NO_QUOTE)
             message = f"quotes are read as a part of the cells, because the one in {where} would enclose whole rows"
-            self._findings.note(message, "if they enclose cells, add WITH (quote = '\"')")
+            self._findings.note(message, "if they enclose cells, " + add_option("quote", '"'))
         elif '"' in enclosed[0]:
             self._findings.warn(f"the quotes of a cell in {where} enclose lines that look like rows", quote_hint(""))
 

@@ -11,6 +11,7 @@ from typing import Final, NamedTuple, Protocol
 from kvql import errors
 from kvql.errors import Error
 from kvql.files import formulas
+from kvql.files.hints import add_option, with_option
 from kvql.files.options import ALIGNED, TEXT_CELLS, Options, Placement
 from kvql.files.pages import COLUMNS_MAX, HEADER_HINT, Findings, Origin
 from kvql.files.readers import header, totals
@@ -95,7 +96,7 @@ class Table:
         findings.options |= {"header": heads if heads > 1 else bool(heads), "skip": first.line - 1}
         if options.header is None and not heads and options.placement is None:
             message = f"line {first.line} looks like data, so the columns are called {listed(self.names[:3])}"
-            findings.note(message + " …" * (self.width > 3), "if it has their names, add WITH (header = true)")
+            findings.note(message + " …" * (self.width > 3), "if it has their names, " + add_option("header", True))
 
     # ── the first rows ────────────────────────────────────────────────────────────────────────────────────────────
 
@@ -107,7 +108,7 @@ class Table:
             return rows
         if given is None:
             message = f"line {rows[0].line} has one cell less than the rows, so their first cell is taken as their name"
-            self._findings.note(message, "if this is wrong, add WITH (row_names = false)")
+            self._findings.note(message, "if this is wrong, " + add_option("row_names", False))
         return [rows[0]._replace(cells=["", *rows[0].cells]), *rows[1:]]
 
     def _without_titles(self, rows: list[Row], key_names: Collection[str]) -> list[Row]:
@@ -116,7 +117,7 @@ class Table:
         if count:
             line = rows[0].line
             where = f"line {line}" if count == 1 else f"lines {line} to {rows[count - 1].line}"
-            hint = f"to begin with line {line}, add WITH (skip = {line - 1})"
+            hint = f"to begin with line {line}, " + add_option("skip", line - 1)
             self._findings.warn(f"{where} above the header left out: {self._shown(rows[0])}", hint)
         return rows[count:]
 
@@ -129,7 +130,7 @@ class Table:
             return 0
         if self._options.skip is None and (later := header.later_header(rows)) is not None:
             message = f"line {later.line} is read as a row, but may be the header: {self._shown(later)}"
-            self._findings.warn(message, f"to begin there, add WITH (skip = {later.line - 1})")
+            self._findings.warn(message, "to begin there, " + add_option("skip", later.line - 1))
         if len(rows) < 3 or len(rows[1].cells) != len(rows[0].cells) or rows[1].cells == rows[0].cells:
             return 1
         row, nulls = rows[1], self._options.null or frozenset()
@@ -137,10 +138,11 @@ class Table:
             return 1
         if header.has_only_units(row) and rows[0].cells[0] != KEY:
             message = f"line {row.line} is left out, because it has the units of the columns: {self._shown(row)}"
-            self._findings.warn(message, "if it is a row, add WITH (header = 1)")
+            self._findings.warn(message, "if it is a row, " + add_option("header", 1))
             return 2
         message = f"line {row.line} is read as a row, but may be a second row of the header: {self._shown(row)}"
-        hint = f"to leave it out, add WITH (header = 2); to take the names from it, WITH (skip = {row.line - 1})"
+        hint = "to leave it out, " + add_option("header", 2)
+        hint += "; to take the names from it, " + with_option("skip", row.line - 1)
         self._findings.warn(message, hint)
         return 1
 
@@ -165,7 +167,7 @@ class Table:
         if fewest < self._least:
             line = next(row.line for row in rows if fewest <= len(row.cells) < self._least)
             message = f"the missing cells at the end of short rows are read as NULL, as in line {line}"
-            self._findings.warn(message, "to reject such rows, add WITH (fill = false)")
+            self._findings.warn(message, "to reject such rows, " + add_option("fill", False))
         return fewest
 
     # ── all rows ──────────────────────────────────────────────────────────────────────────────────────────────────
@@ -297,18 +299,18 @@ class Table:
                 return errors.error(_BAD_COPY, "the row repeats the header", hint=hint)
         if row.error:
             return errors.error(errors.BAD_CAST, f"not valid CSV: {row.error}", hint=quote_hint(row.text))
-        count, hint = len(row.cells), "to read the missing cells as NULL, add WITH (fill = true)"
+        count, hint = len(row.cells), "to read the missing cells as NULL, " + add_option("fill", True)
         if count > self.width:
             hint = "put a cell that contains the delimiter into double quotes"
         if count > self.width and self._header and row.line < self._first_line + header.SAMPLE_ROWS:
             if row.line == self._first_line and count == self.width + 1:
-                hint += "; if the header lacks its first cell, add WITH (row_names = true)"
+                hint += "; if the header lacks its first cell, " + add_option("row_names", True)
             if header.are_names(row.cells):
-                hint += f"; if this line is the header, add WITH (skip = {row.line - 1})"
+                hint += "; if this line is the header, " + add_option("skip", row.line - 1)
         if mark := re.match("#|//|%|--", row.text):
-            hint = f"if it is a comment, add WITH (comment = '{mark[0]}'); otherwise, {hint}"
+            hint = "if it is a comment, " + add_option("comment", mark[0]) + "; otherwise, " + hint
         if self._options.cells and self._options.placement is not None:
-            hint = f"{hint}; or list the columns that the file has: COPY table (a, b) FROM …"
+            hint += "; or list the columns that the file has: COPY table (a, b) FROM …"
             message = f"{counted(count, 'cell')}, but COPY expects {self.width}: {listed(self.names)}"
             return errors.error(_BAD_COPY, message, hint=hint if row.text else "delete the empty line")
         what = "the header has" if self._header else "the other rows have"
@@ -361,7 +363,7 @@ def _completed(names: list[str], line: int, key_names: Collection[str], findings
     """Make names for the columns that have none, or that of an earlier one. Raise 42601 if the key is one of these."""
     taken, counts = set(names), Counter[str]()
     out, renamed = [], []
-    hint = "if this line is not the header, add WITH (header = false) or WITH (skip = …)"
+    hint = "if this line is not the header, " + add_option("header", False) + " or " + with_option("skip", None)
     for number, name in enumerate(names, 1):
         counts[name] += 1
         if name and counts[name] == 1:
@@ -369,7 +371,7 @@ def _completed(names: list[str], line: int, key_names: Collection[str], findings
             continue
         if name in key_names:
             message = f"line {line} has two columns {short(name)}, so the key is ambiguous"
-            raise errors.error(errors.SYNTAX, message, hint=f"rename one of the columns {short(name)}; {hint}")
+            raise errors.error(errors.SYNTAX, message, hint=f"rename one of the columns {short(name)}; " + hint)
         made = f"{name}_{counts[name]}" if name else f"column{number}"
         if not name and len(names) > 1 and names.count("") == 1 and made not in key_names:
             made = ""  # as in 0.1.0, whose programs read the field with the empty name

@@ -7,6 +7,7 @@ import re
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Final
 
+from kvql.files.hints import add_option
 from kvql.files.pages import Findings
 from kvql.files.readers.blocks import Block, is_blank
 from kvql.language.names import counted
@@ -69,7 +70,7 @@ def last_total(
                 if drops:
                     findings.note(message)
                 else:
-                    findings.warn(message, "to keep it, add WITH (totals = true)")
+                    findings.warn(message, "to keep it, " + add_option("totals", True))
                 doubtful, left_out = [other for other in doubtful if other != at], len(block) - len(rows) + at
             elif is_likely:
                 doubtful = sorted({*doubtful, at})
@@ -77,7 +78,7 @@ def last_total(
         row, more = tail.row(doubtful[0]), len(doubtful) - 1
         message = f"line {row.line} looks like a total, but is read as a row: {shorten(row.text)}"
         message += f"; so {'is' if more == 1 else 'are'} {counted(more, 'later row')}" * bool(more)
-        findings.warn(message, "to leave out totals, add WITH (totals = false)")
+        findings.warn(message, "to leave out totals, " + add_option("totals", False))
     return left_out
 
 

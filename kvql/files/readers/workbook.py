@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING, Any, Final
 from kvql import errors
 from kvql.errors import Error
 from kvql.files.formats import OLD_WORKBOOK
+from kvql.files.hints import add_option
 from kvql.files.options import Options
 from kvql.files.pages import ROWS_MAX, Findings
 from kvql.files.readers.blocks import Block, Row, SheetText, block_of
@@ -84,10 +85,10 @@ class Sheet:
             findings.warn(f"{message}; such cells are read as NULL", "to compute formulas, save it in a spreadsheet")
         if self._sheet is not None:
             findings.options["sheet"] = name = self._sheet.name
-            others = [quote(other) for other in wanted if other != name]
+            others = [other for other in wanted if other != name]
             if others and options.sheet is None:
-                message = f"only the sheet {quote(name)} is read; the workbook also has {listed(others)}"
-                findings.note(message, f"for another one, add WITH (sheet = {others[0]})")
+                message = f"only the sheet {quote(name)} is read; the workbook also has {listed([*map(quote, others)])}"
+                findings.note(message, "for another one, " + add_option("sheet", others[0]))
 
     def _rows(self, first_line: int) -> Iterator[Row]:
         rows = () if self._sheet is None else self._sheet.iter_rows()
@@ -126,10 +127,10 @@ class Sheet:
     def note(self) -> None:
         if self._fills is None and (row := self._filled.get(True)):
             message = f"a cell that is merged over several rows is read in each of them, as in line {row.line}"
-            self._findings.note(message, "to read it only in the first, add WITH (merged = false)")
+            self._findings.note(message, "to read it only in the first, " + add_option("merged", False))
         if self._fills is None and (row := self._filled.get(False)):
             message = f"a merged cell is read only once, and the cells that it covers are NULL, as in line {row.line}"
-            self._findings.note(message, "to read it in each of its rows, add WITH (merged = true)")
+            self._findings.note(message, "to read it in each of its rows, " + add_option("merged", True))
 
 
 def _is_open_document(path: str) -> bool:

@@ -12,6 +12,7 @@ from kvql import errors
 from kvql.errors import Error
 from kvql.files import formats
 from kvql.files import text as texts
+from kvql.files.hints import add_option
 from kvql.files.options import Options
 from kvql.files.pages import PIECE_LENGTH, ROWS_MAX, Findings, Page, Part, Reject, field_value
 from kvql.files.readers.json_rows import CheckedPage, MemberPage
@@ -80,7 +81,7 @@ def _text_of(source: Source, form: str, encoding: str | None, findings: Findings
     if encoding is None and form == formats.PROPERTIES and _is_latin_1(data):
         encoding = _LATIN_1
         message = f"the file is not UTF-8, so it is read as {_LATIN_1}, as in Java"
-        findings.notices.append(Notice(message, "to choose, add WITH (encoding = '…')", errors.DOUBT))
+        findings.notices.append(Notice(message, "to choose, " + add_option("encoding", "…"), errors.DOUBT))
     findings.options["encoding"] = texts.encoding_of(data, encoding)
     text = "".join(texts.decoded(io.BytesIO(data), encoding, has_options=True))
     text = text.replace("\r\n", "\n").replace("\r", "\n")

@@ -11,6 +11,7 @@ from kvql import errors
 from kvql.errors import Error
 from kvql.files import formulas, json_columns, pages
 from kvql.files.columns import NULL, Written, numbers_of, objects, written_texts
+from kvql.files.hints import join_hints, with_option
 from kvql.files.options import Options
 from kvql.files.pages import ABSENT, Fragments, Origin, Texts, value_of
 from kvql.files.readers.blocks import EMPTY_TEXT, Block
@@ -35,9 +36,6 @@ _NOT_FINITE: Final = {
 _NUMBERS: Final = (Type.INTEGER, Type.DECIMAL, Type.FLOAT)
 _WHOLE: Final = re.compile("[-+]?[0-9]+").fullmatch
 _NUMBER: Final = re.compile(r"[-+]?(?:[0-9]+\.?[0-9]*|\.[0-9]+)(?:[eE][-+]?[0-9]{1,4})?").fullmatch
-_DATE_HINT: Final = (
-    "name the format of its dates: WITH (date_format = 'DD/MM/YYYY') or WITH (date_format = 'MM/DD/YYYY')"
-)
 _STORED_SCALARS: Final = lazy_pattern(
     r"(?:(?:-?[1-9][0-9]{0,40}+(?:\.[0-9]{1,40}+)?|0(?:\.0{1,6}+)?|-?0\.0{0,5}+[1-9][0-9]{0,40}+"
     r'|"[ !#-\[\]-~]*+"|true|false|null)\n|(?!))*+'
@@ -178,7 +176,10 @@ class Column:
         if out is not None:
             return out
         message = f"column {short(self.name)}: invalid input syntax for type {kind.name.lower()}: {shorten(text)}"
-        hint = (self.reading.date_hint or _DATE_HINT) if kind is Type.TIMESTAMP else None
+        hint = None
+        if kind is Type.TIMESTAMP:
+            choices = [with_option("date_format", form, self.name) for form in ("DD/MM/YYYY", "MM/DD/YYYY")]
+            hint = self.reading.date_hint or "name the format of its dates: " + join_hints(choices, " or ")
         if self._is_exact and (not text or text in NULL_MARKERS):
             hint = f"if it means NULL, name it with the option NULL: {quote(text)}"
         return errors.error(errors.BAD_CAST, message, hint=hint)

@@ -12,7 +12,8 @@ from kvql import errors
 from kvql.errors import Error
 from kvql.files import formulas
 from kvql.files.column_notices import ColumnNotice
-from kvql.files.options import ALL_COLUMNS, AUTOMATIC, Options, clause
+from kvql.files.hints import add_key, add_option, join_hints, with_option
+from kvql.files.options import ALL_COLUMNS, AUTOMATIC, Options
 from kvql.files.pages import Findings
 from kvql.files.readers.blocks import EMPTY_TEXT, Block, SheetText
 from kvql.files.readers.table import Table
@@ -270,7 +271,7 @@ class Survey:
         good = self._numbers(seen, mark)
         if sorts and sorts <= good:
             if doubt := _doubt(seen):
-                hint = f"to read them as numbers, add {_types(name, 'decimal')}"
+                hint = "to read them as numbers, " + add_option("types", "decimal", name)
                 self._note(name, "code", f"column {short(name)} stays text: {doubt}", hint)
                 return Reading(Type.TEXT)
             return self._of_numbers(name, seen, mark)
@@ -286,7 +287,7 @@ class Survey:
         if times.form is not None:
             self._findings.times[name] = times.form
         if times.notice:
-            hint = times.hint or f"to keep them, add {_types(name, 'text')}"
+            hint = times.hint or "to keep them, " + add_option("types", "text", name)
             self._note(name, "unsorted" if times.is_doubtful else "date", times.notice, hint)
         return Reading(Type.TEXT, date=times.convert)
 
@@ -316,16 +317,17 @@ class Survey:
         if mark is None and Spelling.DOT_THREE in spellings and self._delimiter != ",":
             example = seen.example({Spelling.DOT_THREE})
             message = f"the point in column {short(name)} is read as a decimal point, as in {example}"
-            self._note(name, "mark", message, f"if it separates thousands, add {self._mark_clause(name, ',')}")
+            clause = add_option("decimal", ",", None if self._has_one_mark else name)
+            self._note(name, "mark", message, "if it separates thousands, " + clause)
         if seen.rules.options.decimal is None and (marked := spellings & _MARKED[mark or "."]):
             what = "a decimal comma" if mark == "," else "a decimal point, and commas between thousands"
             message = f"column {short(name)} is read with {what}, as in {seen.example(marked)}"
-            self._note(name, "mark", message, f"if this is wrong, add {_types(name, 'text')}")
+            self._note(name, "mark", message, "if this is wrong, " + add_option("types", "text", name))
         if mark is not None and spellings - {Spelling.WHOLE}:
             self._findings.options.setdefault("decimal", mark)
         thousands = {Spelling.DOT_THREE, Spelling.DOTS} if mark == "," else {Spelling.COMMA_THREE, Spelling.COMMAS}
         kind = Type.INTEGER if spellings <= {Spelling.WHOLE, *thousands} else Type.DECIMAL
-        unit, hint = max(seen.units, default=""), f"to keep the text, add {_types(name, 'text')}"
+        unit, hint = max(seen.units, default=""), "to keep the text, " + add_option("types", "text", name)
         if unit:
             what = "percent sign" if unit == "%" else f"currency {unit}"
             self._note(
@@ -373,7 +375,7 @@ class Survey:
         if count := seen.of[_MISSING]:
             verb = "is" if count == 1 else "are"
             message = f"{counted(count, 'cell')} of column {short(name)} {verb} read as NULL, such as"
-            hint = f"to keep such cells, add {_types(name, 'text')}"
+            hint = "to keep such cells, " + add_option("types", "text", name)
             self._note(name, "null", f"{message} {seen.example({_MISSING})}", hint)
         return seen.rules.markers - seen.values if count else frozenset()
 
@@ -407,7 +409,7 @@ class Survey:
                     hint = self._which_mark(name)
                 elif what == "number" and numbers.as_json(example.cell, ".") is not None:
                     kind = "integer" if example.cell.isdigit() and seen.spellings == {Spelling.WHOLE} else "decimal"
-                    hint = f"if it is a number, add {_types(name, kind)}"
+                    hint = "if it is a number, " + add_option("types", kind, name)
                 self._note(name, "text", f"column {shown} stays text: {cells} {_OF_SORT[what]}", hint)
                 return
 
@@ -416,20 +418,17 @@ class Survey:
     def _null_hint(self, name: str, seen: _Counts, example: _Example) -> str:
         """Suggest a marker for this column only, because the same word may be a real value in another."""
         if len(example.cell) > _MARKER_LENGTH_MAX:
-            return f"if the column is meant as text, add {_types(name, 'text')}"
+            return "if the column is meant as text, " + add_option("types", "text", name)
         common = self._options.null or frozenset()
         markers: dict[str, str | list[str]] = {ALL_COLUMNS: sorted(common)} if common else {}
         markers |= {column: sorted(own["null"]) for column, own in self._options.of_columns.items() if "null" in own}
         earlier = sorted(seen.rules.nulls - common)
         markers[name] = [*earlier, example.cell] if earlier else example.cell
-        return f"if it means NULL, add WITH (null = {Json.dump(markers).text})"
-
-    def _mark_clause(self, name: str, mark: str) -> str:
-        return clause("decimal", mark, None if self._has_one_mark else name)
+        return "if it means NULL, " + add_option("null", markers)
 
     def _which_mark(self, name: str) -> str:
-        choices = " or ".join([self._mark_clause(name, mark) for mark in ",."])
-        return f"say which mark stands before the decimals: {choices}"
+        choices = [with_option("decimal", mark, None if self._has_one_mark else name) for mark in ",."]
+        return "say which mark stands before the decimals: " + join_hints(choices, " or ")
 
     def _note(self, name: str, topic: str, message: str, hint: str | None) -> None:
         severity = WarningNotice if topic in _DOUBTFUL else Notice
@@ -442,11 +441,11 @@ class Survey:
         names = self._table.names
         if "" in unnamed:
             message = f"column {unnamed['']} has no name in the header, so its field has the empty name: value['']"
-            note([""], message, f"to use it as the key, add KEY column{unnamed['']}")
+            note([""], message, "to use it as the key, " + add_key(f"column{unnamed['']}"))
         elif unnamed:
             note(unnamed, f"columns without a name in the header are called {listed(list(unnamed))}")
         with_formulas = [name for name, seen in zip(names, self._counts, strict=True) if seen.has_formulas]
-        hint = "to keep it, add WITH (escape_formulas = false)"
+        hint = "to keep it, " + add_option("escape_formulas", False)
         if self._formulas:
             count, line = self._formulas
             message = f'a formula such as ="007" was read as its text in {counted(count, "cell")}'
@@ -505,10 +504,6 @@ def _doubt(seen: _Counts) -> str | None:
     if -1 in seen.fractions and len(seen.fractions) > 2:
         return f"the sheet stores cells such as {seen.stored_as_text} as texts, and as numbers, 1.1 would equal 1.10"
     return None
-
-
-def _types(name: str, kind: str) -> str:
-    return clause("types", kind, name)
 
 
 def _column_called(name: str, names: Sequence[str]) -> str:

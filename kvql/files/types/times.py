@@ -12,7 +12,8 @@ from collections.abc import Callable, Collection, Iterable, Mapping
 from functools import lru_cache, partial
 from typing import Final, NamedTuple
 
-from kvql.files.options import AUTOMATIC, Options, clause
+from kvql.files.hints import add_option, join_hints, with_option
+from kvql.files.options import AUTOMATIC, Options
 from kvql.files.pages import Findings
 from kvql.files.readers.blocks import EMPTY_TEXT, Block
 from kvql.language.names import short
@@ -53,7 +54,7 @@ class Times(NamedTuple):
         if is_for_query:
             return Times(form)
         notice = f"the dates or times of column {short(name)} are kept as written"
-        hint = f"to convert them to ISO 8601, add {clause('date_format', AUTOMATIC, None if is_alone else name)}"
+        hint = "to convert them to ISO 8601, " + add_option("date_format", AUTOMATIC, None if is_alone else name)
         if self.is_sorted:
             return Times(form, notice=f"{notice}; in a store, write constants in the same way", hint=hint)
         return Times(form, notice=f"{notice}, and do not sort by time", hint=hint, is_doubtful=True)
@@ -249,7 +250,8 @@ class TimeSurvey:
         if len(spellings) > 1:  # date_format only converts a column in which every date matches
             hint = "the column mixes date formats; convert each format with to_date(text, template)"
         elif forms:
-            hint = "to convert them, add " + " or ".join([clause("date_format", form, scope) for form in forms])
+            choices = [with_option("date_format", form, scope, has_verb=form == forms[0]) for form in forms]
+            hint = "to convert them, " + join_hints(choices, " or ")
         elif self._orders:
             hint = "to convert them, set the date_format option to a pattern that matches them"
         else:

@@ -18,6 +18,7 @@ from kvql.files.column_types import declare_numbers
 from kvql.files.host import Host
 from kvql.files.reading import DataFile
 from kvql.files.source import PACKED_ENDINGS, Source
+from kvql.files.source_hints import in_source
 from kvql.files.used_columns import used_fields
 from kvql.language.names import counted
 from kvql.parser import parse
@@ -25,7 +26,7 @@ from kvql.protocol import phrases
 from kvql.protocol.inputs import Input
 from kvql.result import Notice, Result
 from kvql.v1 import kvql_pb2 as pb
-from kvql.values import NAMESPACE_LENGTH_MAX, quote
+from kvql.values import NAMESPACE_LENGTH_MAX
 from kvql_shell.exits import Misuse
 from kvql_shell.interrupt import Interrupt
 from kvql_shell.render.screen import safe
@@ -163,14 +164,7 @@ class Opened:
 
     def _with_source(self, hint: str | None) -> str | None:
         """Show where to write the options that a hint suggests, because the target itself can't have any."""
-        clauses = phrases.file_clauses(hint)
-        if not clauses:
-            return hint
-        if "KEY" in clauses:
-            return f"{hint} (after IMPORT FROM {quote(self.path)}, with :memory: as the target)"
-        from kvql.files.source_hints import in_source
-
-        return f"{in_source(hint, ast.File(ast.Literal(self.path)))} after FROM"
+        return in_source(hint, ast.File(ast.Literal(self.path)), prefix="FROM ")
 
     def report_changes(self, output: Output) -> None:
         """Print a notice if statements have changed the store since the last call, because the file stays as it is."""

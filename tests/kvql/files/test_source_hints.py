@@ -74,3 +74,49 @@ def test_an_option_for_a_missing_column_is_an_error(con, tmp_path):
 def test_only_used_columns_are_reported(con, tmp_path, query, is_reported):
     (tmp_path / "f.csv").write_text("a,b\n1,2\nNA,3\n")
     assert len(con.execute(query).notices) == is_reported
+
+
+@pytest.mark.parametrize(
+    "statement",
+    [
+        "IMPORT FROM 'a.csv' INTO t KEY id",
+        "IMPORT FROM 'a.csv' INTO t KEY id WITH (nullstr = 'gone') ON CONFLICT DO NOTHING",
+        "COPY t FROM 'a.csv' (HEADER, DELIMITER ',')",
+    ],
+)
+def test_a_hint_about_an_import_prints_the_whole_statement(con, tmp_path, statement):
+    (tmp_path / "a.csv").write_text("id,n,status\na,1,Open\nb,2,Closed\nc,Closed,Open\n")
+    con.execute("CREATE NAMESPACE t")
+    hint = con.execute(statement).notices[0].hint
+    assert type(hint) is str
+    con.execute("DELETE FROM t")
+    con.execute(hint.partition("write ")[2])
+    assert con.execute("SELECT sum(n), count(status) FROM t").fetchall() == [(3, 3)]
+
+
+def test_the_hint_of_a_failed_import_runs(con, tmp_path):
+    (tmp_path / "a.csv").write_text("a,b,c\n1,2,3\n4,5,6\n7,8\n")
+    with pytest.raises(kvql.Error) as caught:
+        con.execute("IMPORT FROM ? INTO t KEY a WITH (strict = true)", ["a.csv"])
+    assert con.execute(caught.value.hint.partition("write ")[2].split("; ")[0]).rowcount == 3
+
+
+def test_the_hint_for_a_key_runs(con, tmp_path):
+    (tmp_path / "a.csv").write_text("order id,n\nx,1\n")
+    [notice] = con.execute("DRY RUN IMPORT FROM 'a.csv' INTO t WITH (header = true)").notices
+    con.execute(notice.hint.partition("write DRY RUN ")[2])
+    assert con.execute("SELECT key FROM t").fetchall() == [("x",)]
+
+
+def test_a_name_that_looks_like_a_clause_is_left_alone(con, tmp_path):
+    (tmp_path / "a.csv").write_text("No. in FORMAT csv,b\n1,2\n")
+    [notice] = con.execute("FROM 'a.csv'").notices
+    assert notice.hint.endswith('"No. in FORMAT csv"')
+
+
+@pytest.mark.parametrize("column", ["a", "a AS renamed"])
+def test_converting_the_stored_dates_of_one_column_keeps_the_others(con, tmp_path, column):
+    (tmp_path / "a.csv").write_text("a,b\n13/02/2026,14/04/2026\n")
+    notices = con.execute(f"CREATE TABLE t AS SELECT {column} FROM 'a.csv'").notices
+    option = notices[-1].hint.partition("add ")[2].removesuffix(" after the file")
+    assert con.execute(f"FROM 'a.csv' {option}").fetchall() == [("2026-02-13", "14/04/2026")]

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Final
 from kvql.language.names import short
 from kvql.result import Notice, WarningNotice
 from kvql.v1 import kvql_pb2 as pb
-from kvql.values import Type, date_texts
+from kvql.values import Json, Type, date_texts
 from kvql.values.date_texts import DATE, TimeForm
 from kvql.values.sql_types import named
 from kvql.values.texts import NULL_MARKERS
@@ -96,11 +96,27 @@ def takes_times(field: Field) -> bool:
     return sql.stored is Type.TIMESTAMP or sql.name == "time"
 
 
-def kept_as_written(slots: Sequence[Slot], fields: Sequence[Field | None], names: Sequence[str]) -> list[Notice]:
+def _conversion_hint(slot: Slot, inputs: Sequence[pb.Input]) -> str:
+    """Suggest an option that converts the dates in this slot, and leaves the file's other columns alone."""
+    forms = {given.columns[one.column]: (one.kind, one.order, one.spelling) for given in inputs for one in given.times}
+    value = "'auto'"
+    if len(forms) > 1:
+        alike = [column for column, form in forms.items() if form == slot.type.times]
+        # An alias may hide the name that the column has in the file.
+        column = alike[0] if len(alike) == 1 else slot.name if slot.name in alike else "its name in the file"
+        value = Json.dump({column: "auto"}).text
+    return f"to convert them to ISO 8601, add WITH (date_format = {value}) after the file"
+
+
+def kept_as_written(
+    slots: Sequence[Slot], fields: Sequence[Field | None], names: Sequence[str], inputs: Sequence[pb.Input]
+) -> list[Notice]:
     """Return a warning for each column of a file that compares by time there, but not in the table that stores it."""
-    hint = "to convert them to ISO 8601, add WITH (date_format = 'auto') after the file"
     return [
-        WarningNotice(f"the dates or times of column {short(name)} are kept as written, and compare as texts", hint)
+        WarningNotice(
+            f"the dates or times of column {short(name)} are kept as written, and compare as texts",
+            _conversion_hint(slot, inputs),
+        )
         for slot, field, name in zip(slots, fields, names, strict=True)
         if slot.type.has_written_times and not (field and takes_times(field))
     ]

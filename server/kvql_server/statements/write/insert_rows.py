@@ -542,7 +542,8 @@ class Selected:
             if any(slot.type.has_written_times for slot in slots):
                 from kvql_server.sql.expressions.file_times import kept_as_written
 
-                made.notices += kept_as_written(slots, convert.fields, [one.name for one in result.columns])
+                names = [one.name for one in result.columns]
+                made.notices += kept_as_written(slots, convert.fields, names, call.statement.inputs)
             return made
         except BaseException:
             _close(result)

@@ -12,10 +12,11 @@ from collections.abc import Callable, Iterable, Sequence
 from functools import lru_cache
 from typing import Any, Final
 
+from kvql.language.names import exact
 from kvql.result import Notice, WarningNotice
 from kvql.support.patterns import lazy_pattern
 from kvql.v1 import kvql_pb2 as pb
-from kvql.values import quote
+from kvql.values import Json, quote
 from kvql.values.texts import shorten
 
 ORDERINGS: Final[dict[int, Callable[[Any, Any], bool]]] = {
@@ -234,7 +235,8 @@ def notice(name: str, value: str, constant: str | None = None) -> Notice:
     parts = date_texts.parts_of(value.strip()) or {}
     orders = [order for order, time in zip(_ORDERS, _readings(value), strict=True) if time]
     forms = date_texts.suggestions(value.strip(), orders) if "first" in parts else []
-    options = " or ".join([f"WITH (date_format = {quote(form)})" for form in forms or ["auto"]])
+    settings = [Json.dump({exact(operand): form}).text for form in forms or ["auto"]]
+    options = " or ".join([f"WITH (date_format = {setting})" for setting in settings])
     advice = f"read the file {options}"
     if looks_like_iso(value):
         advice = "write the constant as in ISO 8601, such as '2026-01-31'"

@@ -1,0 +1,87 @@
+"""Build hints that remember which clauses they suggest.
+
+The readers serve IMPORT, COPY, queries and uploads, so they don't know where a clause belongs. They write::
+
+    "to begin there, " + add_option("skip", 2)
+
+The result is a string, "to begin there, add WITH (skip = 2)", that also keeps its parts. ``source_hints`` uses them to
+print the complete statement or source. Combine hints with ``+`` or ``join_hints``, because an f-string loses the parts.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Any, Literal, NamedTuple, Self
+
+from kvql.values import Json, quote
+
+
+class Clause(NamedTuple):
+    """A suggested clause. ``option`` is the name of the option after WITH, and a ``value`` of None is a placeholder."""
+
+    keyword: Literal["WITH", "FORMAT", "KEY"]
+    value: Any
+    option: str = ""
+    has_verb: bool = True
+
+    @property
+    def value_text(self) -> str:
+        if self.keyword != "WITH":
+            return str(self.value)
+        if self.value is None:
+            return "…"
+        if isinstance(self.value, int):
+            return str(self.value).lower()
+        return quote(self.value) if isinstance(self.value, str) else Json.dump(self.value).text
+
+    def __str__(self) -> str:
+        verb = "add " if self.has_verb else ""
+        operand = f"({self.option} = {self.value_text})" if self.option else self.value_text
+        return f"{verb}{self.keyword} {operand}"
+
+
+class FileHint(str):
+    """The text of a hint, together with the prose and the clauses that it consists of."""
+
+    parts: tuple[str | Clause, ...]
+
+    def __new__(cls, *parts: str | Clause) -> Self:
+        hint = super().__new__(cls, "".join(map(str, parts)))
+        hint.parts = tuple(inner for part in parts for inner in (part.parts if isinstance(part, FileHint) else [part]))
+        return hint
+
+    def __add__(self, other: str) -> str:
+        return FileHint(self, other)
+
+    def __radd__(self, other: str) -> str:
+        return FileHint(other, self)
+
+
+def with_option(name: str, value: Any, column: str | None = None, *, has_verb: bool = False) -> str:
+    """Return "WITH (name = value)". With ``column``, the option applies only to that column."""
+    return FileHint(Clause("WITH", value if column is None else {column: value}, name, has_verb))
+
+
+def add_option(name: str, value: Any, column: str | None = None) -> str:
+    return with_option(name, value, column, has_verb=True)
+
+
+def add_format(name: str) -> str:
+    return FileHint(Clause("FORMAT", name))
+
+
+def add_key(column: str) -> str:
+    """Return "add KEY column". The name must already be quoted if it needs to be."""
+    return FileHint(Clause("KEY", column))
+
+
+def join_hints(hints: Iterable[str | None], separator: str = "; ") -> str:
+    """Join the hints that aren't empty, and keep their clauses."""
+    joined = ""
+    for hint in filter(None, hints):
+        joined = joined + separator + hint if joined else hint
+    return joined
+
+
+def clauses_in(hint: str | None) -> list[Clause]:
+    return [part for part in hint.parts if isinstance(part, Clause)] if isinstance(hint, FileHint) else []
