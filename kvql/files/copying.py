@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Sequence
+from contextlib import suppress
 from dataclasses import replace
 from typing import Final
 
@@ -17,14 +18,25 @@ from kvql.files.options import ALIGNED, CSV_CELLS, TEXT_CELLS, Options, Placemen
 from kvql.files.source import Source
 from kvql.language.names import KEY, listed, short
 from kvql.node import changed
+from kvql.values import Json
 
 _EXPORTED: Final = re.compile(rb"key[,;\t|]").match
 _WITH_POSITIONS: Final = (formats.CSV, formats.TSV, formats.XLSX)
 
 
+def with_object(option: ast.Option) -> ast.Option:
+    """Unpack a setting for single columns. COPY has no syntax for objects, so they are written as strings."""
+    match option:
+        case ast.Option(ast.Name("types" | "null" | "decimal" | "date_format"), ast.Literal(str(text))):
+            with suppress(errors.Error):
+                if text.startswith('{"'):
+                    return option.replace(value=ast.Literal(Json.parse(text), span=option.value.span))
+    return option
+
+
 def as_import(statement: ast.Import) -> ast.Import:
     """Return the statement with the options as IMPORT spells them."""
-    given = canonical(statement.options)
+    given = [with_object(option) for option in canonical(statement.options)]
     if not any(one.name.text == "strict" for one in given):
         given.append(ast.Option(ast.Name("strict"), ast.Literal(True)))
     translated: ast.Import = changed(statement, options=tuple(given))

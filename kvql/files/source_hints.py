@@ -25,6 +25,7 @@ def in_source(hint: str | None, source: ast.File | ast.Import, *, prefix: str = 
 
 def _printed(clause: Clause, source: ast.File | ast.Import, prefix: str) -> str:
     # Most statements get no hint, and shouldn't have to load the printer.
+    from kvql.files.copying import with_object
     from kvql.printer import queries, unparse
     from kvql.printer.words import Verbatim
 
@@ -37,7 +38,9 @@ def _printed(clause: Clause, source: ast.File | ast.Import, prefix: str) -> str:
         given = {options.name_of(option): option for option in canonical(source.options)}
         earlier = given.pop(clause.option, None)
         if earlier is not None and isinstance(clause.value, dict):  # the other columns keep their settings
-            clause = clause._replace(value=options.by_column(earlier) | clause.value)
+            clause = clause._replace(value=options.by_column(with_object(earlier)) | clause.value)
+        if isinstance(source, ast.Import) and source.is_copy and isinstance(clause.value, dict):
+            clause = clause._replace(value=clause.value_text)
         added = ast.Option(ast.Name(clause.option), ast.Literal(Verbatim(clause.value_text)))
         source = changed(source, options=(*given.values(), added))
     verb = "write " if clause.has_verb else ""

@@ -104,7 +104,7 @@ def test_rejected_rows_have_their_text_and_line(load: Importer, end: str) -> Non
         ("\x00\x01", "", "not a JSON array of objects"),
         ("", "", "the file is empty"),
         ("[1, 2]", "", "all 2 rows were rejected"),
-        (f'{{"a": [{A}], "b": [{B}]}}', "", "choose one: WITH (path = 'a')"),
+        (f'{{"a": [{A}], "b": [{B}]}}', "", "choose one: IMPORT FROM 'a.json' WITH (path = 'a')"),
         (f'{{"data": [{A}]}}', "WITH (path = 'date')", "did you mean data?"),
     ],
 )

@@ -109,9 +109,10 @@ def test_the_hint_for_a_key_runs(con, tmp_path):
 
 
 def test_a_name_that_looks_like_a_clause_is_left_alone(con, tmp_path):
-    (tmp_path / "a.csv").write_text("No. in FORMAT csv,b\n1,2\n")
-    [notice] = con.execute("FROM 'a.csv'").notices
-    assert notice.hint.endswith('"No. in FORMAT csv"')
+    (tmp_path / "a.csv").write_text("size in FORMAT csv,b\n1,2\n")
+    with pytest.raises(kvql.Error) as caught:
+        con.execute("FROM 'a.csv' WITH (types = 'missing text')")
+    assert caught.value.hint == "the columns are size in FORMAT csv, b"
 
 
 @pytest.mark.parametrize("column", ["a", "a AS renamed"])

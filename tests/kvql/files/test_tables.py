@@ -71,10 +71,13 @@ def test_options(load: Importer, content: str | bytes, clauses: str) -> None:
 @pytest.mark.parametrize(
     ("content", "notice"),
     [
-        (SAVED["title-of-sheet.csv"], "line 1 above the header left out: 'Cities'\nto begin with line 1, add WITH"),
+        (SAVED["title-of-sheet.csv"], "line 1 above the header left out: 'Cities'\nto begin with line 1, write IMPORT"),
         (SAVED["repeated.csv"], "1 row repeats the header and was left out, in line 3"),
         ("a,1\nb,2\n", "line 1 looks like data, so the columns are called column1, column2"),
-        (",n\n0,1\n", "its field has the empty name: value['']\nto use it as the key, add KEY column1"),
+        (
+            ",n\n0,1\n",
+            "its field has the empty name: value['']\nto use it as the key, write IMPORT FROM 'a.csv' KEY column1",
+        ),
         (",n,,m\n0,1,2,3\n", "columns without a name in the header are called column1, column3"),
         ("a;b,c\nd;e,f\n", "the delimiter is taken to be ';', but ',' fits, too"),
         ("id,n\n", "the file has no rows below its header"),

@@ -25,7 +25,7 @@ def table(cells: str) -> str:
         ("1,200,300|4,500", [1200300, 4500], "commas between thousands"),
         ("1'200|1 300", [1200, 1300], ""),
         ("12,50|1.200,5|1.300", [D("12.50"), D("1200.5"), 1300], "is read with a decimal comma"),
-        ("1.200|15", [D("1.200"), 15], "if it separates thousands, add WITH (decimal = ',')"),
+        ("1.200|15", [D("1.200"), 15], "if it separates thousands, write IMPORT FROM 'a.csv' WITH (decimal = ',')"),
         ("TRUE|false|True|NA", [True, False, True, None], "read as NULL"),
         (r"1|NA|NULL|\N|#N/A", [1, None, None, None, None], "4 cells of column c are read as NULL, such as 'NA' in"),
     ],
@@ -44,13 +44,20 @@ def test_numbers_and_booleans(load: Importer, cells: str, values: list[Any], not
         ("713752e1|220145e3", ""),
         ("DE|NA|FR", ""),
         ("1.2.10|10.0.0.1", ""),
-        ("1|2|unknown", '\'unknown\' in line 4 is not a number\nif it means NULL, add WITH (null = {"c": "unknown"})'),
+        (
+            "1|2|unknown",
+            "'unknown' in line 4 is not a number\n"
+            """if it means NULL, write IMPORT FROM 'a.csv' WITH (null = {"c": "unknown"})""",
+        ),
         ("1,200|15", "the comma in '1,200' in line 2 has two meanings"),
-        ("1.5|2.5|3,5", "WITH (decimal = ',') or WITH (decimal = '.')"),
+        ("1.5|2.5|3,5", "WITH (decimal = ',') or IMPORT FROM 'a.csv' WITH (decimal = '.')"),
         ("1|2|1e+999999999", "stays text"),
         ("1|2|" + "9" * 5000, "stays text"),
         ("2024-01-31|2024-02-01", ""),
-        ("01/02/2024|03/04/2024", "WITH (date_format = 'DD/MM/YYYY') or WITH (date_format = 'MM/DD/YYYY')"),
+        (
+            "01/02/2024|03/04/2024",
+            "WITH (date_format = 'DD/MM/YYYY') or IMPORT FROM 'a.csv' WITH (date_format = 'MM/DD/YYYY')",
+        ),
     ],
     ids=lambda text: text[:20],
 )
@@ -114,7 +121,7 @@ def test_options(load: Importer, cells: str, option: str, values: list[Any]) -> 
     "cells", ["31/05/24|1/6/24", "05-31-24|06-01-24", "31-May-24|1-Jun-24", "May 31, 24|June 1, 24"]
 )
 def test_the_hint_for_dates_converts_them(load: Importer, cells: str) -> None:
-    option = load(table(cells)).notices.rpartition("to convert them, add ")[2]
+    option = load(table(cells)).notices.rpartition("write IMPORT FROM 'a.csv' ")[2]
     load.clear()
     assert load(table(cells), option).column("c") == ["2024-05-31", "2024-06-01"]
 
@@ -129,7 +136,7 @@ def test_the_notice_for_mixed_dates_shows_an_ambiguous_one(load: Importer, ambig
 @pytest.mark.parametrize("cell", ["31-May-24 10:30", "Fri 31 May 24"])
 def test_no_invalid_date_format_is_suggested(load: Importer, cell: str) -> None:
     notices = load(table(cell)).notices
-    assert "years have two digits" in notices and "add WITH (date_format" not in notices
+    assert "years have two digits" in notices and "WITH (date_format" not in notices
 
 
 def test_the_hint_for_a_second_marker_keeps_the_first(load: Importer) -> None:

@@ -58,7 +58,7 @@ def test_doubtful_cells_and_rejected_rows_get_notices_and_no_file(kvql: Kvql, tm
     assert done.stdout == "3\n"
     assert "'x3' in line 4" in done.stderr
     assert "1 row was rejected: line 5" in done.stderr
-    assert """'a.csv' WITH (null = {"n": "x3"}) after FROM""" in done.stderr
+    assert """write FROM 'a.csv' WITH (null = {"n": "x3"})""" in done.stderr
     assert [path.name for path in tmp_path.iterdir()] == ["a.csv"]
 
 
