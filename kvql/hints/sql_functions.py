@@ -36,7 +36,7 @@ _TEMPLATES: Final = {
         ("attribute_not_exists missing", 1): "{0} IS MISSING",
         ("array_contains list_contains", 2): "{1} = ANY({0})",
         ("contains", 2): "CASE jsonb_typeof({0}) WHEN 'string' THEN strpos({0}, {1}::text) > 0 ELSE {1} = ANY({0}) END",
-        ("size len", 1): "CASE jsonb_typeof({0}) WHEN 'string' THEN length({0}) ELSE json_length({0}) END",
+        ("size", 1): "CASE jsonb_typeof({0}) WHEN 'string' THEN length({0}) ELSE json_length({0}) END",
         ("if iif", 3): "CASE WHEN {0} THEN {1} ELSE {2} END",
         ("split", 2): "CASE {0} WHEN '' THEN ARRAY[''] ELSE string_to_array({0}, {1}) END",
         ("json_type type", 1): "jsonb_typeof({0})",

@@ -21,7 +21,7 @@ SYNONYMS: Final = {
     "ucase": "upper",
     "uuid": "gen_random_uuid",
 }
-_DAYS_BETWEEN: Final = "extract(day FROM t2::date::timestamp - t1::date::timestamp)"
+_DAYS_BETWEEN: Final = "date_diff('day', t1, t2)"
 _HAS_ITEM: Final = "item = ANY(items)"
 _CASE: Final = "CASE WHEN condition THEN a ELSE b END"
 REWRITES: Final = {
@@ -30,7 +30,6 @@ REWRITES: Final = {
     "contains(s, part)": "strpos(s, part) > 0",
     "contains(items, item)": _HAS_ITEM,
     "date_add(t, INTERVAL '1 month')": "t::timestamp + INTERVAL '1 month'",
-    "date_diff('day', t1, t2)": _DAYS_BETWEEN,
     "date_format(t, '%d %M %Y %H:%i:%s')": "strftime(t, '%d %B %Y %H:%M:%S')",
     "dateadd(month, 1, t)": "t::timestamp + INTERVAL '1 month'",
     "datediff('day', t1, t2)": _DAYS_BETWEEN,
@@ -48,19 +47,12 @@ REWRITES: Final = {
     "json_group_array(x)": "coalesce(json_agg(x), json_build_array())",
     "json_value(doc, '$.a.b')": "(doc::jsonb).a.b",
     "last(x)": "json_agg(x) -> -1",
-    "len(s)": "length(s)",
-    "len(items)": "jsonb_array_length(to_jsonb(items))",
     "list_contains(items, item)": _HAS_ITEM,
     "listagg(x, ';')": "string_agg(x::text, ';')",
     "locate(part, s)": "strpos(s, part)",
     "rand()": "random()",
-    "second(t)": "floor(extract(second FROM t))",
-    "split(s, ',')": "CASE s WHEN '' THEN ARRAY[''] ELSE string_to_array(s, ',') END",
+    "split(s, ',')": "string_split(s, ',')",
     "str_to_date(written, '%d %M %Y %H:%i:%s')": "try_strptime(written, '%d %B %Y %H:%M:%S')",
-    **{
-        f"{unit}(t)": f"extract({unit} FROM t)"
-        for unit in ("year", "quarter", "month", "week", "day", "hour", "minute")
-    },
 }
 """Calls in other SQL systems, each with the expression that has the same result in KVQL."""
 _NOT_TYPOS: Final = frozenset({

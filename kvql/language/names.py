@@ -46,6 +46,13 @@ SESSION_NAMES: Final = {
 """The names for facts about the session, each with its value. An empty one stands for the name of the user."""
 USER: Final = "user"
 """Without quotes, this name means ``current_user`` where no source has such a column."""
+OTHER_JOINS: Final = {
+    "ANTI": "instead of a ANTI JOIN b ON …, write a WHERE NOT EXISTS (SELECT 1 FROM b WHERE …)",
+    "SEMI": "instead of a SEMI JOIN b ON …, write a WHERE EXISTS (SELECT 1 FROM b WHERE …)",
+    "ASOF": "instead of a ASOF JOIN b ON a.t >= b.t, write "
+    "a, LATERAL (SELECT * FROM b WHERE a.t >= b.t ORDER BY b.t DESC LIMIT 1) AS b",
+}
+"""The words that start a join in DuckDB but are ordinary names in KVQL, each with a hint."""
 CLOCKS: Final = frozenset(
     {"current_timestamp", "localtimestamp", "current_date", "current_time", "localtime", *SESSION_NAMES}
 )

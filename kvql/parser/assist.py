@@ -33,6 +33,7 @@ _KINDS: Final = {
     "MATCH_OP": "operator", "EQUAL": "operator", "STAR": "operator", "TRUE": "constant", "FALSE": "constant",
     "NULL": "constant", "NAME": "name", "ALIAS": "name", "QNAME": "name", "WORD": "name", "BAREWORD": "key",
     **dict.fromkeys(("_EXTRACT", "_OVERLAY", "_POSITION", "_SUBSTRING", "_TRIM"), "function"),
+    "LIST_OPTION": "name",
     "TYPED_STRING": "text", "READ": "keyword", "LABEL": "name", "TARGET_ALIAS": "name", "POWER": "operator",
     "QUALIFIED_TYPE": "name",
     "DOLLAR_STRING": "text", "QUALIFIED": "name", "BRACKETED": "name", "_SCHEMA": "name", "SIGNED_INT": "number",

@@ -6,6 +6,8 @@ import re
 from itertools import pairwise
 from typing import TYPE_CHECKING, Final
 
+from kvql.language.names import OTHER_JOINS
+
 if TYPE_CHECKING:
     from kvql.parser.hints import Mistake
 
@@ -44,6 +46,11 @@ def percent_placeholder(m: Mistake) -> str | None:
         return None
     placeholder = f":{found[1]}" if found[1] else "?"
     return f"for a parameter, write {placeholder} instead of {found[0]}"
+
+
+def other_join(m: Mistake) -> str | None:
+    """Explain how to write a join that KVQL doesn't have, such as ANTI JOIN."""
+    return OTHER_JOINS.get(m.word) if re.match(r"(?i)\w+\s+JOIN\b", m.text[m.start :]) else None
 
 
 def nested_loop(m: Mistake) -> str | None:

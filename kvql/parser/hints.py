@@ -594,6 +594,7 @@ def _final_members(m: Mistake) -> str | None:
 _RULES: Final[tuple[Callable[[Mistake], str | None], ...]] = (
     _final_members,
     clauses.percent_placeholder,
+    clauses.other_join,
     _next_statement,
     _command,
     _clause_first,

@@ -62,6 +62,7 @@ SAMPLES: dict[str, list[str]] = {
     "_EMPTY_BRACKETS": ["[]"],
     "QNAME": ['"shop"', '"my ns!"', '"a""b"', '""', '"a.b"', '"Value"', '"key"'],
     "STRING": ["'text'", "'it''s'", "''", "'a%_'", "'2026-01-02T03:04:05Z'", "'5 minutes'", "'\\'"],
+    "LIST_OPTION": ["names", "types"],
     "TYPED_STRING": ["'2026-01-02'", "'5'", "'{}'", "'it''s'"],
     "E_STRING": ["e'\\n'", "e'\\u00e9'", "e'\\q'", "e'\\ud800'", "e'\\x00'"],
     "X_STRING": ["x'1fff'", "x''", "x'1'", "x'zz'"],

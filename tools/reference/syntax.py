@@ -99,6 +99,7 @@ _LITERALS: Final[dict[str, str]] = {
     "DECIMAL": "0.5", "FLOAT": "1e3", "DURATION": "60s", "CAST_OP": "::", "JSON_STRING": '"text"',
     "JSON_NUMBER": "number", "DOLLAR_STRING": "$$text$$", "SIGNED_INT": "number", "LOOSE_SIGNS": "sign",
     "COMPRESSOR": "method",
+    "LIST_OPTION": "option",
     "QUALIFIED": "public.name", "QUALIFIED_TYPE": "schema.type", "BRACKETED": "[name]", "TYPED_STRING": "'text'",
 }  # fmt: skip
 # The grammar divides the sources of FROM, so that a query can have further brackets. Diagrams show simpler rules.

@@ -204,6 +204,11 @@ def any_interval(string: str, *, span: Span) -> Literal | Cast:
     return _literal(value, span) if type(value) is timedelta else typed_text("interval", string, span=span)
 
 
+def counted_interval(count: str, unit: str, *, span: Span) -> Literal | Cast:
+    """Read an interval without quotes, such as ``INTERVAL 6 DAYS``."""
+    return any_interval(f"'{count} {unit.lower()}'", span=span)
+
+
 def interval_in(string: str, unit: str, digits: str = "", *, span: Span) -> Literal | Cast:
     """Read an interval whose unit follows the quotes, such as ``INTERVAL '90' DAY``. Ignore ``(3)`` after it."""
     try:

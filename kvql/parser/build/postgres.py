@@ -104,6 +104,10 @@ def array_of(item: ast.TypeName, word: str, *, span: Span) -> ast.TypeName:
     return expressions.type_array(item, span=span)
 
 
+def counted_interval(count: str, unit: str, *, span: Span) -> ast.Cast:
+    return interval_in(f"'{count}'", unit, span=span)
+
+
 def interval_in(string: str, unit: str, digits: str = "", *, span: Span) -> ast.Cast:
     """Read ``INTERVAL '36' HOUR`` as a cast, because a constant would count 24 hours as a day."""
     literals.interval_in(string, unit, span=span)  # for its error

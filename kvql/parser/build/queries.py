@@ -13,6 +13,7 @@ from kvql.node import Node, changed, found, maker, replaced
 from kvql.parser.build.calls import with_arrays
 from kvql.parser.build.expressions import SCHEMAS, ArrayOrLabel, all_members, bare_word, fixed
 from kvql.span import Span
+from kvql.values import Json
 
 _item: Final = maker(Item)
 _select: Final = maker(Select)
@@ -416,6 +417,16 @@ def table_function(
 
 def file_table(file: ast.File, heading: _Heading, *, span: Span) -> ast.File:
     return ast.File(file.path, file.format, file.options, *heading, span=span)
+
+
+def list_option(name: str, items: tuple[ast.Literal, ...], *, span: Span) -> ast.Compare:
+    value = Json.dump([item.value for item in items])
+    return ast.Compare("=", ast.Column((name,), span=span), ast.Literal(value, span=span), span=span)
+
+
+def struct_option(name: str, members: tuple[tuple[ast.Literal, ast.Literal], ...], *, span: Span) -> ast.Compare:
+    value = Json.dump({key.value: item.value for key, item in members})
+    return ast.Compare("=", ast.Column((name,), span=span), ast.Literal(value, span=span), span=span)
 
 
 def _file_option(argument: Expression) -> ast.Option | None:

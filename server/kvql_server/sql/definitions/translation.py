@@ -112,7 +112,7 @@ class Changing(Translation):
             return self.types.cast(node, BIGINT if self.source.resolves_overloads else NUMERIC)
         if node.name in ("sum", "avg") and sql.category == "N":
             return self.types.marked(node, sql if sql.stored is Type.FLOAT else NUMERIC)
-        if node.name == "array_agg":
+        if node.name in ("array_agg", "list"):
             return self.types.marked(node, (TEXT if sql is UNKNOWN else sql).array)
         if node.name.startswith("json"):
             return self.types.marked(node, JSONB)

@@ -124,6 +124,17 @@ define_aggregate(
     kernel="Count",
 )
 define_aggregate(
+    "count_if",
+    [Signature([BOOLEAN], "int8")],
+    _help(
+        "count_if(condition)",
+        "Returns the number of rows where the condition is true. As in DuckDB, it is NULL if there are no values.",
+        ["count_if(value = 25)"],
+    ),
+    aliases=["countif"],
+    accumulator=accumulators.CountIf,
+)
+define_aggregate(
     "sum",
     [Signature([_AMOUNT], _sum)],
     _help(
@@ -256,6 +267,7 @@ _ARRAY_AGG: Final = define_aggregate(
     keeps_order=True,
     sorts_distinct=True,
 )
+enter(replace(_ARRAY_AGG, name="list"))
 for _name, _result in (("json_agg", of_type(SQL_TYPES["json"])), ("jsonb_agg", _JSONB)):
     _signature = Signature([or_null(VALUE)], _result)
     enter(
@@ -371,11 +383,12 @@ _define_sorted(
     "mode",
     [Signature([VALUE], _any_of)],
     _help(
-        "mode() WITHIN GROUP (ORDER BY x)",
+        "mode(x), mode() WITHIN GROUP (ORDER BY x)",
         "Returns the most frequent value. If there is a tie, the result is the value that sorts first.",
         ["mode() WITHIN GROUP (ORDER BY value)"],
     ),
     accumulator=statistics.Mode,
+    sorts_first_argument=True,
     takes_json_null=True,
     is_within_group=True,
     chooses_by_order=True,
@@ -404,6 +417,19 @@ _define_sorted(
     accumulator=statistics.Continuous,
     accumulator_of_parts=statistics.ContinuousOfParts,
     is_within_group=True,
+    kernel="Percentile",
+)
+_define_sorted(
+    "quantile_cont",
+    [Signature([_AMOUNT, FLOAT], lambda given: _percentile(partial(_mapped, _BETWEEN), given[::-1]))],
+    _help(
+        "quantile_cont(x, fraction)",
+        "Works like `percentile_cont(fraction) WITHIN GROUP (ORDER BY x)`.",
+        ["quantile_cont(value, 0.75) FILTER (WHERE key.type = 'INTEGER')"],
+    ),
+    accumulator=statistics.Continuous,
+    accumulator_of_parts=statistics.ContinuousOfParts,
+    sorts_first_argument=True,
     kernel="Percentile",
 )
 _define_sorted(

@@ -56,7 +56,7 @@ def _translate_strftime(builder: Builder, function: Scalar, operands: list[Item]
     return calls.plain(builder, function, [first, second])
 
 
-def _in_session_zone(builder: Builder, name: str, operands: list[Item], plain: Plain) -> Item:
+def in_session_zone(builder: Builder, name: str, operands: list[Item], plain: Plain) -> Item:
     localize = partial(zones.in_zone, builder.rules.zone)
     return plain([computed(builder, localize, MOMENT, one) if is_zoned(builder, one) else one for one in operands])
 
@@ -79,7 +79,7 @@ define(
         ["strftime(DATE '2026-01-02', '%a, %-d %B %Y')", "strftime('%Y-%m', '2026-01-02')"],
     ),
     translate=_translate_strftime,
-    postgres=_in_session_zone,
+    postgres=in_session_zone,
     growth=10,
 )
 

@@ -9,6 +9,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 from kvql import errors
+from kvql.result import Notice
 from kvql.values import Json, Type, display
 from kvql.values.texts import in_double_quotes, shorten
 from kvql_server.sql.expressions import calls, traps
@@ -614,6 +615,24 @@ def format_(template: str, *values: Any, forms: dict[str, Callable[[Any], str]] 
     return _SPECIFIER.sub(filled, template)
 
 
+_BRACES: Final = Notice(
+    "format doesn't fill in placeholders such as {}, so it ignored its other arguments",
+    "write %s instead of {}; to format a number, use to_char(x, 'FM999,999,999,990.00')",
+    errors.DOUBT,
+)
+
+
+def _has_only_braces(template: Any) -> bool:
+    return isinstance(template, str) and "{" in template and "%" not in template
+
+
+def _translate_format(builder: Builder, function: Scalar, operands: list[Item]) -> Item:
+    template, *values = operands
+    if values and template.is_constant:
+        template = traps.with_notice(builder, template, _has_only_braces, _BRACES)
+    return _with_texts(builder, function, [template, *values])
+
+
 define(
     "format",
     [Signature([TEXT, or_null(VALUE)], Type.TEXT, format_, optional=1, repeats=True)],
@@ -624,7 +643,7 @@ define(
         "on the right. `%%` is a percent sign. `%I` quotes keywords such as `order` only on the PostgreSQL port.",
         ["format('%s has %s orders', 'Ann', 3)"],
     ),
-    translate=_with_texts,
+    translate=_translate_format,
     growth=math.inf,
     postgres=_of_texts,
 )

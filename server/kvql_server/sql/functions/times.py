@@ -258,14 +258,14 @@ def _truncated_in_zone(builder: Builder, name: str, operands: list[Item], plain:
     )
 
 
-def _local_if_given(arguments: Sequence[OperandType]) -> OperandType:
+def local_if_given(arguments: Sequence[OperandType]) -> OperandType:
     return _LOCAL if any(one.origin is Origin.LOCAL for one in arguments) else exactly(Type.TIMESTAMP)
 
 
 define(
     "date_trunc",
     [
-        Signature([TEXT, TIME, TEXT], _local_if_given, date_trunc, optional=1),
+        Signature([TEXT, TIME, TEXT], local_if_given, date_trunc, optional=1),
         Signature([TEXT, FOLDED], Type.INTERVAL, truncated_interval),
     ],
     _help(
@@ -298,7 +298,7 @@ def date_bin(stride: timedelta, time: datetime, origin: datetime) -> datetime:
 
 define(
     "date_bin",
-    [Signature([INTERVAL, TIME, TIME], _local_if_given, date_bin)],
+    [Signature([INTERVAL, TIME, TIME], local_if_given, date_bin)],
     _help(
         "date_bin(length, time, origin)",
         "Rounds the time down to a multiple of `length`, counting from `origin`. The length cannot contain months"

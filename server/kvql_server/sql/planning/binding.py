@@ -328,6 +328,8 @@ def refuse(nodes: Sequence[Node], kinds: int, clause: str) -> None:
             if (node.kind, clause) == (ROWS, "WHERE"):
                 message = f"{node.name} returns rows and is not allowed in WHERE"
                 hint = f"write it after FROM, or in a subquery: EXISTS (SELECT 1 FROM {node.name}(…) AS item WHERE …)"
+                if node.name == "regexp_matches":  # in DuckDB, it returns a boolean
+                    hint = "to test for a match, write regexp_like(text, pattern)"
             raise blamed(errors.error(sqlstate, message, hint=hint), node)
 
 

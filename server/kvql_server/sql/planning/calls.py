@@ -301,6 +301,8 @@ def _sorted(flow: Flow, node: Node, arguments: list[Node], order: list[Node]) ->
     """Return the arguments and the order of a call, with those that WITHIN GROUP or the aggregate itself adds."""
     function = _function(node)
     aggregate = function if isinstance(function, functions.Aggregate) else None
+    if aggregate is not None and aggregate.sorts_first_argument and arguments and not order:
+        return arguments, [flow.context.nodes.operator(pb.OP_SORT, arguments[:1])]
     needs_within = aggregate is not None and aggregate.is_within_group
     if aggregate is not None and not needs_within and len(arguments) == 1 and not order:
         if node.kind & WINDOW:
@@ -310,6 +312,8 @@ def _sorted(flow: Flow, node: Node, arguments: list[Node], order: list[Node]) ->
     if node.name == "string_agg" and node.step.flags & DISTINCT and flow.context.dialect.resolves_overloads:
         order = order or [flow.context.nodes.operator(pb.OP_SORT, arguments[:1])]  # PostgreSQL sorts to find duplicates
     is_within = bool(node.step.flags & WITHIN_GROUP)
+    if aggregate is not None and aggregate.sorts_first_argument and not needs_within:
+        raise errors.error(errors.UNKNOWN_FUNCTION, f"{takes(node.name, function.least, function.most)}, and no order")
     is_sorted = aggregate is not None and aggregate.is_sorted
     if is_within is not is_sorted or (is_within and len(order) != 1):
         what = "needs WITHIN GROUP (ORDER BY x)" if is_sorted else "cannot have WITHIN GROUP"
@@ -427,7 +431,7 @@ def _call(flow: Flow, node: Node) -> Call:
     result = _result(flow, node, slots)
     result.name, passes = "", None if condition is None else flow.slots([condition])[0]
     context.results[node.identity] = result
-    if node.name == "array_agg":
+    if node.name in ("array_agg", "list"):
         slots[0] = flow.as_item(slots[0])
     elif isinstance(function := _function(node), functions.Aggregate) and not function.takes_json_null:
         slots = [_as_plain(flow, slot) for slot in slots]
@@ -511,7 +515,11 @@ def _finish(flow: Flow, calls: Sequence[Call]) -> None:
             if call.arguments[1:] and call.arguments[1].type.only is Type.JSON:  # an array of fractions
                 record = record_of(record.sql.array, context.builder.rules)
             node = nodes.converted(call.result, record.restored, "restored")
-        elif call.name == "array_agg" and context.dialect.resolves_overloads and (sql := _array_in(call.arguments[0])):
+        elif (
+            call.name in ("array_agg", "list")
+            and context.dialect.resolves_overloads
+            and (sql := _array_in(call.arguments[0]))
+        ):
             check = sql_arrays.bound(sql_arrays.accumulated, sql, context.builder.rules)
             node = nodes.converted(call.result, check, "accumulated")
         elif call.name == "sum" and context.dialect.resolves_overloads and _is_small(call.arguments[0]):

@@ -12,8 +12,8 @@ from typing import TYPE_CHECKING, Final
 from kvql import errors
 from kvql.errors import Error
 from kvql.language.functions import Volatility
-from kvql.language.names import CLOCKS, exact, short, sql_path, sql_table
-from kvql.result import WarningNotice
+from kvql.language.names import CLOCKS, OTHER_JOINS, exact, short, sql_path, sql_table
+from kvql.result import Notice, WarningNotice
 from kvql.support.records import NamedTuple
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import INTEGER_MAX
@@ -132,6 +132,9 @@ class ClauseBinder:
             query = query._replace(sources=())
         self._bases = _Bases.of(query)
         self._group, self._names = From(queries, index, query, self._bases.sources, nest, outer).bound()
+        for member in self._names.members[:-1]:
+            if member.name.upper() in OTHER_JOINS:
+                self._note_join_word(member.name.upper())
         self._is_grouped = _has_groups(command) or _has_aggregate([*_listed(command), command.qualify])
         self._items: list[Named] = []
         self._volatile: list[tuple[pb.Expression, Node]] = []
@@ -151,6 +154,13 @@ class ClauseBinder:
         if query.tells_expiry and _is_plain(command, query) and expiry.is_missing([name for name, _ in self._items]):
             column = self._binder.bind(encoding.column(expiry.PARTS), 0, self._names)
             self._items.append((expiry.COLUMN.name, column))
+
+    def _note_join_word(self, word: str) -> None:
+        """Point out that ``a ANTI JOIN b`` is an inner join, in which ``a`` has the alias ANTI."""
+        message = f"{word} is read as the name of a table, because KVQL has no {word} JOIN"
+        notice = Notice(message, f"{OTHER_JOINS[word]}; if you mean the name, choose another alias")
+        if notice not in self._context.builder.notes:
+            self._context.builder.notes.append(notice)
 
     def _has_no_sources(self, query: Query, outer: Names | None) -> bool:
         """Return whether a query lacks FROM, and does not read the namespace in use either."""
@@ -240,8 +250,19 @@ class ClauseBinder:
         return [
             Order(node, one.descending, one.nulls_first if one.HasField("nulls_first") else None)
             for one, base in zip(self._command.order_by, self._bases.order_by, strict=True)
-            for node in self._listed(one.expression, base, "ORDER BY")
+            for node in self._sort_values(one.expression, base)
         ]
+
+    def _sort_values(self, expression: pb.Expression, base: int) -> list[Node]:
+        """Bind an item of ORDER BY. ALL means the whole SELECT list, unless a column or a field can have that name."""
+        try:
+            return self._listed(expression, base, "ORDER BY")
+        except Error as e:
+            column = lone(expression, (pb.OP_COLUMN,))
+            is_all = column is not None and [part.lower() for part in column.parts] == ["all"]
+            if e.sqlstate != errors.UNKNOWN_COLUMN or not is_all:
+                raise
+            return [node for _, node in self._items]
 
     def _distinct_on(self) -> list[Node]:
         return [

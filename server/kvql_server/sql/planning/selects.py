@@ -80,6 +80,8 @@ def plan(clauses: Clauses, *, is_ordered: bool, is_stable: bool) -> Plan:
         paging.follow(clauses.page, flow.last, before_bounds, may_change=is_plain)
     if lock is not None:
         flow.last = lock(flow.last)
+    if clauses.orders and clauses.is_statement and flow.context.call.statement.inputs:
+        _watch_leading_nulls(flow, clauses, projected.orders[0])
     columns = _after_limit(flow, clauses) if late else projected.columns
     for field in clauses.optional:
         if (path := flow.context.builder.paths.get(field.location)) is not None:
@@ -210,6 +212,16 @@ def _sort(flow: Flow, clauses: Clauses, slots: Sequence[Slot], ties: Sequence[So
 
             list_items.by_order(scan, sort, nodes)
     _describe_sort(sort, orders, count)
+
+
+def _watch_leading_nulls(flow: Flow, clauses: Clauses, key: Slot) -> None:
+    """Check a top-N query on a file, whose empty cells would come last in DuckDB and PostgreSQL."""
+    first = clauses.orders[0]
+    if first.descending or first.nulls_first is not None or not clauses.command.HasField("limit"):
+        return
+    from kvql_server.sql.operators.leading_nulls import LeadingNulls
+
+    flow.last = LeadingNulls(flow.last, key)
 
 
 def _describe_sort(sort: Sort, orders: Sequence[Order], count: int) -> None:

@@ -52,7 +52,7 @@ class Accumulator(ABC):
     def _no_function(self, *arguments: Any) -> Error:
         if self._name == "string_agg":
             cast, test = "x::text", "= 'TEXT'"
-        elif self._name in ("bool_and", "bool_or", "every"):
+        elif self._name in ("bool_and", "bool_or", "every", "count_if", "countif"):
             cast, test = "x::boolean", "= 'BOOLEAN'"
         else:
             cast, test = "x::numeric", "IN ('INTEGER', 'DECIMAL', 'FLOAT')"
@@ -182,6 +182,25 @@ class Truth(Extreme):
         if not set(map(type, values)) <= {bool, _NONE}:
             raise self._no_function(next(v for v in values if type(v) not in (bool, _NONE)))
         super().add_many(values)
+
+
+class CountIf(Accumulator):
+    __slots__ = ("_count",)
+
+    def __init__(self, name: str) -> None:
+        super().__init__(name)
+        self._count: int | None = None
+
+    def add_many(self, values: list[Any]) -> None:
+        kinds = set(map(type, values))
+        values = not_null(values, kinds)
+        if kinds - {bool}:
+            raise self._no_function(next(value for value in values if type(value) is not bool))
+        if values:
+            self._count = (self._count or 0) + sum(values)
+
+    def result(self) -> int | None:
+        return self._count
 
 
 class Bits(Accumulator):

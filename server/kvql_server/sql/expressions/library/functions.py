@@ -46,6 +46,8 @@ MODULES: Final = (
     "functions.samples",
     "functions.unicode",
     "functions.strftime",
+    "functions.date_parts",
+    "functions.lists",
     "functions.accents",
     "functions.edit_distance",
     "functions.sizes",
@@ -257,6 +259,8 @@ class Aggregate(Function):
     """Whether the values arrive sorted. The accumulator of a percentile gets tuples (value, fraction)."""
     is_within_group: bool = False
     """Whether the last argument is written as WITHIN GROUP (ORDER BY x)."""
+    sorts_first_argument: bool = False
+    """Whether a call without WITHIN GROUP sorts by its first argument, as DuckDB's ``mode(x)`` does."""
     chooses_by_order: bool = False
     """Whether the result is one of the values, which their order decides."""
     has_sort_key: bool = False
