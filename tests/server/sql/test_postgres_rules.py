@@ -142,3 +142,18 @@ def test_vectors_compute_try_cast_as_rows_do(store, type):
     with columns.without():
         expected = store(query), rows(store, query)
     assert (store(query), rows(store, query)) == expected
+
+
+@pytest.mark.parametrize(
+    "query",
+    [
+        "SELECT x::int FROM t GROUP BY CAST(x AS integer)",
+        "SELECT DISTINCT x::int4 FROM t ORDER BY x::int",
+        "SELECT x::decimal(4) FROM t GROUP BY x::numeric(4)",
+        "SELECT n FROM t GROUP BY n::int",
+    ],
+)
+def test_casts_are_equal_however_their_type_is_spelt(store, query):
+    rows(store, "CREATE TABLE t (n int, x numeric)")
+    rows(store, "INSERT INTO t VALUES (2, 1.6), (2, 2.4)")
+    assert rows(store, query) == [(2,)]

@@ -76,6 +76,20 @@ class TypedNode:
         return inner
 
     @property
+    def member(self) -> str | None:
+        """The name of the member that the node reads from its first operand, as in ``x -> 'a'`` or ``x['a']``."""
+        node = self.node
+        if self.op == pb.OP_FIELD:
+            return node.name
+        is_subscript = (self.op == pb.OP_INDEX and not node.step.flags) or (self.op == pb.OP_CALL and node.name == "->")
+        return self.children[1].text if is_subscript else None
+
+    @property
+    def text(self) -> str | None:
+        """The value of the node, if it is a constant string. Reading it ties a prepared statement to that value."""
+        return self.item.value if self.item.kind is str else None
+
+    @property
     def can_fail(self) -> bool:
         """Whether the expression may raise an error for some row. If not, a plan can compute it for any rows."""
         return not all(map(_never_raises, walk([self], lambda one: one.constant is None)))

@@ -9,19 +9,21 @@ from typing import Any, Final
 
 from kvql import errors
 from kvql.errors import Error
-from kvql.language.dialects import Dialect
 from kvql.language.functions import Volatility
 from kvql.language.names import RESERVED, exact
 from kvql.support.records import NamedTuple
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.sql.costing import count_steps
 from kvql_server.sql.expressions import view_parts, whole_rows
+from kvql_server.sql.expressions.binder import cast_of
 from kvql_server.sql.expressions.decoding import nodes_of, nodes_with
 from kvql_server.sql.expressions.items import EVERY, IN_PUBLIC, OR_FIELD, malformed
 from kvql_server.sql.expressions.library import functions
+from kvql_server.sql.expressions.library.environment import Rules
 from kvql_server.sql.expressions.scope import ARRAY
 from kvql_server.sql.expressions.trees import (
     AGGREGATE,
+    CASTS,
     EFFECT,
     QUERIES,
     ROWS,
@@ -156,7 +158,7 @@ class Binder:
                     tree = names.row(source, is_star=True, is_json=node in rows) or node
                 else:
                     written, node.children = node.children, [trees[child] for child in node.children]
-                    if self._nodes.rows and self._dialect_of(node).has_records:
+                    if self._nodes.rows and self._rules_of(node).dialect.has_records:
                         whole_rows.take_apart(self._nodes, node, written)
                     if node.parts and node.op == pb.OP_JSON_ARRAY:
                         self._array_or_item(node, names, aliases)
@@ -184,9 +186,8 @@ class Binder:
             node.step = pb.Step(op=pb.OP_INDEX, flags=OR_FIELD if field.is_array_field else 0)
             node.children = [field, *node.children]
 
-    def _dialect_of(self, node: Node) -> Dialect:
-        rules = view_parts.rules_in(self._builder, node.view_rules) if node.view_rules else self._builder.rules
-        return rules.dialect
+    def _rules_of(self, node: Node) -> Rules:
+        return view_parts.rules_in(self._builder, node.view_rules) if node.view_rules else self._builder.rules
 
     def _planned(self, node: Node, names: Names) -> Planned:
         if not node.view_rules:
@@ -227,7 +228,7 @@ class Binder:
             self._note_sought(step, *node.children)
         elif step.op == pb.OP_IN and self.parameter is not None:
             long_lists.shorten(node, self._typed_parameters)
-        elif step.op == pb.OP_IN and self._dialect_of(node).resolves_overloads:
+        elif step.op == pb.OP_IN and self._rules_of(node).dialect.resolves_overloads:
             _mark_rowless_items(node)
             if not node.view_rules:  # the new nodes would have the rules of the statement
                 long_lists.to_array(self._nodes, node, self._builder.rules)
@@ -235,6 +236,8 @@ class Binder:
             node.kind = _kind(node, takes_numbers=self._takes_numbers)
             self.volatile += bool(node.kind & VOLATILE)
             self.effects += bool(node.kind & EFFECT)
+        elif step.op in CASTS and (cast := cast_of(node, self._rules_of(node))) is not None:
+            return self._nodes.made(node, cast.target)  # so n::int equals CAST(n AS integer)
         return self._nodes.made(node)
 
     def _note_sought(self, step: pb.Step, column: Node, rows: Node) -> None:

@@ -485,6 +485,8 @@ class ClauseBinder:
         refuse(keys, AGGREGATE | WINDOW, "GROUP BY")
         if command.grouping_sets:
             return self._with_items_apart(keys)
+        if self._context.dialect.resolves_overloads:  # GROUP BY n::int also groups by the integer n
+            keys += [own for key in keys if (own := _without_redundant_cast(self._context, key)) is not key]
         # operators on a whole row read its columns
         rows = [self._context.nodes.rows.get(key.identity) for key in keys if self._context.dialect.has_records]
         return [*keys, *[node for row in rows if row for node in (*row.columns, row.exists) if node is not None]]

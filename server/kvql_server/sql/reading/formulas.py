@@ -104,16 +104,17 @@ def _members(record: Namespace, nodes: Sequence[TypedNode]) -> dict[TypedNode, t
     paths = {path for index in record.indexes for path in index.paths} - {(one.name,) for one in record.fields}
     found: dict[TypedNode, tuple[str, ...]] = {}
     for call in [one for one in nodes if one.op == pb.OP_CALL and one.node.name == "->>"]:
-        node, names = call.node, list[str]()
-        while (node is call.node or is_subscript(node)) and type(node.children[1].value) is str:
-            node, names = node.children[0], [node.children[1].value, *names]
-        if node.field and Type.JSON in node.field.type.stored and (path := (*node.field.path, *names)) in paths:
+        operand = call
+        name = call.children[1].text
+        names: list[str] = []
+        while name is not None:
+            names.insert(0, name)
+            operand = operand.children[0]
+            name = operand.member
+        field = operand.node.field
+        if field and Type.JSON in field.type.stored and (path := (*field.path, *names)) in paths:
             found[call] = path
     return {node: path for node, path in found.items() if not formula_in(path)}
-
-
-def is_subscript(node: Node) -> bool:
-    return (node.op == pb.OP_INDEX and not node.step.flags) or (node.op == pb.OP_CALL and node.name == "->")
 
 
 def _ignores_rules(node: Node) -> bool:

@@ -138,7 +138,7 @@ def _path_of(record: Namespace, operand: TypedNode, *, through_items: bool = Fal
     while True:
         if through_items and operand.op == pb.OP_EACH_FIELD:
             names.insert(0, operand.node.name)
-        elif (name := _last_name(operand)) is not None:
+        elif (name := operand.member) is not None and not arrays.POSITION.fullmatch(name):
             names.insert(0, name)
         elif not (through_items and operand.op in (pb.OP_EACH, pb.OP_EACH_ITEMS)):  # a term has no positions
             break
@@ -151,15 +151,6 @@ def _path_of(record: Namespace, operand: TypedNode, *, through_items: bool = Fal
 def _names_in_items(operand: TypedNode) -> int:
     """Return the number of names that follow ``[*]`` in a path."""
     return sum(one.op == pb.OP_EACH_FIELD for one in walk([operand], bool))
-
-
-def _last_name(operand: TypedNode) -> str | None:
-    if operand.op == pb.OP_FIELD:
-        return operand.node.name
-    if not formulas.is_subscript(operand.node) or (step := operand.children[1].item).kind is not str:
-        return None
-    name: str = step.value
-    return None if arrays.POSITION.fullmatch(name) else name
 
 
 def _is_json(record: Namespace, path: _Path) -> bool:
