@@ -10,12 +10,19 @@ import { showLive } from "./views/live.js";
 import { askForLogin, useLink } from "./views/login.js";
 import { overviewOf } from "./views/profile.js";
 import { ask, editor, listNamespace, offer, run, stop } from "./views/query.js";
+import { showReview } from "./views/review.js";
 import { startSidebar } from "./views/sidebar.js";
 import { showStatus } from "./views/status.js";
 import { showCommitsOf, showTimeline } from "./views/timeline.js";
 import { startUploads } from "./views/upload.js";
 
-const VIEWS = { query: () => editor.focus(), history: showHistory, timeline: showTimeline, status: showStatus };
+const VIEWS = {
+  query: () => editor.focus(),
+  history: showHistory,
+  timeline: showTimeline,
+  review: showReview,
+  status: showStatus,
+};
 const COMMAND = /Mac|iPhone|iPad/.test(navigator.platform) ? "⌘" : "Ctrl";
 /** What Alt does with each key. */
 const SHORTCUTS = {
@@ -23,6 +30,7 @@ const SHORTCUTS = {
   Digit2: ["History", () => showView("history")],
   Digit3: ["Status", () => showView("status")],
   KeyT: ["Timeline of all commits, and undo", () => showView("timeline")],
+  KeyA: ["Review the work of accounts with a budget", () => showView("review")],
   KeyN: ["Find a table or namespace", () => byId("filter").select()],
   KeyQ: ["Earlier queries", () => (showView("query", false), byId("earlier").click())],
   KeyR: ["Go to the rows", focusRows],

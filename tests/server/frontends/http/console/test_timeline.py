@@ -3,6 +3,8 @@
 import pytest
 from playwright.sync_api import expect
 
+from tests.server.frontends.http.client import Http, basic
+
 pytestmark = pytest.mark.long
 MISTAKE = "UPDATE orders SET total = 0 WHERE key <= 'o1003' COMMENT 'Friday'"
 TOTALS = "SELECT total FROM orders WHERE key <= 'o1003'"
@@ -79,3 +81,34 @@ def test_a_row_leads_to_its_commits(console, admin):
     expect(console[".commits .counts"]).to_contain_text(["1 updated", "3 updated", "inserted"])
     console["[aria-label=Key]"].fill("o1002")
     expect(console[".commits .counts"]).to_contain_text(["1 deleted", "3 updated", "inserted"])
+
+
+def test_merge_is_preselected(console, admin):
+    admin.run("CREATE TABLE people (id int PRIMARY KEY, name text, seen int); INSERT INTO people VALUES (1, 'Ann', 0)")
+    admin.run("UPDATE people SET name = 'wrong', seen = 1; UPDATE people SET seen = 2")
+    console.press("Alt+t")
+    console[".commits button"].nth(1).click()
+    console.click("Undo")
+    expect(console["dialog [aria-pressed=true]"]).to_have_text("Merge by cell")
+    expect(console["dialog ins"]).to_have_text(["Ann"])
+    expect(console[".conflicts"]).to_have_count(0)  # only DO NOTHING would skip the row
+    console["dialog .primary"].click()
+    expect(console["#toast"]).to_contain_text("undone")
+    assert admin.query("SELECT * FROM people").rows == [[1, "Ann", 2]]
+
+
+def test_the_user_filter_matches_only_that_user(console, admin):
+    admin.run("CREATE TABLE visits (user_agent text); INSERT INTO visits (user_agent) VALUES ('admin')")
+    for name in ("agent", "agent2"):
+        admin.run(f"CREATE USER {name} PASSWORD 'a-long-password'; GRANT WRITE ON NAMESPACE visits TO {name}")
+        Http(admin.port, basic(name, "a-long-password")).run(f"INSERT INTO visits VALUES ('{name}');" * 2)
+    console.press("Alt+t")
+    expect(console["datalist [value=agent2]"]).to_have_count(1)
+    admin.run("DROP USER agent; DROP USER agent2")
+    console["[aria-label=User]"].fill("o'brien")
+    expect(console[".commits"]).to_have_text("No commits were found.")
+    console["[aria-label=User]"].fill("agent")
+    console.click("Undo these")
+    console["dialog .primary"].click()
+    expect(console["#toast"]).to_have_text("2 commits undone")
+    assert admin.query("SELECT user_agent FROM visits ORDER BY 1").rows == [["admin"], ["agent2"], ["agent2"]]

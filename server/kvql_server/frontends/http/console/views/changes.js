@@ -5,17 +5,27 @@ import { el } from "../base/dom.js";
 import { isObject, kindOf, members, shown, textOf } from "../base/values.js";
 import { cut } from "../base/words.js";
 
-const COLOURS = { PUT: "added", INSERT: "added", DELETE: "removed", EXPIRE: "removed" };
+const COLOURS = {
+  PUT: "added",
+  INSERT: "added",
+  CREATE: "added",
+  DELETE: "removed",
+  DROP: "removed",
+  EXPIRE: "removed",
+};
 
 export const isSummary = (cell) => /^\{"collection": "\w+", "size": \d/.test(cell?.$json);
 
-function line([event, path, old, fresh]) {
+export const badgeOf = (event) => el(`span.badge.${COLOURS[event] ?? "changed"}`, event);
+
+/** Returns an element for one row of a diff. Each value is shortened to `most` characters. */
+export function line([event, path, old, fresh], most = 240) {
   const before = COLOURS[event] === "added" ? undefined : old;
   const after = COLOURS[event] === "removed" ? undefined : fresh;
   // without quotes, the change from 5 to '5' would look like none
   const hasBoth = before !== undefined && after !== undefined;
   const needsQuotes = hasBoth && kindOf(before) !== kindOf(after);
-  const side = (cell) => shown(needsQuotes && typeof cell === "string" ? `'${cell}'` : cell, 240);
+  const side = (cell) => shown(needsQuotes && typeof cell === "string" ? `'${cell}'` : cell, most);
   return el(
     "div.difference",
     path && el("span.name", cut(path, 80)),
@@ -42,14 +52,11 @@ export function titleOf(shape, key, ...values) {
  */
 export function change(event, key, before, after, aside, known) {
   const colour = COLOURS[event] ?? "changed";
-  const item = el(
-    "li",
-    el("div.title", el(`span.badge.${colour}`, event), el("span.key.cut", { title: key }, key), aside),
-  );
+  const item = el("li", el("div.title", badgeOf(event), el("span.key.cut", { title: key }, key), aside));
   const note = (text) => item.append(el("div.difference.muted", text));
   const showWhole = () => item.append(line([event, null, before, after]));
   const show = ({ rows, row_count: count }) => {
-    item.append(...rows.map(line));
+    item.append(...rows.map((row) => line(row)));
     if (count > rows.length) note(`and ${count - rows.length} more fields`);
     if (!count) note(isSummary(before) && !known ? "other members or expiry" : "the same value");
   };

@@ -1,7 +1,7 @@
 // Lists the commits of the whole store, with a filter. Shows the rows that one has changed, and offers to undo it, or
 // all that the filter finds.
 
-import { query } from "../base/api.js";
+import { query, rows } from "../base/api.js";
 import { byId, el, fill, latest, message, sleep, walkByArrows } from "../base/dom.js";
 import { store } from "../base/store.js";
 import { literal, textOf, timeOf } from "../base/values.js";
@@ -35,10 +35,20 @@ const reload = latest();
 const reopen = latest();
 const search = el("input", {
   type: "search",
-  placeholder: "Find a user, application or text",
+  placeholder: "Find any text",
   "aria-label": "Find commits",
   oninput: () => load({ waitMs: TYPING_MS }),
 });
+// not a select, because the history also has the commits of users who have been dropped
+const userInput = el("input.user", {
+  placeholder: "User",
+  "aria-label": "User",
+  title: "The exact name of the user who made the commit",
+  list: "timeline-users",
+  autocomplete: "off",
+  oninput: () => load({ waitMs: TYPING_MS }),
+});
+const userNames = el("datalist", { id: "timeline-users" });
 const table = el("select", { "aria-label": "Namespace", onchange: () => load() });
 const kind = el(
   "select",
@@ -59,7 +69,7 @@ fill(
   view,
   el(
     "div.card.bar.filters",
-    [search, table, keyInput, kind, day],
+    [search, userInput, userNames, table, keyInput, kind, day],
     el("button", { onclick: showTimeline }, "Refresh"),
     undoAll,
     narrowed,
@@ -81,7 +91,7 @@ export function showTimeline() {
 /** Lists the commits that have changed one row. */
 export function showCommitsOf(namespace, ofKey) {
   key = keyInput.value = ofKey;
-  search.value = day.value = "";
+  search.value = userInput.value = day.value = "";
   kind.selectedIndex = 0;
   chosenInCommit.clear();
   return showOf(namespace);
@@ -94,8 +104,18 @@ function showOf(chosen) {
     store.namespaces.map(({ name }) => Object.assign(el("option", name), { value: name })),
   );
   table.value = store.has(chosen) ? chosen : "";
+  suggestUsers();
   search.focus();
   return load();
+}
+
+async function suggestUsers() {
+  // the filter also works without suggestions
+  const found = await rows("SELECT rolname FROM pg_catalog.pg_roles ORDER BY rolname").catch(() => []);
+  fill(
+    userNames,
+    found.map(([value]) => el("option", { value })),
+  );
 }
 
 /** Returns the conditions of the filter, without those for the namespace and the key. */
@@ -105,6 +125,7 @@ function conditions() {
   const time = (clock) => `TIMESTAMP '${new Date(`${day.value}T${clock}`).toISOString()}'`;
   return [
     KINDS[kind.value],
+    ...(userInput.value ? [`user = ${literal(userInput.value)}`] : []),
     ...words.map((word) => `strpos(${searched}, lower(${literal(word)})) > 0`),
     ...(day.value ? [`time >= ${time("00:00")} AND time < ${time("24:00")}`] : []),
     ...[...chosenInCommit.values()].map(({ condition }) => condition),
@@ -193,7 +214,8 @@ function showFirst(items) {
   commits.querySelector("button")?.click();
 }
 
-function commitOf([revision, time, user, changes, comment, statements, application, session, system_user]) {
+/** Converts a row of SHOW HISTORY to an object. */
+export function commitOf([revision, time, user, changes, comment, statements, application, session, system_user]) {
   const tables = Object.entries(JSON.parse(textOf(changes)));
   return { revision, time: when(timeOf(time)), user, tables, comment, statements, application, session, system_user };
 }
@@ -206,6 +228,15 @@ function badges(counts) {
     ),
     counts.history && el("span.badge.defined", "no history"),
   ];
+}
+
+/** Returns an element that counts the changes of a commit in each table. */
+export function tableCounts(tables) {
+  return el(
+    "span.counts",
+    tables.slice(0, TABLES_MAX).map(([name, counts]) => el("span", el("span.name.cut", name), badges(counts))),
+    tables.length > TABLES_MAX && el("span.muted", `and ${tables.length - TABLES_MAX} more`),
+  );
 }
 
 function listed(commit) {
@@ -222,11 +253,7 @@ function listed(commit) {
     ),
     statements && el("code.cut", cut(statements, 200)),
     comment && el("span.muted.cut", `“${cut(comment, 200)}”`),
-    el(
-      "span.counts",
-      tables.slice(0, TABLES_MAX).map(([name, counts]) => el("span", el("span.name.cut", name), badges(counts))),
-      tables.length > TABLES_MAX && el("span.muted", `and ${tables.length - TABLES_MAX} more`),
-    ),
+    tableCounts(tables),
   );
   return el("li", button);
 }

@@ -8,16 +8,20 @@ import { change, titleOf } from "./changes.js";
 import { OF_DRY_RUN } from "./preview.js";
 
 const SHOWN_MAX = 100;
+const MERGE = " ON CONFLICT MERGE";
 const SKIP = " ON CONFLICT DO NOTHING";
 /** The ways to handle conflicts, each with its clause and its explanation. */
 const CHOICES = {
+  "Merge by cell": [MERGE, "Keep what was set or added later, and undo the rest"],
   "Keep the later changes": [SKIP, "Leave each conflicting row as it is"],
-  "Merge by cell": [" ON CONFLICT MERGE", "Keep what was set or added later, and undo the rest"],
   "Overwrite them": [" ON CONFLICT DO UPDATE", "Undo the later changes of these cells, too"],
 };
 
-/** Opens the dialog for a RESTORE REVISION, whose commits are called `what`. Calls `onDone` after they were undone. */
-export function undo(what, statement, onDone) {
+/**
+ * Opens the dialog for a RESTORE REVISION, whose commits are called `what`. Calls `onDone` after they were undone.
+ * `caution` is an optional notice to show above the preview.
+ */
+export function undo(what, statement, onDone, caution) {
   const restart = latest();
   const content = el("div.content", { tabindex: 0, role: "group", "aria-label": "Changes" });
   const buttons = Object.entries(CHOICES).map(([name, [value, title]]) =>
@@ -27,13 +31,15 @@ export function undo(what, statement, onDone) {
   const apply = el("button.primary", { onclick: carryOut }, "Undo");
   const cancel = el("button", { autofocus: true, onclick: () => made.close() }, "Cancel ", el("kbd", "Esc"));
   const bar = el("div.bar", el("span.muted", "Nothing has changed yet."), choices, cancel, apply);
-  const made = dialog("dialog.wide.undo", `Undo ${what}`, content, bar);
+  const made = dialog("dialog.wide.undo", `Undo ${what}`, caution && message(caution, "notice"), content, bar);
   made.addEventListener("close", restart);
-  let conflicts = [];
+  let hasConflicts = false;
   let text = statement;
-  preview(SKIP);
+  // DO NOTHING lists the conflicts, but MERGE is the better default: it repairs the other cells of those rows
+  preview(SKIP, MERGE);
 
-  async function preview(clause) {
+  /** Shows the dry run for a clause. If there are conflicts, switches to `clauseForConflicts`, if that is given. */
+  async function preview(clause, clauseForConflicts) {
     const signal = restart();
     apply.disabled = true;
     for (const button of buttons) button.setAttribute("aria-pressed", button.value === clause);
@@ -43,16 +49,18 @@ export function undo(what, statement, onDone) {
       const shapes = await store.shapesOf(result.rows.filter(([, key]) => key !== null).map((row) => row[4]));
       if (signal.aborted) return;
       for (const row of result.rows) row[1] = titleOf(shapes.get(row[4]), row[1], row[2], row[3]);
-      if (clause === SKIP) conflicts = result.rows.filter(([event]) => event === "SKIP");
+      const skipped = result.rows.filter(([event]) => event === "SKIP");
+      if (clause === SKIP) hasConflicts = skipped.length > 0;
       // without the clause, a conflict that arises after the preview fails the statement
-      text = conflicts.length ? statement + clause : statement;
-      choices.hidden = !conflicts.length;
+      text = hasConflicts ? statement + clause : statement;
+      choices.hidden = !hasConflicts;
+      if (hasConflicts && clauseForConflicts) return await preview(clauseForConflicts);
       const changes = result.rows.filter(([event]) => event !== "SKIP");
       fill(
         content,
         el("pre.statement", text),
         result.notices?.map((notice) => message(notice, "notice")),
-        shownConflicts(conflicts),
+        shownConflicts(skipped),
         shownChanges(changes, result),
       );
       apply.disabled = !changes.length;
