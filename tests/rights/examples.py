@@ -74,7 +74,7 @@ EXAMPLES: Final = {
     "Merge": "MERGE INTO shop USING (VALUES ('b1')) s (k) ON shop.key = s.k WHEN MATCHED THEN DELETE",
     "CreateUser": f"CREATE USER eve PASSWORD '{HASH}'",
     "AlterUser": "ALTER USER bob SET (memory = '64MB')",
-    "AcceptChanges": "ALTER USER bob ACCEPT CHANGES",
+    "AcceptChanges": "ALTER USER zoe ACCEPT CHANGES",
     "DropUser": "DROP USER zoe",
     "CreateRole": "CREATE ROLE guests",
     "DropRole": "DROP ROLE crew",

@@ -97,7 +97,7 @@ class World:
             add_user(here.engine, name, *perms)
         root, ann = await Client.of(here, "root"), await Client.of(here, "ann")
         world = cls(here, await Pairs.of(here.engine), root, ann)
-        await world.run("root", "CREATE ROLE staff; CREATE ROLE crew")
+        await world.run("root", "CREATE ROLE staff; CREATE ROLE crew; ALTER USER zoe SET (max_unreviewed_rows = 9)")
         world._empty = await Pairs.of(here.engine)
         return world
 
