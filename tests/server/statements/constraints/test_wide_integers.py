@@ -63,3 +63,19 @@ def check_repeated_writes(con, in_transaction):
 @pytest.mark.parametrize("in_transaction", [False, True])
 def test_each_execution_has_its_own_notice(con, in_transaction):
     check_repeated_writes(con, in_transaction)
+
+
+def test_narrowing_a_column_gives_a_notice_for_that_column_only(con):
+    con.execute("CREATE TABLE t (n bigint, other integer)")
+    con.execute("INSERT INTO t VALUES (?, ?)", [WIDE, WIDE])
+    [notice] = con.execute("ALTER TABLE t ALTER n TYPE integer").notices
+    assert "column n " in notice.message
+    assert con.execute(notice.hint.partition(": ")[2]).notices == []
+    assert con.execute("ALTER TABLE t ADD small integer DEFAULT 1").notices == []
+
+
+def test_a_new_column_gets_a_notice_although_the_rows_on_disk_are_not_rewritten(tmp_path):
+    with kvql.connect(tmp_path, autocommit=True) as con:
+        con.executescript("CREATE TABLE t (id integer); INSERT INTO t VALUES (1)")
+        [notice] = con.execute(f"ALTER TABLE t ADD n integer DEFAULT {WIDE}").notices
+    assert "column n " in notice.message

@@ -39,6 +39,7 @@ from kvql_server.statements.admin.tables.schema import (
 )
 from kvql_server.statements.constraints import declared
 from kvql_server.statements.constraints.rules import generator
+from kvql_server.statements.constraints.wide_integers import narrow_columns
 
 _FILL_LENGTH_MAX: Final = 2_000
 
@@ -60,7 +61,7 @@ def check_table(name: str, record: Namespace) -> None:
 async def add(schema: Schema, table: str, given: Sequence[pb.FieldDefinition], *, if_not_exists: bool) -> bool:
     """Add columns, and give all rows their values. Return whether any was new."""
     added = await fields.add(schema, table, given, if_not_exists=if_not_exists)
-    fills = {field: await _constant(schema, field) for field in added}
+    fills = {field: await _constant(schema, table, field) for field in added}
     changes = [
         replace(change, fill=fills[field], is_computed=bool(field.default) and not fills[field])
         for field, change in zip(added, layouts.differences((), added), strict=True)
@@ -72,14 +73,16 @@ async def add(schema: Schema, table: str, given: Sequence[pb.FieldDefinition], *
     return bool(added)
 
 
-async def _constant(schema: Schema, field: Field) -> str:
+async def _constant(schema: Schema, table: str, field: Field) -> str:
     """Return the JSON text of a default that is short and the same for all rows, as also ``now()`` is. Return "" for
     any other default, and for NULL."""
     if not field.default or formulas.is_volatile(expression := decoded(field.default)):
         return ""
     default = partial(declared.default_of, replace(field, not_null=False), schema.transaction.time, schema.zone)
     piece = await aside(schema.call.work, costs([expression]), default)
-    formats.check_row(schema.call.engine, [field], Json.dump({field.name: piece}))
+    row = formats.check_row(schema.call.engine, [field], Json.dump({field.name: piece}))
+    if narrow := narrow_columns(table, (field,), schema.dialect):  # the rows may get this value without being written
+        narrow.report((row,), (), schema.notices)
     text = bytes(rows.member(piece)).decode()
     return text if piece is not None and len(text) <= _FILL_LENGTH_MAX else ""
 
@@ -133,7 +136,8 @@ async def set_all(schema: Schema, table: str, columns: Sequence[Computed]) -> bo
     moves = key is not None and any(one.field.name in key.columns for one in columns)
     is_checked = not any(index.unique for one in columns for index in indexes_on(table, record, one.field.name))
     steps = sum(one.cost for one in columns)
-    return await rows.rewrite(schema, table, change, steps=steps, moves=moves, is_checked=is_checked)
+    names = {one.field.name for one in columns}
+    return await rows.rewrite(schema, table, change, assigned=names, steps=steps, moves=moves, is_checked=is_checked)
 
 
 def indexes_on(table: str, record: Namespace, column: str) -> list[Index]:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Callable, MutableMapping
+from collections.abc import AsyncIterator, Callable, Container, MutableMapping
 from functools import partial
 from typing import Any, Final
 
@@ -89,16 +89,21 @@ async def rewrite(
     table: str,
     change: Callable[[str, Entry, Members], Members],
     *,
+    assigned: Container[str] = (),
     steps: int = 0,
     moves: bool = False,
     is_checked: bool = False,
 ) -> bool:
     """Change each row, and keep the columns that the table has now. Return whether any row has changed. ``steps`` is
-    the cost of ``change``. With ``moves``, compute the keys again. ``is_checked`` is that of ``Transaction.put``."""
+    the cost of ``change``. With ``moves``, compute the keys again. ``is_checked`` is that of ``Transaction.put``.
+    Only the values of the ``assigned`` columns can cause a notice."""
     transaction, record = schema.transaction, await schema.get(table)
     has_changed = False
     moved: MutableMapping[str, tuple[str, Json, int | None, int, str]] = {}
-    compute = partial(_new_values, schema, Admission(transaction, schema.call, table, record), change)
+    admission = Admission(transaction, schema.call, table, record)
+    admission.notices = schema.notices  # a narrower type needs its notice even if no row is written
+    kept = {field.name for field in record.fields if field.name not in assigned}
+    compute = partial(_new_values, schema, admission, kept, change)
     async for piece, values in _changed_pieces(schema, table, steps, compute):
         changed = []
         for (key, entry), value in zip(piece, values, strict=True):
@@ -145,7 +150,11 @@ async def _pieces(schema: Schema, table: str, steps: int) -> AsyncIterator[tuple
 
 
 def _new_values(
-    schema: Schema, admission: Admission, change: Callable[[str, Entry, Members], Members], rows: list[tuple[str, Any]]
+    schema: Schema,
+    admission: Admission,
+    kept: Container[str],
+    change: Callable[[str, Entry, Members], Members],
+    rows: list[tuple[str, Any]],
 ) -> list[Json]:
     names = [field.name for field in admission.fields]
     texts, values = [], []
@@ -160,7 +169,7 @@ def _new_values(
         parsed = Json.parse_many(texts)
         for key, _ in rows[: len(texts)]:  # noqa: B007 - an error names the key
             value = formats.check_row(schema.call.engine, admission.fields, next(parsed))
-            admission.check_values((value,))
+            admission.check_values((value,), kept=kept)
             values.append(value)
     except Error as e:
         e.message, e.item, e.part = f"key {key}: {e.message}", 0, pb.PART_UNSPECIFIED
