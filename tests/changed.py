@@ -24,6 +24,7 @@ GOLDEN = "tests/golden/test_golden.py::test_in_a_folder"
 OTHERS = {
     "grammar": ["tests/kvql/parser", "tests/kvql/printer", GOLDEN],
     "proto": ["tests/conformance", "tests/kvql/compiler", "tests/server/frontends/grpc"],
+    ".ci": ["tests/project", "tests/tools/test_selection.py"],
     "tools": ["tests/tools"],
     "examples": ["tests/examples"],
     "bench": ["tests/docs/test_benchmarks.py"],
@@ -69,17 +70,30 @@ def _in_or_above(folder):
 
 
 @cache
+def _test_sources():
+    """Map each test file to its text."""
+    paths = [path for path in (ROOT / "tests").rglob("test_*.py") if "node_modules" not in path.parts]
+    return {path.relative_to(ROOT).as_posix(): path.read_text(encoding="utf-8") for path in paths}
+
+
+def _importers(helper):
+    """Return the test files that import a module in ``tests``."""
+    package = re.escape(".".join(helper.parent.parts))
+    name = re.escape(helper.stem)
+    pattern = re.compile(rf"{package}(?:\.| import (?:\([^)]*|.*))\b{name}\b")
+    return [test for test, source in _test_sources().items() if pattern.search(source)]
+
+
+@cache
 def _subjects():
     """Map each test file to its own name and the names that it imports from the product."""
     subjects = {}
-    for path in (ROOT / "tests").rglob("test_*.py"):
-        if "node_modules" in path.parts:
-            continue
-        names = {path.stem.removeprefix("test_")}
-        for module, imported in _IMPORT.findall(path.read_text(encoding="utf-8")):
+    for test, source in _test_sources().items():
+        names = {PurePosixPath(test).stem.removeprefix("test_")}
+        for module, imported in _IMPORT.findall(source):
             names.add(module.rpartition(".")[2])
             names.update(re.findall(r"\w+", imported))
-        subjects[path.relative_to(ROOT).as_posix()] = names
+        subjects[test] = names
     return subjects
 
 
@@ -102,10 +116,10 @@ def tests_for(name):
     if path.parts[0] != "tests":
         return listed or ["tests/project"]
     if path.match("test_*.py"):
-        return [name] if (ROOT / name).exists() else []
+        return [name, *_importers(path)] if (ROOT / name).exists() else _importers(path)
     if len(path.parts) == 2:  # these helpers serve all tests, and running all of them is the job of `make test-all`
         return ["tests/tools", "tests/project", GOLDEN]
-    return _in_or_above(path.parent)
+    return _in_or_above(path.parent) + _importers(path)
 
 
 def select(names):

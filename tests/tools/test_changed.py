@@ -15,6 +15,9 @@ from tests.checkout import ROOT
     ("tests/kvql/test_codec.py", ["tests/kvql/test_codec.py"]),
     ("tests/twin/intended.py", ["tests/twin"]),
     ("tests/golden/json/new.kvql", ["tests/golden/test_golden.py"]),
+    ("tests/mutation/faults.py", ["tests/tools/test_mutation.py"]),
+    ("tests/shell/subcommands/test_copy_command.py", ["tests/shell/subcommands/test_guarded_copy.py"]),
+    (".ci/run", ["tests/tools/test_selection.py"]),
     ("docs/guides/dict.md", ["tests/docs"]),
     ("pyproject.toml", ["tests/project"]),
 ])  # fmt: skip
@@ -42,7 +45,7 @@ def test_a_module_selects_its_own_tests_in_other_folders(file, test):
 
 
 def test_no_test_is_selected_twice_or_after_its_removal():
-    files = ["tests/server/sql/vectors/test_columns.py", "tests/server/sql/helper.py", "tests/kvql/test_gone.py"]
+    files = ["tests/server/sql/test_query_limits.py", "tests/server/sql/helper.py", "tests/kvql/test_gone.py"]
     assert changed.select(files) == ["tests/server/sql"]
 
 
