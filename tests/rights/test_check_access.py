@@ -69,7 +69,7 @@ FORBIDDEN = (
     "SELECT nextval('part_id_seq')", "SELECT nextval('missing')", "SELECT setval('other', nextval('own'))",
     "INSERT INTO free VALUES ('z', 1 + nextval('other'))", "UPDATE free SET id = nextval('other')",
     "WITH w AS (UPDATE free SET id = nextval('other') RETURNING id) SELECT * FROM w", "SELECT * FROM other",
-    "UPDATE part SET id = DEFAULT", "TRUNCATE free CASCADE",
+    "UPDATE part SET id = DEFAULT", "UPDATE part SET ID = default", "TRUNCATE free CASCADE",
 )  # fmt: skip
 
 

@@ -354,3 +354,8 @@ def test_a_field_of_an_earlier_version_is_not_misspelt(store):
     store('PUT bob {"keep": 1}; UPSERT bob {"age": 1}; DELETE bob')
     store("PURGE FROM main WHERE keep IS NULL")
     assert store.count == 1
+
+
+def test_the_expiry_schedule_of_a_list_does_not_keep_its_key(folder):
+    folder("PUSH secret 1, 2; EXPIRE secret 1h; PURGE FROM main WHERE key = 'secret'")
+    assert not folder.holders("secret")
