@@ -7,6 +7,7 @@ decoded. This is faster, and their numbers keep their digits.
 from __future__ import annotations
 
 import re
+import string
 from collections.abc import Callable, Iterable, Mapping
 from functools import lru_cache, partial
 from typing import Any, Final
@@ -131,7 +132,7 @@ def _json_part(part: re.Match[str], read: Callable[[str], Any] = bare_value) -> 
         return as_json(_ESCAPED.sub(r"\1", quoted))
     if bare is None:
         return {"{": "[", "}": "]", ",": ","}.get(sign, "?")
-    word = bare.strip()
+    word = bare.strip(string.whitespace)  # as in PostgreSQL, other Unicode spaces belong to the item
     if word.upper() in ("", "NULL"):
         return word.lower()
     return as_json(read(_ESCAPED.sub(r"\1", word)))
