@@ -7,8 +7,10 @@ from collections.abc import Sequence
 from typing import Final
 
 from kvql import ast
+from kvql.values import Json
 
 _ALIASES: Final = {
+    "column_names": "names",
     "column_types": "types",
     "dateformat": "date_format",
     "decimal_separator": "decimal",
@@ -32,13 +34,10 @@ _REPLACEMENTS: Final[dict[tuple[str, str], tuple[str, str | bool]]] = {
 _DEFAULTS: Final = frozenset({("all_varchar", "false"), ("auto_detect", "true")})
 """The settings that ask for what KVQL does anyway."""
 _SWITCHES: Final = {"1": "true", "on": "true", "0": "false", "off": "false"}
-_NAMES_HINT: Final = "name the columns in an alias, as in FROM 'file.csv' AS t (id, name)"
 HINTS: Final = {
     "all_varchar": "write all_varchar = true, or leave it out",
-    "column_names": _NAMES_HINT,
-    "columns": f"{_NAMES_HINT}, and set their types with the types option",
+    "columns": 'give each column a name and a type, as in columns = {"id": "integer", "city": "text"}',
     "ignore_errors": "when you read a file, write ignore_errors = true or false",
-    "names": _NAMES_HINT,
     "strict_mode": "to accept rows with missing cells, write fill = true",
 }
 """Hints for DuckDB's options that ``canonical`` couldn't translate."""
@@ -60,5 +59,14 @@ def canonical(options: Sequence[ast.Option]) -> list[ast.Option]:
             value = ast.Literal(replacement, span=value.span)
         elif name == "encoding" and (code_page := re.fullmatch("win([0-9]+)", word)):
             value = ast.Literal(f"cp{code_page[1]}", span=value.span)
+        elif name == "columns" and (columns := _keys_of(value)):
+            names = ast.Literal(Json.dump(columns), span=value.span)
+            translated.append(ast.Option(ast.Name("names", span=option.name.span), names, span=option.span))
+            name = "types"
         translated.append(ast.Option(ast.Name(name, span=option.name.span), value, span=option.span))
     return translated
+
+
+def _keys_of(value: ast.Expression) -> list[str]:
+    members = value.value.load() if isinstance(value, ast.Literal) and isinstance(value.value, Json) else None
+    return list(members) if isinstance(members, dict) else []

@@ -49,6 +49,8 @@ class Options:
     delimiter: str | None = None
     header: int | None = None
     """The number of rows of the header."""
+    names: tuple[str, ...] = ()
+    """New names for the first columns."""
     skip: int | None = None
     encoding: str | None = None
     null: frozenset[str] | None = None
@@ -170,6 +172,12 @@ def _null(value: Any) -> frozenset[str]:
     return frozenset(texts)
 
 
+def _names(value: Any) -> tuple[str, ...]:
+    names = value.load() if type(value) is Json else None
+    _need(type(names) is list and all(type(name) is str and name for name in names) and len(set(names)) == len(names))
+    return tuple(names or ())
+
+
 def _decimal(value: Any) -> str:
     marks = {",": ",", ".": ".", "comma": ",", "point": ".", "dot": "."}
     _need(type(value) is str and value.lower() in marks)
@@ -225,6 +233,7 @@ _READERS: Final[dict[str, tuple[Callable[[Any], Any], str]]] = {
     "quote": (_one_of('"', "'", ""), "'\"', '''' for a single quote, or '' for none"),
     "escape": (_one_of("\\", ""), "'\\', or '' for none"),
     "comment": (_comment, "the start of a comment, such as '#', or '' for none"),
+    "names": (_names, 'a list of different names, such as ["id", "city"]'),
     "layout": (_one_of(*LAYOUTS), "'members', 'record', 'columns' or 'arrays'"),
     **dict.fromkeys(("fill", "row_names", "totals", "merged", "generate_keys"), (_switch, "true or false")),
     **dict.fromkeys(("hive_partitioning", "filename", "typed", "bare"), (_switch, "true or false")),

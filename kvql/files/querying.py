@@ -37,6 +37,9 @@ _UNTYPED: Final = Notice(
     "the columns that come from the file get the type any, so their values aren't checked",
     "to declare the types that DESCRIBE shows, " + add_option("typed", True),
 ).about(reason=Reason.UNTYPED_COLUMNS)
+_SECOND_ITEM: Final = Notice(
+    "subscripts count from 0, so [1] is the second item", "write [0] for the first item, or -> 1 for the second"
+)
 _FILENAME: Final = "filename"
 _NUMBERS: Final = {"integer": "number", "decimal": "number"}
 
@@ -117,6 +120,8 @@ class Files:
         notices = _notices(opened.files, opened.name, opened.used)
         if opened.typed is None and not opened.source.is_described and _copies_columns(self._whole):
             notices.insert(0, (None, _UNTYPED))
+        if _may_count_from_one(self._whole, opened.used):
+            notices.append((None, _SECOND_ITEM))
         is_obvious = self._is_one and list(opened.files) == [opened.name]
         for path, notice in notices:
             message = notice.message if is_obvious or path is None else f"{path}: {notice.message}"
@@ -190,6 +195,17 @@ class Files:
             opened.rows = described(rows)
             opened.used = set(names)
         return opened
+
+
+def _may_count_from_one(statement: ast.Statement, columns: set[str]) -> bool:
+    """Return whether a statement reads item [1] of a file's arrays, but never item [0]."""
+    names = {column.lower() for column in columns}
+    positions = []
+    for subscript in found(statement, ast.Index):
+        match subscript:
+            case ast.Index(ast.Column() as array, ast.Literal(position)) if names & set(column_paths(array)[0]):
+                positions.append(position)
+    return 1 in positions and 0 not in positions
 
 
 def _copies_columns(statement: ast.Statement) -> bool:

@@ -21,7 +21,7 @@ from kvql.result import Notice
 from kvql.values import Json, Type
 
 _OF_ROWS: Final = ("strict", "generate_keys", "hive_partitioning", "filename", "typed")
-_OF_TABLES: Final = (*_OF_ROWS, "header", "skip", "null", "decimal", "date_format", "types", "totals")
+_OF_TABLES: Final = (*_OF_ROWS, "header", "skip", "null", "decimal", "date_format", "types", "totals", "names")
 _OF_TEXTS: Final = ("delimiter", "encoding", "escape_formulas", "quote", "escape", "comment", "fill", "row_names")
 _OPTIONS: Final = {
     **dict.fromkeys((formats.CSV, formats.TSV), (*_OF_TABLES, *_OF_TEXTS)),

@@ -66,6 +66,8 @@ class Table:
         else:
             heads = self._header_rows(rows, key_names)
         self.width = len(first.cells) if heads else header.usual_width(rows)
+        if options.fill and not heads:
+            self.width = max(self.width, len(options.names))
         if options.cells and options.placement and not _by_header(first.cells if heads else (), options.placement):
             self.width = len(options.placement.names)  # a row with another number of cells fails alone
         if self.width > COLUMNS_MAX:
@@ -74,10 +76,15 @@ class Table:
         self._header = written = [cell.replace(EMPTY_TEXT, "").strip() for cell in first.cells] if heads else []
         names = list(map(formulas.plain, written)) if options.escape_formulas else written
         self.escaped_names = sum([a != b and b[0] == "'" for a, b in zip(names, written, strict=True)])
+        if options.names:
+            names = _renamed(names or [""] * self.width, options.names)
+            if heads and options.header is None:
+                hint = "if it contains data, " + add_option("header", False)
+                findings.note(f"line {first.line} is read as a header, whose names are replaced", hint)
         if options.placement is not None:
             names = _placed(names, self.width, options.placement)
         self.names = _completed(names or [""] * self.width, first.line, key_names, findings)
-        self.unnamed = [at for at, name in enumerate(names) if not name]
+        self.unnamed = [at for at, name in enumerate(names) if not name and (heads or not options.names)]
         """The columns without a name in the header."""
         self._least = self.width if options.cells else length(written) or self.width
         self._widths = range(self._fewest(rows[heads:]), self.width + 1)
@@ -94,7 +101,7 @@ class Table:
         self._total: int | None = None
         """The number of rows above a row of totals that is left out."""
         findings.options |= {"header": heads if heads > 1 else bool(heads), "skip": first.line - 1}
-        if options.header is None and not heads and options.placement is None:
+        if options.header is None and not heads and options.placement is None and not options.names:
             message = f"line {first.line} looks like data, so the columns are called {listed(self.names[:3])}"
             findings.note(message + " …" * (self.width > 3), "if it has their names, " + add_option("header", True))
 
@@ -346,6 +353,13 @@ def _by_header(written: Sequence[str], placement: Placement) -> list[str]:
     names = [known.get(name.strip().lower(), "") for name in written]
     is_named = all(names) and len(set(names)) == len(names)
     return names if is_named and (not placement.is_listed or names == [KEY, *placement.names]) else []
+
+
+def _renamed(names: Sequence[str], new: Sequence[str]) -> list[str]:
+    if len(new) > len(names):
+        message = f"{len(new)} column names were given, but the file has {counted(len(names), 'column')}"
+        raise errors.error(errors.INVALID, message)
+    return [*new, *names[len(new) :]]
 
 
 def _placed(written: list[str], width: int, placement: Placement) -> list[str]:

@@ -21,7 +21,7 @@ from kvql.files.types import numbers
 from kvql.files.types.columns import Column, Reading
 from kvql.files.types.numbers import NEEDS, SPACES, Spelling
 from kvql.files.types.times import Times, TimeSurvey, note_unused_formats
-from kvql.language.names import KEY, counted, listed, nearest, quoted, short
+from kvql.language.names import KEY, counted, listed, nearest, quoted, short, sql_path
 from kvql.result import Notice, WarningNotice
 from kvql.values import Json, Type, date_texts
 from kvql.values.texts import NULL_MARKERS, shorten
@@ -439,7 +439,14 @@ class Survey:
             self._notes.append(ColumnNotice(tuple(columns), Notice(message, hint)))
 
         names = self._table.names
-        if "" in unnamed:
+        for name, seen in zip(names, self._counts, strict=True):
+            if seen.has_empty_text and not seen.of and self._options.is_for_query and not self._options.type_of(name):
+                message = f"column {short(name)} contains only blank strings, which are not NULL"
+                note([name], message, f"to treat them as NULL, write nullif(trim({sql_path([name])}), '')")
+        if "" in unnamed and self._options.is_for_query:
+            new = [*names[: unnamed[""] - 1], f"column{unnamed['']}"]
+            note([""], f"column {unnamed['']} has no name in the header", "to name it, " + add_option("names", new))
+        elif "" in unnamed:
             message = f"column {unnamed['']} has no name in the header, so its field has the empty name: value['']"
             note([""], message, "to use it as the key, " + add_key(f"column{unnamed['']}"))
         elif unnamed:

@@ -44,6 +44,9 @@ def notices(con, query):
         "SELECT quantile_cont(n, 0.25), quantile_cont(n, [0.5, 1]), sum(n) FILTER (g = 'a') FROM 'f.csv'",
         "SELECT g, count_if(n > 1) OVER (ORDER BY g) FROM 'f.csv' ORDER BY ALL",
         "WITH w AS (FROM 'f.csv' WHERE n > 0) SELECT DISTINCT g, n FROM w ORDER BY ALL",
+        "SELECT z, a, tags FROM read_csv('f.csv', names = ['z', 'a'], types = {'a': 'VARCHAR'})",
+        "SELECT zz, b, a FROM read_csv('f.csv', header = false, skip = 1, "
+        "columns = {'zz': 'VARCHAR', 'b': 'DOUBLE', 'a': 'VARCHAR', 't': 'TIMESTAMP'})",
         "SELECT n, tags FROM read_csv('f.csv', types = {'n': 'VARCHAR'}, nullstr = ['x', 'y', ''])",
     ],
 )
@@ -89,3 +92,37 @@ def test_an_unsupported_join_is_not_silently_an_inner_join(con, word):
     with pytest.raises(kvql.Error) as caught:
         con.execute(f"SELECT g FROM 'f.csv' a {word} JOIN 'f.csv' b USING (g)")
     assert f"instead of a {word} JOIN b" in caught.value.hint
+
+
+@pytest.mark.parametrize("names", ["['a', 'a']", "['']", "'a'", "['a', 'b', 'c', 'd', 'e']"])
+def test_invalid_column_names_are_rejected(con, names):
+    with pytest.raises(kvql.Error, match=r"invalid value for option names|5 column names"):
+        con.execute(f"SELECT * FROM read_csv('f.csv', names = {names})")
+
+
+def test_the_hint_for_an_unnamed_column_names_it(con, tmp_path):
+    (tmp_path / "f.csv").write_text(",city\n1,Ulm\n2,Bonn\n")
+    [notice] = con.execute("SELECT * FROM 'f.csv'").notices
+    source = notice.hint.partition("write ")[2]
+    assert con.execute(f"SELECT column1, city FROM {source}").fetchall() == [(1, "Ulm"), (2, "Bonn")]
+
+
+def test_a_column_of_quoted_empty_cells_gets_a_notice(con, tmp_path):
+    (tmp_path / "f.csv").write_text('"id","Low end"\n"1",""\n"2",""\n')
+    [notice] = con.execute("""SELECT count("Low end") FROM 'f.csv'""").notices
+    assert con.execute(f"SELECT count({notice.hint.partition('write ')[2]}) FROM 'f.csv'").fetchall() == [(0,)]
+    assert notices(con, "SELECT id FROM 'f.csv'") == []
+
+
+def test_a_subscript_that_may_count_from_one_gets_a_notice(con, tmp_path):
+    (tmp_path / "f.jsonl").write_text('{"tags": ["a", "b"]}\n' * 2)
+    assert notices(con, "SELECT tags[1] FROM 'f.jsonl'") == ["subscripts count from 0, so [1] is the second item"]
+    assert notices(con, "SELECT tags[0], tags[1] FROM 'f.jsonl'") == []
+    assert notices(con, "SELECT tags -> 1 FROM 'f.jsonl'") == []
+
+
+def test_json_each_of_an_array_names_the_right_function(con):
+    query = "SELECT item.value FROM (VALUES ([1, 2])) t (a), {}(a) AS item"
+    with pytest.warns(kvql.ResultWarning, match="json_array_elements"):
+        assert con.execute(query.format("json_each")).fetchall() == []
+    assert con.execute(query.format("json_array_elements")).fetchall() == [(1,), (2,)]
