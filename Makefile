@@ -146,6 +146,7 @@ docs: $(DOCS_STAMP) ## build the manual as a site with search in build/docs; a b
 pictures: $(STAMP) ## draw the pictures in docs from a real shell and a real browser; look at them
 	@$(RUN) tools/make_pictures.py
 	@$(RUN) -m tests.server.frontends.http.console.picture docs/pictures/console.png
+	@$(RUN) -m tests.server.frontends.http.console.review_picture docs/pictures/review.png
 
 CONSOLE_TOOLS := tools/console/node_modules/.package-lock.json
 
