@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
 from kvql import errors
@@ -12,6 +13,7 @@ from kvql_server.sql.expressions.library.functions import Help, Scalar, define
 from kvql_server.sql.expressions.library.signatures import TEXT, Signature
 
 if TYPE_CHECKING:
+    from kvql_server.request.context import Call
     from kvql_server.sql.expressions.builder import Builder
 
 # A statement can only be cancelled between two calls, so these limits keep each call short.
@@ -46,8 +48,17 @@ def levenshtein(first: str, second: str) -> int:
     return len(long) + up.bit_count() - down.bit_count()
 
 
+def _cancellable(call: Call, first: str, second: str) -> int:
+    """Check the statement's time limit first, because one row or constant can contain any number of calls."""
+    call.work.check()
+    return levenshtein(first, second)
+
+
 def _translate(builder: Builder, function: Scalar, operands: list[Item]) -> Item:
     builder.extra += _COST
+    if builder.call is not None:  # stored expressions, such as CHECK constraints, have no request
+        signatures = [one._replace(compute=_cancellable) for one in function.signatures]
+        function = calls.for_request(builder, replace(function, signatures=signatures))
     return calls.plain(builder, function, operands)
 
 

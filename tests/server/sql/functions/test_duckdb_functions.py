@@ -3,8 +3,10 @@
 from datetime import UTC, datetime, timedelta
 from itertools import product
 from random import Random
+from unittest.mock import patch
 
 import pytest
+from kvql_server.sql.functions import edit_distance
 
 import kvql
 from kvql import errors
@@ -134,3 +136,23 @@ def test_levenshtein_obeys_the_timeout(con):
     with pytest.raises(kvql.Error) as caught:
         con.execute(query, timeout=0.1)
     assert caught.value.sqlstate == "57014"
+
+
+@pytest.mark.long
+def test_levenshtein_obeys_the_timeout_within_one_row(con):
+    total = " + ".join(f"levenshtein(a, b || {n})" for n in range(50))
+    query = f"SELECT {total} FROM (SELECT repeat('ab', 4900) AS a, repeat('cb', 4900) AS b) LIMIT 1"
+    with (
+        patch.object(edit_distance, "levenshtein", wraps=edit_distance.levenshtein) as spy,
+        pytest.raises(kvql.Error) as caught,
+    ):
+        con.execute(query, timeout=0.1).fetchall()
+    assert caught.value.sqlstate == "57014"
+    assert spy.call_count < 50
+
+
+def test_levenshtein_in_repeated_statements_and_constraints(con):
+    con.execute("CREATE TABLE words (word text CHECK (levenshtein(word, 'a') < 3))")
+    con.execute("INSERT INTO words VALUES ('a')")
+    for length in range(1, 14):
+        assert con.execute("SELECT levenshtein(word, ?) FROM words", ["b" * length]).fetchall() == [(length,)]
