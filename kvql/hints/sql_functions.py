@@ -9,13 +9,14 @@ from kvql import ast
 from kvql.hints.reading import json_path, literal
 from kvql.hints.writing import Path, Untranslatable, at_path, bounded, constant
 from kvql.printer import unparse
+from kvql.values import Json
 
 _RENAMED: Final = {
     other: name
     for name, others in {
         "coalesce": "ifnull nvl if_not_exists ifmissing ifmissingornull",
         "starts_with": "begins_with startswith",
-        "array_cat": "list_append array_concat",
+        "array_cat": "array_concat",
         "array_agg": "json_group_array json_arrayagg",
         "jsonb_object_agg": "json_group_object json_objectagg",
         "jsonb_build_array": "json_array",
@@ -59,6 +60,9 @@ _TEMPLATES: Final = {
         ("array_max", 1): "(SELECT max(elem) FROM unnest({0}) AS elem)",
         ("array_sort", 1): "ARRAY(SELECT elem FROM unnest({0}) AS elem ORDER BY elem)",
         ("array_distinct", 1): "ARRAY(SELECT DISTINCT elem FROM unnest({0}) AS elem)",
+        ("list_append", 2): (
+            "CASE jsonb_typeof(to_jsonb({1})) WHEN 'array' THEN array_cat({0}, {1}) ELSE array_append({0}, {1}) END"
+        ),
         ("array_put", 2): "CASE WHEN {1} = ANY({0}) THEN {0} ELSE array_append({0}, {1}) END",
         ("set_add", 2): "ARRAY(SELECT DISTINCT elem FROM unnest(array_cat({0}, {1})) AS elem)",
         ("set_delete", 2): "ARRAY(SELECT elem FROM unnest({0}) AS elem WHERE elem <> ALL({1}))",
@@ -71,7 +75,7 @@ _TEMPLATES: Final = {
 }
 _AT_PATH: Final = {
     "json_extract": "{}",
-    "json_value": "{}",
+    "json_value": "CASE WHEN jsonb_typeof({0}) NOT IN ('object', 'array') THEN ({0})::text END",
     "json_query": "{}",
     "json_exists": "{} IS NOT MISSING",
     "json_type": "jsonb_typeof({})",
@@ -112,6 +116,11 @@ def renamed(call: ast.Call) -> str | None:
     match name, call.arguments:
         case "json_object", (ast.Literal(str(first)), _, *_) if not first.startswith("{"):
             return "jsonb_build_object"
+        # DynamoDB's list_append joins two lists, but DuckDB's adds one item.
+        case "list_append", (_, ast.Array() | ast.JsonArray()):
+            return "array_cat"
+        case "list_append", (_, ast.Literal(added)):
+            return "array_cat" if isinstance(added, Json) and added.text.startswith("[") else "array_append"
     return _RENAMED.get(name)
 
 

@@ -45,7 +45,7 @@ REWRITES: Final = {
     "isnull(a)": "a IS NULL",
     "json_extract(doc, '$.a.b')": "(doc::jsonb).a.b",
     "json_group_array(x)": "coalesce(json_agg(x), json_build_array())",
-    "json_value(doc, '$.a.b')": "(doc::jsonb).a.b",
+    "json_value(doc, '$.a.b')": "(doc::jsonb).a ->> 'b'",
     "last(x)": "json_agg(x) -> -1",
     "list_contains(items, item)": _HAS_ITEM,
     "listagg(x, ';')": "string_agg(x::text, ';')",

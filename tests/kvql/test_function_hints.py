@@ -32,7 +32,6 @@ IN_DUCKDB = {
     "nvl(a, b)": "ifnull(a, b)",
     # DuckDB's Python client would return these as JSON text.
     "json_extract(doc, '$.a.b')": "json_extract(doc, '$.a.b')::int",
-    "json_value(doc, '$.a.b')": "json_value(doc, '$.a.b')::int",
     "json_group_array(x)": "json_group_array(x)::int[]",
 }
 ARGUMENTS = {"datetrunc": "'hour', t", "ifnull": "a, b", "nvl": "a, b", "lcase": "s", "ucase": "s", "mean": "x"}
@@ -77,7 +76,14 @@ def follow(hint, call):
 
 
 CALLS = [*REWRITES, *[f"{name}({ARGUMENTS.get(name, '')})" for name in SYNONYMS]]
-TRANSLATED = ["array_concat(items, items)", "array_sort(items)", "group_concat(x, '-')"]
+TRANSLATED = [
+    "list_append(items, 2)",
+    "list_append(items, x)",
+    "json_value(doc, '$.a')",
+    "array_concat(items, items)",
+    "array_sort(items)",
+    "group_concat(x, '-')",
+]
 
 
 @pytest.mark.parametrize("call", CALLS)
