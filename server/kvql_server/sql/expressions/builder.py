@@ -354,6 +354,8 @@ class Builder(CodeWriter):
             item = self._of_view(node, operands) if node.view_rules else self.applied(node, operands)
         except Error as e:
             raise blamed(e, node) from None
+        if not item.is_constant:
+            item.node = node
         if node.at and item.code:
             self._remember(item, node.at)
         return item
@@ -386,9 +388,7 @@ class Builder(CodeWriter):
         """Translate one node, whose operands are ``children``."""
         step, op = node.step, node.op
         if op == pb.OP_COLUMN:
-            item = self._named(node) if node.reference is None else self._resolved(node.reference)
-            item.written = node.parts if node.reference is None else node.reference.parts
-            return item
+            return self._named(node) if node.reference is None else self._resolved(node.reference)
         if op == pb.OP_CONSTANT:
             literal = self._written(step, node.peek())
             if self.literals is not None and literal.known is not None:

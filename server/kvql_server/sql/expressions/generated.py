@@ -86,7 +86,8 @@ def notices(builder: Builder) -> list[Notice]:
             :_ABSENT_TOLD_MAX
         ]
     if builder.skipped.surprises and builder.reports_slips:
-        out += surprises.notices(builder.skipped)
+        parameters = {at: known.peek() for at, known in enumerate(builder.constants.parameters)}
+        out += surprises.notices(builder.skipped, parameters)
     if not (builder.skipped.types or builder.paths or builder.slips):
         return out
     name = next(iter(builder.compared)) if len(builder.compared) == 1 else "value"

@@ -7,7 +7,7 @@ import builtins
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, fields
 from operator import attrgetter
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from kvql import errors
 from kvql.errors import Error
@@ -18,6 +18,9 @@ from kvql_server.sql.expressions.access_path import Path
 from kvql_server.sql.expressions.constants import EVERYWHERE, Known
 from kvql_server.sql.expressions.library.operand_types import ANY_TYPE, TRUTH_TYPE, OperandType
 from kvql_server.sql.expressions.library.readings import Types
+
+if TYPE_CHECKING:
+    from kvql_server.sql.expressions.trees import Node
 
 NEGATED, INSENSITIVE, DISTINCT, FILTER, HAS_OPERAND, HAS_ELSE, HAS_ESCAPE, PLACE = (1 << bit for bit in range(8))
 EVERY, DESCENDING, NULLS_FIRST, NULLS_LAST, WITHIN_GROUP = (1 << bit for bit in range(8, 13))
@@ -87,8 +90,8 @@ class Item:
     """Whether the operand is a text that is cast to TEXT. It is then meant as a text, even if it looks like a date."""
     column: str = ""
     """The name of the column that the operand is, such as ``key.ttl``. It is empty for fields."""
-    written: Sequence[str] = ()
-    """For a column or field: the parts of its name in the statement, which a hint can repeat."""
+    node: Node | None = None
+    """The expression that the code computes, which a hint can repeat."""
     is_key: bool = False
     declared: tuple[str | int, ...] | None = None
     """For a declared field whose value is converted: the path to the field inside the JSON value."""

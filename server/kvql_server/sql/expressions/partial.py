@@ -11,7 +11,7 @@ from base64 import b64decode, b64encode
 from collections.abc import Callable, Sequence
 from datetime import timedelta
 from functools import lru_cache
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from kvql import errors
 from kvql.errors import Error
@@ -22,9 +22,8 @@ from kvql.values import to_interval_micros
 from kvql.values.sql_types import named
 from kvql_server.catalog.records import Field
 from kvql_server.sql.costing import count_steps, uses
-from kvql_server.sql.expressions import binder, canonical
+from kvql_server.sql.expressions import binder
 from kvql_server.sql.expressions.builder import Builder
-from kvql_server.sql.expressions.canonical import Form, Forms
 from kvql_server.sql.expressions.constants import Known
 from kvql_server.sql.expressions.decoding import nodes_of, tree_of
 from kvql_server.sql.expressions.items import AS_WRITTEN
@@ -36,6 +35,9 @@ from kvql_server.sql.expressions.restrictions import Condition, Restriction
 from kvql_server.sql.expressions.scope import Scope
 from kvql_server.sql.expressions.trees import CASTS, terms_of, walk
 from kvql_server.sql.expressions.typed_tree import TypedNode
+
+if TYPE_CHECKING:
+    from kvql_server.sql.expressions.canonical import Form
 
 STEPS_MAX: Final = 100
 _ALLOWED: Final = frozenset({
@@ -217,7 +219,9 @@ def with_all_constants(where: Condition) -> Condition:
 def terms(where: Condition, scope: Scope, found: Sequence[Restriction] = ()) -> frozenset[Form]:
     """Return the terms that are TRUE for each pair that satisfies a condition. ``found`` are the restrictions in it: a
     field that is compared with a constant is not NULL."""
-    forms = Forms(scope, lambda known: where.constants[where.places[known]])
+    from kvql_server.sql.expressions import canonical  # most namespaces have no partial index
+
+    forms = canonical.Forms(scope, lambda known: where.constants[where.places[known]])
     compared = [canonical.column("value", one.path) for one in found if one.written.operator != pb.OP_IS_NULL]
     return frozenset([*map(canonical.not_null, compared), *map(forms.of, where.terms)])
 
@@ -254,6 +258,8 @@ def _required_terms(condition: str, fields: tuple[Field, ...], rules: Rules) -> 
         return None  # earlier releases compared such values as texts, and MongoDB still has their entries
     scope = Scope("", fields, has_clocks=False)
     try:
+        from kvql_server.sql.expressions.canonical import Forms
+
         return frozenset(map(Forms(scope).of, terms_of(bind_stored(condition, scope, rules))))
     except Error:
         return None

@@ -182,7 +182,7 @@ def _loop(builder: Builder, comparison: pb.Step, value: Item, items: str, item: 
     """Compare a value with each of ``items``, which is the code of a list or of None."""
     left = value if value.is_constant else Item("x", 0, value.type, column=comparands.name_of(value))
     left.is_cast_text = value.is_cast_text
-    left.written = value.written
+    left.node = value.node
     test = conditions.HANDLERS[comparison.op](builder, comparison, [left, Item("y", 0, item.type)])
     builder.extra += 100
     lines = [

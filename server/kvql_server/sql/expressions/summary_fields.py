@@ -17,12 +17,12 @@ from kvql_server.engines.base import Entry
 from kvql_server.model.rules import is_head
 from kvql_server.request.contents import messages_in
 from kvql_server.sql.expressions.decoding import tree_of
-from kvql_server.sql.expressions.misspelt_names import TRUE, Program
 from kvql_server.sql.expressions.trees import Slot, walk
 
 if TYPE_CHECKING:
     from kvql_server.sql.expressions.builder import Builder
     from kvql_server.sql.expressions.library.operators import Skipped
+    from kvql_server.sql.expressions.misspelt_names import Program
 
 KIND: Final = "collection"
 FIELDS: Final = (("size",), ("last_id",))
@@ -52,6 +52,8 @@ def note_chosen(builder: Builder, programs: Iterable[Program], target: Slot, ent
     """Look at some pairs that a write will change. ``target`` is their slot."""
     if not any(is_head(entry.value) for entry in entries):
         return
+    from kvql_server.sql.expressions.misspelt_names import TRUE  # only writes need this module
+
     names = [node for one in programs if one.wanted == TRUE and one.names for node in one.names.values()]
     columns = [node.reference.found.column for node in names if node.reference is not None and target in node.slots]
     if "value" in columns and not _asks_for_type(builder):

@@ -72,6 +72,10 @@ class Slot:
     """For a value that a subquery gets from the query around it: its meaning there."""
     counts_from_one: bool = False
     """Whether the values are positions in an array, counted from 1."""
+    expression: Node | None = None
+    """The expression that computes the values, unless it contains a subquery."""
+    divided_in: tuple[str, ...] = ()
+    """The untyped operands of divisions that read this slot (``surprises.Operand.field``)."""
 
     @property
     def code(self) -> str:
@@ -396,7 +400,7 @@ def of_slot(builder: Builder, slot: Slot, code: str) -> Item:
     name = slot.name if slot.name != "key" or slot.type.only is Type.TEXT else ""
     code = f"{builder.bind(single)}({code})" if slot.is_checked else code
     rows = [of_slot(builder, column, "") for column in slot.columns]
-    return Item(code, 1, slot.type, column=name, rows=rows)
+    return Item(code, 1, slot.type, column=name, rows=rows, node=slot.expression)
 
 
 def blamed(error: Error, node: Node) -> Error:

@@ -4,9 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from functools import partial
+from operator import attrgetter
 from typing import TYPE_CHECKING, Any
 
 from kvql.support.records import NamedTuple
+from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
 from kvql_server.sql.expressions.comparands import path_to
 from kvql_server.sql.expressions.constants import Known
@@ -16,6 +18,7 @@ from kvql_server.sql.expressions.library.operand_types import OperandType
 from kvql_server.sql.expressions.library.readings import NUMBERS
 from kvql_server.sql.expressions.library.surprises import Comparison, Division, Name, Operand
 from kvql_server.sql.expressions.library.twins import Twins
+from kvql_server.sql.expressions.trees import SUBQUERY
 
 if TYPE_CHECKING:
     from kvql_server.sql.expressions.builder import Builder
@@ -33,9 +36,15 @@ class ComparedField(NamedTuple):
 
 
 def _name(item: Item) -> Name:
-    if any(item.written):
-        return tuple(item.written)
-    return (item.column,) if item.column.isidentifier() else ()
+    node = item.node
+    if node is not None and node.op == pb.OP_COLUMN:
+        parts = node.parts if node.reference is None else node.reference.parts
+        if any(parts):
+            return Name(tuple(parts))
+    if item.column.isidentifier():
+        return Name((item.column,))
+    # A prepared function must not keep the plan of a subquery alive.
+    return Name(node=None if node is None or node.contains & SUBQUERY else node)
 
 
 # ── division ──────────────────────────────────────────────────────────────────────────────────────────────────────
@@ -69,6 +78,10 @@ def division(builder: Builder, a: Item, b: Item) -> Callable[[Any, Any], Any]:
         Operand(_name(item), item.is_constant, (item.code or builder.name("t")) if is_untyped_number(item) else "")
         for item in (a, b)
     ]
+    for item, operand in ((a, left), (b, right)):
+        for slot in item.node.slots if item.node is not None and operand.field else ():
+            if slot.expression is not None and operand.field not in slot.divided_in:
+                slot.divided_in += (operand.field,)
     builder.has_checked_division = True
     return partial(Division(builder.step, left, right).divide, builder.skipped)
 
@@ -87,7 +100,7 @@ def comparison(builder: Builder, operands: Sequence[Item], constants: Known[Twin
     if not (builder.reports_slips and may_mix([item.type for item in operands])):
         return None
     columns = [item for item in operands if not item.is_constant]
-    check = Comparison(tuple(sorted(map(_name, columns))))
+    check = Comparison(tuple(sorted(map(_name, columns), key=attrgetter("key"))))
     for item in columns:
         if path := path_to(item):
             is_whole_value = item.column == "value"

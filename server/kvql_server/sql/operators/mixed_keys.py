@@ -10,7 +10,7 @@ from collections.abc import Sequence
 
 from kvql_server.sql.expressions.library.surprises import BOTH, OPPOSITE, Comparison, conflict, kinds_in
 from kvql_server.sql.expressions.trees import Slot
-from kvql_server.sql.operators.base import Batches, Context
+from kvql_server.sql.operators.base import Context
 from kvql_server.sql.operators.batches import Batch
 from kvql_server.sql.vectors.base import Vector
 
@@ -40,15 +40,3 @@ class MixedKeys:
         self._kinds[side] |= found
         if found and conflict(self._kinds):
             self.comparison.report(self._context.builder.skipped)
-
-
-def watched(stream: Batches, checks: Sequence[MixedKeys], side: int) -> Batches:
-    """Return the batches of one input, and show each of them to the checks."""
-
-    async def batches() -> Batches:
-        async for batch in stream:
-            for check in checks:
-                await check.add(side, batch)
-            yield batch
-
-    return batches() if checks else stream

@@ -7,19 +7,20 @@ from collections.abc import Hashable, Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
+from kvql.language.names import part
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
 from kvql_server.request.memory import Memory, Overflow
 from kvql_server.sql.expressions.comparands import name_of
 from kvql_server.sql.expressions.library.readings import NUMBERS
-from kvql_server.sql.expressions.library.surprises import Comparison
+from kvql_server.sql.expressions.library.surprises import Comparison, Name
 from kvql_server.sql.expressions.trees import Node, Slot
 from kvql_server.sql.operators.base import Batches, Context, Operator, chained, columnar, peeked
 from kvql_server.sql.operators.batches import Batch, with_nulls
 from kvql_server.sql.operators.evaluation import Evaluator
-from kvql_server.sql.operators.mixed_keys import MixedKeys, watched
 
 if TYPE_CHECKING:
+    from kvql_server.sql.operators.mixed_keys import MixedKeys
     from kvql_server.sql.operators.spools import Spool
 
 KEY_BYTES: Final = 100
@@ -227,6 +228,23 @@ Side = tuple[Operator, Sequence[Slot]]
 """A query: its last operator, and its columns."""
 
 
+def watched(stream: Batches, checks: Sequence[MixedKeys], side: int) -> Batches:
+    """Return the batches of one input, and show each of them to the checks."""
+
+    async def batches() -> Batches:
+        async for batch in stream:
+            for check in checks:
+                await check.add(side, batch)
+            yield batch
+
+    return batches() if checks else stream
+
+
+def _name_in_hint(column: str, slot: Slot) -> Name:
+    """Prefer the expression, because a query's select list can't use the names of its own result columns."""
+    return Name((part(column),)) if slot.expression is None else Name(node=slot.expression)
+
+
 class Combine(Operator):
     """An operator that gives the columns of several queries the same new slots."""
 
@@ -244,7 +262,9 @@ class Combine(Operator):
             # Unlike ``=``, a set operation has no other warning for a text column next to an integer column.
             stored = self.added[at].type.stored
             if self.context.builder.reports_slips and Type.TEXT in stored and stored & NUMBERS:
-                comparison = Comparison(tuple([(name,) if name.isidentifier() else () for name in own]))
+                from kvql_server.sql.operators.mixed_keys import MixedKeys
+
+                comparison = Comparison((_name_in_hint(own[0], slots[0]), _name_in_hint(own[1], slots[-1])))
                 self.mixed[at] = MixedKeys(self.context, comparison, slots)
 
     def need(self, wanted: frozenset[Slot]) -> None:

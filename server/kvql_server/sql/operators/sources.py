@@ -207,7 +207,7 @@ class Scan(Operator):
             one for one in self.context.builder.compared_fields if one.path in paths and self.entries.code in one.code
         ]
         # The planner translates some conditions several times.
-        distinct = {(one.comparison, one.path, one.constants): one for one in own}
+        distinct = {(one.comparison.key, one.path, one.constants): one for one in own}
         return [(paths.index(one.path), one) for one in distinct.values()]
 
     async def check_kinds(self, lookup: Lookup, sought: Sequence[Any]) -> None:

@@ -36,7 +36,7 @@ from kvql_server.sql.expressions.library.casts import normal_when_read
 from kvql_server.sql.expressions.library.operand_types import FIELD_TYPE, of_type
 from kvql_server.sql.expressions.library.ordering import group_key
 from kvql_server.sql.expressions.library.types import of as record_of
-from kvql_server.sql.expressions.trees import AGGREGATE, ROWS, VOLATILE, WINDOW, Node, Slot, blamed, walk
+from kvql_server.sql.expressions.trees import AGGREGATE, ROWS, SUBQUERY, VOLATILE, WINDOW, Node, Slot, blamed, walk
 from kvql_server.sql.operators import windows
 from kvql_server.sql.operators.aggregation import Aggregate, Call
 from kvql_server.sql.operators.base import Operator
@@ -431,6 +431,7 @@ def _call(flow: Flow, node: Node) -> Call:
     result = _result(flow, node, slots)
     result.name, passes = "", None if condition is None else flow.slots([condition])[0]
     context.results[node.identity] = result
+    result.expression = None if node.contains & SUBQUERY else node
     if node.name in ("array_agg", "list"):
         slots[0] = flow.as_item(slots[0])
     elif isinstance(function := _function(node), functions.Aggregate) and not function.takes_json_null:

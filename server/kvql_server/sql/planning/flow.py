@@ -103,6 +103,8 @@ class Flow:
         if new:
             self.last = compute = Compute(self.last, list(new.values()))
             self.known.update(zip(new, compute.added, strict=True))
+            for slot, expression in zip(compute.added, new.values(), strict=True):
+                slot.expression = expression
             self.context.quoted.update([self.known[at] for at, node in new.items() if node.value_type is str])
             if self.context.describes:
                 self.context.made_of |= {self.known[identity]: [node] for identity, node in new.items()}

@@ -30,9 +30,7 @@ from kvql_server.sql.expressions.library.types import class_of
 from kvql_server.sql.expressions.trees import SUBQUERY, VOLATILE, Node, Slot, of_slot, terms_of, walk
 from kvql_server.sql.expressions.typed_tree import Bindings
 from kvql_server.sql.operators.base import Context, Operator
-from kvql_server.sql.operators.joined_dates import JoinedDates
 from kvql_server.sql.operators.joins import Equality, HashJoin, Join, KeyJoin, Probe, Test
-from kvql_server.sql.operators.mixed_keys import MixedKeys
 from kvql_server.sql.operators.rows import Compute
 from kvql_server.sql.operators.sources import Given, Listed, OneRow, Scan
 from kvql_server.sql.planning import access, implied, narrowing
@@ -367,12 +365,16 @@ class Joiner:
             bindings = self._check(link.condition)
             operands = [bindings[node].item for node in (link.known, link.own) if node in bindings]
             if len(operands) == 2 and doubts.compares_computed_texts(operands, builder.rules.dialect):
+                from kvql_server.sql.operators.joined_dates import JoinedDates
+
                 check = doubts.of_computed(builder, pb.OP_EQ, operands)
                 check = check.for_outer_join() if is_outer else check
                 join.dates.append(JoinedDates(self._context, check, one.left, one.right))
             if len(operands) < 2:
                 operands = [of_slot(builder, slot, "") for slot in (one.left, one.right)]
             if (comparison := untyped.comparison(builder, operands)) is not None:
+                from kvql_server.sql.operators.mixed_keys import MixedKeys
+
                 join.mixed.append(MixedKeys(self._context, comparison, (one.left, one.right)))
         shown = self._context.text([link.condition for link in links], " AND ")
         join.detail = f"by a hash table: {shown}" if links else "each row with each"

@@ -171,6 +171,15 @@ class DivisionWitness:
         return found
 
 
+async def possible_decimals(column: Sequence[Any], work: Work) -> list[Any]:
+    """Return a few values of a column. If the column contains decimals, one of them is among these."""
+    vector = await _as_numbers(await opened(column, work), work)
+    rows = _first(_decimals(vector, len(column)), None) if len(column) else []
+    if vector.odd is not None and (odd := await rows_with(vector.odd, NUMBER, work)) is not None:
+        rows += np.flatnonzero(odd).tolist()
+    return [column[at] for at in rows]
+
+
 async def _as_numbers(operand: Any, work: Work) -> Typed:
     """Return an operand as a typed vector, which has a single row for a constant."""
     vector = await plain(operand, work)

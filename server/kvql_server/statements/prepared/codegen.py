@@ -321,7 +321,8 @@ class Code:
             before.insert(0, "skipped.clear()")
             after.append("if skipped.types or skipped.doubts: raise Unusual")
             if any(builder.reports_slips for builder in builders):
-                after.append(f"if skipped.surprises: notices = {self.bind(surprises.notices)}(skipped)")
+                given = ", ".join([f"{at}: {constants.parameters[at].name}" for at in sorted(self._in_expressions)])
+                after.append(f"if skipped.surprises: notices = {self.bind(surprises.notices)}(skipped, {{{given}}})")
         for notes in [name for name in sorted(used) if any(self.variables.get(name) is one.notes for one in builders)]:
             before.insert(0, f"{notes}.clear()")
             after.append(f"if {notes}: raise Unusual")

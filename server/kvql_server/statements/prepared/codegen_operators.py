@@ -26,7 +26,7 @@ from kvql_server.sql.expressions.library import functions
 from kvql_server.sql.expressions.library.operators import divide_decimal
 from kvql_server.sql.expressions.library.ordering import Descending, group_key, order_key
 from kvql_server.sql.expressions.library.spellings import is_other_date
-from kvql_server.sql.expressions.library.surprises import kind_of, kinds_in
+from kvql_server.sql.expressions.library.surprises import kind_of, kinds_in, note_decimals
 from kvql_server.sql.expressions.library.types import class_of
 from kvql_server.sql.expressions.metering import may_be_long
 from kvql_server.sql.expressions.runtime import length_of
@@ -513,6 +513,10 @@ class Loops:
                 value = f"({self._order(call.order, False)}, {value})" if call.order else value
                 code.add(f"{f'if {call.condition.variable}: ' if call.condition else ''}{values}.append({value})")
             code.add("pass")
+        for call, values in zip(calls, lists, strict=True):
+            if call.hides_decimals:
+                each_group = "" if group.is_whole else f"for {_tuple(['_', *lists])} in {groups}.values(): "
+                code.add(f"{each_group}{code.bind(partial(note_decimals, call.result.divided_in))}(skipped, {values})")
         results = [
             f"{code.bind(partial(_total, call.name, call.is_distinct, bool(call.order)))}({values})"
             if call.arguments

@@ -20,6 +20,10 @@ CASES = {
     "SELECT qty / 2 FROM o WHERE key = 'k70'": DIVISION,
     "SELECT count(*) FROM o WHERE 4 / qty > 1": DIVISION,
     "SELECT max(qty) / 2 FROM o": DIVISION,
+    "SELECT min(price) / 2 FROM o": MIXED_DIVISION,
+    "SELECT (max(price) - min(price)) / 2 FROM o GROUP BY qty": MIXED_DIVISION,
+    "SELECT m / 3 FROM (SELECT max(price) AS m FROM o)": MIXED_DIVISION,
+    "SELECT min(price) FILTER (WHERE zip < 60) / 2 FROM o": DIVISION,
     "SELECT qty / 2, price / 2 FROM o": MIXED_DIVISION,
     "SELECT sum(round(price / 2, 1)) FROM o": MIXED_DIVISION,
     "SELECT x / '2' FROM (SELECT -price * 3 AS x FROM o)": MIXED_DIVISION,
@@ -133,6 +137,13 @@ def test_python_warns_only_about_likely_mistakes(con):
     [
         ("SELECT {} FROM o x WHERE key = 'k50'", "x.price / 2", [3.5, 3]),
         ("SELECT count(*) FROM o JOIN c ON {}", "c.zip = o.zip", [19, 0]),
+        ("SELECT {} FROM o WHERE key = 'k50'", "(price + qty * 2) / 2", [5.5, 5]),
+        ("SELECT {} FROM o WHERE key = 'k50'", "9 / -abs(qty)", [-4.5, -4]),
+        ("SELECT {} FROM o WHERE key = 'k50'", "max(price) OVER (ORDER BY zip) / 2", [3.5, 3]),
+        ("SELECT {} FROM o WHERE zip IN (50, 51)", "min(price) / count(*)", [3.5, 3]),
+        ("SELECT {} FROM o WHERE key = 'k50' GROUP BY price + 2", "(price + 2) / 2", [4.5, 4]),
+        ("UPDATE o SET half = {} WHERE key = 'k50' RETURNING half", "price * 3 / 2", [10.5, 10]),
+        ("SELECT count(*) FROM o JOIN c ON {}", "coalesce(c.zip, 'none') = o.zip + 1", [19, 0]),
     ],
 )
 def test_following_a_hint_removes_the_notice(con, template, written, results):
@@ -147,3 +158,16 @@ def test_an_ordering_says_how_to_compare_the_skipped_strings(con):
         [notice] = con.execute("SELECT count(*) FROM c WHERE zip > 80").notices
     cursor = con.execute(f"SELECT count(*) FROM c WHERE {notice.hint.partition('write ')[2]} > 80")
     assert (cursor.fetchall(), cursor.notices) == ([(9,)], [])
+
+
+@pytest.mark.parametrize("rows", ["key = 'k70'", "zip >= 70"])
+def test_the_hint_of_a_prepared_statement_shows_its_current_parameters(con, rows):
+    for added in range(0, 24, 2):
+        [notice] = con.execute(f"SELECT (qty + ?) / 2 FROM o WHERE {rows}", [added]).notices
+        assert f"(qty + {added})::numeric / 2" in notice.hint
+
+
+@pytest.mark.parametrize("operator", ["EXCEPT", "WHERE zip IN"])
+def test_a_hint_shows_the_expression_in_a_subquery(con, operator):
+    [notice] = con.execute(f"SELECT zip FROM o {operator} (SELECT lower(zip) FROM c)").notices
+    assert "TRY_CAST(lower(zip) AS numeric)" in notice.hint

@@ -10,12 +10,12 @@ doesn't depend on the order in which a plan reads its rows.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from decimal import Decimal
 from functools import lru_cache
-from typing import TYPE_CHECKING, Any, Final, TypeAlias
+from typing import TYPE_CHECKING, Any, Final
 
-from kvql import ast, errors
+from kvql import errors
 from kvql.errors import Reason
 from kvql.result import Notice
 from kvql.support.patterns import lazy_pattern
@@ -25,9 +25,7 @@ from kvql_server.sql.expressions.library.operators import Skipped
 
 if TYPE_CHECKING:
     from kvql_server.sql.expressions.subquery_results import Members
-
-Name: TypeAlias = tuple[str, ...]
-"""The parts of an operand's name, as the statement writes them. It is empty if the operand isn't a plain name."""
+    from kvql_server.sql.expressions.trees import Node
 
 NUMBER: Final = 1
 NUMERIC_STRING: Final = 2
@@ -71,10 +69,37 @@ def conflict(sides: Iterable[int]) -> bool:
     return False
 
 
+class Name:
+    """What a notice calls an operand: the ``parts`` of a column's name, or else the expression ``node``."""
+
+    __slots__ = ("_node", "_parameters", "_text", "key")
+
+    def __init__(self, parts: tuple[str, ...] = (), node: Node | None = None) -> None:
+        self.key = parts, 0 if node is None else node.at
+        """Identifies and orders the names of a statement, whatever its plan is."""
+        self._node = node
+        self._text = ""
+        self._parameters: dict[int, Any] = {}
+
+    def text(self, parameters: Mapping[int, Any]) -> str:
+        """Print the operand with the current constants of its statement. Reuse the text if they haven't changed."""
+        if not self._text or (self._parameters and not self._parameters.items() <= parameters.items()):
+            from kvql_server.sql.expressions.operand_text import OperandPrinter
+
+            printer = OperandPrinter(parameters)
+            self._text = printer.text(self.key[0], self._node)
+            self._parameters = printer.used
+        return self._text
+
+
 class Comparison(NamedTuple):
     """A test for equality that has an untyped operand. ``names`` leaves out the constants."""
 
     names: tuple[Name, ...]
+
+    @property
+    def key(self) -> tuple[tuple[tuple[str, ...], int], ...]:
+        return tuple([name.key for name in self.names])
 
     def report(self, skipped: Skipped) -> None:
         skipped.surprises[self] = None
@@ -134,8 +159,14 @@ ALREADY_WARNED: Final = object()
 """Recorded by a comparison that gets a warning from ``twins``, which makes the notice redundant."""
 
 
-def notices(skipped: Skipped) -> list[Notice]:
-    """Return the notices for a statement that has read all its rows."""
+def note_decimals(fields: Sequence[str], skipped: Skipped, values: Iterable[Any]) -> None:
+    """Record decimals among the values from which an aggregate picks the operand of a division."""
+    if not _FRACTIONS.isdisjoint(map(type, values)):
+        skipped.surprises.update(dict.fromkeys(fields))
+
+
+def notices(skipped: Skipped, parameters: Mapping[int, Any]) -> list[Notice]:
+    """Return the notices for a statement that has read all its rows. See ``OperandPrinter`` for ``parameters``."""
     records = skipped.surprises
     division: Division | None = None
     comparison: Comparison | None = None
@@ -147,49 +178,41 @@ def notices(skipped: Skipped) -> list[Notice]:
             if division is None or (is_mixed, division.step) > (has_decimals, record.step):
                 division = record
                 has_decimals = is_mixed
-        elif type(record) is Comparison:
-            comparison = min(comparison or record, record)
+        elif type(record) is Comparison and (comparison is None or record.key < comparison.key):
+            comparison = record
     found = []
     if division is not None:
         a, b = records[division]
-        constant = a if division.left.is_constant else b if division.right.is_constant else None
-        found.append(_division_notice(division, constant, has_decimals))
+        left = a if division.left.is_constant else division.left.name.text(parameters)
+        right = b if division.right.is_constant else division.right.name.text(parameters)
+        found.append(_division_notice(left, right, division.left.field != "", has_decimals))
     if comparison is not None and ALREADY_WARNED not in records:
-        found.append(_comparison_notice(comparison))
+        found.append(_comparison_notice(*[name.text(parameters) for name in comparison.names]))
     return found
 
 
-def _shown(name: Name) -> str:
-    from kvql.printer.expressions import expression
-
-    return expression(ast.Column(name)) if name else "(…)"
-
-
 @lru_cache(maxsize=128)
-def _division_notice(division: Division, constant: int | None, has_decimals: bool) -> Notice:
-    operands = division.left, division.right
-    left, right = [str(constant) if one.is_constant else _shown(one.name) for one in operands]
+def _division_notice(left: str | int, right: str | int, is_left_untyped: bool, has_decimals: bool) -> Notice:
     message = f"integer division dropped a remainder in {left} / {right}"
     if has_decimals:
-        message += ", although rows with decimals kept their fractions"
-    exact = f"{left}::numeric / {right}" if division.left.field else f"{left} / {right}::numeric"
+        message += ", although other rows have decimals"
+    exact = f"{left}::numeric / {right}" if is_left_untyped else f"{left} / {right}::numeric"
     hint = f"to keep the fraction, write {exact}; to drop it in every row, write div({left}, {right})"
     notice = Notice(message, hint, errors.DOUBT) if has_decimals else Notice(message, hint)
     return notice.about(reason=Reason.INTEGER_DIVISION)
 
 
 @lru_cache(maxsize=128)
-def _comparison_notice(comparison: Comparison) -> Notice:
-    names = list(dict.fromkeys(map(_shown, comparison.names)))
+def _comparison_notice(*operands: str) -> Notice:
+    names = list(dict.fromkeys(operands))
     as_numbers = " and ".join([f"TRY_CAST({name} AS numeric)" for name in names])
     as_strings = " and ".join([f"{name}::text" for name in names])
-    if len(comparison.names) == 1:
+    if len(operands) == 1:
         as_strings += " and put the constant in single quotes"
     elif len(names) == 1:
         as_numbers += " on both sides"
         as_strings += " on both sides"
     message = "a string that spells a number was compared with a number, and the two are never equal"
-    if all(comparison.names):
-        message += f" ({' and '.join(names)})"
+    message += f" ({' and '.join(names)})"
     hint = f"to compare numbers, write {as_numbers}; to compare strings, write {as_strings}"
     return Notice(message, hint, errors.DOUBT).about(reason=Reason.STRING_COMPARED_WITH_NUMBER)
