@@ -21,7 +21,7 @@ from typing import Any, Final, TypeVar
 
 from kvql import ast, errors
 from kvql.language.full_names import BesideWith, InPublic
-from kvql.node import Node, changed
+from kvql.node import Node, changed, found
 from kvql.printer import unparse
 from kvql.support.warning import advise
 from kvql.syntax import filter_names, filter_writes
@@ -172,6 +172,9 @@ class _Filterer(Replacer):
         if not isinstance(condition, ast.Expression | None):
             message = f"the function must return an expression or None, not {type(condition).__name__}"
             raise TypeError(f"{message}; write kvql.parse_expression(text)")
+        if (positions := _positional_parameters(condition)) and positions & _positional_parameters(self._tree):
+            hint = "use named parameters, such as :tenant, or put the value into the condition with ast.Literal"
+            self.report("a statement whose ? parameter would also be used for the ? in the condition", hint)
         if scope.named:
             replacer = Replacer(partial(self._bypass_with, scope=scope), self._in_use.namespace.text)
             condition = replacer.part(condition, Scope(has_row=True))
@@ -188,6 +191,11 @@ class _Filterer(Replacer):
         hint = f'if the condition should read a table called "{name}", pass strict=True'
         self.report(f'a statement that defines the condition\'s "{name}" in WITH', hint)
         return table
+
+
+def _positional_parameters(tree: Any) -> set[int]:
+    """Return the numbers of the ``?`` parameters. Each call of the parser counts them from the start."""
+    return {parameter.name for parameter in found(tree, ast.Param) if isinstance(parameter.name, int)}
 
 
 def _overwrites(insert: ast.Insert) -> bool:

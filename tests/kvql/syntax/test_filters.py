@@ -271,3 +271,13 @@ def test_statements_that_need_no_filter_are_unchanged():
     """
     for tree in kvql.parse(script):
         assert confined(tree) == tree
+
+
+def test_a_parameter_of_the_statement_cannot_choose_the_tenant():
+    query = kvql.parse_statement("SELECT * FROM orders WHERE total > ?")
+    with pytest.raises(kvql.NotSupportedError, match="named parameters"):
+        kvql.filter_tables(query, lambda _: kvql.parse_expression("tenant = ?"), strict=True)
+    with pytest.warns(kvql.DoubtWarning, match="named parameters"):
+        kvql.filter_tables(query, lambda _: kvql.parse_expression("tenant = ?"))
+    apart = kvql.filter_tables(query, lambda _: kvql.parse_expression("tenant = ?2"), strict=True)
+    assert kvql.unparse(apart).endswith("orders.tenant = ?2 AND total > ?1")
