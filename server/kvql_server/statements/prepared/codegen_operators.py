@@ -304,6 +304,8 @@ class Loops:
         """Add ``Scan.check_kinds`` to the code of a lookup. ``sought`` is the code for the kinds of a join's values."""
         code = self._code
         for position, field in scan.compared_fields(planned.declared, planned.equal):
+            if field.constants is not None and field.constants.is_fixed and not field.constants.peek().kinds():
+                continue  # the constant is neither a number nor a numeric string
             kinds = sought if field.constants is None else f"{code.known(field.constants)}.kinds()"
             if kinds:
                 from kvql_server.statements.prepared.codegen_surprises import IndexCheck
@@ -685,11 +687,14 @@ def _in_order(
 
 def _subtracted(keeps_matches: bool, counts: bool, rows: list[Any], others: list[Any]) -> list[Any]:
     """Return the rows that ``Subtract`` yields."""
+    if not counts:
+        keys = {tuple(map(group_key, row)) for row in others}
+        return [row for row in rows if (tuple(map(group_key, row)) in keys) is keeps_matches]
     left, out = Counter([tuple(map(group_key, row)) for row in others]), []
     for row in rows:
         if (left[key := tuple(map(group_key, row))] > 0) is keeps_matches:
             out.append(row)
-        left[key] -= counts
+        left[key] -= 1
     return out
 
 

@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Any
 from unittest import mock
 
+import numpy as np
 import pytest
 from kvql_server.catalog.auth import LOCAL
 from kvql_server.engines.columns import frame as frame_module
@@ -25,6 +26,8 @@ from kvql_server.sql.expressions.library import functions
 from kvql_server.sql.operators import batches
 from kvql_server.sql.vectors import by_rows, documents, kinds, numbering, ordering, terms
 from kvql_server.sql.vectors.kernels import comparisons, numbers
+from kvql_server.sql.vectors.kernels.numbers import weights_of
+from kvql_server.sql.vectors.kinds import NUMBER, Typed
 from msgspec.structs import replace
 
 import kvql
@@ -642,3 +645,11 @@ def test_a_repeated_scan_gets_columns_unless_it_is_short(size: int, gets_columns
         for _ in range(12):
             assert con.execute(text).fetchall() == [(0, size // 2), (1, size // 2)]
         assert ("columns" in str(con.execute(f"EXPLAIN {text}").fetchall())) is gets_columns
+
+
+@pytest.mark.parametrize("scale", range(5))
+def test_the_shortcut_for_the_weights_of_small_numbers_is_exact(scale):
+    small = [0, 1, -7, 10**scale - 1, 10**scale, -(10**scale) - 1, 10 ** (scale + 4) - 1]
+    shortcut = weights_of(Typed(NUMBER, np.array(small), scale=scale))
+    general = weights_of(Typed(NUMBER, np.array([*small, 10**12]), scale=scale))
+    assert [one.tolist() for one in shortcut] == [one[:-1].tolist() for one in general]

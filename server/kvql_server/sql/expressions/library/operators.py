@@ -12,6 +12,7 @@ from collections import defaultdict
 from collections.abc import Callable, Hashable, Iterable
 from datetime import datetime, timedelta
 from decimal import ROUND_DOWN, ROUND_HALF_UP, Context, Decimal, DecimalException
+from functools import lru_cache
 from typing import Any, Final
 
 from kvql import errors
@@ -561,8 +562,14 @@ def divide_decimal(a: Decimal, b: Decimal) -> Decimal:
     weight = weight_a - weight_b - (first_a <= first_b)
     scale = min(max(16 - weight * 4, scale_of(a), scale_of(b), 0), DECIMAL_DIGITS_MAX)
     # compute two digits more than the result has, and cut off the rest, so that it is rounded only once
-    wide = Context(prec=max(1, a.adjusted() - b.adjusted() + scale + 3), rounding=ROUND_DOWN)
+    wide = _truncating_context(max(1, a.adjusted() - b.adjusted() + scale + 3))
     return _exact(lambda _: wide.divide(a, b).quantize(Decimal(1).scaleb(-scale), ROUND_HALF_UP, wide))
+
+
+@lru_cache(maxsize=64)
+def _truncating_context(digits: int) -> Context:
+    """Return a shared context, because creating one takes longer than a division. Nobody reads its flags."""
+    return Context(prec=digits, rounding=ROUND_DOWN)
 
 
 def chain(first: Any, *rest: Any) -> Any:

@@ -169,6 +169,11 @@ def weights_of(vector: Typed) -> tuple[Array, Array]:
     """Return the position and the value of the first digit of each number in base 10,000."""
     size, scale = np.abs(vector.data), vector.scale
     tens = WIDE_TENS if vector.is_wide else TENS
+    if not vector.is_wide and 0 <= scale <= 4 and size.max(initial=0) < TENS[scale + 4]:
+        # Typical amounts have at most one such digit on each side of the point, so they need no search.
+        whole = size // TENS[scale]
+        is_fraction = (whole == 0) & (size != 0)
+        return -is_fraction.astype(np.int64), np.where(is_fraction, size * TENS[4 - scale], whole)
     weights = (tens.searchsorted(size, "right") - 1 - scale) // 4 * (size != 0)
     shift = scale + 4 * weights
     return weights, size * tens[np.maximum(-shift, 0)] // tens[np.clip(shift, 0, len(tens) - 1)]
