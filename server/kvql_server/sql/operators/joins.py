@@ -690,6 +690,8 @@ class Expand(Join):
             builder = self.context.builder
             builder.compared.add(sql.text(function.node.children[0]))
             builder.skipped.note(arguments[0], object())
+            if function.node.name == "json_each":  # in SQLite and DuckDB, it also takes an array
+                builder.unquoted[Type.JSON] = "json_each reads objects; for an array, write json_array_elements(array)"
             return ()
         return zip(rows) if len(function.added) == 1 else rows
 
