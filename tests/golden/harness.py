@@ -175,7 +175,10 @@ def through_api(script: Script, connect: Callable[[str], Any]) -> list[Block]:
         for session, text in statements(script):
             if session not in open_sessions:
                 open_sessions[session] = connect(session)
-            block = _execute(open_sessions[session], text, parameters)
+            # Each of these warnings is also a notice, which the transcript has to expect. They are ignored out here
+            # so that the release check, which wraps _execute, can still record them.
+            with warnings.catch_warnings(action="ignore", category=DoubtWarning):
+                block = _execute(open_sessions[session], text, parameters)
             block.errors = script.named(block.errors, before)
             if script.sessions:
                 block.statement = f"{session}: {block.statement}"
@@ -208,9 +211,7 @@ def _execute(connection: Any, text: str, parameters: dict[str, Any] | None) -> B
             output.events(Result(columns=WATCH, rows=_events(connection, text, parameters)), lambda: False)
             block.rows, block.errors = out.getvalue(), notices.getvalue()
             return block
-        # each of these warnings is also a notice, which the transcript has to expect
-        with warnings.catch_warnings(action="ignore", category=DoubtWarning):
-            cursor = connection.execute(text, parameters)
+        cursor = connection.execute(text, parameters)
         columns = cursor.columns
         rows = () if columns is None else map(_as_stored, cursor)
         result = Result(columns=columns, rows=rows, row_count=cursor.rowcount, notices=cursor.notices)
