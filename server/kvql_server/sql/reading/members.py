@@ -84,10 +84,10 @@ def with_members(record: Namespace, where: Condition, usable: Sequence[Index]) -
     for term in where.terms:
         if (array_path := _searched_array(record, term)) is None:
             continue
-        known = term.children[0].constant
-        assert known is not None
-        where = where.with_constants([known])
-        equality = equality_of(array_path, where.places[known], where.rules)
+        sought = term.children[0].constant
+        assert sought is not None
+        where = where.with_constants([sought])
+        equality = equality_of(array_path, where.places[sought], where.rules)
         for index, place in _places(record, usable, array_path):
             # an index on items.sku has nothing of items[*].sku
             if len(place.names) >= _names_in_items(term.children[1]):
