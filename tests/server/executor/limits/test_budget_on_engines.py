@@ -1,6 +1,7 @@
 """A budget and NOLOGIN hold for concurrent sessions on every port, with every engine, and after a crash."""
 
 import http.client
+import shutil
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from itertools import count
@@ -36,8 +37,11 @@ def servers(request, tmp_path):
         engine = "memory" if request.param == "memory" else "hashtable"
         running = []
         for number in range(2 if request.param == "mongodb" else 1):
-            running.append(Server(tmp_path / f"server{number}", engine, arguments, keeps_port=True).start())
-            stack.callback(running[-1].stop)
+            server = Server(tmp_path / f"server{number}", engine, arguments, keeps_port=True)
+            if running:  # servers can only share a sequencer if they trust each other's certificates
+                shutil.copytree(running[0].ca.parent, server.ca.parent)
+            running.append(server.start())
+            stack.callback(server.stop)
         with running[0].connect() as admin:
             admin.executescript("CREATE NAMESPACE main; ALTER NAMESPACE main OWNER TO user")
         yield running
@@ -107,9 +111,8 @@ def test_eight_sessions_share_one_budget(servers):
         assert key_count(admin) == written - 2
 
 
-@pytest.mark.parametrize("servers", ["hashtable"], indirect=True)
+@pytest.mark.parametrize("servers", ["hashtable", "mongodb"], indirect=True)
 def test_small_commits_do_not_starve_a_large_one(servers):
-    """With MongoDB, this only holds if the commit is ready before its claim expires, which depends on timing."""
     with servers[0].connect() as admin, servers[0].connect("main", USER) as agent:
         admin.execute("ALTER USER user SET (max_unreviewed_rows = 15000)")
         with ExitStack() as stack:
