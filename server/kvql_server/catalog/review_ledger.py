@@ -14,7 +14,8 @@ conflicts with a user who is still working. The ledger doesn't depend on the his
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Iterable
+from collections import Counter
+from collections.abc import AsyncIterator, Iterable, Mapping
 from hashlib import blake2b
 from typing import Any, Final, NamedTuple
 
@@ -29,12 +30,15 @@ _PREFIX: Final = "review/"
 class Totals(NamedTuple):
     commits: int = 0
     rows: int = 0
+    expiring: Mapping[str, int] = {}
+    """The size of the values that were written with a TTL, by ``storage_hash``."""
 
-    def with_commit(self, rows: int) -> Totals:
-        return Totals(self.commits + 1, self.rows + rows)
+    def with_commit(self, rows: int, expiring: Mapping[str, int]) -> Totals:
+        return Totals(self.commits + 1, self.rows + rows, dict(Counter(self.expiring) + Counter(expiring)))
 
     def since(self, earlier: Totals) -> Totals:
-        return Totals(self.commits - earlier.commits, self.rows - earlier.rows)
+        expiring = Counter(self.expiring) - Counter(earlier.expiring)
+        return Totals(self.commits - earlier.commits, self.rows - earlier.rows, expiring)
 
     def encode(self) -> Json:
         return Json.dump(self._asdict())
@@ -46,6 +50,7 @@ class UnreviewedCommit(NamedTuple):
     rows: int
     storages: list[str]
     """The ``storage_hash`` of each storage whose history is needed to undo the commit."""
+    expiring: Mapping[str, int] = {}
 
 
 def storage_hash(storage: str) -> str:
@@ -105,12 +110,15 @@ class Ledger:
             for _, entry in page:
                 yield _decode(entry)
 
-    async def charge(self, rows: int, storages: Iterable[str]) -> tuple[Unchanged, list[Put]]:
+    async def charge(
+        self, rows: int, storages: Iterable[str], expiring: Mapping[str, int]
+    ) -> tuple[Unchanged, list[Put]]:
         """Return the writes with which a commit records itself, and a guard that fails if another one is faster."""
         entry = await self._transaction.get(SYSTEM_NAMESPACE, self._charged_key)
         assert entry is not None
-        charged = Totals(**_fields(entry)).with_commit(rows)
-        commit = Json.dump({"rows": rows, "storages": sorted(map(storage_hash, storages))})
+        by_hash = {storage_hash(storage): size for storage, size in expiring.items()}
+        charged = Totals(**_fields(entry)).with_commit(rows, by_hash)
+        commit = Json.dump({"rows": rows, "storages": sorted(map(storage_hash, storages)), "expiring": by_hash})
         writes = [
             Put(SYSTEM_NAMESPACE, self._charged_key, charged.encode()),
             Put(SYSTEM_NAMESPACE, self._commit_key(charged.commits), commit),
@@ -123,7 +131,7 @@ class Ledger:
         async for commit in self.commits(turn):
             if commit.revision > until:
                 break
-            accepted = accepted.with_commit(commit.rows)
+            accepted = accepted.with_commit(commit.rows, commit.expiring)
             self._transaction.delete(SYSTEM_NAMESPACE, self._commit_key(accepted.commits))
         if accepted != before:
             self._transaction.put(SYSTEM_NAMESPACE, self._accepted_key, accepted.encode(), None)

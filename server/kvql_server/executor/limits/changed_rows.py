@@ -29,7 +29,7 @@ from kvql_server.collections import layout
 from kvql_server.collections.heads import Head
 from kvql_server.engines.base import Delete, Entry, Put, Write, members_storage
 from kvql_server.executor.limits import reversibility
-from kvql_server.executor.limits.commit_effects import CommitEffects, Effect
+from kvql_server.executor.limits.commit_effects import CommitEffects, Effect, expires_sooner
 from kvql_server.executor.limits.review_budget import Charge, OverLimit, RowCount
 from kvql_server.executor.limits.space import Space
 from kvql_server.model.rules import is_head
@@ -92,9 +92,8 @@ async def _check(
             await reversibility.check_history_room(effects)
             return None
         charge = await Charge.of(effects, space, count)
-        if charge is not None:
-            await charge.check(newest)
-        return charge
+        await charge.check(newest)
+        return charge if charge.needs_review else None
 
 
 async def _total(effects: CommitEffects, rows_max: int) -> RowCount:
@@ -126,7 +125,7 @@ async def _count(effects: CommitEffects, effect: Effect) -> int:
             count += max(written[key], isinstance(write, Put))
         elif is_whole:  # the old rows are counted already
             count += max(0, written[key] - _size_of(old))
-        elif _expires_sooner(old, write):
+        elif expires_sooner(old, write):
             count += max(_size_of(old), written[key] + removed[key])
         else:
             count += max(1, written[key] + removed[key])
@@ -139,13 +138,6 @@ def _changes_every_row(effect: Effect) -> bool:
         return True
     # a change of a column has no revision until it is committed
     return any(change.keeps_rows and not change.revision for change in effect.after.changes)
-
-
-def _expires_sooner(old: Entry, write: Put | Delete | None) -> bool:
-    """Return whether a write brings an expiry forward. The members of a collection are then removed without a user."""
-    if not isinstance(write, Put) or write.expires_at is None:
-        return False
-    return old.expires_at is None or write.expires_at < old.expires_at
 
 
 def _size_of(entry: Entry) -> int:

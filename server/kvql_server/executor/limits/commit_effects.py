@@ -6,6 +6,7 @@ for cascades, scripts and commands that don't exist yet.
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import AsyncIterator, Iterable, Sequence
 from dataclasses import dataclass, field
 from itertools import islice
@@ -14,9 +15,13 @@ from typing import Final
 from kvql.language.full_names import is_temporary
 from kvql_server.catalog.auth import rights_on
 from kvql_server.catalog.records import DROPPED, NAMESPACE, Dropped, Namespace, decode, decode_entry
+from kvql_server.collections import layout
 from kvql_server.engines import definitions
 from kvql_server.engines.base import MEMBERS, SYSTEM_NAMESPACE, Clear, Delete, Entry, Put, Write, members_storage
 from kvql_server.engines.journal_records import STATE_BYTES, STEP_BYTES, state_bytes
+from kvql_server.engines.sizes import pair_bytes
+from kvql_server.model.key_ranges import prefix_end
+from kvql_server.model.rules import is_head
 from kvql_server.request.context import Call
 from kvql_server.transaction import Transaction
 
@@ -52,8 +57,15 @@ class Effect:
         return self.is_cleared or bool(self.pairs or self.members)
 
 
+def expires_sooner(old: Entry, write: Put | Delete | None) -> bool:
+    """Return whether a write brings an expiry forward. The members of a collection are then removed without a user."""
+    if not isinstance(write, Put) or write.expires_at is None:
+        return False
+    return old.expires_at is None or write.expires_at < old.expires_at
+
+
 class CommitEffects:
-    """The effects of one commit. Temporary tables are left out, because they end with their session anyway."""
+    """The effects of one commit. Temporary tables end with their session, so only their size matters."""
 
     def __init__(self, call: Call, newest: Transaction) -> None:
         self.call = call
@@ -63,6 +75,8 @@ class CommitEffects:
         """The effects by storage."""
         self.system: list[Write] = []
         """The writes to the system namespace."""
+        self.temporary_bytes = 0
+        """The size of the rows and definitions that the commit writes for temporary tables."""
         self.is_complete = True
         """False if the commit has too many writes to collect."""
 
@@ -77,6 +91,8 @@ class CommitEffects:
                 elif not is_temporary(write.namespace):
                     self._add(write)
                     count += 1
+                elif isinstance(write, Put):
+                    self.temporary_bytes += pair_bytes(write.key, write.value)
             if count > writes_max:
                 self.is_complete = False
                 break
@@ -119,6 +135,8 @@ class CommitEffects:
                     new = decode(write.value, Namespace)
                     after[new.storage_of(name)] = new
                     names[new.storage_of(name)] = name
+                    if is_temporary(name):
+                        self.temporary_bytes += pair_bytes(write.key, write.value)
         for storage, name in names.items():
             if not is_temporary(storage):
                 effect = self._effect_on(storage)
@@ -157,6 +175,35 @@ class CommitEffects:
                     count, size = self.call.engine.size(storage)
                     needed[storage] += size + count * (STEP_BYTES + STATE_BYTES)
         return {storage: size for storage, size in needed.items() if size}
+
+    async def expiring_bytes(self) -> dict[str, int]:
+        """Estimate how many more bytes each history will get when the values that the commit writes expire."""
+        sizes = Counter[str]()
+        for effect in self.namespaces.values():
+            members = members_storage(effect.storage)
+            heads = set()
+            for key, write in effect.pairs.items():
+                await self.call.work.turn()
+                if isinstance(write, Put) and write.expires_at is not None:
+                    sizes[effect.storage] += STEP_BYTES + state_bytes(write)
+                    if is_head(write.value):
+                        heads.add(key)
+            # members have no expiry of their own, but are removed with the head of their collection
+            for key, write in effect.members.items():
+                if isinstance(write, Put) and layout.collection_of(key) in heads:
+                    sizes[members] += STEP_BYTES + state_bytes(write)
+            async for key, old in self.old_entries(effect.storage, heads):
+                if old is not None and expires_sooner(old, effect.pairs[key]):
+                    sizes[members] += await self._collection_bytes(members, key)
+        return sizes
+
+    async def _collection_bytes(self, storage: str, key: str) -> int:
+        prefix = key + layout.SEPARATOR
+        size = 0
+        async for page in self.newest.snapshot.scan(storage, prefix, prefix_end(prefix)):
+            await self.call.work.turn()
+            size += sum(STEP_BYTES + state_bytes(entry) for entry in page.entries)
+        return size
 
     async def _replaced_bytes(self, storage: str, keys: Iterable[str]) -> int:
         size = 0

@@ -22,7 +22,7 @@ from kvql.language.dialects import dialect_of
 from kvql.language.full_names import is_temporary
 from kvql.language.names import counted
 from kvql.protocol import phrases
-from kvql_server.catalog.review_ledger import Ledger
+from kvql_server.catalog.review_ledger import Ledger, Totals, storage_hash
 from kvql_server.engines import peers
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Guard, Put, members_storage
 from kvql_server.engines.history_limits import HistoryLimit
@@ -67,28 +67,42 @@ def _rejection(call: Call, message: str, advice: str, reason: str) -> Error:
     return errors.error(errors.LIMIT, message, hint=f"nothing was changed; {advice}").about(reason=reason)
 
 
+def _with_expiring(limit: HistoryLimit, used: Totals) -> HistoryLimit:
+    """Count unreviewed values with a TTL as history in advance, because their expiry can't be rejected."""
+    if not used.expiring:
+        return limit
+    recent = {name: limit.recent[name] + used.expiring.get(storage_hash(name), 0) for name in limit.sizes}
+    return limit._replace(recent=recent)
+
+
 class Charge:
     """What one commit takes from its user's budget and from the room for history."""
 
     def __init__(self, call: Call, space: Space, count: RowCount) -> None:
         self.account = call.sessions.account(call.principal.name)
+        self.needs_review = True
+        """False if the commit changes nothing permanent. Its temporary tables must still leave room for history."""
         self._call = call
         self._user = call.principal.name
         self._space = space
         self._count = count
         self._history_bytes: dict[str, int] = {}
+        self._expiring_bytes: dict[str, int] = {}
         self._data_bytes = 0
         self._dropped: list[str] = []
         self._storages: set[str] = set()
 
     @classmethod
-    async def of(cls, effects: CommitEffects, space: Space, count: RowCount) -> Charge | None:
-        """Measure a commit. Return None if it has nothing to review, as when it only writes a temporary table."""
+    async def of(cls, effects: CommitEffects, space: Space, count: RowCount) -> Charge:
+        """Measure a commit."""
+        charge = cls(effects.call, space, count)
+        charge._data_bytes = effects.temporary_bytes
         names = [key.partition("/")[2] for key in effects.definition_keys if not key.startswith("layout/")]
         # with a dot, the name of a temporary schema is recognised too
         if not count.rows and all(is_temporary(f"{name}.") for name in names):
-            return None
-        charge = cls(effects.call, space, count)
+            charge.needs_review = False
+            return charge
+        charge._expiring_bytes = await effects.expiring_bytes()
         charge._history_bytes = await effects.history_bytes()
         charge._storages.update(charge._history_bytes)
         for effect in effects.namespaces.values():
@@ -117,7 +131,7 @@ class Charge:
                 raise e.as_error(self._call) from None
             if ledger is None:
                 return (), ()
-            guard, writes = await ledger.charge(self._count.rows, self._storages)
+            guard, writes = await ledger.charge(self._count.rows, self._storages, self._expiring_bytes)
             return [guard], writes
 
     async def check(self, newest: Transaction) -> Ledger | None:
@@ -135,14 +149,15 @@ class Charge:
             problem = f"{self._count.phrase}, but {limit} and has already used {used.rows}"
             advice = _ASK_FOR_REVIEW if used.rows else "ask an administrator to review this change and raise the limit"
             raise OverLimit(problem, advice, Reason.REVIEW_NEEDED)
-        if not rows and used.commits - used.rows >= EXTRA_COMMITS_MAX:
+        if self.needs_review and not rows and used.commits - used.rows >= EXTRA_COMMITS_MAX:
             problem = f"a definition, but user {self._user} has {counted(used.commits, 'unreviewed commit')}"
             raise OverLimit(problem, _ASK_FOR_REVIEW, Reason.REVIEW_NEEDED)
-        if self._call.engine.abilities.limits_history_size:
-            await self._check_history(newest, ledger)
+        may_displace_history = self.needs_review or (self._data_bytes > 0 and used.commits > 0)
+        if may_displace_history and self._call.engine.abilities.limits_history_size:
+            await self._check_history(newest, ledger, used)
         return ledger
 
-    async def _check_history(self, newest: Transaction, ledger: Ledger) -> None:
+    async def _check_history(self, newest: Transaction, ledger: Ledger, used: Totals) -> None:
         oldest = await ledger.oldest()
         after = newest.revision if oldest is None else oldest.revision - 1
         limits = self._call.engine.history_limits(after)
@@ -151,8 +166,13 @@ class Charge:
             recent = {name: limit.recent[name] for limit in limits for name in limit.sizes}
             limits.append(HistoryLimit("max_bytes", capacity, sizes, recent, is_shared_with_data=True))
         for limit in limits:
-            whole = await self._with_dropped(limit, newest, after) if limit.is_shared_with_data else limit
-            if whole.is_half_full(self._history_bytes, self._data_bytes):
+            added = Counter(self._history_bytes)
+            if limit.is_shared_with_data:
+                whole = await self._with_dropped(limit, newest, after)
+            else:
+                whole = _with_expiring(limit, used)
+                added.update(self._expiring_bytes)
+            if whole.is_half_full(added, self._data_bytes):
                 message = (
                     f"user {self._user} has {MAX_UNREVIEWED_ROWS}, and the history since their oldest unreviewed "
                     f"commit would fill more than half of the room that {limit.name} allows"

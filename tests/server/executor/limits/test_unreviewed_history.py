@@ -1,12 +1,16 @@
 """A user with a budget is stopped long before a loop pushes an unreviewed mistake out of the history."""
 
 import random
+from contextlib import ExitStack
 
 import pytest
+import redis
 
 import kvql
 from kvql.errors import Reason
 from tests.server.engines.disk.test_disk_faults import small_disk as small_disk
+from tests.server.executor.limits.accounts import PORTS, Ports
+from tests.server.frontends.postgres.port import POSTGRES
 from tests.servers import Server
 
 pytestmark = pytest.mark.long
@@ -93,3 +97,52 @@ def test_inserts_cannot_take_the_disk_space_that_an_undo_needs(request, small_di
                 agent.execute("PUT ? ?", [f"k{number}", rng.randbytes(100_000)])
         admin.execute("RESTORE REVISION WHERE unreviewed()")
         assert admin.execute("SELECT count(*) FROM docs").fetchone() == (10,)
+
+
+def test_temporary_tables_cannot_take_the_room_that_an_undo_needs(request, tmp_path, monkeypatch):
+    monkeypatch.setenv("KVQL_SERVER_MAX_BYTES", "8000000")
+    server = Server(tmp_path, "memory").start()
+    request.addfinalizer(server.stop)
+    with server.connect("main") as admin, server.connect("main", "user") as agent:
+        agent.execute("CREATE TABLE docs AS SELECT repeat('x', 100000) AS body FROM generate_series(1, 20)")
+        admin.execute("ALTER USER user SET (max_unreviewed_rows = 100)")
+        agent.executescript("DELETE FROM docs; CREATE TEMP TABLE scratch (body text)")
+        with pytest.raises(kvql.Error, match="more than half"):
+            for _ in range(100):
+                agent.execute("INSERT INTO scratch VALUES (repeat('x', 100000))")
+        agent.execute("DROP TABLE scratch")
+        assert admin.execute("SELECT unreviewed_commits FROM pg_user_budgets").fetchone() == (1,)
+        admin.execute("RESTORE REVISION WHERE unreviewed()")
+        assert admin.execute("SELECT count(*) FROM docs").fetchone() == (20,)
+
+
+VALUE = "x" * 220_000
+EXPIRING_WRITES = {
+    "pair": [("SET", VALUE, "EX", 3600)],
+    "existing member": [("RPUSH", VALUE), ("EXPIRE", 3600)],
+    "new member": [("RPUSH", "first"), ("EXPIRE", 3600), ("RPUSH", VALUE)],
+}
+
+
+@pytest.mark.parametrize("kind", EXPIRING_WRITES)
+def test_values_with_a_ttl_count_as_history_before_they_expire(tmp_path, kind):
+    with ExitStack() as stack:
+        server = Server(tmp_path, "memory", (*POSTGRES, *PORTS)).start()
+        stack.callback(server.stop)
+        admin = stack.enter_context(server.connect("main"))
+        admin.executescript("""
+            CREATE NAMESPACE main WITH (history_bytes = 2000000);
+            ALTER NAMESPACE main OWNER TO user;
+            ALTER USER user SET (max_unreviewed_rows = 100)""")
+        agent = Ports(server, stack).redis
+
+        def write(key):
+            for command, *arguments in EXPIRING_WRITES[kind]:
+                agent.execute_command(command, key, *arguments)
+
+        for review in range(2):
+            for number in range(4):
+                write(f"key{review}{number}")
+            with pytest.raises(redis.ResponseError, match="more than half"):
+                write(f"last{review}")
+            admin.execute("ALTER USER user ACCEPT CHANGES")
