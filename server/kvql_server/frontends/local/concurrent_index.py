@@ -4,7 +4,9 @@ The index is built before the statement begins, with no lock and no transaction.
 under the write lock. It repeats all its checks, and finds that the index only has to catch up with the last changes.
 
 CREATE UNIQUE INDEX without CONCURRENTLY takes the same steps, but keeps the write lock, so others can only read.
-Inside a transaction, the statement itself builds the index, and other threads can likewise only read.
+
+The first statement of a transaction is also built ahead, because a DB-API connection begins one implicitly. Later in a
+transaction, the statement itself builds the index, and other threads can only read.
 """
 
 from __future__ import annotations
@@ -12,14 +14,14 @@ from __future__ import annotations
 import threading
 import time
 from collections.abc import Callable, Iterator
-from contextlib import AbstractContextManager, closing, contextmanager, nullcontext, suppress
+from contextlib import AbstractContextManager, ExitStack, closing, contextmanager, nullcontext, suppress
 from functools import partial
 from importlib import import_module
 from typing import TYPE_CHECKING, Final
 
 from kvql import errors
 from kvql.support.stepping import step
-from kvql_server.engines import management
+from kvql_server.engines import base, management
 from kvql_server.engines.index_builds import BuildRequest, IndexBuilder
 from kvql_server.executor import on_demand
 from kvql_server.statements.admin import indexes
@@ -41,7 +43,7 @@ _COMMIT_MODULES: Final = (
 class _SessionLocks:
     """Implements ``index_builds.Locks``."""
 
-    def __init__(self, shared: Shared, call: Call, enter: Callable[[bool], None]) -> None:
+    def __init__(self, shared: Shared, call: Call, enter: Callable[[bool], object]) -> None:
         self._shared = shared
         self._call = call
         self._enter = enter
@@ -95,12 +97,43 @@ def building_ahead(shared: Shared, call: Call, enter: Callable[[bool], None], *,
     if builder is None or request is None:
         yield
         return
-    command = call.request.create_index
-    locks = _ExclusiveLocks if command.unique and not command.concurrently else _SessionLocks
+    locks = _ExclusiveLocks if _blocks_writers(call) else _SessionLocks
     with builder.building_ahead(request, locks(shared, call, enter)):
         yield
     with suppress(errors.Error):  # the engine tries it again
         shared.erase()  # the index may have entries of rows that were purged during the build
+
+
+@contextmanager
+def building_first(shared: Shared, call: Call, lock: Callable[[bool], object], *, waits: bool) -> Iterator[None]:
+    """Do the same as ``building_ahead`` for the first statement of a transaction.
+
+    ``lock`` takes the write lock, but not the transaction's write turn, which would block writers until COMMIT.
+    """
+    builder = management.index_builder(shared.engine)
+    request = None if builder is None or _blocks_writers(call) else step(_plan(call, builder))
+    if builder is None or request is None:
+        yield
+        return
+    for module in _COMMIT_MODULES:
+        import_module(module)
+    block = call.lane.open_block
+    with ExitStack() as stack:
+        try:
+            lock(waits)
+            stack.enter_context(builder.building_ahead(request, _SessionLocks(shared, call, lock)))
+            # The transaction hasn't read anything, so it can start from the commits that were made during the build.
+            block.should_move = True
+            step(block.refresh(call.work))
+        except (base.EngineError, errors.Error):
+            block.transaction.failed = True
+            raise
+        yield
+
+
+def _blocks_writers(call: Call) -> bool:
+    command = call.request.create_index
+    return command.unique and not command.concurrently
 
 
 def admitting_readers(shared: Shared, call: Call, enter: Callable[[bool], None]) -> AbstractContextManager[None]:

@@ -10,7 +10,7 @@ from __future__ import annotations
 import gc
 import time
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import closing, contextmanager, suppress
+from contextlib import AbstractContextManager, closing, contextmanager, nullcontext, suppress
 from copy import copy
 from functools import partial
 from itertools import chain
@@ -211,25 +211,42 @@ class LocalSession:
 
     @contextmanager
     def _creating_index(self, request: pb.Request, work: Work, waits: bool) -> Iterator[None]:
-        """Do what ``_enter`` does for a CREATE INDEX. Outside a transaction, also build the index."""
-        from kvql_server.frontends.local.concurrent_index import admitting_readers, building_ahead
+        """Do what ``_enter`` does for a CREATE INDEX. If possible, also build the index."""
+        from kvql_server.frontends.local import concurrent_index
 
         enter = partial(self._enter, request, "create_index", work)
         try:
             call = self._executor.call(request, self._lane, self._principal, work)
-            if self.in_transaction or request.mode:
-                enter(waits)
-                with admitting_readers(self._shared, call, enter):
+            if not (self.in_transaction or request.mode):
+                self._enter(request, "select", work)
+                with concurrent_index.building_ahead(self._shared, call, enter, waits=waits):
                     yield
                 return
-            self._enter(request, "select", work)
-            with building_ahead(self._shared, call, enter, waits=waits):
-                yield
+            ahead: AbstractContextManager[None] = nullcontext()
+            if not request.mode and self._has_unused_transaction:
+                self._enter(request, "select", work)
+                lock = partial(self._await_turn, request, work, needs_write=True)
+                ahead = concurrent_index.building_first(self._shared, call, lock, waits=waits)
+            with ahead:
+                enter(waits)
+                with concurrent_index.admitting_readers(self._shared, call, enter):
+                    yield
         except base.EngineError as e:
             raise _engine_error(e) from e
         finally:
             if work.revision:
                 self._shared.sync(work.revision)
+
+    @property
+    def _has_unused_transaction(self) -> bool:
+        """Whether the session is in a transaction that can write, but hasn't read, written or locked anything yet."""
+        transaction = self._lane.transaction
+        if transaction is None or transaction.failed or transaction.read_only or self._is_read_only:
+            return False
+        if transaction.writes or transaction.snapshots.has_cursors or self._shared.turn.lane is self._lane:
+            return False
+        reads = transaction.guards.reads
+        return not (reads.keys or reads.ranges or reads.indexes)
 
     def _pop(self, request: pb.Request, work: Work, waits: bool) -> Result:
         """Repeat a POP or TAKE until it gets a row, or its WAIT ends. Between two attempts, others can write."""

@@ -367,9 +367,57 @@ def test_other_threads_read_while_a_transaction_builds_an_index(con, folder, mon
         yield from write(self)
 
     monkeypatch.setattr(Pass, "write", read_and_write)
-    con.executescript(f"BEGIN; {PLAIN}; {DUPLICATE}; COMMIT")
+    con.executescript(f"BEGIN; GET k0001; {PLAIN}; {DUPLICATE}; COMMIT")
     check_queries(con, "n")
     check_files(con, folder, saved=1)
+
+
+@pytest.mark.parametrize(
+    "statements",
+    [[DUPLICATE], [MANY_UPDATES, "DELETE k2000", "VACUUM"], ["ALTER NAMESPACE main SET (history = '0s')"]],
+)
+@pytest.mark.parametrize("commits", [True, False])
+@pytest.mark.usefixtures("only_on_disk")
+def test_others_write_during_the_first_statement_of_a_transaction(folder, during_build, statements, commits):
+    during_build.append(in_thread(folder, *statements))
+    with closing(kvql.connect(folder)) as con:
+        con.execute(PLAIN)
+        check_queries(con, "n")
+        if commits:
+            con.commit()
+            check_queries(con, "n")
+        con.rollback()
+        assert not leftovers(folder)
+        check_files(con, folder, saved=int(commits))
+
+
+def test_a_row_that_is_purged_during_the_build_of_a_transaction_leaves_the_disk(con, folder, during_build):
+    con.execute("""PUT a {"email": "secret@example.com"}""")
+    con.execute(MANY_UPDATES)
+    during_build.append(in_thread(folder, "PURGE FROM main WHERE key = 'a'"))
+    con.executescript("BEGIN; CREATE INDEX ON main (email); COMMIT")
+    assert in_files(folder, b"secret@") == 0
+    check_files(con, folder, saved=1)
+
+
+def test_a_transaction_catches_a_duplicate_that_is_written_during_its_build(con, folder, during_build):
+    during_build.append(in_thread(folder, DUPLICATE))
+    con.execute("BEGIN")
+    with pytest.raises(kvql.IntegrityError):
+        con.execute(UNIQUE)
+    con.execute("ROLLBACK")
+    assert not leftovers(folder)
+
+
+def test_a_cancelled_build_fails_its_transaction(con, folder, during_build):
+    during_build.append(con.cancel)
+    con.execute("BEGIN")
+    for statement, sqlstate in ((PLAIN, "57014"), ("GET k0001", "25P02")):
+        with pytest.raises(kvql.Error) as caught:
+            con.execute(statement)
+        assert caught.value.sqlstate == sqlstate
+    con.execute("ROLLBACK")
+    assert not leftovers(folder)
 
 
 def test_a_small_index_is_saved_if_its_pairs_are(con, folder):
