@@ -19,7 +19,7 @@ from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager, suppress
 from functools import cache
 from itertools import chain
-from typing import Final
+from typing import Any, Final
 
 from kvql.values import Json
 
@@ -45,6 +45,11 @@ def hide_json(values: Iterable[object]) -> None:
     for value in values:
         if type(value) is Json:
             untrack(value)
+
+
+def hide(container: list[Any] | dict[Any, Any]) -> None:
+    """Make the collector ignore a large container. None of its items may ever refer back to it, or it would leak."""
+    _untracker()(container)
 
 
 def _hide_young_json() -> None:

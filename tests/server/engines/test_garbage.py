@@ -10,6 +10,7 @@ from collections.abc import Iterator
 import pytest
 from kvql_server.engines import garbage
 from kvql_server.engines.base import Put, Transaction
+from kvql_server.sql.vectors.dictionary import Dictionary
 
 from kvql.values import Json
 from tests.server.here import serving
@@ -32,6 +33,17 @@ def _no_automatic_collections() -> Iterator[None]:
     gc.disable()
     yield
     gc.enable()
+
+
+def test_the_collector_skips_the_values_of_a_large_dictionary_and_they_are_still_freed() -> None:
+    strings = tuple(f"value {number}" for number in range(garbage.LARGE))
+    last = strings[-1]
+    references = sys.getrefcount(last)
+    dictionary = Dictionary()
+    dictionary.encode(strings)
+    assert not [one for one in gc.get_referrers(last) if isinstance(one, list | dict)]
+    del dictionary
+    assert sys.getrefcount(last) == references
 
 
 async def test_documents_that_replace_others_become_old() -> None:
