@@ -24,7 +24,7 @@ from kvql_server.engines.hashtable.frame_cache import Frames
 from kvql_server.engines.hashtable.guards import Guards
 from kvql_server.engines.hashtable.indexed_pairs import IndexedPairs
 from kvql_server.engines.hashtable.layers.file import Damaged, Expiry
-from kvql_server.engines.hashtable.layers.stack import LOOK_UP_PAIRS
+from kvql_server.engines.hashtable.layers.stack import LOOK_UP_PAIRS, LayerPairs
 from kvql_server.engines.hashtable.resident import Resident
 from kvql_server.engines.hashtable.snapshots import Readers, Snapshot
 from kvql_server.engines.hashtable.table import ALWAYS, LARGE_READ, Table
@@ -61,6 +61,7 @@ SWEEP_PAIRS: Final = 1024
 """If a TRUNCATE removes more pairs than this, the history records a single change and keeps the old table. For fewer
 pairs, it records each removal, which takes a microsecond for each pair."""
 _FEW_WRITES: Final = 6
+_PREFETCH_WRITES: Final = 64
 
 
 def _are_few_and_apart(writes: Sequence[base.Write]) -> bool:
@@ -149,11 +150,25 @@ class Store:
                         raise
                     table.lose(key, e, meta, revision)
         elif len(writes) < MANY_WRITES or not self._apply_new(writes, meta, revision):
+            if len(writes) >= _PREFETCH_WRITES:
+                self._prefetch(writes)
             commit = Backlog(self, expired=expired)
             commit.add(writes)
             commit.start(meta, revision)
             commit.carry_out(ALL)
         self.revision = revision
+
+    def _prefetch(self, writes: Sequence[base.Write]) -> None:
+        """Read the entries that a commit replaces. They aren't cached yet if the commit is replayed from the log."""
+        keys: dict[LayerPairs, list[str]] = {}
+        for write in writes:
+            if isinstance(write, base.Clear):
+                return
+            table = self.tables.get(write.namespace)
+            if table is not None and table.in_layers is not None and write.key not in table.entries:
+                keys.setdefault(table.in_layers, []).append(write.key)
+        for in_layers, replaced in keys.items():
+            in_layers.prefetch(replaced)
 
     def _apply_new(self, writes: Sequence[Any], meta: Meta, revision: int) -> bool:
         """Apply a commit that only creates pairs without expiry in one namespace, a column at a time. For any other

@@ -1,11 +1,14 @@
 """Only large requests load a large table or index of an embedded store, and a gradual load loses no change."""
 
 import random
+import subprocess
+import sys
 
 import pytest
 from kvql_server.engines.hashtable import resident
 from kvql_server.engines.hashtable.frame_cache import Frames
 from kvql_server.engines.hashtable.layers import stored_index
+from kvql_server.engines.hashtable.layers.file import Pieces
 from kvql_server.frontends import local
 
 import kvql
@@ -57,6 +60,22 @@ def test_small_reads_of_a_large_table_fill_only_a_bounded_cache(store, tables, t
     assert len(table.in_layers.cache) + len(table.in_layers.older) < COUNT // 10
     assert not any(load.pairs for load in tables.resident._loads.values())
     assert [index.is_stored for index in table.indexes.values()] == [True]
+
+
+def test_following_an_update_by_another_process_reads_each_block_once(store, table, tmp_path, monkeypatch):
+    table.in_layers.cache_max = 1 << 20
+    program = "import kvql, os, sys; kvql.connect(sys.argv[1], autocommit=True).execute(sys.argv[2]); os._exit(0)"
+    subprocess.run([sys.executable, "-c", program, tmp_path, "UPDATE main SET n = -n WHERE n < 1000"], check=True)
+    reads = []
+    piece = Pieces.piece
+
+    def count_read(*arguments):
+        reads.append(arguments)
+        return piece(*arguments)
+
+    monkeypatch.setattr(Pieces, "piece", count_read)
+    assert store[key(999)]["n"] == -999
+    assert 0 < len(reads) < 200
 
 
 def test_repeated_searches_in_a_large_index_use_a_bounded_cache_and_see_writes(store, table, monkeypatch):

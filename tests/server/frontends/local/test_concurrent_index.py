@@ -373,8 +373,7 @@ def test_other_threads_read_while_a_transaction_builds_an_index(con, folder, mon
 
 
 @pytest.mark.parametrize(
-    "statements",
-    [[DUPLICATE], [MANY_UPDATES, "DELETE k2000", "VACUUM"], ["ALTER NAMESPACE main SET (history = '0s')"]],
+    "statements", [[DUPLICATE], [MANY_UPDATES, "DELETE k2000", "VACUUM"], ["ALTER NAMESPACE main SET (history = '0s')"]]
 )
 @pytest.mark.parametrize("commits", [True, False])
 @pytest.mark.usefixtures("only_on_disk")

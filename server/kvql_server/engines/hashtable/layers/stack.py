@@ -416,6 +416,13 @@ class LayerPairs:
                 break
         return found
 
+    def prefetch(self, keys: Sequence[str]) -> None:
+        """Cache the entries of these keys, as far as they fit. Unlike ``get``, this reads each block only once."""
+        missing = [key for key in keys if key not in self.cache and key not in self.older]
+        with suppress(Damaged):  # ``get`` reports the damage for just the keys that it affects
+            for key, entry in self.look_up_all(missing, self.layers, self.cache_max // 2).items():
+                self.keep(key, entry)
+
     def check_whole(self) -> None:
         """Raise :class:`Damaged` if a key is ``lost``."""
         for damage in self.lost.values():
