@@ -34,6 +34,7 @@ from tests.server.engines.hashtable.layers.test_stored_indexes import in_files, 
 pytestmark = pytest.mark.long
 
 ROWS = 3000
+SCRIPTS = ["{}", "BEGIN; {}; COMMIT"]
 PLAIN = "CREATE INDEX by_n ON main (n)"
 UNIQUE = "CREATE UNIQUE INDEX CONCURRENTLY by_email ON main (email)"
 DUPLICATE = """PUT twin {"email": "u7@example.com", "n": 7}"""
@@ -185,7 +186,8 @@ def leftovers(folder):
 
 
 @pytest.mark.parametrize("seed", range(enough(1, soak=10)))
-def test_indexes_equal_a_scan_although_other_processes_write_and_are_killed(con, folder, during_build, seed):
+@pytest.mark.parametrize("script", SCRIPTS)
+def test_indexes_equal_a_scan_although_other_processes_write_and_are_killed(con, folder, during_build, seed, script):
     rng = random.Random(seed)
     writers = []
 
@@ -202,7 +204,7 @@ def test_indexes_equal_a_scan_although_other_processes_write_and_are_killed(con,
             while len(writers) < 2:
                 writers.append(stack.enter_context(closing(Process(RANDOM_WRITER, folder, rng.random()))))
             during_build.append(write_and_kill)
-            con.execute(statement)
+            con.executescript(script.format(statement))
         writers[0].send(100)
         con.execute("CREATE UNIQUE INDEX ON main (email, n)")
         con.execute("DROP INDEX main_email_n_idx ON main")
@@ -312,12 +314,13 @@ def test_a_table_is_indexed_in_its_present_layout(con, folder, during_build):
 
 
 @pytest.mark.usefixtures("only_on_disk")
-def test_a_build_continues_after_a_bulk_commit_has_reloaded_the_store(con, folder, during_build):
+@pytest.mark.parametrize("script", SCRIPTS)
+def test_a_build_continues_after_a_bulk_commit_has_reloaded_the_store(con, folder, during_build, script):
     load = "INSERT INTO other (key, note) SELECT 'k' || i, repeat('x', 1000) FROM generate_series(1, 40000) AS g(i)"
     engine = con._client._transport._store._shared.engine
     store = engine._store
     during_build.append(in_thread(folder, "CREATE NAMESPACE other", MANY_UPDATES, load))
-    con.execute(PLAIN)
+    con.executescript(script.format(PLAIN))
     assert engine._store is not store
     check_queries(con, "n")
     check_files(con, folder, saved=1)
