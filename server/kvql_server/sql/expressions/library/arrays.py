@@ -124,6 +124,11 @@ def _array(text: str) -> Json | None:
 _kept_array: Final = lru_cache(maxsize=256)(_array)
 
 
+def _is_whole_item(part: re.Match[str]) -> bool:
+    """Return whether a part fills the place of an item, as opposed to lying beside a quoted item or an array."""
+    return part.string.endswith(("{", ","), 0, part.start()) and part.string.startswith(("}", ","), part.end())
+
+
 def _json_part(part: re.Match[str], read: Callable[[str], Any] = bare_value) -> str:
     """Translate a part of PostgreSQL's array literal to JSON. An item without quotes has the type that it has in
     ``PUT``: ``{1,a}`` contains a number and a text."""
@@ -132,6 +137,8 @@ def _json_part(part: re.Match[str], read: Callable[[str], Any] = bare_value) -> 
         return as_json(_ESCAPED.sub(r"\1", quoted))
     if bare is None:
         return {"{": "[", "}": "]", ",": ","}.get(sign, "?")
+    if bare.isspace() and not _is_whole_item(part):
+        return ""
     word = bare.strip(string.whitespace)  # as in PostgreSQL, other Unicode spaces belong to the item
     if word.upper() in ("", "NULL"):
         return word.lower()
