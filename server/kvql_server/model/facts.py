@@ -28,6 +28,8 @@ _CAST: Final = ".%c"
 """Separates a path from the type of a cast. No escaped name begins in this way."""
 _REMAINDER: Final = "?.%u"
 """Begins an entry of ``Remainders``. Older releases read it as a member that never changes."""
+ROUNDED: Final = "rounded"
+"""Takes the place of a type in ``Facts.casts`` if a sum was rounded, and another sum might round the other way."""
 _ESCAPES: Final = (("%", "%25"), (_KEY, "%0A"), (_PART, "%09"), (_NAME, "%2E"))
 
 

@@ -21,7 +21,7 @@ from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json
 from kvql.values.sql_types import named
 from kvql_server.catalog.records import Field
-from kvql_server.model.facts import Facts, Kind, Path
+from kvql_server.model.facts import ROUNDED, Facts, Kind, Path
 from kvql_server.sql.expressions import binder
 from kvql_server.sql.expressions.cast_rules import Cast, is_tie, scale_of
 from kvql_server.sql.expressions.constants import Constants
@@ -130,10 +130,11 @@ class Effects:
         parts: Parts = {}
         for write in self.writes:
             parts |= judge.assignment(write)
+        facts = judge.with_casts(parts)
         for path, probe in self._ties.items():
-            if answers.get(probe.node) and parts.get(path) is Kind.ADDED:
-                parts[path] = Kind.COMPUTED
-        return judge.with_casts(parts)
+            if answers.get(probe.node) and facts.parts.get(path) is Kind.ADDED:
+                facts = facts._replace(casts=facts.casts | {(path, ROUNDED)})
+        return facts
 
     def reads(self, node: Node, path: Path) -> bool:
         """Return whether an expression may use the old value of a part."""
@@ -295,16 +296,20 @@ class _Judge:
         return {path: Kind.COMPUTED} if is_cast else parts
 
     def with_casts(self, parts: Parts) -> Facts:
-        """Return the facts for the results of ``assignment``. After a lossy cast, only an exact addition counts."""
+        """Return the facts for the results of ``assignment``. After a lossy cast, only an addition counts."""
         casts = set()
         for path, node in self._passed:
             cast = self.lossy[node]
             # without a probe, the undo can still check a cast of the old value, because the history has that value
             is_kept = self._answers.get(node, self._path(node) == path)
-            if is_kept and parts.get(path) is Kind.ADDED and cast is not None and cast.target.category == "N":
-                casts.add((path, cast.recorded_name))
-            else:
+            if parts.get(path) is not Kind.ADDED or cast is None or cast.target.category != "N":
                 parts[path] = Kind.COMPUTED
+            elif is_kept:
+                casts.add((path, cast.recorded_name))
+            elif cast.is_try:  # it may have replaced the sum with NULL
+                parts[path] = Kind.COMPUTED
+            else:
+                casts |= {(path, cast.recorded_name), (path, ROUNDED)}
         return Facts(parts, casts=frozenset(casts))
 
     def _parts(self, node: Node, path: Path, depth: int) -> Parts:

@@ -290,6 +290,11 @@ def too_many_writes(field: str) -> Finding:
     return _about(field, Finding(Group.SAVED_AGAIN, Certainty.EVIDENT, reason))
 
 
+def rounded_sum(field: str) -> Finding:
+    reason = "includes a later addition that might have been rounded differently without the mistake"
+    return _about(field, Finding(Group.COMPUTED, Certainty.POSSIBLE, reason))
+
+
 def created_by_mistake(field: str) -> Finding:
     """Report an object that stays only because later writes have put something into it."""
     return _about(field, Finding(Group.NOT_UNDONE, Certainty.POSSIBLE, "would not exist without the undone commits"))

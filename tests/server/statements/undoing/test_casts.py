@@ -88,7 +88,7 @@ def test_an_upsert_that_inserts_is_an_addition_only_if_the_amount_is_not_rounded
         ("numeric(10, 1)", "n + 0.26", "-9.7"),
     ],
 )
-def test_an_addition_is_not_repeated_if_its_column_has_rounded_a_tie(column, later, expected):
+def test_an_addition_is_reported_if_its_column_has_rounded_a_tie(column, later, expected):
     setup = TABLE.replace("numeric", column).replace("#", "-10")
     assert merged(setup, "UPDATE t SET n = 17", f"UPDATE t SET n = {later}") == expected
 
@@ -101,7 +101,7 @@ def test_a_prepared_statement_notices_a_tie(tmp_path):
             con.execute("UPDATE t SET n = n + ? WHERE id = 1", [Decimal(amount)])
         with pytest.warns(kvql.DoubtWarning):
             con.execute(f"RESTORE REVISION {revision} ON CONFLICT MERGE")
-        assert con.execute("SELECT n FROM t").fetchall() == [(28,)]
+        assert con.execute("SELECT n FROM t").fetchall() == [(-89,)]
 
 
 @pytest.mark.parametrize(
@@ -122,3 +122,14 @@ def test_casts_that_an_older_release_ignored_are_found(monkeypatch, right, wrong
     monkeypatch.setattr(effects, "lossy_casts", lambda roots, bindings: {})
     monkeypatch.setattr(facts, "lines", SimpleNamespace(**vars(facts.lines) | {"CHECKS_CASTS": ""}))
     assert merged(DOCUMENT.replace("#", right), f"UPDATE t SET n = {wrong}", f"UPDATE t SET {later}") == expected
+
+
+@pytest.mark.parametrize("later", ["n + 0.125", "(n + 0.126)::numeric(10, 2)"])
+def test_a_rounded_sum_is_merged_with_a_doubt(later):
+    with kvql.connect(":memory:", autocommit=True) as con:
+        con.executescript(TABLE.replace("numeric", "numeric(10, 2)").replace("#", "10.55") + "; UPDATE t SET n = 100")
+        revision = con.execute("SHOW HISTORY").fetchall()[0][0]
+        con.execute(f"UPDATE t SET n = {later}")
+        with pytest.warns(kvql.DoubtWarning, match="rounded differently"):
+            con.execute(f"RESTORE REVISION {revision} ON CONFLICT MERGE")
+        assert con.execute("SELECT n FROM t").fetchall() == [(Decimal("10.68"),)]

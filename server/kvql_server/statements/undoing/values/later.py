@@ -9,7 +9,7 @@ from __future__ import annotations
 from typing import Any
 
 from kvql_server.engines.base import Entry, WholeEntry
-from kvql_server.model.facts import Kind, Path
+from kvql_server.model.facts import ROUNDED, Kind, Path
 from kvql_server.model.sameness import is_same_value
 from kvql_server.statements.undoing.findings import Findings
 from kvql_server.statements.undoing.values import cells, counters, effects, removals, rounding
@@ -55,6 +55,10 @@ class Later:
         if rounding.are_kept(types, current):  # the new total must not overflow the type either
             numbers.append(counters.with_additions(old, written, current))
         return not rounding.are_kept(types, *numbers)
+
+    def has_rounded_sum(self, path: Path) -> bool:
+        """Return whether the result of a later addition may have been rounded. Call ``kind_at`` first."""
+        return ROUNDED in self.history.casts_after(path, self.episode.until)
 
     async def lets_go_back(self, path: Path) -> bool:
         """Return whether a part that has the episode's value simply gets its old one."""

@@ -28,6 +28,8 @@ async def check_field(later: Later, path: Path, action: Action, sides: Sides[Any
     evidence = await _evidence(later, path, action, sides)
     is_number = action is Action.LEFT and _could_count(later, path, sides)
     later.findings.add(findings.judge(name, action, evidence, is_number=is_number))
+    if action is not Action.LEFT and later.has_rounded_sum(path):
+        later.findings.add(findings.rounded_sum(name))
 
 
 async def check_new_object(later: Later, path: Path) -> None:
