@@ -34,27 +34,42 @@ _SQL_NAMES: Final = {
 
 
 def declare_numbers(message: pb.Input, files: Sequence[DataFile], names: Collection[str]) -> None:
-    """Tell the server which of these columns divide as decimals, and which as integers."""
+    """Tell the server which of these columns divide as decimals, and which as integers.
+
+    The rest stay untyped, so that a dropped remainder gets a notice."""
     decimals = {name for file in files for name in _decimal_columns(file, names)}
     for at, name in enumerate(message.columns):
         if name in decimals:
             message.decimal_columns.append(at)
-        elif name in names and all(file.types.get(name) != "json" for file in files):
+        elif name in names and all(file.types.get(name) not in ("json", *_FRACTIONAL) for file in files):
             message.integer_columns.append(at)
 
 
 def _decimal_columns(file: DataFile, names: Collection[str]) -> set[str]:
     if file.types:
-        return {name for name in names if file.types.get(name) in _FRACTIONAL}
+        return {name for name in names if file.types.get(name) in _FRACTIONAL and not _holds_integers(file, name)}
     # JSON has no column types, so look at the values.
     found: set[str] = set()
     for piece in file.pieces:
         undecided = [name for name in names if name not in found]
         for name, column in zip(undecided, piece.columns(undecided), strict=True):
             assert isinstance(column, Fragments)
-            if _DECIMAL_CELL.search(b"\0" + b"\0".join(column.texts)):
+            if _has_decimal(column.texts):
                 found.add(name)
     return found
+
+
+def _has_decimal(cells: Sequence[bytes]) -> bool:
+    return _DECIMAL_CELL.search(b"\0" + b"\0".join(cells)) is not None
+
+
+def _holds_integers(file: DataFile, name: str) -> bool:
+    """Return whether a float or decimal column of a Parquet file only serves to store integers.
+
+    pandas writes integers as floats if any are missing, and data warehouses write them as ``decimal(38, 0)``."""
+    if file.format != "parquet" or file.options.typed:
+        return False
+    return not any(_has_decimal(file.page(piece.part).fragments(name)) for piece in file.pieces)
 
 
 def value_types(rows: Input) -> dict[str, set[Type]]:

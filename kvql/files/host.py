@@ -127,6 +127,8 @@ class Host:
     """Whether IMPORT writes its rejected rows to a file. Otherwise it only counts them."""
     skipped_files: SkippedFiles | None = None
     """In a preview or a dry run, the files that weren't written, and so must not be read."""
+    warns_of_unused_columns: bool = False
+    """Whether a query also gets the warnings about columns that it doesn't use, so that it can validate a file."""
     ends_at_closed_pipe: bool = False
     """Whether EXPORT to a closed pipe raises ``BrokenPipeError``, which ends a script. Otherwise it raises 58P01."""
     progress: Callable[[int, float], None] = _nothing

@@ -118,6 +118,11 @@ class Files:
 
     def _add_notices(self, opened: _Opened) -> None:
         notices = _notices(opened.files, opened.name, opened.used)
+        if self._host.warns_of_unused_columns:
+            columns = {name for file in opened.files.values() for name in file.names}
+            for path, notice in _notices(opened.files, opened.name, columns):
+                if notice.severity == "WARNING" and (path, notice) not in notices:
+                    notices.append((path, notice))
         if opened.typed is None and not opened.source.is_described and _copies_columns(self._whole):
             notices.insert(0, (None, _UNTYPED))
         if _may_count_from_one(self._whole, opened.used):

@@ -56,6 +56,7 @@ def _host(runner: Runner) -> Iterator[Host]:
         host.ask = ask
         host.ends_at_closed_pipe = runner.ask is None
         host.saves_rejected = runner.writes_files
+        host.warns_of_unused_columns = runner.is_strict
         host.skipped_files = runner.skipped_files
         if not sys.stdin.isatty() and text.name != STANDARD_INPUT_NAME and runner.ask is None:
             host.stdin = getattr(sys.stdin, "buffer", None)

@@ -96,6 +96,17 @@ def test_division_follows_the_type_of_the_column(con, ending):
     assert found == dict.fromkeys(HALVES, (3.5, []))
 
 
+@pytest.mark.long
+def test_integers_that_parquet_stores_as_floats_divide_with_a_notice(con):
+    query = "SELECT y::float8 AS year, p::float8 AS price FROM (VALUES (1994, 7), (NULL, 7.5)) AS v (y, p)"
+    con.execute(f"EXPORT ({query}) TO 'p.parquet'")
+    assert declared(con, "'p.parquet'") == {"year": "integer", "price": "decimal"}
+    cursor = con.execute("SELECT min(year / 10), min(price / 2) FROM 'p.parquet'")
+    assert cursor.fetchall() == [(199, 3.5)]
+    assert [notice.reason for notice in cursor.notices] == [Reason.INTEGER_DIVISION]
+    assert con.execute("SELECT min(year / 4) FROM 'p.parquet' WITH (typed = true)").fetchall() == [(498.5,)]
+
+
 def test_only_division_changes(con, tmp_path):
     (tmp_path / "p.csv").write_text("price,qty\n7,3\n7.50,5\n")
     row = con.execute(

@@ -62,6 +62,11 @@ code("./s", "IMPORT FROM 'absent.csv' INTO orders KEY id;")
 Path("ragged.csv").write_text("id,n\n1,2\n2,3,4\n"), Path("names.csv").write_text("name\nann\nbob\n")
 code("./s --strict", "IMPORT FROM 'ragged.csv' INTO ragged;")
 kvql("./s --strict", "SELECT * FROM 'names.csv';")
+# a query can validate columns that it doesn't use
+Path("ambiguous.csv").write_text('id,amount\n1,"1,234"\n2,"5,001"\n')
+code("./s --strict", "SELECT count(*) FROM 'ambiguous.csv';")
+Path("day1.csv").write_text("id,n\n1,2\n"), Path("day2.csv").write_text("id,m\n2,3\n")
+code("./s --strict", "SELECT count(*) FROM 'day*.csv';")
 
 Path("good.kvql").write_text("upsert n 1;\nselect   value where key='n';\n")
 Path("bad.kvql").write_text("PUT early 1;\nSELECT (;\n")
