@@ -176,21 +176,36 @@ class _Filterer(Replacer):
             hint = "use named parameters, such as :tenant, or put the value into the condition with ast.Literal"
             self.report("a statement whose ? parameter would also be used for the ? in the condition", hint)
         if scope.named:
-            replacer = Replacer(partial(self._bypass_with, scope=scope), self._in_use.namespace.text)
+            replacer = Replacer(
+                partial(self._bypass_with, scope=scope, condition=condition), self._in_use.namespace.text
+            )
             condition = replacer.part(condition, Scope(has_row=True))
         return condition
 
-    def _bypass_with(self, table: ast.Source, scope: Scope) -> ast.Source:
+    def _bypass_with(self, table: ast.Source, scope: Scope, condition: ast.Expression | None) -> ast.Source:
         """Keep the statement's WITH clause from hiding a table that the condition reads."""
         if table.history or table.members or not scope.hides(table.namespace):
             return table
         name = table.namespace.text
-        # Without strict, a condition may read a WITH query on purpose. So we need proof that such a table exists.
-        if self._is_strict or isinstance(name, InPublic) or name in usage(self._tree).reads:
+        # Without strict, a condition may read a WITH query on purpose.
+        if self._is_strict or isinstance(name, InPublic) or self._means_table(condition, table):
             return table.replace(namespace=ast.Name(BesideWith(name)))
         hint = f'if the condition should read a table called "{name}", pass strict=True'
         self.report(f'a statement that defines the condition\'s "{name}" in WITH', hint)
         return table
+
+    def _means_table(self, condition: ast.Expression | None, table: ast.Source) -> bool:
+        """Return whether the table is known to exist, and the condition doesn't rely on a WITH query to filter it.
+
+        ``team IN (SELECT id FROM teams)`` does rely on it, and would match every tenant if it read the table."""
+        if table.namespace.text not in usage(self._tree).reads:
+            return False
+        filtered_by = _column_names(self._condition_of(table))
+        return not filtered_by or not filtered_by.isdisjoint(_column_names(condition))
+
+
+def _column_names(condition: ast.Expression | None) -> set[str]:
+    return {column.parts[-1].lower() for column in found(condition, ast.Column)}
 
 
 def _positional_parameters(tree: Any) -> set[int]:
