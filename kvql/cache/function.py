@@ -170,6 +170,9 @@ class Function:
         elif unknown := identity.unknown or self._assigned_later():
             message = f"memoize cannot tell whether the {unknown} that {name} uses is the same in other runs"
             self.warn("identity", f"{message}; pass a name= that contains what its results depend on")
+        elif self._may_be_first and records.has_unshared_results(identity.record, f"{name}("):
+            message = f"memoize cannot record the code of {name}, so other users' results and invalidations don't apply"
+            self.warn("identity", f"{message}; pass name=, or ask for the READ privilege on {records.table}")
         elif identity.capture is not None and records.is_new_capture(identity.capture):
             message = f"the data that {name} or its decorators have captured differs from the previous run"
             remedy = "if the results don't depend on it, as with a rate limiter's clock, pass name= to memoize"

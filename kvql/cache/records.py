@@ -50,7 +50,7 @@ class Records:
         For a function, ``prefix`` is the start of its keys."""
         found = self._run(partial(self._read, name))
         if found is None:
-            if prefix and self._has_suffixed_key(prefix):
+            if prefix and self._has_key(prefix, is_suffixed=True):
                 text = _LOST
             found = self._run(partial(self._add, name, text))
             if found is None and self._is_refused:
@@ -63,6 +63,10 @@ class Records:
             return _LOST if self._backend.is_remote else text  # a server may be hiding the record from this user
         self._make_room()
         return self.known.setdefault(name, found or text)
+
+    def has_unshared_results(self, name: str, prefix: str) -> bool:
+        """Return whether a function has results under the short keys, which this user can't use without the record."""
+        return self._is_refused and self.known.get(name) == _LOST and self._has_key(prefix, is_suffixed=False)
 
     def replace(self, name: str, text: str) -> str:
         """Give a name the meaning ``text``, and return its last one."""
@@ -90,11 +94,11 @@ class Records:
         self._is_refused = was_refused  # no result depends on this record
         return bool(earlier) and not is_known
 
-    def _has_suffixed_key(self, prefix: str) -> bool:
+    def _has_key(self, prefix: str, *, is_suffixed: bool) -> bool:
         def find(connection: Connection) -> str | None:
             select = f"SELECT key FROM {self._cache_name} WHERE key LIKE ? LIMIT {_SAMPLED_KEYS}"
             rows = fetch(connection, (select, [pattern_of(prefix)]))
-            return next((str(key) for (key,) in rows if _SUFFIX.search(key)), None)
+            return next((str(key) for (key,) in rows if bool(_SUFFIX.search(key)) == is_suffixed), None)
 
         try:
             return self._run(find) is not None

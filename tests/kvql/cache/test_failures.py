@@ -236,7 +236,8 @@ def test_a_cache_on_a_server(server, monkeypatch):
     with kvql.Cache(f"kvql://guest@localhost:{server.port}", **login) as cache:
         function = cache.memoize()(page)
         assert function.cache_key(1) not in cache, "without the record, the owner's result may come from other code"
-        function(1)
+        with pytest.warns(kvql.CacheWarning, match="other users' results and invalidations"):
+            function(1)
         assert round_trips(lambda: function(1)) == 1
         monkeypatch.setattr("kvql.cache.namespace.PAUSE_S", 0)
         with monkeypatch.context() as patch, pytest.warns(kvql.CacheWarning, match="has not answered"):
