@@ -77,7 +77,7 @@ _MEANT: Final = {
     "undo": "restore", "follow": "watch", "live": "watch", "repeat": "watch", "save": "export", "load": "import",
     "search": "select", "find": "select", "filter": "select", "compare": "diff", "history": "restore",
     "queue": "create queue", "job": "take", "members": "select", "members of": "select",
-    "cast": "::",
+    "cast": "::", "max_changed_rows": "alter user", "max_unreviewed_rows": "alter user",
 }  # fmt: skip
 """Words that people look for, and the topic that explains them."""
 

@@ -286,6 +286,8 @@ def test_help(shell: Shell) -> None:
     assert shown(shell)[1] == "there is no help for nonsense; help lists the topics\n"
     shell.run("help csv")
     assert "there is no topic csv; see help for SELECT, IMPORT, EXPORT" in shown(shell)[1]
+    shell.run("help max_unreviewed_rows")
+    assert "ACCEPT CHANGES" in shown(shell)[0]
     shell.run("help search")
     assert shown(shell)[0].startswith("SELECT [DISTINCT")
     shell.run("help diff")

@@ -136,7 +136,7 @@ async def unknown(transaction: Transaction, call: Call, name: str, kind: str, it
     return errors.error(errors.NO_SUCH_OBJECT, f"{kind} {name} does not exist", hint=hint, item=item, part=pb.PART_NAME)
 
 
-async def keep_administrator(transaction: Transaction, call: Call) -> None:
+async def keep_administrator(transaction: Transaction, call: Call, action: str = "lose this right") -> None:
     """Raise error 2BP01 if the transaction leaves the store without an administrator. Raise no error if there was none
     before, as in a store that only programs without a server have used."""
     if await _has_administrator(transaction, call):
@@ -146,7 +146,7 @@ async def keep_administrator(transaction: Transaction, call: Call) -> None:
             return
     raise errors.error(
         errors.STILL_NEEDED,
-        "the last administrator cannot lose this right",
+        f"the last administrator cannot {action}",
         hint="make another one first: GRANT ADMIN ON NAMESPACE * TO …",
     )
 

@@ -83,7 +83,7 @@ async def alter(transaction: Transaction, call: Call) -> Result:
         Ledger(transaction, command.user).create()
     if suspends or limits.get(MAX_UNREVIEWED_ROWS) is not None:
         formats.require(call.engine, formats.SUPERVISED_USERS)
-        await roles.keep_administrator(transaction, call)
+        await roles.keep_administrator(transaction, call, f"have {'NOLOGIN' if suspends else MAX_UNREVIEWED_ROWS}")
     elif limits.get(MAX_CHANGED_ROWS) is not None:
         formats.require(call.engine, formats.LIMITED_USERS)
         await roles.keep_administrator(transaction, call)
