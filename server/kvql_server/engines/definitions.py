@@ -23,7 +23,10 @@ DEFINITIONS: Final = "$definitions"
 ERASED_KEY: Final = "erased/table"
 """The system key that is written whenever a namespace is removed permanently. It has no value. Its history is all that
 remains of the namespace: who erased it, and when."""
-PREFIXES: Final = ("namespace/", "dropped/", "sequences/", "schema/", "type/", "layout/", ERASED_KEY)
+UNDO_KEY: Final = "undo/record"
+"""The system key that an undo writes if the data is already correct, so that there is a commit to hold its record. It
+has no value."""
+PREFIXES: Final = ("namespace/", "dropped/", "sequences/", "schema/", "type/", "layout/", ERASED_KEY, UNDO_KEY)
 _COUNTER: Final = "sequence/"
 _STORAGE: Final = "storage/"
 _NOTED: Final = (*PREFIXES, _COUNTER, _STORAGE)

@@ -23,6 +23,7 @@ from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog import records
 from kvql_server.catalog.records import EVICT, Namespace
 from kvql_server.engines.base import MEMBERS, SYSTEM_NAMESPACE, Clear, Put
+from kvql_server.engines.definitions import UNDO_KEY
 from kvql_server.executor.limits.commit_effects import CommitEffects, Effect
 from kvql_server.request.context import Call
 from kvql_server.request.idempotency import OUTCOME
@@ -72,7 +73,7 @@ _OPTIONS: Final = frozenset({"keys", "values"})
 """The options of a namespace that a limited user may set. With ``default_ttl``, other users' rows would expire."""
 _SYSTEM_KEYS: Final = (
     records.NAMESPACE, records.DROPPED, records.STORAGE, records.SEQUENCE, records.SEQUENCES, records.SCHEMA,
-    records.TYPE, "layout/", OUTCOME,
+    records.TYPE, "layout/", OUTCOME, UNDO_KEY,
 )  # fmt: skip
 """The prefixes of the system keys that a limited user's commit may write."""
 _PHRASES: Final = {

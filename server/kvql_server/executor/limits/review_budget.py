@@ -25,6 +25,7 @@ from kvql.protocol import phrases
 from kvql_server.catalog.review_ledger import Ledger, Totals, storage_hash
 from kvql_server.engines import peers
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Guard, Put, members_storage
+from kvql_server.engines.definitions import UNDO_KEY
 from kvql_server.engines.history_limits import HistoryLimit
 from kvql_server.engines.sizes import pair_bytes
 from kvql_server.executor.limits.commit_effects import CommitEffects
@@ -97,7 +98,7 @@ class Charge:
         """Measure a commit."""
         charge = cls(effects.call, space, count)
         charge._data_bytes = effects.temporary_bytes
-        names = [key.partition("/")[2] for key in effects.definition_keys if not key.startswith("layout/")]
+        names = [key.partition("/")[2] for key in effects.definition_keys if not key.startswith(("layout/", UNDO_KEY))]
         # with a dot, the name of a temporary schema is recognised too
         if not count.rows and all(is_temporary(f"{name}.") for name in names):
             charge.needs_review = False

@@ -296,7 +296,8 @@ class Replay:
                     in_effect[target] = fields
             if revision in states and (restore := self._restores[storage].get(revision)) is not None:
                 since = _restored_state(restore, revision, states)
-                removed = {one for one in states if since < one < revision}
+                # this includes an undo that found the row already repaired, and therefore didn't write it
+                removed = {one for one in (*states, *targets) if since < one < revision}
                 if not removed.isdisjoint(self._undos):
                     self._work.take(_ROW_BYTES + len(key) + _REVISION_BYTES * len(removed))
                     self._result.overridden.setdefault((storage, key), set()).update(removed, [revision])

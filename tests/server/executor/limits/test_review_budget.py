@@ -40,6 +40,14 @@ def test_a_commit_over_the_budget_changes_nothing(admin, ports, port):
     assert "permission denied" in ports.run(port, "SELECT setval('tickets', 5)")
 
 
+def test_an_undo_with_nothing_to_write_needs_no_review(admin, ports):
+    ports.grpc.execute(FOUR_ROWS)
+    ports.grpc.execute(FOUR_ROWS.replace("+", "-"))
+    ports.grpc.execute(f"RESTORE {UNREVIEWED}")
+    assert admin.execute("SHOW HISTORY WHERE unreviewed() AND NOT undone()").fetchall() == []
+    assert used(admin) == (2, 8)
+
+
 def test_only_accepting_frees_the_budget(admin, ports):
     ports.grpc.execute(FOUR_ROWS)
     good = newest(admin)

@@ -92,6 +92,41 @@ def test_a_change_that_was_repaired_by_hand_is_not_retried(store):
     assert len(undone(store)) == 2
 
 
+@pytest.mark.parametrize("undo", [MERGE, f"BEGIN; {UNDO} ON CONFLICT DO UPDATE; COMMIT"])
+def test_an_undo_with_nothing_to_write_is_recorded(store, undo):
+    insert = "INSERT INTO t VALUES (9, 'pro', 1)"
+    revision = mistake(store, insert)
+    store(f"DELETE FROM t WHERE id = 9; {undo}; {insert}")
+    if store.kind == "hashtable":
+        add_layer(store.engine)
+        store.reopen()
+    assert undone(store) == [revision]
+    mistake(store, "DELETE FROM t WHERE id = 1")
+    store(MERGE)
+    assert store(ROWS) == [*START, (9, "pro", 1)]
+    store(f"DELETE FROM t WHERE id = 9; RESTORE FROM t AS OF REVISION {revision}")
+    assert revision not in undone(store)
+    store(UNDO)
+    assert store(ROWS) == START
+
+
+def test_a_range_can_include_an_undo_that_wrote_nothing(store):
+    first = mistake(store, "UPDATE t SET credit = credit + 5")
+    second = mistake(store, "UPDATE t SET credit = credit - 5")
+    store(f"RESTORE REVISION {first} TO {second}")
+    assert undone(store) == [first, second]
+    last = mistake(store, "DELETE FROM t")
+    store(f"RESTORE REVISION {second + 1} TO {last}")
+    assert store(ROWS) == START
+    assert undone(store) == [last]  # the range has reverted the first undo too
+
+
+def test_an_undo_that_skips_everything_makes_no_commit(store):
+    revision = mistake(store, "UPDATE t SET plan = 'free'")
+    store(f"UPDATE t SET plan = 'team'; {MERGE}")
+    assert mistake(store, "DELETE FROM t") == revision + 2
+
+
 def test_only_the_skipped_members_are_retried(store):
     score = "UPDATE MEMBERS OF main SET score = {} WHERE key = 'z' AND member LIKE '{}'".format
     store("INSERT INTO MEMBERS OF main (key, member, score) VALUES ('z', 'a', 1), ('z', 'b', 2)")

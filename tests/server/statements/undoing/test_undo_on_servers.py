@@ -107,6 +107,20 @@ def test_each_engine_retries_only_what_an_undo_left(server_of: Callable[[str], S
         assert con.execute("SHOW HISTORY WHERE undone() LIMIT 1").fetchall()[0][0] == mistake
 
 
+@pytest.mark.parametrize("engine", ["etcd", "mongodb"])
+def test_each_engine_records_an_undo_with_nothing_to_write(server_of, engine):
+    server = server_of(engine)
+    server.drop_namespaces()
+    with server.connect("main") as con:
+        con.execute("PUT other 1")
+        for _ in range(2):
+            con.execute("PUT k 1")
+            mistake = con.last_revision
+            con.execute("DELETE k")
+            con.execute(f"RESTORE REVISION WHERE revision = {mistake} ON CONFLICT DO UPDATE")
+            assert con.execute("SHOW HISTORY WHERE undone() LIMIT 1").fetchall()[0][0] == mistake
+
+
 def test_the_postgres_port_reads_a_recreated_table() -> None:
     with started() as server, server.connect("main") as con, connect(server) as postgres:
         recover_a_recreated_table(con, postgres.execute)

@@ -57,7 +57,7 @@ class Unreverted:
             self.add_commits(storage, revisions)
         self.dropped |= older.dropped
 
-    async def record(self, commits: Commits) -> None:
+    async def record(self, commits: Commits) -> UndoRecord:
         """Add the record to the transaction, after the undo's last write. ``commits`` are those of any part."""
         writes = commits.transaction.writes
         chosen = set(commits.chosen or commits.revisions)
@@ -76,7 +76,9 @@ class Unreverted:
                     self.add_commits(storage, remainders)
                     text = facts.with_remainders(write.facts, remainders)
                     writes.add(replace(write, facts=text), len(text))
-        writes.record(UndoRecord(chosen, self._commits, self.dropped).line)
+        record = UndoRecord(chosen, self._commits, self.dropped)
+        writes.record(record.line)
+        return record
 
 
 def _remainders(changes: Collection[int], spans: list[_Span]) -> Remainders:

@@ -28,6 +28,7 @@ from kvql_server.sql.context import sql_context
 from kvql_server.sql.costing import count_steps
 from kvql_server.sql.expressions.execution import placed
 from kvql_server.sql.history import retention
+from kvql_server.sql.history.undo_records import UndoRecord
 from kvql_server.statements.read.history_columns import ERASED, ORIGIN, TOTALS
 from kvql_server.statements.timeline.commits import Commit, described, fullest
 from kvql_server.statements.timeline.condition import Condition, inputs_of
@@ -229,8 +230,11 @@ class Selection:
         It must be chosen together with the other commits of its user. Otherwise it would count as somebody else's later
         change. Only for administrators is it certain that the commit isn't just hidden.
         """
+        lines = fullest(parts).meta.statements
+        if statement_lines.UNDO_RECORD in lines:  # the commit exists only to hold this record
+            return False
         is_of_catalog = parts.keys() == {SYSTEM_NAMESPACE}
-        return self._user.is_admin and is_of_catalog and bool(statement_lines.parsed(fullest(parts).meta.statements))
+        return self._user.is_admin and is_of_catalog and bool(statement_lines.parsed(lines))
 
     async def _described(self, parts: _Parts) -> Commit | None:
         with suppress(Compacted):  # the commit has just left the history
@@ -288,6 +292,17 @@ class Selection:
         """Whether earlier undos have any bearing on the matching commits."""
         reverted = self.reverted
         return bool(reverted.overridden) or not self._matches.keys().isdisjoint(reverted.commits | reverted.partly)
+
+    def is_worth_recording(self, record: UndoRecord) -> bool:
+        """Return whether an undo that has written nothing must still commit its record.
+
+        That is the case if it found a commit already repaired. Without the record, the next undo would select that
+        commit again, and revert any good work that has repeated its change in the meantime.
+        """
+        reverted = [self._matches[revision] for revision in self.chosen.difference(*record.skipped.values())]
+        if any(is_undo(match.statements) for match in reverted):
+            return False  # a second record would keep a mistake marked as undone after its undo has been reverted
+        return any(match.is_listed for match in reverted)
 
     def _end_series(self) -> None:
         if not self._series:

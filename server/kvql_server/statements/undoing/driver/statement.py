@@ -9,7 +9,8 @@ from kvql.changes import Changes, summed
 from kvql.result import Result
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog.auth import Subject
-from kvql_server.engines.base import Compacted
+from kvql_server.engines.base import SYSTEM_NAMESPACE, Compacted
+from kvql_server.engines.definitions import UNDO_KEY
 from kvql_server.request.context import Call
 from kvql_server.sql.history import actions, undo_records
 from kvql_server.sql.reading.explain import Stage, explained, with_totals
@@ -143,7 +144,9 @@ class Undo:
         if self._newest is None:  # without any record, it would look like the undo of an older release
             self._transaction.writes.record(undo_records.UndoRecord(set(), {}, {}).line)
             return
-        await report.unreverted.record(self._newest.commits)
+        record = await report.unreverted.record(self._newest.commits)
+        if not self._transaction.writes and self._selection.is_worth_recording(record):
+            self._transaction.put(SYSTEM_NAMESPACE, UNDO_KEY, None, None)
         chosen = self._selection.chosen
         if self._command.whole_history:
             self._transaction.writes.record(actions.undo_line(self._command, min(chosen), max(chosen)))
