@@ -264,7 +264,8 @@ class Command:
         has_views = self._options.all and self._source.foreign is None
         views = views_of(self._source, copy_views.KINDS) if has_views else []
         names = [copy.target_name for copy in self._copies.values()]
-        copy_guard.check_unchanged(target, self._options.if_revision, names, views)
+        materialized = set(views).difference(views_of(self._source)) if views else set()
+        copy_guard.check_unchanged(target, self._options.if_revision, names, views, materialized)
 
     def _pass(self, target: Client) -> Passes:
         """Make the pairs of all namespaces equal; with --replace, in one commit if possible."""

@@ -6,7 +6,7 @@ and the commit, the commit conflicts, and the check in the next attempt finds th
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from itertools import groupby
 from typing import TYPE_CHECKING, Final
 
@@ -27,10 +27,13 @@ _HINT: Final = (
 )
 
 
-def check_unchanged(target: Client, revision: int, names: Sequence[str], views: Iterable[str]) -> None:
+def check_unchanged(
+    target: Client, revision: int, names: Sequence[str], views: Collection[str], materialized: Collection[str] = ()
+) -> None:
     """Raise an error that lists the changes to these namespaces and views since ``revision``, if there are any.
 
     Also raise an error if the history no longer reaches back that far, because nothing can be proven then.
+    ``materialized`` names those of the views that PURGE can erase, as it does tables.
     """
     newest = revision_now(target)
     if revision > newest:
@@ -38,8 +41,18 @@ def check_unchanged(target: Client, revision: int, names: Sequence[str], views: 
         raise errors.error(errors.NOT_READY, message, hint=_HINT)
     existing = set(namespaces(target))
     guarded = {*names, *views}
-    missing = sorted(guarded.difference(existing, views_of(target, copy_views.KINDS)))
-    changed = dict(_changed_definitions(target, revision, guarded, lacks_some=bool(missing)))
+    existing_views = set(views_of(target, copy_views.KINDS))
+    tables = existing - existing_views
+    missing = sorted((set(names) - existing) | (set(materialized) - existing_views))
+    lacks_view = not existing_views.issuperset(views)
+    changed: dict[str, str] = {}
+    for name, change in _changed_definitions(target, revision):
+        # A renamed table or view is listed under its new name, and an erased table without its name. Either may be
+        # the one that is missing now.
+        may_be_table = bool(missing) and change in ("renamed", "erased")
+        may_be_view = lacks_view and change == "renamed" and name not in tables
+        if name in guarded or may_be_table or may_be_view:
+            changed[name] = change
     lines = []
     for name, change in sorted(changed.items()):
         lines.append(f"{listed(missing)} may have been erased" if change == "erased" else f"{name} was {change}")
@@ -54,16 +67,12 @@ def check_unchanged(target: Client, revision: int, names: Sequence[str], views: 
         raise errors.error(errors.NOT_READY, message, hint=_HINT)
 
 
-def _changed_definitions(
-    target: Client, revision: int, names: set[str], *, lacks_some: bool
-) -> Iterator[tuple[str, str]]:
+def _changed_definitions(target: Client, revision: int) -> Iterator[tuple[str, str]]:
     """Yield each name whose definition has changed, with the kind of change. The newest change comes first."""
     for _, _, _, changes, *_ in target.run("SHOW HISTORY WHERE revision > ?", (revision,)).rows:
         for name, counts in changes.to_python().items():
             change = counts.get("definition")
-            # A renamed table or view is listed under its new name, and an erased one without its name. Either may be
-            # the one that is missing now.
-            if change is not None and (name in names or (lacks_some and change in ("renamed", "erased"))):
+            if change is not None:
                 yield name, change
 
 

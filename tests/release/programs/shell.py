@@ -80,6 +80,12 @@ Path("steps").mkdir(), Path("steps/001_t.kvql").write_text("CREATE TABLE t (id i
 code("migrate steps ./m --create"), code("migrate steps ./m"), code("migrate steps ./m --status"), kvql("schema ./m")
 Path("steps/001_t.kvql").write_text("CREATE TABLE u (id int);"), code("migrate steps ./m")
 code("copy ./s ./copied --create"), kvql("./copied -c COUNT")
+# a guarded copy that adds a view ignores changes to unrelated tables
+code("./staging --create", "PUT a 2; CREATE VIEW v AS SELECT 1 AS n;")
+code("./live --create", "PUT a 1; CREATE TABLE logs (id int); CREATE TABLE scratch (id int);")
+reviewed = int(kvql("./live --format csv --no-header", "SHOW HISTORY LIMIT 1;")[1].split(b",")[0])
+code("./live", "ALTER TABLE logs RENAME TO old_logs; DROP TABLE scratch PURGE;")
+code(f"copy ./staging ./live --all --replace --if-revision {reviewed}")
 
 server = given.empty_server()
 Path("password").touch(0o600), Path("wrong").touch(0o600)

@@ -96,6 +96,7 @@ def test_a_change_after_the_review_stops_the_copy(copy, prod, hotfix, words):
         ("DROP VIEW v", "v was dropped"),
         ("ALTER VIEW v RENAME TO w", "w was renamed"),
         ("DROP MATERIALIZED VIEW m", "m was dropped"),
+        ("DROP MATERIALIZED VIEW m PURGE", "m may have been erased"),
         ("ALTER MATERIALIZED VIEW m RENAME TO w", "w was renamed"),
         ("CREATE OR REPLACE VIEW v AS SELECT 2 AS n", "v was altered"),
         ("CREATE VIEW new AS SELECT 2 AS n", "new was created"),
