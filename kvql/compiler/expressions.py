@@ -317,6 +317,11 @@ def _expand(node: ast.Expression | ast.Order | ast.Window | ast.FrameEnd) -> tup
             return [*operands], _Step(
                 pb.OP_ITEM if len(operands) == 1 else pb.OP_FOR, len(operands), names=(str(name),)
             )
+        # The planner knows that CASE and coalesce skip the operands that they don't need.
+        case ast.Call("iif", (condition, chosen, otherwise)) if node == ast.Call(node.name, node.arguments):
+            return _expand_case(ast.Case(None, ((condition, chosen),), otherwise, span=node.span))
+        case ast.Call("ifnull", (_, _)):
+            return _expand(changed(node, name="coalesce"))
         case ast.Call():
             flags = _flags((node.distinct, DISTINCT), (node.filter, FILTER), (node.within_group, WITHIN_GROUP))
             if node.name == "timezone" and node.arguments and type(time := node.arguments[-1]) is ast.Literal:

@@ -76,6 +76,8 @@ class Options:
     typed: bool | None = None
     of_columns: Mapping[str, Mapping[str, Any]] = field(default_factory=dict)
     """For each column that has its own values for the options in ``_PER_COLUMN``: these options."""
+    as_strings: frozenset[str] = frozenset()
+    """The lower-case names of the columns that a query needs as strings, even if they contain numbers."""
     is_for_query: bool = False
     """Whether the request names the columns that are times, so that their cells need not be converted."""
     placement: Placement | None = None

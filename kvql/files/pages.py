@@ -139,6 +139,8 @@ class Findings:
     """Whether the rows are the members of an object. Their names are then in the column ``NAME``."""
     has_values: bool = False
     """Whether ``parts`` has met a row that IMPORT would not store as an object."""
+    partly_empty: set[str] = field(default_factory=set)
+    """The text columns of a table that have both values and quoted empty cells."""
     possible_header: int = 0
     """The line that COPY reads as a row, although it looks like a header."""
 

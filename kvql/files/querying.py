@@ -16,11 +16,12 @@ from kvql.compiler.sources import parts_of, unquoted
 from kvql.errors import Error, Reason
 from kvql.files import formats
 from kvql.files.column_types import declare_numbers, typed_source
+from kvql.files.habits import habit_notices
 from kvql.files.hints import add_option, clauses_in
 from kvql.files.host import STANDARD_INPUT, Host
 from kvql.files.reading import Active, DataFile
 from kvql.files.source_hints import in_source
-from kvql.files.used_columns import column_paths, readable_columns, used_columns
+from kvql.files.used_columns import column_paths, readable_columns, string_columns, used_columns
 from kvql.language.names import VALUE, listed, quoted, short
 from kvql.node import changed, found, replaced
 from kvql.protocol import phrases
@@ -37,9 +38,6 @@ _UNTYPED: Final = Notice(
     "the columns that come from the file get the type any, so their values aren't checked",
     "to declare the types that DESCRIBE shows, " + add_option("typed", True),
 ).about(reason=Reason.UNTYPED_COLUMNS)
-_SECOND_ITEM: Final = Notice(
-    "subscripts count from 0, so [1] is the second item", "write [0] for the first item, or -> 1 for the second"
-)
 _FILENAME: Final = "filename"
 _NUMBERS: Final = {"integer": "number", "decimal": "number"}
 
@@ -112,9 +110,13 @@ class Files:
         self.close()
 
     def explain(self, error: Error) -> None:
-        """Give the error for an unreadable date the hint about the files' dates, because an error has no notices."""
+        """Give an error a hint that depends on the files, because an error has no notices."""
         if self._date_hints and error.reason == Reason.INVALID_TIME:
             error.hint = f"if it is a date of the file: {self._date_hints[0]}"
+        elif error.sqlstate == errors.UNKNOWN_COLUMN and ["column0"] in column_paths(self._whole):
+            names = {name for opened in self._inputs.values() for name in opened.rows.message.columns}
+            if "column1" in names and "column0" not in names:
+                error.hint = "columns are numbered from 1, so write column1 for the first and column2 for the second"
 
     def _add_notices(self, opened: _Opened) -> None:
         notices = _notices(opened.files, opened.name, opened.used)
@@ -125,8 +127,8 @@ class Files:
                     notices.append((path, notice))
         if opened.typed is None and not opened.source.is_described and _copies_columns(self._whole):
             notices.insert(0, (None, _UNTYPED))
-        if _may_count_from_one(self._whole, opened.used):
-            notices.append((None, _SECOND_ITEM))
+        habits = dict.fromkeys(habit_notices(self._whole, list(opened.files.values()), opened.used))
+        notices += [(None, notice) for notice in habits if notice not in self.notices]
         is_obvious = self._is_one and list(opened.files) == [opened.name]
         for path, notice in notices:
             message = notice.message if is_obvious or path is None else f"{path}: {notice.message}"
@@ -157,10 +159,16 @@ class Files:
         """Open the files of a source. ``node`` has the values of the parameters, and ``written`` the parameters."""
         files, active = dict[str, DataFile](), Active()
         source = changed(node, alias=written.alias, columns=written.columns)
+        as_strings = string_columns(self._whole, _stem(name))
         for path in matches(self._host, node.path, name):
             try:
                 file = DataFile(
-                    self._host, ast.Literal(path, span=node.path.span), node.format, node.options, active=active
+                    self._host,
+                    ast.Literal(path, span=node.path.span),
+                    node.format,
+                    node.options,
+                    active=active,
+                    as_strings=as_strings,
                 )
             except Error as e:
                 e.message = e.message if path == STANDARD_INPUT else phrases.with_path(e.message, path)
@@ -200,17 +208,6 @@ class Files:
             opened.rows = described(rows)
             opened.used = set(names)
         return opened
-
-
-def _may_count_from_one(statement: ast.Statement, columns: set[str]) -> bool:
-    """Return whether a statement reads item [1] of a file's arrays, but never item [0]."""
-    names = {column.lower() for column in columns}
-    positions = []
-    for subscript in found(statement, ast.Index):
-        match subscript:
-            case ast.Index(ast.Column() as array, ast.Literal(position)) if names & set(column_paths(array)[0]):
-                positions.append(position)
-    return 1 in positions and 0 not in positions
 
 
 def _copies_columns(statement: ast.Statement) -> bool:

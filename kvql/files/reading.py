@@ -106,6 +106,7 @@ class DataFile:
         options: Sequence[ast.Option] = (),
         as_pairs: bool = False,
         active: Active | None = None,
+        as_strings: frozenset[str] = frozenset(),
     ) -> None:
         """Read the file once. ``as_pairs`` says that queries will see the rows as the pairs that IMPORT would write."""
         self.column_notices: list[ColumnNotice] = []
@@ -116,7 +117,7 @@ class DataFile:
         with ExitStack() as ending:
             statement = ast.Import(path=path, format=format, options=tuple(options))
             self._source, form, chosen = ending.enter_context(_opened(host, statement))
-            chosen = replace(chosen, is_for_query=True)
+            chosen = replace(chosen, is_for_query=True, as_strings=as_strings)
             rows = rows_of(self._source, form, chosen, findings, None, {}, as_pairs=as_pairs)
             has_delimiter = chosen.delimiter is not None
             findings.notices += self._source.notices
@@ -127,6 +128,7 @@ class DataFile:
             self.format, self.times, self.hive_partitioning = form, findings.times, chosen.hive_partitioning
             self.shows_name = chosen.filename
             self.options = chosen
+            self.partly_empty = findings.partly_empty
             self.pieces = [Piece(self, part) for part in parts if part.size]
             self.count = sum(map(len, self.pieces))
             if not self.count:

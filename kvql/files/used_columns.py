@@ -2,13 +2,20 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Sequence
-from typing import Any
+from typing import Any, Final
 
 from kvql import ast
 from kvql.compiler.sources import parts_of
 from kvql.language.names import VALUE, exact
 from kvql.node import found
+
+STRING_FUNCTIONS: Final = frozenset({
+    "btrim", "left", "ltrim", "regexp_extract", "regexp_replace", "replace", "right", "rtrim", "split_part", "substr",
+    "substring", "translate", "trim",
+})  # fmt: skip
+"""Functions for cleaning strings, all of which raise an error if their first argument is a number."""
 
 
 def column_paths(node: Any) -> list[list[str]]:
@@ -72,6 +79,30 @@ def _is_narrowed_outside(statement: ast.Statement, query: ast.Select) -> bool:
     names += [one.name for one in found(statement, ast.NamedQuery) if one.select is query and not one.columns]
     reads_whole_rows = any(name and [name.text.lower()] in column_paths(statement) for name in names)
     return bool(names) and not reads_whole_rows
+
+
+def string_columns(statement: ast.Statement, stem: str) -> frozenset[str]:
+    """Return the lower-case names of the columns that a statement only passes to string functions.
+
+    ``replace(price, '$', '')`` needs the cell as it is written. ``stem`` is the file's default alias.
+    """
+    calls = [call for call in found(statement, ast.Call) if call.name in STRING_FUNCTIONS and call.arguments]
+    arguments = tuple(call.arguments[0] for call in calls if isinstance(call.arguments[0], ast.Column))
+    if not arguments:
+        return frozenset()
+    paths = column_paths(statement)
+    steps = found(statement, ast.JoinStep)
+    files = found(statement, ast.File)
+    reads_unnamed_columns = (
+        any(type(item.expression) is ast.Star for item in found(statement, ast.Item))
+        or any(file.columns or [(file.alias.text if file.alias else stem).lower()] in paths for file in files)
+        or any(step.natural for step in steps)
+    )
+    if reads_unnamed_columns:
+        return frozenset()
+    as_strings = Counter(map(tuple, column_paths(arguments)))
+    other_uses = Counter(map(tuple, paths)) - as_strings
+    return frozenset({path[-1] for path in as_strings} - _words(list(other_uses), steps))
 
 
 def used_fields(statement: ast.Statement, columns: Sequence[str]) -> set[str]:

@@ -14,7 +14,7 @@ from kvql.values import Json
 _RENAMED: Final = {
     other: name
     for name, others in {
-        "coalesce": "ifnull nvl if_not_exists ifmissing ifmissingornull",
+        "coalesce": "nvl if_not_exists ifmissing ifmissingornull",
         "starts_with": "begins_with startswith",
         "array_cat": "array_concat",
         "array_agg": "json_group_array json_arrayagg",
@@ -25,7 +25,6 @@ _RENAMED: Final = {
         "json_length": "object_length array_count array_size",
         "jsonb_pretty": "json_pretty",
         "to_jsonb": "json_quote",
-        "strpos": "instr",
         "regexp_like": "regexp_contains",
     }.items()
     for other in others.split()
@@ -35,10 +34,10 @@ _TEMPLATES: Final = {
     for (names, count), template in {
         ("attribute_exists is_defined", 1): "{0} IS NOT MISSING",
         ("attribute_not_exists missing", 1): "{0} IS MISSING",
-        ("array_contains list_contains", 2): "{1} = ANY({0})",
+        ("array_contains", 2): "{1} = ANY({0})",
         ("contains", 2): "CASE jsonb_typeof({0}) WHEN 'string' THEN strpos({0}, {1}::text) > 0 ELSE {1} = ANY({0}) END",
         ("size", 1): "CASE jsonb_typeof({0}) WHEN 'string' THEN length({0}) ELSE json_length({0}) END",
-        ("if iif", 3): "CASE WHEN {0} THEN {1} ELSE {2} END",
+        ("if", 3): "CASE WHEN {0} THEN {1} ELSE {2} END",
         ("split", 2): "CASE {0} WHEN '' THEN ARRAY[''] ELSE string_to_array({0}, {1}) END",
         ("json_type type", 1): "jsonb_typeof({0})",
         ("is_array isarray", 1): "jsonb_typeof({0}) = 'array'",
@@ -52,8 +51,6 @@ _TEMPLATES: Final = {
         ("tonumber", 1): "{0}::numeric",
         ("uuid", 0): "gen_random_uuid()",
         ("now_str getdate utcnow", 0): "now()",
-        ("group_concat", 1): "string_agg({0}::text, ',')",
-        ("group_concat", 2): "string_agg({0}::text, {1})",
         ("array_sum", 1): "(SELECT sum(elem) FROM unnest({0}) AS elem)",
         ("array_avg", 1): "(SELECT avg(elem) FROM unnest({0}) AS elem)",
         ("array_min", 1): "(SELECT min(elem) FROM unnest({0}) AS elem)",

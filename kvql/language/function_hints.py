@@ -14,7 +14,6 @@ from kvql.language.names import is_slip, nearest
 SYNONYMS: Final = {
     "datetrunc": "date_trunc",
     "getdate": "now",
-    "ifnull": "coalesce",
     "lcase": "lower",
     "mean": "avg",
     "nvl": "coalesce",
@@ -23,7 +22,6 @@ SYNONYMS: Final = {
 }
 _DAYS_BETWEEN: Final = "date_diff('day', t1, t2)"
 _HAS_ITEM: Final = "item = ANY(items)"
-_CASE: Final = "CASE WHEN condition THEN a ELSE b END"
 REWRITES: Final = {
     "array_contains(items, item)": _HAS_ITEM,
     "charindex(part, s)": "strpos(s, part)",
@@ -37,17 +35,13 @@ REWRITES: Final = {
     "datepart('year', t)": "extract(year FROM t)",
     "first(x)": "json_agg(x) -> 0",
     "from_unixtime(seconds)": "to_timestamp(seconds)",
-    "group_concat(x)": "string_agg(x::text, ',')",
-    "if(condition, a, b)": _CASE,
-    "iif(condition, a, b)": _CASE,
-    "instr(s, part)": "strpos(s, part)",
+    "if(condition, a, b)": "CASE WHEN condition THEN a ELSE b END",
     "isnull(a, b)": "coalesce(a, b)",
     "isnull(a)": "a IS NULL",
     "json_extract(doc, '$.a.b')": "(doc::jsonb).a.b",
     "json_group_array(x)": "coalesce(json_agg(x), json_build_array())",
     "json_value(doc, '$.a.b')": "(doc::jsonb).a ->> 'b'",
     "last(x)": "json_agg(x) -> -1",
-    "list_contains(items, item)": _HAS_ITEM,
     "listagg(x, ';')": "string_agg(x::text, ';')",
     "locate(part, s)": "strpos(s, part)",
     "rand()": "random()",

@@ -349,6 +349,8 @@ def _numbers(m: Mistake) -> str | None:
 
 def _json(m: Mistake) -> str | None:
     notion = m.can.notions[0] if m.can.notions else ""
+    if m.last()[1] == "[" and (name := re.match(r"[^\W\d]\w*(?: \w+)+(?=\])", m.text[m.start :])):
+        return f'square brackets make an array; if you mean a column, write "{name[0]}"'
     if notion == "json value" and m.piece[:1].isalpha():
         return "inside JSON, put texts in double quotes, and expressions in parentheses"
     return "inside JSON, put names and texts in double quotes" if notion in ("json value", "json member") else None

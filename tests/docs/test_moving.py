@@ -168,7 +168,7 @@ of_write("A value of the wrong type", "CREATE TABLE u (n int DEFAULT 'many')", "
 of_write("Triggers and virtual tables", "CREATE TRIGGER g AFTER INSERT ON t BEGIN SELECT 1; END", "0A000")
 of_query("Table names", "SELECT v FROM T", "a", "3F000")
 of_query("`LIKE`", "SELECT count(*) FROM t WHERE v LIKE 'A'", 1, 0)
-of_query("Functions", "SELECT instr('abc', 'b')", 2, "42883")
+of_query("Functions", "SELECT unicode('a')", 97, "42883")
 
 
 def test_the_page_lists_exactly_these_differences():

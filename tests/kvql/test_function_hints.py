@@ -26,7 +26,6 @@ IN_DUCKDB = {
     "dateadd(month, 1, t)": "t + to_months(1)",
     "datediff(t2, t1)": "t2::date - t1::date",
     "from_unixtime(seconds)": "'1970-01-02'::timestamp",
-    "iif(condition, a, b)": "if(condition, a, b)",
     "isnull(a, b)": "ifnull(a, b)",
     "isnull(a)": "a IS NULL",
     "nvl(a, b)": "ifnull(a, b)",
@@ -34,7 +33,7 @@ IN_DUCKDB = {
     "json_extract(doc, '$.a.b')": "json_extract(doc, '$.a.b')::int",
     "json_group_array(x)": "json_group_array(x)::int[]",
 }
-ARGUMENTS = {"datetrunc": "'hour', t", "ifnull": "a, b", "nvl": "a, b", "lcase": "s", "ucase": "s", "mean": "x"}
+ARGUMENTS = {"datetrunc": "'hour', t", "nvl": "a, b", "lcase": "s", "ucase": "s", "mean": "x"}
 UNPREDICTABLE = {
     "rand()": lambda value: 0 <= value < 1,
     "uuid()": lambda value: UUID(value).version == 4,
@@ -82,7 +81,6 @@ TRANSLATED = [
     "json_value(doc, '$.a')",
     "array_concat(items, items)",
     "array_sort(items)",
-    "group_concat(x, '-')",
 ]
 
 

@@ -289,5 +289,5 @@ def _sample(start: str, dialect: Dialect, first_line: int) -> list[Row]:
 
 def open_quote(line: int, text: str) -> Error:
     shown = quote(text[:40].splitlines()[0])
-    hint = f'close the quote; a quote inside a quoted cell is written twice: ""; {quote_hint(text)}'
+    hint = 'close the quote; a quote inside a quoted cell is written twice: ""; ' + quote_hint(text)
     return errors.error(errors.SYNTAX, f"not valid CSV: a quote in line {line} is not closed: {shown}", hint=hint)

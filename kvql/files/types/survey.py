@@ -65,6 +65,7 @@ class _Counts:
     """Whether all cells are empty, or numbers as JSON writes them."""
     has_negative: bool = False
     has_empty_text: bool = False
+    has_empty_quotes: bool = False
     has_formulas: bool = False
     units: dict[str, _Example] = field(default_factory=dict)
     """The signs beside the numbers. The empty one stands for numbers that have none."""
@@ -139,6 +140,8 @@ class Survey:
             else:
                 reading = self._found(name, seen, self._times[at])
             columns[name] = Column(at, name, reading._replace(has_formulas=seen.has_formulas), seen.rules.options)
+            if seen.has_empty_quotes and seen.of and reading.kind is Type.TEXT:
+                findings.partly_empty.add(name)
             findings.types[name] = reading.kind.name.lower() if seen.of or seen.has_empty_text or kind else "NULL"
         self._tell({table.names[at]: at + 1 for at in table.unnamed if counts[at].of})
         dated = [one for one in columns.values() if one.reading.date is not None]
@@ -153,7 +156,10 @@ class Survey:
         text = block.text or ""
         if self._options.escape_formulas and (("'" in text and _PROTECTED(text)) or ("=" in text and '="' in text)):
             self._look_for_formulas(block)
+        may_have_empty_quotes = self._options.is_for_query and len(block) > 0 and '""' in text
         for at, seen in enumerate(self._counts):
+            if may_have_empty_quotes and not seen.has_empty_quotes:
+                seen.has_empty_quotes = EMPTY_TEXT in block.joined(at)
             if len(block) and not seen.is_surely_text:
                 self._count(block, at, seen)
                 if not self._delimiter:
@@ -274,6 +280,8 @@ class Survey:
                 hint = "to read them as numbers, " + add_option("types", "decimal", name)
                 self._note(name, "code", f"column {short(name)} stays text: {doubt}", hint)
                 return Reading(Type.TEXT)
+            if name.lower() in self._options.as_strings:
+                return Reading(Type.TEXT, self._missing(name, seen))
             return self._of_numbers(name, seen, mark)
         self._note_text(name, seen, sorts, good)
         return Reading(Type.TEXT)

@@ -255,6 +255,17 @@ define_aggregate(
     accumulator=accumulators.Joined,
     keeps_order=True,
 )
+define_aggregate(
+    "group_concat",
+    [Signature([VALUE, TEXT], Type.TEXT, optional=1)],
+    _help(
+        "group_concat(x [, separator])",
+        "Works like `string_agg`, but converts values of any type to strings. The default separator is a comma.",
+        ["group_concat(value)"],
+    ),
+    accumulator=accumulators.Joined,
+    keeps_order=True,
+)
 _ARRAY_AGG: Final = define_aggregate(
     "array_agg",
     [Signature([or_null(VALUE)], _array)],

@@ -520,6 +520,22 @@ define(
 )
 
 
+def list_contains(array: Json, item: Any) -> bool | None:
+    return None if item is None else array_position(array, item) is not None
+
+
+define(
+    "list_contains",
+    [Signature([ARRAY, ITEM], Type.BOOLEAN, list_contains)],
+    _help(
+        "list_contains(array, x)",
+        "Returns true if an item equals x. Unlike `x = ANY(array)`, it ignores items that are NULL.",
+        ["list_contains([5, 6], 6)"],
+    ),
+    translate=_fitting_items,
+)
+
+
 def slice_of(array: Json, start: int, end: int | None = None) -> Json:
     return array_of(item_pieces(array)[start:end])
 

@@ -16,7 +16,7 @@ from kvql_server.sql.expressions.library.functions import Help, Scalar, define
 from kvql_server.sql.expressions.library.operand_types import united
 from kvql_server.sql.expressions.library.operators import equal
 from kvql_server.sql.expressions.library.ordering import order_key
-from kvql_server.sql.expressions.library.signatures import ALTERNATIVE, VALUE, Signature, or_null
+from kvql_server.sql.expressions.library.signatures import ALTERNATIVE, BOOLEAN, VALUE, Signature, or_null
 from kvql_server.sql.expressions.postgres import conversions
 from kvql_server.sql.expressions.postgres.calls import Plain
 from kvql_server.sql.expressions.postgres.conversions import marked, sql_of
@@ -111,6 +111,25 @@ define(
     _help("coalesce(x, …)", "Returns the first argument that is not NULL.", ["coalesce(NULL, 'none')"]),
     translate=_alternatives_in_turn,
     postgres=_alternatives,
+)
+
+
+def iif(condition: bool | None, chosen: Any, otherwise: Any) -> Any:
+    return chosen if condition else otherwise
+
+
+# KVQL's own compiler sends these two functions as coalesce and CASE.
+define(
+    "ifnull",
+    [Signature([ALTERNATIVE, ALTERNATIVE], united, coalesce)],
+    _help("ifnull(x, y)", "Equivalent to `coalesce(x, y)`.", ["ifnull(NULL, 0)"]),
+)
+define(
+    "iif",
+    [Signature([or_null(BOOLEAN), ALTERNATIVE, ALTERNATIVE], lambda arguments: united(arguments[1:]), iif)],
+    _help(
+        "iif(condition, x, y)", "Equivalent to `CASE WHEN condition THEN x ELSE y END`.", ["iif(1 < 2, 'yes', 'no')"]
+    ),
 )
 
 

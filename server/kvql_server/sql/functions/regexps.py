@@ -123,8 +123,8 @@ define(
 )
 
 
-def _duckdb_match(text: str, pattern: str, flags: str) -> Any:
-    """Return the first match or None, by DuckDB's rules: RE2 syntax on every port, and ``.`` stops at a line break."""
+def _duckdb_matches(text: str, pattern: str, flags: str) -> Iterator[Any]:
+    """Return the matches by DuckDB's rules: RE2 syntax on every port, and ``.`` stops at a line break."""
     if unknown := set(flags) - set("cilmnps"):
         message = f"invalid regular expression option: {shorten(min(unknown))}"
         raise errors.error(errors.INVALID, message, hint="the flags are c, i, l, m, n, p and s")
@@ -134,13 +134,13 @@ def _duckdb_match(text: str, pattern: str, flags: str) -> Any:
     if flags.rfind("s") <= max(map(flags.rfind, "mnp")):
         pattern = f"(?-s){pattern}"
     regex = compiled_regex(pattern, flags.rfind("i") > flags.rfind("c"), captures=True)
-    return next(regex.matches(text.encode(), 0), None)
+    return regex.matches(text.encode(), 0)
 
 
 def extract(text: str, pattern: str, group: int = 0, flags: str = "") -> str:
     if not 0 <= group <= 9:
         raise errors.error(errors.INVALID, f"group index must be between 0 and 9, not {group}")
-    match = _duckdb_match(text, pattern, flags)
+    match = next(_duckdb_matches(text, pattern, flags), None)
     return "" if match is None else _group(match, group) or ""
 
 
@@ -150,7 +150,7 @@ def extract_named(text: str, pattern: str, names: Json, flags: str = "") -> Json
     if type(keys) is not list or set(map(type, keys)) != {str} or len(set(keys)) < len(keys):
         raise errors.error(errors.INVALID, "the group names must be an array of distinct strings")
     fields = dict.fromkeys(keys, "")
-    match = _duckdb_match(text, pattern, flags)
+    match = next(_duckdb_matches(text, pattern, flags), None)
     if match is None:
         return Json.dump(fields)
     if match.re.groups < len(keys):
@@ -176,6 +176,26 @@ define(
         "of names, the result is an object with a field for each group. As in DuckDB, the pattern always uses RE2 "
         "syntax, and `.` only matches a line break with the `s` flag.",
         ["regexp_extract('Lee, Dr. Ann', ', ([A-Za-z]+)', 1)", "regexp_extract('a=1', '(.)=(.)', ARRAY['k', 'v'])"],
+    ),
+)
+
+
+def extract_all(text: str, pattern: str, group: int = 0, flags: str = "") -> Json:
+    def group_of(match: Any) -> str | None:
+        if not 0 <= group <= match.re.groups:
+            raise errors.error(errors.INVALID, f"the pattern has no group {group}")
+        return _group(match, group)
+
+    return array_of_values(map(group_of, _duckdb_matches(text, pattern, flags)))
+
+
+define(
+    "regexp_extract_all",
+    [Signature([TEXT, PATTERN, INTEGER, TEXT], TEXTS_RESULT, extract_all, optional=2)],
+    _help(
+        "regexp_extract_all(text, pattern [, group [, flags]])",
+        "Returns an array of all matches, or of one group from each. The pattern works as in `regexp_extract`.",
+        ["regexp_extract_all('3 of 12', '[0-9]+')"],
     ),
 )
 

@@ -184,6 +184,24 @@ def substr(text: Any, start: int, count: int | None = None) -> Any:
     return text[max(start - 1, 0) : max(start - 1 + count, 0)]
 
 
+_NEGATIVE_START: Final = Notice(
+    "a negative start position doesn't count from the end of the string",
+    "for the last n characters, write right(text, n)",
+)
+
+
+def _is_negative(start: Any) -> bool:
+    return type(start) is int and start < 0
+
+
+def _translate_substr(builder: Builder, function: Scalar, operands: list[Item]) -> Item:
+    """Point out a negative constant as the start, which counts from the end in SQLite and DuckDB."""
+    text, start, *rest = operands
+    if start.is_constant and builder.reports_slips:
+        start = traps.with_notice(builder, start, _is_negative, _NEGATIVE_START)
+    return calls.plain(builder, function, [text, start, *rest])
+
+
 define(
     "substr",
     [
@@ -195,6 +213,7 @@ define(
         "Returns up to `count` characters, beginning at position `start`.",
         ["substr('apples', 2, 3)"],
     ),
+    translate=_translate_substr,
 )
 define(
     "substring",
@@ -211,6 +230,7 @@ define(
         'escape character `#`, and returns the part between the two `#"` marks: `12`.',
         ["substring('apples' FROM 2 FOR 3)", "substring('order 66' FROM '[0-9]+')"],
     ),
+    translate=_translate_substr,
 )
 define(
     "left",
@@ -239,6 +259,7 @@ define(
     "strpos",
     [Signature([TEXT, TEXT], Type.INTEGER, lambda text, part: text.find(part) + 1)],
     _help("strpos(text, part)", "Equivalent to `position(part IN text)`.", ["strpos('user:7', ':')"]),
+    aliases=["instr"],
 )
 
 

@@ -335,6 +335,9 @@ def _parts(flow: Flow, node: Node) -> tuple[list[Node], Node | None, list[Node]]
         hint = "write ORDER BY inside OVER (…), or join the rows with a subquery that has GROUP BY"
         raise errors.error(errors.NOT_SUPPORTED, f"{node.name} cannot sort its values in a window", hint=hint)
     arguments = [one for one in arguments if one.op != pb.OP_STAR]
+    if node.name == "group_concat":
+        separator = arguments[1] if len(arguments) > 1 else nodes.constant(",")
+        arguments = [nodes.cast_to(arguments[0], "text"), separator]
     if function.kind is Kind.WINDOW and len(arguments) == 3:
         arguments[0], arguments[2] = _of_one_type(flow, arguments[0], arguments[2])
     if flow.context.dialect.resolves_overloads and isinstance(function, functions.Aggregate) and function.makes_json:

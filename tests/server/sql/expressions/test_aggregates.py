@@ -185,8 +185,9 @@ def test_without_values_the_result_is_null(name: str) -> None:
     nothing = 0 if name == "regr_count" else None
     assert make(name, False).result() == nothing
     assert make(name, True).result() == nothing
-    nulls = [(None, ",")] if functions.get(name, Aggregate).least == 2 else [None, None]
-    assert "_agg" in name.removeprefix("string_agg") or aggregate(name, nulls) == nothing
+    nulls = [(None, ",")] if functions.get(name, Aggregate).most == 2 else [None, None]
+    collects_nulls = name == "list" or "_agg" in name.removeprefix("string_agg")
+    assert collects_nulls or aggregate(name, nulls) == nothing
 
 
 def test_count_of_rows() -> None:

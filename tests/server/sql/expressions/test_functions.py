@@ -128,7 +128,11 @@ CODES = {
     errors.UNKNOWN_FUNCTION, errors.INVALID, errors.OVERFLOW, errors.BAD_CAST, errors.LIMIT, errors.DIVISION_BY_ZERO,
     errors.INVALID_REGEX,
 }  # fmt: skip
-OWN_CODES = {"jsonb_path|@[?@]": {errors.SYNTAX, "22038"}, "in_sample": {"2202G", "2202H"}}
+OWN_CODES = {
+    "jsonb_path|@[?@]": {errors.SYNTAX, "22038"},
+    "in_sample": {"2202G", "2202H"},
+    "unaccent": {errors.NO_SUCH_OBJECT},
+}
 """The further codes of the functions whose names match a pattern."""
 
 

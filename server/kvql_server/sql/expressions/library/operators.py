@@ -215,7 +215,12 @@ def no_operator(operator: str, *operands: Any) -> Error:
     shown = types if len(operands) > 1 else f"{operator} {types}"
     # If a text is combined with a time or an interval, suggest a cast to TIMESTAMP: JSON stores times as text.
     kinds = set(map(type, operands))
-    target = "TIMESTAMP" if str in kinds and kinds & {datetime, *_INTERVALS} else "INTEGER"
+    if str in kinds and kinds & {datetime, *_INTERVALS}:
+        target = "TIMESTAMP"
+    elif str in kinds and operator in ("+", "-", "*", "/", "%"):
+        target = "DECIMAL"  # even if this string is a whole number, the next row may have a fraction
+    else:
+        target = "INTEGER"
     hint = f"a cast may help: CAST(… AS {target})"
     if operator == "||" and Json in kinds:
         hint = "to append a value to an array, put it into brackets: || [5]"
