@@ -102,7 +102,7 @@ def complaints(differences, entries, upgrading, *, is_whole):
         if "corrected" in entry:
             if not entry["corrected"] or entry["corrected"] not in corrections(upgrading):
                 found.append(f"{name}\nthe corrected results in the upgrade notes lack {entry['corrected']!r}")
-        elif not (is_test and (entry.get("wording") or entry.get("private"))):
+        elif not (is_test and (entry.get("wording") or entry.get("private") or entry.get("warned"))):
             found.append(f"{name}\nthe entry needs a reason")
         if is_whole and not any(covers(entry, difference) for difference in differences):
             found.append(f"{name}\nthis difference does not occur; remove the entry")
