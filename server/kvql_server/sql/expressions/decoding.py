@@ -7,7 +7,9 @@ refers to names and constants by their indexes. All functions here raise 22023 i
 
 from __future__ import annotations
 
+from base64 import b64decode
 from collections.abc import Container, Iterator, Sequence
+from functools import lru_cache
 from typing import Final
 
 from kvql.protocol.codec import decode_values
@@ -146,3 +148,9 @@ def _read_names(node: Node, names: Sequence[str]) -> None:
         node.name = own[0]
     else:
         node.parts = own
+
+
+@lru_cache(maxsize=1024)
+def decoded(stored: str) -> pb.Expression:
+    """Parse an expression as the catalog stores it. The result is shared, so don't modify it."""
+    return pb.Expression.FromString(b64decode(stored))

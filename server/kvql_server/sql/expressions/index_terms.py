@@ -31,10 +31,11 @@ from kvql_server.engines.row_layouts import Conversion, Step
 from kvql_server.model.key_ranges import prefix_end
 from kvql_server.sql.expressions import member_terms
 from kvql_server.sql.expressions import text as sql
+from kvql_server.sql.expressions.decoding import decoded
 from kvql_server.sql.expressions.fields import MISSING, kvql, reach, shown
 from kvql_server.sql.expressions.library import casts, json_scalars, types
 from kvql_server.sql.expressions.library.ordering import group_key, json_python, narrow_decoder
-from kvql_server.sql.expressions.partial import computed, decoded, test
+from kvql_server.sql.expressions.partial import computed, test
 
 Paths: TypeAlias = tuple[tuple[str, ...], ...]
 TermOf: TypeAlias = Callable[[str, Any], str | None]

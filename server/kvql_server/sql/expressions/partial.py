@@ -7,7 +7,7 @@ the index's condition, where terms are the parts that AND joins.
 
 from __future__ import annotations
 
-from base64 import b64decode, b64encode
+from base64 import b64encode
 from collections.abc import Callable, Sequence
 from datetime import timedelta
 from functools import lru_cache
@@ -25,7 +25,7 @@ from kvql_server.sql.costing import count_steps, uses
 from kvql_server.sql.expressions import binder
 from kvql_server.sql.expressions.builder import Builder
 from kvql_server.sql.expressions.constants import Known
-from kvql_server.sql.expressions.decoding import nodes_of, tree_of
+from kvql_server.sql.expressions.decoding import decoded, nodes_of, tree_of
 from kvql_server.sql.expressions.items import AS_WRITTEN
 from kvql_server.sql.expressions.library import implicit, types
 from kvql_server.sql.expressions.library.arrays import texts_in
@@ -85,11 +85,6 @@ def encoded(where: pb.Expression, scope: Scope, steps_max: int, places: dict[str
     if any(map(texts_in, where.constants.texts)):
         nodes[-1].step.flags |= AS_WRITTEN  # see ``holds``
     return b64encode(where.SerializeToString(deterministic=True)).decode()
-
-
-@lru_cache(maxsize=1024)
-def decoded(condition: str) -> pb.Expression:
-    return pb.Expression.FromString(b64decode(condition))
 
 
 def reads_array_text(condition: str) -> bool:

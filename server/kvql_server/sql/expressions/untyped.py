@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from operator import attrgetter
 from typing import TYPE_CHECKING, Any
@@ -16,9 +16,9 @@ from kvql_server.sql.expressions.items import Item
 from kvql_server.sql.expressions.library import operators
 from kvql_server.sql.expressions.library.operand_types import OperandType
 from kvql_server.sql.expressions.library.readings import NUMBERS
-from kvql_server.sql.expressions.library.surprises import Comparison, Division, Name, Operand
+from kvql_server.sql.expressions.library.surprises import Comparison, Division, Operand
 from kvql_server.sql.expressions.library.twins import Twins
-from kvql_server.sql.expressions.trees import SUBQUERY
+from kvql_server.sql.expressions.trees import SUBQUERY, Node
 
 if TYPE_CHECKING:
     from kvql_server.sql.expressions.builder import Builder
@@ -33,6 +33,29 @@ class ComparedField(NamedTuple):
     """The code that reads the field, which shows the source that it belongs to."""
     constants: Known[Twins] | None
     """None if the field is compared with another column."""
+
+
+class Name:
+    """What a notice calls an operand: the ``parts`` of a column's name, or else the expression ``node``."""
+
+    __slots__ = ("_node", "_parameters", "_text", "key")
+
+    def __init__(self, parts: tuple[str, ...] = (), node: Node | None = None) -> None:
+        self.key = parts, 0 if node is None else node.at
+        """Identifies and orders the names of a statement, whatever its plan is."""
+        self._node = node
+        self._text = ""
+        self._parameters: dict[int, Any] = {}
+
+    def text(self, parameters: Mapping[int, Any]) -> str:
+        """Print the operand with the current constants of its statement. Reuse the text if they haven't changed."""
+        if not self._text or (self._parameters and not self._parameters.items() <= parameters.items()):
+            from kvql_server.sql.expressions.operand_text import OperandPrinter
+
+            printer = OperandPrinter(parameters)
+            self._text = printer.text(self.key[0], self._node)
+            self._parameters = printer.used
+        return self._text
 
 
 def _name(item: Item) -> Name:

@@ -18,8 +18,7 @@ from kvql_server.catalog.records import Field, Index, formula_in
 from kvql_server.model import statement_lines
 from kvql_server.model.facts import Path
 from kvql_server.model.statement_lines import AS_OF, BY_KEY, FILTERS, NOTHING, READS_OWN, SEARCHES, SELECTS, UNKNOWN
-from kvql_server.sql.expressions.decoding import nodes_with
-from kvql_server.sql.expressions.partial import decoded
+from kvql_server.sql.expressions.decoding import decoded, nodes_with
 from kvql_server.sql.expressions.scope import Scope
 from kvql_server.sql.expressions.trees import Node
 

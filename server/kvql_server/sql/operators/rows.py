@@ -13,8 +13,9 @@ from kvql.values import Type
 from kvql_server.request.memory import Memory, Overflow
 from kvql_server.sql.expressions.comparands import name_of
 from kvql_server.sql.expressions.library.readings import NUMBERS
-from kvql_server.sql.expressions.library.surprises import Comparison, Name
+from kvql_server.sql.expressions.library.surprises import Comparison
 from kvql_server.sql.expressions.trees import Node, Slot
+from kvql_server.sql.expressions.untyped import Name
 from kvql_server.sql.operators.base import Batches, Context, Operator, chained, columnar, peeked
 from kvql_server.sql.operators.batches import Batch, with_nulls
 from kvql_server.sql.operators.evaluation import Evaluator

@@ -11,9 +11,8 @@ from kvql.values.enum_types import enum_in
 from kvql.values.sql_types import SqlType, named
 from kvql_server.catalog.records import CHECK, UNIQUE, Sequence
 from kvql_server.sql.definitions.creation import Creation
-from kvql_server.sql.expressions.decoding import nodes_with
+from kvql_server.sql.expressions.decoding import decoded, nodes_with
 from kvql_server.sql.expressions.library import types
-from kvql_server.sql.expressions.partial import decoded
 from kvql_server.sql.schemas.objects import (
     MATERIALIZED,
     TABLE,

@@ -18,8 +18,8 @@ from kvql_server.sql.costing import count_steps, uses
 from kvql_server.sql.expressions import Builder, Scope
 from kvql_server.sql.expressions import text as sql
 from kvql_server.sql.expressions.constants import Constants
+from kvql_server.sql.expressions.decoding import decoded
 from kvql_server.sql.expressions.library.environment import Rules, stored_rules
-from kvql_server.sql.expressions.partial import decoded
 
 DEFAULT: Final = object()
 """Stands for the word DEFAULT among the values of INSERT and SET."""

@@ -12,10 +12,10 @@ from kvql.language.dialects import dialect_of
 from kvql.values import Json
 from kvql_server.catalog.records import CHECK, Constraint, Field, Namespace
 from kvql_server.sql.expressions import Builder, Scope
+from kvql_server.sql.expressions.decoding import decoded
 from kvql_server.sql.expressions.library.assigning import assigned
 from kvql_server.sql.expressions.library.environment import Rules, stored_rules
 from kvql_server.sql.expressions.library.ordering import json_python
-from kvql_server.sql.expressions.partial import decoded
 from kvql_server.statements.constraints import violations
 from kvql_server.statements.constraints.declared import dump_row
 

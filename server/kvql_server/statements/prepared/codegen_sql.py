@@ -19,13 +19,12 @@ from kvql_server.engines.index_entries import Search as IndexSearch
 from kvql_server.request.memory import weight
 from kvql_server.sql.costing import count_steps, steps_of
 from kvql_server.sql.expressions import Builder, Scope
-from kvql_server.sql.expressions.decoding import is_default, nodes_with
+from kvql_server.sql.expressions.decoding import decoded, is_default, nodes_with
 from kvql_server.sql.expressions.fields import EACH_MEMBER, FieldPath
 from kvql_server.sql.expressions.index_terms import definition
 from kvql_server.sql.expressions.library.assigning import assigned, storer
 from kvql_server.sql.expressions.library.environment import rules_of
 from kvql_server.sql.expressions.library.glue import Glued
-from kvql_server.sql.expressions.partial import decoded
 from kvql_server.sql.operators.subqueries import Apply
 from kvql_server.sql.planning.names import Pairs
 from kvql_server.sql.planning.sources import Plan

@@ -25,7 +25,7 @@ from kvql_server.sql.expressions.library.operators import Skipped
 
 if TYPE_CHECKING:
     from kvql_server.sql.expressions.subquery_results import Members
-    from kvql_server.sql.expressions.trees import Node
+    from kvql_server.sql.expressions.untyped import Name
 
 NUMBER: Final = 1
 NUMERIC_STRING: Final = 2
@@ -67,29 +67,6 @@ def conflict(sides: Iterable[int]) -> bool:
             return True
         before |= kinds
     return False
-
-
-class Name:
-    """What a notice calls an operand: the ``parts`` of a column's name, or else the expression ``node``."""
-
-    __slots__ = ("_node", "_parameters", "_text", "key")
-
-    def __init__(self, parts: tuple[str, ...] = (), node: Node | None = None) -> None:
-        self.key = parts, 0 if node is None else node.at
-        """Identifies and orders the names of a statement, whatever its plan is."""
-        self._node = node
-        self._text = ""
-        self._parameters: dict[int, Any] = {}
-
-    def text(self, parameters: Mapping[int, Any]) -> str:
-        """Print the operand with the current constants of its statement. Reuse the text if they haven't changed."""
-        if not self._text or (self._parameters and not self._parameters.items() <= parameters.items()):
-            from kvql_server.sql.expressions.operand_text import OperandPrinter
-
-            printer = OperandPrinter(parameters)
-            self._text = printer.text(self.key[0], self._node)
-            self._parameters = printer.used
-        return self._text
 
 
 class Comparison(NamedTuple):

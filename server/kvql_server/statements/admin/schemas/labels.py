@@ -20,9 +20,8 @@ from kvql_server.engines.base import Entry
 from kvql_server.request.contents import messages_in
 from kvql_server.sql import enum_uses
 from kvql_server.sql.expressions import Scope, encoding
-from kvql_server.sql.expressions.decoding import nodes_of
+from kvql_server.sql.expressions.decoding import decoded, nodes_of
 from kvql_server.sql.expressions.library import types
-from kvql_server.sql.expressions.partial import decoded
 from kvql_server.sql.expressions.trees import Node
 from kvql_server.statements.admin.tables import formulas, rows, views
 from kvql_server.statements.admin.tables.schema import Schema

@@ -23,9 +23,9 @@ from kvql_server.engines.base import Entry
 from kvql_server.request.time_slices import aside
 from kvql_server.sql.costing import costs
 from kvql_server.sql.expressions import Scope
+from kvql_server.sql.expressions.decoding import decoded
 from kvql_server.sql.expressions.library.assigning import assigned
 from kvql_server.sql.expressions.library.environment import rules_of
-from kvql_server.sql.expressions.partial import decoded
 from kvql_server.statements import formats
 from kvql_server.statements.admin.tables import column_changes, constraints, fields, formulas, rows, sequences, views
 from kvql_server.statements.admin.tables.schema import (

@@ -16,14 +16,13 @@ from kvql_server.catalog.records import Field
 from kvql_server.request.time_slices import aside
 from kvql_server.sql.costing import costs, count_steps
 from kvql_server.sql.expressions import Builder, Scope, encoding
-from kvql_server.sql.expressions.decoding import nodes_of, nodes_with, tree_of
+from kvql_server.sql.expressions.decoding import decoded, nodes_of, nodes_with, tree_of
 from kvql_server.sql.expressions.items import INSENSITIVE
 from kvql_server.sql.expressions.library import functions
 from kvql_server.sql.expressions.library.assigning import assigned
 from kvql_server.sql.expressions.library.environment import Rules
 from kvql_server.sql.expressions.library.functions import Scalar
 from kvql_server.sql.expressions.library.operand_types import ANY_TYPE, exactly
-from kvql_server.sql.expressions.partial import decoded
 from kvql_server.sql.expressions.trees import QUERIES, Node, reduced, without_casts
 from kvql_server.statements.admin.tables.schema import Schema
 

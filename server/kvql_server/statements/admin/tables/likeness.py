@@ -11,7 +11,7 @@ from kvql import errors
 from kvql.language.names import short
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog.records import CHECK, FOREIGN_KEY, Field, Index, Namespace
-from kvql_server.sql.expressions.partial import decoded
+from kvql_server.sql.expressions.decoding import decoded
 from kvql_server.statements.admin import indexes
 from kvql_server.statements.admin.tables import constraints, fields, sequences
 from kvql_server.statements.admin.tables.schema import WRONG_KIND, Schema

@@ -19,10 +19,9 @@ from kvql.values.sql_types import SqlType, named
 from kvql_server.catalog.records import CHECK, FOREIGN_KEY, ON_NULL, Field, Namespace
 from kvql_server.sql.costing import costs
 from kvql_server.sql.expressions import Scope
-from kvql_server.sql.expressions.decoding import tree_of
+from kvql_server.sql.expressions.decoding import decoded, tree_of
 from kvql_server.sql.expressions.library.assigning import is_assignable
 from kvql_server.sql.expressions.library.ordering import json_python
-from kvql_server.sql.expressions.partial import decoded
 from kvql_server.sql.expressions.scope import type_of_field
 from kvql_server.sql.expressions.trees import without_casts
 from kvql_server.statements.admin.tables import column_changes, columns, constraints, fields, formulas, sequences, views
