@@ -339,6 +339,9 @@ class Expressions:
     def call(self, overload: Overload, scope: Scope, depth: int, wanted: str = "") -> Sql:
         arguments, type = self.arguments(overload, scope, depth, wanted)
         name = overload.name
+        if name == "@@" and all(isinstance(one, Constant) and one.spelling is Spelling.QUOTED for one in arguments):
+            # without any type, PostgreSQL would choose full-text search instead of this overload
+            arguments = [replace(arguments[0], spelling=Spelling.CAST), arguments[1]]
         parts: list[str | Sql]
         if (name, len(arguments)) in _SYNTAX and (name.isidentifier() or overload.parameters[0] != "bytea"):
             pieces = re.split(r"\{(\d)\}", self.dice.pick(_SYNTAX[name, len(arguments)]))

@@ -300,6 +300,7 @@ OMISSIONS: Final = (
     Omission("12.7", "always starts at position 1", "constants with bounds, and SET of an item before the first"),
     Omission("12.7", "A `bpchar` column", "such columns"),
     Omission("12.7", "but not `interval hour`", "such types"),
+    Omission("12.7", "Between two untyped strings, `@@`", "`@@` without a typed operand"),
     Omission("12.16", "Back-references in a pattern fail", "patterns with them"),
     Omission("12.5", "neither `.datetime()` nor `.keyvalue()`", "paths with them"),
     Omission("differences", "SELECT (SELECT sum(t.n)) FROM t", "such aggregates"),

@@ -7,6 +7,7 @@ import subprocess
 import sys
 from dataclasses import replace
 from pathlib import Path
+from random import Random
 
 import pytest
 from kvql_server.sql.expressions.library import functions
@@ -16,7 +17,8 @@ from kvql.values import Type
 from tests.twin import compare, intended, own_rules, scenes, shrink, tree, vocabulary
 from tests.twin.compare import Verdict
 from tests.twin.coverage import Coverage
-from tests.twin.model import Case
+from tests.twin.expressions import Expressions
+from tests.twin.model import Case, Dice, Scope
 from tests.twin.sides import Answer, Outcome
 from tests.twin.tree import Constant, Spelling, Trait, listed, optional, sql
 from tools import golden_rules
@@ -40,6 +42,15 @@ def test_the_statements_do_not_depend_on_the_hashes_of_a_process():
     environment = os.environ | {"PYTHONHASHSEED": "1"}
     done = subprocess.run([sys.executable, "-c", code], cwd=ROOT, env=environment, capture_output=True, check=True)
     assert done.stdout.decode().strip() == str([texts(seed, count=100) for seed in range(4)])
+
+
+def test_a_json_path_match_has_a_typed_operand():
+    words = vocabulary.load()
+    [overload] = [one for one in words.overloads["@@"] if one.parameters[0] == "jsonb"]
+    expressions = Expressions(Dice(Random(1), words, types=["jsonb"], uncast=1.0), None)
+    for _ in range(200):
+        call = expressions.call(overload, Scope(), 0)
+        assert {one.spelling for one in tree.constants(call)} != {Spelling.QUOTED}
 
 
 def test_a_new_function_is_tried_without_being_listed(monkeypatch):
