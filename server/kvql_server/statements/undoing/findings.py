@@ -295,6 +295,11 @@ def rounded_sum(field: str) -> Finding:
     return _about(field, Finding(Group.COMPUTED, Certainty.POSSIBLE, reason))
 
 
+def restored_counter(field: str) -> Finding:
+    reason = "may have been corrected twice, first by RESTORE … AS OF and now by COUNTERS"
+    return _about(field, Finding(Group.COMPUTED, Certainty.POSSIBLE, reason))
+
+
 def created_by_mistake(field: str) -> Finding:
     """Report an object that stays only because later writes have put something into it."""
     return _about(field, Finding(Group.NOT_UNDONE, Certainty.POSSIBLE, "would not exist without the undone commits"))

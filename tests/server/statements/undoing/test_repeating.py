@@ -67,6 +67,88 @@ def test_a_counter_is_subtracted_once(store, script):
         assert store("SELECT DISTINCT credit FROM t") == [(credit + 1,)]
 
 
+RESTORE = "RESTORE FROM t WHERE id = 1 AS OF REVISION"
+ADD = "UPDATE t SET credit = credit + 5 WHERE id = 1"
+
+
+@pytest.mark.parametrize(
+    "undo", [f"{UNDO} COUNTERS (t.credit) ON CONFLICT MERGE", "RESTORE REVISION {1} COUNTERS (t.credit)"]
+)
+@pytest.mark.parametrize(
+    ("repair", "expected"),
+    [
+        (f"{RESTORE} {{0}}", 50),
+        (f"{RESTORE} {{0}}; {ADD}", 55),
+        (f"{ADD}; {RESTORE} {{1}}", 50),
+        (f"{RESTORE} {{0}}; {RESTORE} {{1}}", 50),
+        (f"{RESTORE} {{0}}; RESTORE REVISION {{2}}", 50),
+        (f"{RESTORE} {{0}}; RESTORE REVISION {{2}}; RESTORE REVISION {{3}}", 50),
+        (f"{RESTORE} {{0}}; {ADD}; RESTORE REVISION {{2}} COUNTERS (t.credit)", 55),
+    ],
+)
+def test_a_counter_that_was_restored_is_not_corrected_twice(store, undo, repair, expected):
+    revision = mistake(store, "UPDATE t SET credit = credit + 5")
+    store(f"{repair}; {undo}".format(*range(revision - 1, revision + 3)))
+    assert store("SELECT credit FROM t ORDER BY id") == [(expected,), (50,), (50,)]
+    assert revision in undone(store)
+
+
+def test_only_the_mistakes_that_a_restore_has_left_are_subtracted(store):
+    revision = mistake(store, ADD)
+    store.release([ADD, f"!{ADD}", f"{RESTORE} {revision + 1}", f"!{ADD}"])
+    store(f"{UNDO} COUNTERS (t.credit)")
+    assert store(ROWS)[0] == (1, "pro", 55)
+
+
+@pytest.mark.parametrize(
+    ("repair", "is_recorded"),
+    [(f"{RESTORE} {{1}}", True), (f"BEGIN; {RESTORE} {{0}}; {ADD}; COMMIT", True), (f"{RESTORE} {{0}}", False)],
+)
+def test_a_counter_that_may_have_been_restored_is_reported(store, monkeypatch, repair, is_recorded):
+    if not is_recorded:  # as in releases before 0.9
+        monkeypatch.setattr(undo_records, "restored_revisions", lambda lines, storage: [])
+    revision = mistake(store, ADD)
+    mistake(store, ADD)
+    store(repair.format(revision - 1, revision))
+    notices = store.first.result(f"{UNDO} COUNTERS (t.credit)").notices
+    assert "1 row may still be wrong: t (id)=(1): credit" in notices[0].message
+
+
+INDEX = "CREATE INDEX i ON t (credit)"
+INDEXES = "SELECT count(*) FROM pg_indexes WHERE indexname = 'i'"
+
+
+@pytest.mark.parametrize(
+    ("change", "repair"),
+    [
+        (INDEX, "DROP INDEX i"),
+        ("ALTER TABLE t ADD CONSTRAINT c CHECK (credit > 0)", "ALTER TABLE t DROP CONSTRAINT c"),
+        ("ALTER TABLE t RENAME plan TO tier", "ALTER TABLE t RENAME tier TO plan"),
+        ("CREATE SCHEMA s", "DROP SCHEMA s"),
+    ],
+)
+def test_a_definition_that_was_repaired_by_hand_is_not_retried(store, change, repair):
+    revision = mistake(store, change)
+    store(f"{repair}; {MERGE}; {change}")
+    assert undone(store) == [revision]
+    assert reasons(store, UNDO) == [Reason.ALREADY_UNDONE]
+    store(repair)  # this fails if the undo has reverted the second change
+
+
+def test_a_recreated_index_stays_when_its_commit_is_retried(store):
+    mistake(store, f"BEGIN; {INDEX}; COMMENT ON TABLE t IS 'wrong'; COMMIT")
+    store(f"DROP INDEX i; COMMENT ON TABLE t IS 'later'; {MERGE}; {INDEX}")
+    assert "index i was created again later" in store.first.result(MERGE).notices[0].message
+    assert store(INDEXES) == [(1,)]
+
+
+@pytest.mark.parametrize("later", ["ALTER TABLE t ALTER credit TYPE numeric", "DROP INDEX i; RESTORE REVISION {}"])
+def test_an_index_that_was_only_rebuilt_is_dropped(store, later):
+    revision = mistake(store, INDEX)
+    store(f"{later.format(revision + 1)}; {MERGE}")
+    assert store(INDEXES) == [(0,)]
+
+
 @pytest.mark.parametrize("clause", ["DO NOTHING", "MERGE", "KEEP LATER"])
 def test_only_the_skipped_rows_are_retried(store, clause):
     revision = mistake(store, "UPDATE t SET plan = 'free'")

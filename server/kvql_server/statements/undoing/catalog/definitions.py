@@ -12,13 +12,15 @@ from msgspec.structs import replace
 
 from kvql.language.full_names import is_temporary
 from kvql_server.catalog import view_names
-from kvql_server.catalog.records import NEVER_RESTORED, Namespace
+from kvql_server.catalog.records import NAMESPACE, NEVER_RESTORED, Namespace, decode_entry
+from kvql_server.engines.base import SYSTEM_NAMESPACE
 from kvql_server.statements.undoing.catalog import sequences, tables
 from kvql_server.statements.undoing.catalog.catalogs import Definitions, Id, Relation, Sides
 from kvql_server.statements.undoing.catalog.names import Names, Translation
 from kvql_server.statements.undoing.catalog.sequences import Found
 from kvql_server.statements.undoing.driver.commits import Commits
 from kvql_server.statements.undoing.driver.report import Conflict, Report
+from kvql_server.statements.undoing.values.trails import Trails
 
 
 def definition_of(relation: Relation | None, catalog: Definitions) -> object:
@@ -92,7 +94,7 @@ class Target:
         self.relations = {}
         for id, name in self._names.relations.items():
             await turn()
-            self.relations[id] = Relation(name, self._record(id))
+            self.relations[id] = Relation(name, await self._record(id))
         self._link()
         self._report.settle()
 
@@ -151,7 +153,7 @@ class Target:
             if is_new and name in taken:
                 self._report.withdraw(claimant, Conflict(name, "the name is in use again"))
 
-    def _record(self, id: Id) -> Namespace:
+    async def _record(self, id: Id) -> Namespace:
         sides = self._sides(id)
         is_restored = id not in self._catalogs.now.live
         if sides.now.record.view is not None:
@@ -160,11 +162,33 @@ class Target:
         parts = Sides(*[Translation(self._names, catalog, catalog.live[id]) for catalog in self._sources[id]])
         merge = tables.TableMerge(sides, parts, self._commits.title_of(sides.now), self._report)
         merge.is_restored = is_restored
+        if self._report.skips:
+            merge.recreated_indexes = await self._recreated_indexes(sides)
         self.undone_rules[id] = merge.undone_rules
         record = merge.record(self._names.columns[id])
         if record.materialized is None:
             return record
         return self._following(sides.now, replace(record, refresh=self._refresh(sides)), is_restored)
+
+    async def _recreated_indexes(self, sides: Sides[Relation]) -> set[str]:
+        """Return the indexes that the commits created, and that someone else has dropped and created again.
+
+        Only the history shows this, because an index also gets a new id whenever it is rebuilt."""
+        before, after, now = [_index_names(side.record) for side in sides]
+        created = (after - before) & now
+        if not created:
+            return set()
+        recreated: set[str] = set()
+        trails = Trails(self._commits, SYSTEM_NAMESPACE, self._commits.last)
+        for step in await trails.of(NAMESPACE + sides.now.name):
+            await self._commits.call.work.turn()
+            if step.before is None or step.after is None or trails.is_chosen(step.revision):
+                continue
+            old, new = [_index_names(decode_entry(entry, Namespace)) for entry in (step.before, step.after)]
+            added = created & (new - old)
+            if added and (await trails.statements(step.revision)).undone is None:
+                recreated |= added
+        return recreated
 
     def _refresh(self, sides: Sides[Relation]) -> str:
         """Return the REFRESH whose rows a materialized view gets. Those of two different ones must never be mixed."""
@@ -221,6 +245,10 @@ class Target:
                 readers=_in_order_of(record.readers, [*readers.get(name, []), *filter(is_temporary, record.readers)]),
             )
             self.relations[id] = Relation(name, linked)
+
+
+def _index_names(record: Namespace) -> set[str]:
+    return {index.name for index in record.indexes}
 
 
 def _in_order_of(earlier: tuple[str, ...], names: list[str]) -> tuple[str, ...]:

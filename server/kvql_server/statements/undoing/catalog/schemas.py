@@ -144,9 +144,9 @@ class SchemaUndo:
     def _merge_schema(self, name: str, report: Report) -> None:
         before, after, now = [catalog.schemas.get(name) for catalog in self._catalogs]
         if after and not now:
-            report.skip(Conflict(name, "the schema was dropped later"))
+            report.skip(Conflict(name, "the schema was dropped later", is_repaired=before is None))
         elif now and not after:
-            report.skip(Conflict(name, "the name is in use again"))
+            report.skip(Conflict(name, "the name is in use again", is_repaired=True))
         elif before and after and now:
             schemas.put(self._transaction, name, _with_comment(Sides(before, after, now), name, report))
             report.defined("ALTER", name, f"the comment on schema {name} is restored")
@@ -213,7 +213,8 @@ class SchemaUndo:
             if not set(old.labels) <= set(self._target.get(oid, old).labels) or oid not in self._target:
                 await self._check_users(old, report)
         for name in self._schemas:
-            if name not in self._catalogs.before.schemas and (SCHEMA, name) not in report.withdrawn:
+            is_new = name in self._catalogs.now.schemas and name not in self._catalogs.before.schemas
+            if is_new and (SCHEMA, name) not in report.withdrawn:
                 await self._remove_schema(name, report)
         report.settle()
         now = self._catalogs.now

@@ -68,6 +68,8 @@ class TableMerge:
         self._report = report
         self.is_restored = False
         """Whether the whole table comes back, so that none of its parts is a later one."""
+        self.recreated_indexes: set[str] = set()
+        """The indexes that stay, because someone else has dropped them and created them again."""
         self.undone_rules: set[str] = set()
         """The titles of the rules that differ from the present ones in more than the names that they use."""
 
@@ -135,6 +137,10 @@ class TableMerge:
         for title in in_order(side.rules for side in self._parts):
             sides = [side.rules.get(title) for side in self._parts]
             rule = self._merged(sides, title)
+            current = sides[-1]
+            if rule is None and current and current.entries and current.entries.name in self.recreated_indexes:
+                self._report.skip(Conflict(self._name, f"{title} was created again later", is_repaired=True))
+                rule = current
             if rule != sides[-1]:
                 self.undone_rules.add(title)
             if rule is None or (self.is_restored and (self._id, title) in self._report.withdrawn):

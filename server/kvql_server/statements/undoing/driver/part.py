@@ -166,7 +166,7 @@ class PartUndo:
             if id[0] in commits.staying or (was_wanted and id in now.dropped and id not in target.relations):
                 for storage in (id[0], members_storage(id[0])):
                     report.unreverted.add_commits(storage, commits.revisions)
-        names = {one.namespace for one in report.skipped.first if one.key is None}
+        names = {one.namespace for one in report.skipped.first if one.key is None and not one.is_repaired}
         for id in self._changed:
             own = {table.name for catalog in commits.catalogs if (table := catalog.stored(id))}
             if id in report.withdrawn or own & names or any(_is_rule_of(id, one, report) for one in report.withdrawn):

@@ -51,6 +51,8 @@ class Conflict(NamedTuple):
     """The later commits, as far as they are known."""
     span: tuple[int, int] = (0, 0)
     """With ``columns``: the revisions before and after the change that should be undone."""
+    is_repaired: bool = False
+    """Whether someone has already reverted this change to a definition, so that a later undo must not retry it."""
 
     @property
     def place(self) -> str:
@@ -244,7 +246,7 @@ class Report:
         """Return the target for one part of a definition."""
         if before == after:
             return now
-        if now == after or self.overwrites(Conflict(namespace, f"{what} was changed later")):
+        if now == after or self.overwrites(Conflict(namespace, f"{what} was changed later", is_repaired=now == before)):
             return before
         return now
 

@@ -2,7 +2,8 @@
 
 Subtraction is not idempotent. If a mistake added 30 and an earlier undo has subtracted it, running the same undo again
 must leave the number alone. A condition or a range never selects such a change (``timeline.undone``). This module
-covers the remaining cases: a single revision, and an earlier undo by a release that kept no record.
+covers the remaining cases: a single revision, an earlier undo by a release that kept no record, and a pair that
+``RESTORE … AS OF`` has taken back to a time before the mistake.
 """
 
 from __future__ import annotations
@@ -12,13 +13,14 @@ from collections.abc import Collection
 from kvql_server.model.facts import Kind, Path
 from kvql_server.statements.undoing.values import cells, counters
 from kvql_server.statements.undoing.values.pair_history import PairHistory
-from kvql_server.statements.undoing.values.trails import Episode, Undone
+from kvql_server.statements.undoing.values.trails import Episode, Statements, Undone
 
 
 class CounterHistory:
     def __init__(self, history: PairHistory) -> None:
         self._history = history
         self._subtracted: dict[Path, list[Undone]] = {}
+        self._restores: dict[int, Statements] | None = None
         self.later_kinds: dict[str, Collection[Kind]] = {}
         """The kinds of the later writes to each counter that ``is_due`` was asked about."""
 
@@ -27,8 +29,8 @@ class CounterHistory:
         return len(path) < 2 and cells.name_of(path) in self._history.rules.counters
 
     async def is_due(self, path: Path, episode: Episode) -> bool:
-        """Return whether COUNTERS names a field, and no earlier undo has subtracted the episode's difference."""
-        if not self.names(path):
+        """Return whether COUNTERS names a field, and the field still includes the episode's difference."""
+        if not self.names(path) or await self.was_restored(episode):
             return False
         if path not in self._subtracted:
             self._subtracted[path] = await self._earlier_undos(path)
@@ -38,6 +40,39 @@ class CounterHistory:
     def was_subtracted(self, path: Path) -> bool:
         """Return whether an earlier undo has subtracted anything from a counter. Call ``is_due`` first."""
         return bool(self._subtracted[path])
+
+    async def was_restored(self, episode: Episode) -> bool | None:
+        """Return whether ``RESTORE … AS OF`` has removed an episode from the pair.
+
+        Return None if it has removed only part of the episode, or if the history doesn't show what it removed."""
+        if self._restores is None:
+            self._restores = await self._read_restores()
+        target: int | None = None
+        is_certain = True
+        for revision, statements in reversed(self._restores.items()):
+            if revision <= episode.until or (target is not None and revision > target):
+                continue  # in the second case, a newer RESTORE has gone back past this one
+            earliest = min(statements.restored_to, default=0)
+            if statements.only_restores and len(set(statements.restored_to)) == 1:
+                target = earliest
+            elif earliest < episode.until:
+                return None
+            else:
+                is_certain = False  # it may have cancelled an older RESTORE
+        if target is None or target >= episode.until:
+            return False
+        return True if is_certain and target <= episode.since else None
+
+    async def _read_restores(self) -> dict[int, Statements]:
+        """Return the later commits with ``RESTORE … AS OF`` that haven't been undone, the oldest first."""
+        rules = self._history.rules
+        found = {}
+        for step in await self._history.standing():
+            await rules.turn()
+            statements = await rules.trails.statements(step.revision)
+            if statements.restored_to or (statements.restores and statements.undone is None):
+                found[step.revision] = statements
+        return found
 
     async def _earlier_undos(self, path: Path) -> list[Undone]:
         """Return the earlier undos that have subtracted exactly what this one would."""

@@ -87,6 +87,8 @@ async def _of_objects(sides: Sides[Any], merge: Callable[[str, Sides[Any]], Awai
 async def as_one(path: Path, sides: Sides[Any], later: Later) -> Part:
     """Do the same as ``merged``, without looking into an object."""
     old, written, current = sides
+    if later.counters.names(path) and await later.counters.was_restored(later.episode):
+        return Part(current)  # nothing is left to subtract
     if is_same_value(written, current) and await later.lets_go_back(path):
         action, value = Action.RESTORED, old
     elif await later.counts(path) and (number := counters.taken_back(*sides)) is not None:

@@ -30,6 +30,8 @@ async def check_field(later: Later, path: Path, action: Action, sides: Sides[Any
     later.findings.add(findings.judge(name, action, evidence, is_number=is_number))
     if action is not Action.LEFT and later.has_rounded_sum(path):
         later.findings.add(findings.rounded_sum(name))
+    if action is Action.SUBTRACTED and await later.counters.was_restored(later.episode) is None:
+        later.findings.add(findings.restored_counter(name))
 
 
 async def check_new_object(later: Later, path: Path) -> None:

@@ -63,6 +63,9 @@ class Statements(NamedTuple):
     updates: bool
     """Whether one of them needs its row to exist, as ``UPDATE k v`` does too."""
     restores: bool
+    restored_to: Sequence[int]
+    """The revisions that their ``RESTORE … AS OF`` went back to. Releases before 0.9 didn't record them."""
+    only_restores: bool
     undone: Undone | None
     pops: bool
     drains: bool
@@ -344,6 +347,8 @@ class Trails:
                 changes_rows=any(one.on_old is not None for one in writes),
                 updates=any(one.on_old is not None and not one.inserts for one in writes),
                 restores=any(one.restores for one in writes),
+                restored_to=undo_records.restored_revisions(lines, self._storage),
+                only_restores=all(one.restores for one in writes),
                 undone=_undone_by(lines),
                 pops=any(one.pops for one in writes),
                 drains=not lines or any(one.drains for one in writes),
