@@ -25,7 +25,8 @@ def check_decimal(value: Decimal) -> Decimal:
     _, digits, exponent = value.as_tuple()
     if not isinstance(exponent, int):
         raise errors.error(errors.OVERFLOW, f"a decimal cannot be {value}", hint="NaN and infinity exist as FLOAT only")
-    if max(len(digits) + max(exponent, 0), -exponent) > DECIMAL_DIGITS_MAX:
+    length = len(digits) + exponent if exponent > 0 else len(digits)
+    if length > DECIMAL_DIGITS_MAX or -exponent > DECIMAL_DIGITS_MAX:
         raise too_many_digits()
     return value
 

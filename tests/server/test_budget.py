@@ -10,6 +10,7 @@ import sys
 import threading
 from collections import Counter
 from contextlib import AsyncExitStack, closing, contextmanager
+from decimal import Decimal
 from functools import reduce
 
 import pytest
@@ -47,6 +48,8 @@ BUDGET = {
     "folder UPDATE": (204, 1),
     "folder INSERT": (190, 1),
     "folder PUSH and POP": (424, 2),
+    "numeric plus a parameter": (206, 1),
+    "numeric plus a column": (216, 1),
     "dict assignment": (159, 1),
 }
 DOCUMENT = {f"field{n}": "x" * 100 for n in range(10)}
@@ -182,6 +185,18 @@ def test_a_folder(tmp_path):
         operations = statements(con)
         with in_this_thread() as calls:
             check("folder", operations, calls)
+
+
+def test_adding_to_a_numeric_column(tmp_path):
+    with kvql.connect(tmp_path / "data", autocommit=True) as con:
+        con.execute("CREATE TABLE t (id integer PRIMARY KEY, total numeric(10, 2), fee numeric)")
+        con.execute("INSERT INTO t VALUES (1, 0, 1.25)")
+        operations = {
+            "plus a parameter": lambda n: con.execute("UPDATE t SET total = total + ? WHERE id = 1", [Decimal("1.25")]),
+            "plus a column": lambda n: con.execute("UPDATE t SET total = total + fee WHERE id = 1"),
+        }
+        with in_this_thread() as calls:
+            check("numeric", operations, calls)
 
 
 def test_the_dict(tmp_path):

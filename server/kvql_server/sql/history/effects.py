@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias
 import msgspec
 
 from kvql.v1 import kvql_pb2 as pb
-from kvql.values import Json
+from kvql.values import Json, Type
 from kvql.values.sql_types import named
 from kvql_server.catalog.records import Field
 from kvql_server.model.facts import ROUNDED, Facts, Kind, Path
@@ -464,7 +464,7 @@ def _of_casts(nodes: Sequence[Node], judge: _Judge) -> Iterator[_Probe]:
 def _of_ties(
     writes: Sequence[Write], judge: _Judge, bindings: Mapping[Node, TypedNode], constants: Constants
 ) -> Iterator[tuple[Path, _Probe]]:
-    """Check each sum that its column may round. This computes the sum again.
+    """Check each sum that its column may round. This computes the sum again, or the only term that can cause a tie.
 
     Rounding adds the same amount to any old value, except in a tie: ``n + 0.5`` turns the integer 17 into 18, but
     leaves -10 as it is."""
@@ -483,8 +483,12 @@ def _of_ties(
         path = (write.column.name,)
         outermost = walk([value], lambda node: node.op not in _SUMS)
         if any(node.op in _SUMS and judge.reads(node, path) for node in outermost):
+            is_one_decimal = (
+                len(terms) == 1 and terms[0].type.stored == {Type.DECIMAL} and not terms[0].has_inferred_type
+            )
+            checked = terms[0].node if is_one_decimal and terms[0].node in bindings else value
             # the copy keeps this answer apart from that of another probe for the same node
-            yield path, _Probe(replace(value), bool, test=(partial(is_tie, scale), value))
+            yield path, _Probe(replace(value), bool, test=(partial(is_tie, scale), checked))
 
 
 def _of_bounds(nodes: Sequence[Node], path: Path, judge: _Judge) -> Iterator[_Probe]:

@@ -5,6 +5,7 @@ from __future__ import annotations
 
 from collections.abc import Container, Iterable, Mapping, Sequence
 from decimal import Decimal
+from functools import lru_cache
 from json.encoder import encode_basestring
 from typing import Any
 
@@ -139,11 +140,16 @@ def dump_row(fields: Sequence[Field], row: Mapping[str, Any]) -> Json:
         if field.name in row:
             piece = row[field.name]
             # a FLOAT is decoded as a DECIMAL, which has another spelling
-            is_float = type(piece) is Decimal and sql_types.named(field.type).stored is Type.FLOAT
+            is_float = type(piece) is Decimal and _is_float(field.type)
             out[field.name] = float(piece) if is_float else piece
     if len(out) < len(row):
         _check_names(fields, row)
     return Json.dump(out)
+
+
+@lru_cache(maxsize=128)
+def _is_float(type_name: str) -> bool:
+    return sql_types.named(type_name).stored is Type.FLOAT
 
 
 def default_of(field: Field, now: int, zone: str) -> Any:
