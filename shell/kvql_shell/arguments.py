@@ -172,7 +172,7 @@ def parse(words: Sequence[str]) -> Arguments:
         # after an option, the name of a store is no misplaced subcommand: kvql --read-only copy
         if name in SUBCOMMANDS and not (_means_folder(name, words) or os.path.isfile(os.path.join(name, "MANIFEST"))):
             raise Misuse(
-                f"'{options.target}' is a subcommand and must come first; write ./{options.target} for a folder"
+                f"'{options.target}' is a subcommand and must come first; for a folder, use ./{options.target}"
             )
         return options
     return _PARSERS[first]().read(words[1:], Arguments(first))
@@ -220,9 +220,9 @@ class _Parser(argparse.ArgumentParser):
             return options
         message = f"unrecognized arguments: {' '.join(surplus)}"
         if "--set" in words and re.match(r"\w+=", surplus[0]):
-            raise Misuse(f"{message}; write --set before each parameter")
+            raise Misuse(f"{message}; put --set before each parameter")
         if self.prog == "kvql" and re.fullmatch(r"[^-].*\.(kvql|sql)", surplus[0]):
-            raise Misuse(f"{message}; for a script, write kvql TARGET -f FILE, kvql check FILE or kvql fmt FILE")
+            raise Misuse(f"{message}; for a script, use kvql TARGET -f FILE, kvql check FILE or kvql fmt FILE")
         self.error(message)
 
 

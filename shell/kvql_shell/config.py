@@ -122,9 +122,9 @@ def load(environ: Mapping[str, str]) -> Config:
             if not isinstance(value, bool):
                 raise ConfigError(f"{path}: '{name}' must be true or false")
         elif not all(isinstance(each, str) for each in values):
-            raise ConfigError(f"{path}: '{name}' must be text")
+            raise ConfigError(f"{path}: '{name}' must be a string")
     if "password" in content and os.name == "posix" and mode & 0o077:
-        raise ConfigError(f"{path} contains a password, and others can read it; run: chmod 600 {path}")
+        raise ConfigError(f"{path} contains a password and is readable by other users; run: chmod 600 {path}")
     if content.get("editing_mode", "vi") not in EDITING_MODES:
         raise ConfigError(f"{path}: 'editing_mode' must be {' or '.join(EDITING_MODES)}")
     _check_paths(path, content)
@@ -146,7 +146,7 @@ def _check_paths(path: Path, content: dict[str, Any]) -> None:
     folders = [(name, target.place) for name, target in targets if target.kind == "folder"]
     for name, place in folders:
         if not os.path.isabs(os.path.expanduser(place)) and not os.path.isdir(place):
-            raise ConfigError(f"{path}: '{name}' is a relative path, \"{place}\"; write the full path")
+            raise ConfigError(f"{path}: '{name}' is a relative path, \"{place}\"; use an absolute path")
 
 
 @dataclass(frozen=True, slots=True)
@@ -170,8 +170,8 @@ class Target:
         if is_missing_name(self.text):
             raise errors.error(
                 errors.CANNOT_CONNECT,
-                f"there is no folder {self.text}",
-                hint=f"to make a new store, write ./{self.text}",
+                f"folder {self.text} does not exist",
+                hint=f"to create a new store, use ./{self.text}",
             )
         return parsed
 
@@ -221,7 +221,7 @@ def target(argument: str | None, environ: Mapping[str, str], config: Config) -> 
     if text and text.startswith("@"):
         if text[1:] not in config.targets:
             known = ", ".join(f"@{name}" for name in config.targets) or "none"
-            raise Misuse(f"there is no target {text} in the configuration file, which has {known}")
+            raise Misuse(f"target {text} is not defined in the configuration file; available targets: {known}")
         if address := config.targets[text[1:]]:
             return Target(address, name=text[1:])
         text = None
@@ -236,7 +236,7 @@ def password_file(path: str) -> str:
         with open(path, "rb") as file:
             mode = os.fstat(file.fileno()).st_mode
             if os.name == "posix" and stat.S_ISREG(mode) and mode & 0o077:
-                raise ConfigError(f"others can read {path}; run: chmod 600 {path}")
+                raise ConfigError(f"{path} is readable by other users; run: chmod 600 {path}")
             return first_line(file)
     except OSError as e:
         raise ConfigError(f"{path}: {e.strerror}") from None
@@ -263,6 +263,6 @@ def ask_password(user: str | None, side: str = "") -> str:
         raise errors.error(
             errors.LOGIN_FAILED,
             f"no password given for the {side}" if side else "no password given",
-            hint=f"set KVQL_PASSWORD, use {option} FILE, or put it into the configuration file",
+            hint=f"set KVQL_PASSWORD, use {option} FILE, or add the password to the configuration file",
         )
     return getpass.getpass(f"password for {user}{where}: " if user else f"password{where}: ")

@@ -64,15 +64,15 @@ def similar(path: str) -> str:
 def refusal(text: str) -> str:
     """Return the error message for a store that does not exist. It says what to type instead."""
     if is_statement(text):
-        return f"{redact(text)} is a statement, not a target; write: kvql -c {shlex.quote(redact(text))}"
+        return f"{redact(text)} is a statement, not a target; to run it, use: kvql -c {shlex.quote(redact(text))}"
     if ("@" not in text or os.sep in text) and is_data_name(text):
-        return f"there is no file {text}{similar(text)}\nto make a new store in a folder of this name, add --create"
+        return f"file {text} does not exist{similar(text)}\nto create a store with this name, add --create"
     if "@" in text:  # do not print the text, because it may contain a password
         return f"there is no such folder; {SERVER_HINT}"
     if of_settings(text):
         return (
-            f"there is no file or store {text}{similar(text)}\n"
-            "to write a settings file, use EXPORT; to make a new store in a folder of this name, add --create"
+            f"there is no file or store named {text}{similar(text)}\n"
+            "to write a settings file, use EXPORT; to create a store with this name, add --create"
         )
     if text == "localhost" or ("." in text and not text.endswith(".kvql")):
         meant: str | None = f"kvql://{text}"
@@ -82,7 +82,7 @@ def refusal(text: str) -> str:
         name = nearest(text, list(known))
         meant = known[name] if name is not None else None
     asked = f"; did you mean {meant}?" if meant else ""
-    return f"there is no folder {text}{asked}\nto make a new store in a folder of this name, write ./{text}"
+    return f"folder {text} does not exist{asked}\nto create a store with this name, use ./{text}"
 
 
 def not_a_store(file: str, script: str | None) -> str:
@@ -91,4 +91,4 @@ def not_a_store(file: str, script: str | None) -> str:
         return f"{file} is a file; to run its statements: kvql run {file} TARGET"
     if script is not None:
         return f"{file} is a data file; to run the statements on its rows: kvql {file} -f {script}"
-    return f"{file} is a data file, not a store; IMPORT reads such a file into a store, and EXPORT writes one"
+    return f"{file} is a data file, not a store; use IMPORT to load it into a store, or EXPORT to write to it"

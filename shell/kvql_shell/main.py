@@ -96,12 +96,12 @@ def _shell(options: Arguments) -> int:
 
     interactive = not options.texts and sys.stdin.isatty() and sys.stdout.isatty()
     if options.preview and not options.texts and sys.stdin.isatty():
-        raise Misuse("--preview needs a script, so add -f FILE or -c TEXT; at the prompt, use SHOW DIFF TRANSACTION")
+        raise Misuse("--preview requires -f FILE or -c TEXT; at the prompt, use SHOW DIFF TRANSACTION")
     parameters = script.given_parameters(options)
     texts = [sources.argument(text) if option == "-c" else sources.opener(text) for option, text in options.texts]
     file = _data_file(options, settings)
     if file is not None and not texts and _is_standard_input(file):
-        raise Misuse(f'the data comes from standard input, so the statements cannot; add -c: kvql {file} -c "SELECT …"')
+        raise Misuse(f'cannot read both data and statements from standard input; use -c: kvql {file} -c "SELECT …"')
     access = _access(options if file is None else replace(options, target=config.MEMORY), settings, output)
     with _session(_for_person(access, output) if interactive else access, options, output) as session:
         if file is not None:
@@ -187,8 +187,8 @@ def _access(options: Arguments, settings: Config, output: Output) -> Access:
             ca = ca or default_server.certificate()
     if not chosen.named:
         if unused:
-            raise Misuse(f"a login needs a server, but no target is given ({unused}); {SERVER_HINT}")
-        output.info("NOTICE: no target given: using a store in memory, which is lost at the end (see kvql --help)")
+            raise Misuse(f"login options were given without a server to connect to ({unused}); {SERVER_HINT}")
+        output.info("NOTICE: no target given: using an in-memory store, which is discarded on exit (see kvql --help)")
     if chosen.is_missing:
         if not options.create:
             from kvql_shell.guesses import refusal
@@ -200,13 +200,11 @@ def _access(options: Arguments, settings: Config, output: Output) -> Access:
 
         raise Misuse(not_a_store(chosen.parsed.place, options.files[0] if options.files else None))
     if unused and chosen.parsed.kind in ("folder", "memory"):
-        output.warning(f"a login needs a server, but {chosen.text} is opened without one; ignored: {unused}")
+        output.warning(f"{chosen.text} is not a server, so these login options are ignored: {unused}")
     is_redis = chosen.parsed.kind == "redis"
     if options.password is not None or (options.target == chosen.text and chosen.holds_password):
         other = "REDISCLI_AUTH" if is_redis else "KVQL_PASSWORD"
-        output.warning(
-            f"every user of this machine can see a password on the command line; use {other} or --password-file"
-        )
+        output.warning(f"a password on the command line is visible to other users; use {other} or --password-file")
     # a Redis has other users than KVQL, so the password for KVQL's servers is not sent to it
     defaults = ({}, Config()) if is_redis else (os.environ, settings)
     return Access(
@@ -233,7 +231,7 @@ def _session(access: Access, options: Arguments, output: Output, *, is_dry: bool
         preview.check_options(options, output)
     is_missing = (is_dry or options.preview) and access.target.is_new
     if is_missing:
-        output.info(f"NOTICE: {parsed.place} has no store yet")
+        output.info(f"NOTICE: {parsed.place} does not contain a store yet")
         access = replace(access, target=config.Target(config.MEMORY))
     with closing(Session(access)) as session:
         if is_missing and parsed.namespace:
@@ -274,10 +272,10 @@ def _for_person(access: Access, output: Output) -> Access:
         return access
     place = access.target.parsed.place
     if access.tell is not None and has_other_files(place):
-        output.info(f"NOTICE: {place} contains other files, and no store; to read a data file, name it as the target")
+        output.info(f"NOTICE: {place} contains files but is not a store; to read a data file, pass it as the target")
         return replace(access, tell=lambda text: None, may_mix=False)
-    lacks = "has no store" if os.path.exists(os.path.expanduser(place)) else "does not exist"
-    output.info(f"NOTICE: {place} {lacks} yet, a new store is made there")
+    lacks = "does not contain a store" if os.path.exists(os.path.expanduser(place)) else "does not exist"
+    output.info(f"NOTICE: {place} {lacks} yet; creating a new store there")
     return replace(access, tell=None)
 
 
@@ -299,7 +297,7 @@ def _run(options: Arguments) -> int:
     (file,) = options.files
     if sources.is_target(file, other=options.target):
         target, other = redact(file), options.target or "FILE"
-        raise Misuse(f"{target} is a target, but the file comes first: kvql run {other} {target}")
+        raise Misuse(f"{target} is a target, but the script must come first: kvql run {other} {target}")
     settings = config.load(os.environ)
     output = _output(options, settings)
     output.messages = False
@@ -319,7 +317,7 @@ def _run(options: Arguments) -> int:
                 return code
             output.info(script.summary(outcome, progress.elapsed_s if watched else None))
             if outcome.rest is not None:
-                output.info(f"HINT: to go on, run the same command with --from {skipping.shown(outcome.rest)}")
+                output.info(f"HINT: to resume, run the same command with --from {skipping.shown(outcome.rest)}")
         return code
 
 
@@ -338,7 +336,7 @@ def _schema(options: Arguments) -> int:
     output, settings = Output.standard(None), config.load(os.environ)
     _check_named(options.target, "TARGET")
     if not config.target(options.target, os.environ, settings).named:
-        raise Misuse("no target given; write: kvql schema TARGET")
+        raise Misuse("no target given; usage: kvql schema TARGET")
     return tools.print_schema(_for_reading(_access(options, settings, output)), output, options.table)
 
 
@@ -346,7 +344,7 @@ def _named_store(options: Arguments, output: Output) -> Access | None:
     """Return the access to the store of ``--store``, which is only read. No default target takes its place."""
     if options.target is None:
         if options.for_server:
-            raise Misuse(f"a login needs --store ({', '.join(options.for_server)})")
+            raise Misuse(f"login options require --store ({', '.join(options.for_server)})")
         return None
     _check_named(options.target, "TARGET")
     return _for_reading(_access(options, config.load(os.environ), output))
@@ -376,7 +374,7 @@ def _migrate(options: Arguments) -> int:
     migrations = migrate.find(options, output)
     _check_named(options.target, "TARGET")
     if (options.undo or not options.dry_run) and not config.target(options.target, os.environ, settings).named:
-        raise Misuse("no target given; write: kvql migrate FOLDER TARGET")
+        raise Misuse("no target given; usage: kvql migrate FOLDER TARGET")
     access = _access(options, settings, output)
     if options.undo or options.baseline is not None or options.accept is not None:
         access.target.check_exists()
@@ -398,7 +396,7 @@ def _ping(options: Arguments) -> int:
 def _check_named(argument: str | None, name: str) -> None:
     """Refuse an empty argument, for which the default target would be used."""
     if argument == "":
-        raise Misuse(f"{name} is empty; is a variable not set?")
+        raise Misuse(f"{name} is empty; check for an unset shell variable")
 
 
 def _copy(options: Arguments) -> int:
@@ -436,7 +434,7 @@ def _lsp(options: Arguments) -> int:
     if find_spec("pygls") is None:
         from kvql.support.packages import install_hint
 
-        raise Misuse(f"the language server needs pygls; {install_hint('pygls')}")
+        raise Misuse(f"the language server requires pygls; {install_hint('pygls')}")
     from kvql_shell.lsp.server import Server
 
     return Server(_named_store(options, Output.standard(None)), options.table, alone=options.alone).serve()

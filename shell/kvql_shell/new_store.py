@@ -77,14 +77,14 @@ class _Store:
                 is_new = not self.exists  # asked second, because the files may be those of a store that is just made
                 mixes = is_new and has_files
                 if mixes and (command == "watch" or not self._may_mix):
-                    message = f"{self._place} contains other files, and no store"
-                    hint = "name a new folder; to make a store among these files, start kvql with --create"
+                    message = f"{self._place} contains files but is not a store"
+                    hint = "choose a new folder, or run kvql with --create to create a store alongside these files"
                     raise errors.error(errors.NO_SUCH_FILE, message, hint=hint)
                 self._real = self._open(self._place)
                 if mixes:
-                    self._tell(f"a new store is made among the other files of {self._place}")
+                    self._tell(f"creating a new store alongside the existing files in {self._place}")
                 elif is_new and (command not in _FILLING or self._has_told):
-                    self._tell(f"{self._place} had no store, a new one is made there")
+                    self._tell(f"creating a new store in {self._place}")
             return self._real.session()
 
     def tell_missing(self) -> None:
@@ -92,7 +92,7 @@ class _Store:
             from kvql_shell.guesses import similar
 
             self._has_told = True
-            self._tell(f"there is no store in {self._place}, so it is read as an empty one{similar(self._place)}")
+            self._tell(f"there is no store in {self._place}, so it is treated as empty{similar(self._place)}")
 
     def close(self) -> None:
         self._empty.close()
@@ -153,7 +153,7 @@ class _Session:
         if has_read and self._has_namespaces():
             real.close()
             message = "could not serialize access: the store was created after the transaction had read it"
-            raise errors.error(errors.CONFLICT, message, hint="ROLLBACK, then begin again")
+            raise errors.error(errors.CONFLICT, message, hint="run ROLLBACK, then retry the transaction")
         self._session.close()
         self._session, self._is_real, self._begun = real, True, []
 

@@ -39,5 +39,5 @@ def main() -> int:
     except Exception as e:
         if not lacks_memory(e):
             raise
-    print("kvql: out of memory; let the process have more (ulimit -v)", file=sys.stderr)
+    print("kvql: out of memory; raise the memory limit for this process (ulimit -v)", file=sys.stderr)
     return 1

@@ -185,7 +185,7 @@ class Interrupted(Work):
 def test_a_statement_that_still_runs(store: TimedStore, taken: str, text: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(
         "kvql_server.request.work.CHECK_S", 0
-    )  # do not wait until the statement has run for half a second
+    )  # do not wait until the statement has already run for half a second
     then = store.revision
     store("USE shop; UPDATE k2 7; UPDATE k3 8")
     session, before = ann(store, taken), store("SELECT * FROM shop")

@@ -29,7 +29,9 @@ def test_named_targets(tmp_path: Path) -> None:
     settings = config.load({"KVQL_CONFIG": str(path)})
     for argument in ("@prod", None):
         assert config.target(argument, {}, settings).text == "kvql://ann@db1/shop"
-    with pytest.raises(config.Misuse, match="there is no target @test in the configuration file, which has @prod"):
+    with pytest.raises(
+        config.Misuse, match="target @test is not defined in the configuration file; available targets: @prod"
+    ):
         config.target("@test", {}, settings)
 
 

@@ -69,9 +69,9 @@ def test_the_hint_undoes_all_of_a_change(shop: Prompt, change: str) -> None:
 )
 def test_the_prompt_asks(shop: Prompt, change: str, question: str) -> None:
     shop.run(change)
-    assert shop.asked == [f"this {question}. Go on? [y/N] "]
+    assert shop.asked == [f"this {question}. Continue? [y/N] "]
     assert lacks_end(change)
-    assert "only statements that read" in shop.run(f"{change} \\watch 1")
+    assert "a statement that might modify data" in shop.run(f"{change} \\watch 1")
 
 
 def test_a_dropped_column_comes_back(shop: Prompt) -> None:

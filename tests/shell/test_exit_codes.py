@@ -76,10 +76,10 @@ def test_a_target_where_the_file_should_stand(kvql: Kvql, tmp_path: Path) -> Non
     for target in ("kvql://ann@localhost/shop", "kvql+unix:///k.sock", "kvql+file:store", ":memory:", "store"):
         done = kvql("run", target, "a.kvql")
         assert (done.returncode, done.stdout) == (1, "")
-        wanted = f"kvql: {target} is a target, but the file comes first: kvql run a.kvql {target}\n"
+        wanted = f"kvql: {target} is a target, but the script must come first: kvql run a.kvql {target}\n"
         assert done.stderr == wanted
     alone = kvql("run", "kvql://ann@localhost/shop")
-    assert "the file comes first: kvql run FILE kvql://ann@localhost/shop\n" in alone.stderr
+    assert "the script must come first: kvql run FILE kvql://ann@localhost/shop\n" in alone.stderr
     for scheme in ("kvql", "kvql+unix"):
         secret = kvql("run", f"{scheme}://ann:hush@localhost/shop", "a.kvql")
         assert secret.returncode == 1 and "hush" not in secret.stderr, "never a password in a message"
@@ -137,14 +137,14 @@ def test_a_password_in_argv_is_warned_of(kvql: Kvql) -> None:
     for arguments in (("kvql://ann:x@localhost:1/s",), ("kvql://localhost:1/s", *flags)):
         done = kvql(*arguments, "-c", "COUNT")
         assert done.returncode == 2
-        assert "WARNING: every user of this machine can see a password" in done.stderr
+        assert "WARNING: a password on the command line is visible" in done.stderr
 
 
 @pytest.mark.long
 def test_a_notice_names_the_default_target(kvql: Kvql) -> None:
     done = kvql("-c", "COUNT")
     assert done.returncode == 0
-    assert done.stderr.startswith("NOTICE: no target given: using a store in memory")
+    assert done.stderr.startswith("NOTICE: no target given: using an in-memory store")
 
 
 @pytest.mark.long
@@ -398,9 +398,9 @@ def test_an_export_to_a_closed_pipe(kvql: Kvql, tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("words", "advice"),
     [
-        ("./shop a.kvql", "a.kvql; for a script, write kvql TARGET -f FILE"),
+        ("./shop a.kvql", "a.kvql; for a script, use kvql TARGET -f FILE"),
         ("format a.kvql", "kvql fmt FILE"),
-        ("run a.kvql ./shop --set a=1 b=2", "b=2; write --set before each parameter"),
+        ("run a.kvql ./shop --set a=1 b=2", "b=2; put --set before each parameter"),
         ("./shop other", "unrecognized arguments: other\nusage: "),
     ],
 )

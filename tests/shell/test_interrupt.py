@@ -121,5 +121,5 @@ def test_a_line_shows_that_a_statement_is_running(monkeypatch: pytest.MonkeyPatc
     shown = waiting.Waiting(out)
     for times in (1, 2):
         with shown:
-            wait_until(lambda times=times: out.getvalue().count("running for 0 s; Ctrl-C cancels") >= times)
+            wait_until(lambda times=times: out.getvalue().count("running for 0 s; Ctrl-C to cancel") >= times)
         assert out.getvalue().endswith("\r\x1b[K"), "the line is removed before the result is written"

@@ -28,7 +28,7 @@ def test_a_read_answers_with_a_notice_and_creates_nothing(kvql: Kvql, tmp_path: 
     (tmp_path / "reports" / "a.csv").touch()
     done = kvql(folder, "--no-header", "-c", "BEGIN; SELECT count(*); COMMIT; DRY RUN DELETE FROM main")
     assert (done.returncode, done.stdout) == (0, "0\n")
-    assert done.stderr == f"NOTICE: there is no store in {folder}, so it is read as an empty one\n"
+    assert done.stderr == f"NOTICE: there is no store in {folder}, so it is treated as empty\n"
     assert kvql("ping", folder).returncode == 2
     assert [*tmp_path.rglob("*")] == [tmp_path / "reports", tmp_path / "reports" / "a.csv"]
 
@@ -80,7 +80,7 @@ def test_a_write_after_a_read_reports_the_new_store(tmp_path: Path, query: str) 
         list(client.run(query).rows)
         client.run("PUT a 1")
     missing, created = told
-    assert "is read as an empty one" in missing and "a new one is made there" in created
+    assert "is treated as empty" in missing and "creating a new store in" in created
 
 
 def test_a_store_that_another_program_creates_meanwhile(tmp_path: Path) -> None:
@@ -99,12 +99,15 @@ def test_a_store_that_another_program_creates_meanwhile(tmp_path: Path) -> None:
 def test_a_write_among_other_files(tmp_path: Path) -> None:
     (tmp_path / "a.csv").touch()
     told: list[str] = []
-    with deferred(tmp_path, [], may_mix=False) as client, pytest.raises(Error, match="contains other files"):
+    with (
+        deferred(tmp_path, [], may_mix=False) as client,
+        pytest.raises(Error, match="contains files but is not a store"),
+    ):
         client.run("PUT a 1")
     assert os.listdir(tmp_path) == ["a.csv"]
     with deferred(tmp_path, told) as client:
         client.run("PUT a 1")
-    assert told == [f"a new store is made among the other files of {tmp_path}"]
+    assert told == [f"creating a new store alongside the existing files in {tmp_path}"]
 
 
 @pytest.mark.long

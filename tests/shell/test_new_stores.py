@@ -25,10 +25,10 @@ Kvql = Callable[..., subprocess.CompletedProcess[str]]
         ("runn", "did you mean kvql run?"),
         ("localhost", "did you mean kvql://localhost?"),
         ("shpo", "did you mean the folder shop?"),
-        ("GET a", "write: kvql -c 'GET a'"),
-        ("SELECT 4/2", "write: kvql -c 'SELECT 4/2'"),
-        ("count", "write: kvql -c count"),
-        ("unheard", "to make a new store in a folder of this name, write ./unheard"),
+        ("GET a", "use: kvql -c 'GET a'"),
+        ("SELECT 4/2", "use: kvql -c 'SELECT 4/2'"),
+        ("count", "use: kvql -c count"),
+        ("unheard", "to create a store with this name, use ./unheard"),
     ],
 )
 def test_a_word_that_names_nothing_creates_nothing(kvql: Kvql, tmp_path: Path, word: str, meant: str) -> None:
@@ -83,7 +83,7 @@ def test_a_login_needs_a_server(kvql: Kvql, tmp_path: Path, login: tuple[str, ..
     for command in (("-c", "PUT a 1"), ("run", "a.kvql"), ("ping",)):
         done = kvql(*command, *login)
         assert (done.returncode, done.stdout) == (1, "")
-        assert "a login needs a server, but no target is given" in done.stderr
+        assert "login options were given without a server to connect to" in done.stderr
 
 
 @pytest.mark.long
@@ -91,7 +91,7 @@ def test_a_login_needs_a_server(kvql: Kvql, tmp_path: Path, login: tuple[str, ..
 def test_a_login_for_a_store_without_a_server_is_ignored_with_a_warning(kvql: Kvql, store: str) -> None:
     done = kvql(store, "--user", "nobody", "--no-header", "-c", "PUT a 1; GET a")
     assert (done.returncode, done.stdout) == (0, "a\t1\n")
-    assert f"WARNING: a login needs a server, but {store} is opened without one; ignored: --user\n" in done.stderr
+    assert f"WARNING: {store} is not a server, so these login options are ignored: --user\n" in done.stderr
 
 
 @pytest.mark.long

@@ -357,4 +357,4 @@ def test_the_format_kvql_prints_no_summary(server: Server, remote: Kvql) -> None
     for target in (":memory:", f"{server.url}/summaries"):
         done = remote(target, "--format", "kvql", "-c", script)
         assert (done.returncode, done.stdout) == (3, f"{documents}UPSERT b 1;\n")
-        assert "cannot contain the members of collections" in done.stderr
+        assert "cannot include the members of collections" in done.stderr

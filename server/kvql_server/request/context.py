@@ -112,7 +112,9 @@ class Call(Struct, eq=False):
         current one."""
         name = named or self.request.namespace or self.lane.namespace
         if not name:
-            raise errors.error(errors.NO_SUCH_NAMESPACE, "no namespace in use", hint="choose one first: USE shop")
+            raise errors.error(
+                errors.NO_SUCH_NAMESPACE, "no namespace in use", hint="select a namespace first, as in USE shop"
+            )
         return name
 
     async def note_new_namespace(self, transaction: Transaction, name: str) -> None:
@@ -192,10 +194,14 @@ def value_limit(call: Call, record: Namespace) -> rules.ValueLimit:
         return rules.USUAL_LIMIT
     limits = [rules.LARGEST_LIMIT if size == rules.LARGEST_LIMIT.size else rules.ValueLimit(size)]
     if (of_engine := call.engine.abilities.value_bytes_max) is not None:
-        limits.append(rules.ValueLimit(of_engine, " in this kind of store", rules.LARGEST_LIMIT.hint))
+        limits.append(rules.ValueLimit(of_engine, " with this storage engine", rules.LARGEST_LIMIT.hint))
     if call.is_served:
         sent = max(call.settings.message_bytes_max - _ENVELOPE_BYTES, rules.USUAL_LIMIT.size)
-        limits.append(rules.ValueLimit(sent, " with this server's message_bytes_max", "raise this setting"))
+        limits.append(
+            rules.ValueLimit(
+                sent, " with this server's message_bytes_max", "increase the server's message_bytes_max setting"
+            )
+        )
     return min(limits)
 
 

@@ -14,7 +14,7 @@ from kvql_server.system.logs import logger
 def memory_error(error: MemoryError) -> Error:
     """Return the error that the user gets if the process has run out of memory."""
     garbage.shortages += 1
-    hint = "let the process have more memory, or use temporary files earlier"
+    hint = "give the process more memory, or make queries spill to disk sooner"
     return errors.out_of_memory(error, hint).limited_by("spill_bytes")
 
 
@@ -22,29 +22,35 @@ def engine_error(error: base.EngineError) -> Error:
     """Return the error that the user gets if the storage engine fails. The engine's own message may name files, so it
     goes only to the log."""
     if isinstance(error, base.StoreFull):
-        return errors.error(errors.DISK_FULL, f"the store is full: {error}", hint="nothing was written; reads go on")
+        return errors.error(
+            errors.DISK_FULL,
+            f"the store is full: {error}",
+            hint="nothing was written; you can still read from the store",
+        )
     if isinstance(error, base.Refused) and error.is_full:
         return engine_error(base.StoreFull(error.cause))
     if isinstance(error, base.Refused):
-        hint = "nothing was written; see the logs of the server and of its database"
+        hint = "nothing was written; check the logs of the KVQL server and the underlying database"
         return errors.error(errors.UNAVAILABLE, f"the server cannot use the store: {error.cause}", hint=hint)
     if isinstance(error, base.Unreachable):
-        hint = "try again later, or through another server"
+        hint = "try again later, or connect to another server"
         return errors.error(errors.UNAVAILABLE, "the server cannot reach the store", hint=hint).about(retry_after_s=1)
     if isinstance(error, base.OutcomeUnknown) and isinstance(error.__cause__, base.Unreachable):
-        cause = error.__cause__.cause if isinstance(error.__cause__, base.Refused) else "the store has not answered"
-        message = f"{cause}; whether the write was committed is unknown"
+        cause = error.__cause__.cause if isinstance(error.__cause__, base.Refused) else "the store did not respond"
+        message = f"{cause}; the write may or may not have been committed"
         return errors.error(
-            errors.OUTCOME_UNKNOWN, message, hint="read the data, or repeat it with its idempotency key"
+            errors.OUTCOME_UNKNOWN,
+            message,
+            hint="check whether the data was written, or retry with the same idempotency key",
         )
     if isinstance(error, base.OutcomeUnknown):
         return errors.error(
             errors.OUTCOME_UNKNOWN,
-            "writing the log failed; whether the last writes survive is unknown",
-            hint="read the data after the server has restarted",
+            "could not write to the log; the latest writes may or may not have been saved",
+            hint="after the server restarts, check whether the data was written",
         )
     if isinstance(error, base.Busy):
-        hint = "wait until its statement or transaction has ended, or continue the process if it is suspended"
+        hint = "wait for the other process to finish its statement or transaction, or resume it if it is suspended"
         return errors.error(errors.LOCK_NOT_AVAILABLE, str(error), hint=hint)
     if isinstance(error, base.Compacted):
         return errors.error(errors.COMPACTED, str(error))
@@ -56,7 +62,7 @@ def engine_error(error: base.EngineError) -> Error:
             "discards what can't be read and keeps the rest"
         )
         return errors.error(errors.CORRUPTED, str(error), hint=hint)
-    logger("kvql.server").error("a statement has failed: %s", error)
+    logger("kvql.server").error("statement failed: %s", error)
     return errors.error(errors.CORRUPTED, "the data is damaged", hint="see the server's log")
 
 

@@ -138,14 +138,14 @@ class Key:
         if key:
             rules.check_idempotency_key(key)
             if request.repeat_key:
-                raise errors.error(errors.INVALID, "a request has an idempotency key or a repeat key, not both")
+                raise errors.error(errors.INVALID, "a request cannot have both idempotency_key and repeat_key")
             return cls(call, f"{OUTCOME}{key.hex()}/{user}", key, 0, _hash(call))
         key = request.repeat_key
         if not key:
             return None
         rules.check_idempotency_key(key)
         if not request.repeat_sequence:
-            raise errors.error(errors.INVALID, "a repeat key needs a sequence")
+            raise errors.error(errors.INVALID, "repeat_key requires repeat_sequence")
         return cls(call, f"{OUTCOME}{key.hex()}+/{user}", b"", request.repeat_sequence, _hash(call) or b"COMMIT")
 
     # ── reading outcomes ──────────────────────────────────────────────────────────────────────────────────────────
@@ -181,7 +181,7 @@ class Key:
         if state[2] == NEVER:
             raise errors.error(
                 errors.NO_TRANSACTION,
-                "an earlier COMMIT with this key found no transaction",
+                "this key was already used for a COMMIT when no transaction was in progress",
                 hint="nothing was committed; run the transaction again with a new key",
             )
         return _result(state, entry.revision)
@@ -192,12 +192,12 @@ class Key:
         if state[0] < self._sequence:
             return None
         if state[0] > self._sequence:
-            raise errors.error(errors.INVALID, "the repeat key was used with a higher sequence")
+            raise errors.error(errors.INVALID, "this repeat_key was already used with a higher repeat_sequence")
         # earlier versions stored no hash with a repeat key
         if state[1] != self._hash and (self.own or state[1]):
             raise errors.error(
                 errors.INVALID,
-                "the key was used for another request",
+                "this key was already used for another request",
                 hint="use a new idempotency key, or a higher repeat_sequence, for each request",
             )
         return state
@@ -424,16 +424,16 @@ def _result(state: _State, revision: int) -> Result:
     if not reply:
         return result
     if _is_erased(reply):
-        message = "the request was carried out before, but PURGE has erased its stored result"
-        raise errors.error(errors.COMPACTED, message, hint="read the data again")
+        message = "the request has already been executed, but PURGE has erased its stored result"
+        raise errors.error(errors.COMPACTED, message, hint="run a query to see the current data")
     response = pb.Response.FromString(reply)
     if response.HasField("rows_header"):
         if not response.HasField("rows"):
             raise errors.error(
                 errors.TOO_COMPLEX,
-                f"the statement was carried out at revision {revision}, but its {row_count:,} rows were too "
-                "large to be stored with the key",
-                hint="read the data again",
+                f"the statement was committed at revision {revision}, but its {row_count:,} rows were too "
+                "large to be saved for a retry",
+                hint="run a query to see the current data",
             )
         result.columns = decode_header(response.rows_header)
         result.rows = decode_rows(response.rows)
@@ -494,7 +494,7 @@ def of_text(key: bytes, number: int, count: int) -> bytes:
 def refused_inside() -> Error:
     return errors.error(
         errors.NOT_SUPPORTED,
-        "statements inside a transaction accept no idempotency key",
+        "an idempotency key cannot be used for a statement inside a transaction",
         hint="send the key with COMMIT",
     )
 

@@ -34,7 +34,7 @@ async def receive(call: Call) -> None:
         place = call.lane.account, given.token
         before = _remove(place)
         if len(before) != given.sent or (given.pieces and not given.is_partial):
-            message = "the rows of the file have not arrived completely"
+            message = "the server did not receive all of the file's rows"
             raise errors.error(errors.INVALID, message, hint="run the statement again")
         if given.is_partial:
             _keep(place, [*before, *given.pieces])
@@ -52,9 +52,9 @@ def _keep(place: tuple[Account | None, bytes], pieces: list[bytes]) -> None:
 
     account, size = place[0], sum(map(len, pieces))
     if account is None or len(place[1]) != 16:
-        raise errors.error(errors.INVALID, "a partial input needs a server, and a token of 16 bytes")
+        raise errors.error(errors.INVALID, "sending an input in parts requires a server connection and a 16-byte token")
     if size > SENT_BYTES_MAX:
-        raise errors.error(errors.TOO_COMPLEX, f"an input has at most {SENT_BYTES_MAX:,} bytes")
+        raise errors.error(errors.TOO_COMPLEX, f"input is too large (the limit is {SENT_BYTES_MAX:,} bytes)")
     held = Held(account)
     held.take(size + _OVERHEAD_BYTES * (1 + len(pieces)))
     _waiting[place] = _Waiting(held, pieces, asyncio.get_running_loop().call_later(KEPT_S, _remove, place))
@@ -72,5 +72,5 @@ def _remove(place: tuple[Account | None, bytes]) -> list[bytes]:
 def of(call: Call, index: int) -> pb.Input:
     inputs = call.statement.inputs
     if index >= len(inputs) or inputs[index].is_partial:
-        raise errors.error(errors.INVALID, "a source refers to an input that is missing")
+        raise errors.error(errors.INVALID, "the query refers to an input that was not sent with the request")
     return inputs[index]

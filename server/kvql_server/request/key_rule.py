@@ -81,7 +81,7 @@ async def change_rule(transaction: Transaction, call: Call, namespace: str, reco
         listing = f"SELECT key FROM {sql_table(namespace)} WHERE key LIKE '%.%' OR key LIKE '% %'"
         raise errors.error(
             errors.INVALID,
-            f"option keys cannot be '{TEXT if text else WORD}' while key {quote(key)} exists",
+            f"cannot set keys = '{TEXT if text else WORD}', because existing key {quote(key)} would be invalid",
             hint=None if text else f"to list such keys: {listing}",
             part=pb.PART_OPTION_VALUE,
         )

@@ -265,7 +265,7 @@ class Locker:
 
     @property
     def remedy(self) -> str:
-        return f"SHOW SESSIONS shows who waits for whom; to roll that session back: CANCEL {self.table.number_of(self)}"
+        return f"run SHOW SESSIONS for details; to roll back the blocking session: CANCEL {self.table.number_of(self)}"
 
     @property
     def bytes(self) -> int:
@@ -480,7 +480,7 @@ class Locker:
         if name[0] == ROW and (large := self.covering(name[1], name[2])) is not None:
             holders.append(large)
         other = holders[0] if holders else self.table.queues[name][0].locker
-        what = "holds the lock" if holders else "waits for the lock, and came first"
+        what = "holds the lock" if holders else "is ahead in the queue for the lock"
         return errors.error(sqlstate, f"{message}: {other.title} {what}", hint=other.remedy)
 
     def release(self, kept: int = 0) -> None:

@@ -116,8 +116,8 @@ class Memory:
         if size > self._left:
             raise errors.error(
                 errors.LIMIT,
-                f"the query needs more than its {round(self._max / 2**20, 2):,g} MiB of memory",
-                hint="narrow it with WHERE, or add a LIMIT",
+                f"the query exceeded its limit of {round(self._max / 2**20, 2):,g} MiB of memory",
+                hint="narrow the query with WHERE, or add a LIMIT",
             ).limited_by(self._setting)
         if self._held is not None:
             self._held.take(size)

@@ -337,8 +337,8 @@ class Work:
         if size > self.reply_bytes_max:
             raise errors.error(
                 errors.TOO_COMPLEX,
-                "the answer does not fit into one message",
-                hint="nothing was written; use Session, or return fewer rows",
+                "the response is too large for a single message",
+                hint="nothing was written; use the streaming Session RPC, or return fewer rows",
             )
         return size
 

@@ -40,7 +40,7 @@ def _mistake(call: ast.Call, *, is_source: bool) -> Error | None:
         hint = hint_for(name, functions.table())
         return errors.error(errors.UNKNOWN_FUNCTION, f"function {call.name} does not exist", hint=hint)
     if entry.kind is Kind.WINDOW and call.over is None:
-        hint = f"write {name}(…) OVER (ORDER BY …) in the list after SELECT"
+        hint = f"use {name}(…) OVER (ORDER BY …) in the select list"
         return errors.error(errors.WINDOWING, f"window function {name} requires an OVER clause", hint=hint)
     if entry.kind in (Kind.SCALAR, Kind.ROWS) and call.over is not None:
         return errors.error(errors.WINDOWING, f"OVER specified, but {name} is not a window function or an aggregate")

@@ -131,9 +131,9 @@ class Checker:
             return
         try:
             if os.path.realpath(path) in readers:
-                raise errors.error(errors.TOO_COMPLEX, f"{path} reads itself with SOURCE")
+                raise errors.error(errors.TOO_COMPLEX, f"{path} includes itself through SOURCE")
             if len(readers) > DEPTH_MAX:
-                raise errors.error(errors.TOO_COMPLEX, f"more than {DEPTH_MAX} files read each other")
+                raise errors.error(errors.TOO_COMPLEX, f"SOURCE is nested more than {DEPTH_MAX} levels deep")
             opener = open_file(path)
         except Error as e:
             self._rehearsal.forget()

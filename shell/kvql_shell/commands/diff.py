@@ -27,7 +27,7 @@ _COLUMNS: Final = ("change", "key", "old_value", "new_value")
 _Pair = tuple[ast.Column, ast.Column]
 _UPDATED_AT: Final = ast.Column(("key", "updated_at"))
 _CHUNK: Final = 500
-_USAGE: Final = "write the namespace and a time, such as \\diff orders 30m or \\diff orders yesterday"
+_USAGE: Final = "\\diff requires a namespace and a time, as in \\diff orders 30m or \\diff orders yesterday"
 
 
 def show(client: Client, output: Output, argument: str) -> None:

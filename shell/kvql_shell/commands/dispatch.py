@@ -122,7 +122,7 @@ class Shell:
         where = "store in" if target.parsed.kind in ("folder", "memory") else "connected to"
         opened = f"{where} {redact(target.text)}" if self.session.file is None else self.session.file.banner
         self.say(f"KVQL {kvql.__version__}, {opened}")
-        self.say('type "help" for help, Ctrl-D to leave')
+        self.say('type "help" for help, Ctrl-D to quit')
 
     def prompt(self) -> str:
         """Return the text of the prompt, such as ``prod ann@shop > ``: the store, the user and the namespace.
@@ -164,7 +164,7 @@ class Shell:
         self._has_failed = False
         for part in entries.parts(text):
             if self._has_failed:
-                self.output.info("the rest of the entry was not carried out")
+                self.output.info("the rest of the input was not run")
             if self._has_failed or self.left:
                 break
             if not part.statements:
@@ -190,9 +190,9 @@ class Shell:
             self._entry = statements
             self.execute(statements, replace(self._file or self.output, form=Format.VERTICAL))
         elif word in self._commands:
-            self._refuse(f"end the statement before {word} with ;")
+            self._refuse(f"end the statement with ; before using {word}")
         else:
-            self._refuse(f"unknown command {screen.safe(word)}; behind a statement, write \\| PROGRAM, \\watch or \\gx")
+            self._refuse(f"unknown command {screen.safe(word)}; after a statement, use \\| PROGRAM, \\watch or \\gx")
 
     def _refuse(self, message: str) -> None:
         """Say why a part of the entry is not carried out. The rest of the entry will not run."""
@@ -251,7 +251,7 @@ class Shell:
 
     def _agreed(self, what: str) -> bool:
         """Ask whether to go on. Without a terminal that can ask, go on."""
-        return self.ask is None or self.ask(f"{what}. Go on? [y/N] ")
+        return self.ask is None or self.ask(f"{what}. Continue? [y/N] ")
 
     def mistake_in(self, entry: str) -> int | None:
         """Return the position of the mistake in the last entry that has failed, if it is ``entry``."""
@@ -274,15 +274,15 @@ class Shell:
         else:
             meant = _INSTEAD.get(name) or nearest(name, [*self._commands, *_LEAVING])
             hint = f" did you mean {meant}?" if meant else ""
-            self._refuse(f"unknown command {screen.safe(word)};{hint} help commands lists them")
+            self._refuse(f"unknown command {screen.safe(word)};{hint} for a list, type: help commands")
 
     # ── programs and files ────────────────────────────────────────────────────────────────────────────────────────
 
     def _pipe(self, statements: str, program: str, *, pasted: bool) -> None:
         if not program:
-            self._refuse("write the name of a program after \\|, for example \\| sort")
+            self._refuse("\\| requires a command, as in \\| sort")
             return
-        if pasted and not self._agreed(f"the pasted text starts a program: {screen.safe(program)}"):
+        if pasted and not self._agreed(f"the pasted text will run a shell command: {screen.safe(program)}"):
             self._refuse("nothing was run")
             return
         with programs.started(program, self.output) as output:
@@ -293,7 +293,7 @@ class Shell:
 
     def _edit(self, _: str) -> None:
         if self.edit is None:
-            raise Misuse("\\e needs a terminal that can move the cursor")
+            raise Misuse("\\e requires a terminal that supports cursor movement")
         self.edit(self._entry)
 
     def _edit_value(self, key: str) -> None:
@@ -315,7 +315,7 @@ class Shell:
     def _include(self, name: str) -> None:
         path = _path(name)
         if not path:
-            raise Misuse("write the name of a file: \\i stock.kvql")
+            raise Misuse("\\i requires a file name, as in \\i stock.kvql")
         if not os.path.exists(path) and name in (queries := paths.queries()):
             path = queries[name]
         output = replace(self._file or self.output, messages=False)
@@ -336,13 +336,13 @@ class Shell:
 
         result_file.format_of(_path(name))  # refuse it before a file is closed or replaced
         if not name:
-            self.say("results are shown here" + (" again" if self._file else ""))
+            self.say("results are shown in the terminal" + (" again" if self._file else ""))
         self._close_file()
         path = self._file_to_write(name)
         if not path:
             return
         self._file = result_file.opened(path, self.output, stays_open=True)
-        self.say(f"results go to {path} in the format {self._file.form}; \\o shows them here again")
+        self.say(f"writing results to {path} in {self._file.form} format; type \\o to stop")
 
     def _file_to_write(self, name: str) -> str:
         """Return the path of a file that the user has named. If the user does not want to replace its content, return
@@ -414,7 +414,7 @@ class Shell:
 
     def _use(self, namespace: str) -> None:
         if not namespace:
-            raise Misuse("write the name of a namespace: \\c orders")
+            raise Misuse("\\c requires a namespace name, as in \\c orders")
         self.execute(f"USE {namespace}")
 
     def _comment(self, text: str) -> None:
@@ -423,7 +423,7 @@ class Shell:
         client = self.session.client
         client.claims = client.claims.changed(None, text)
         self.session.access.claims = client.claims  # for the next connection
-        self.say(f"comment of commits: {screen.safe(client.claims.comment)}" if text else "commits get no comment")
+        self.say(f"commit comment: {screen.safe(client.claims.comment)}" if text else "commit comment cleared")
 
     def _diff(self, argument: str) -> None:
         from kvql_shell.commands.diff import show
@@ -445,11 +445,11 @@ class Shell:
 
     def _toggle_multi_line(self, _: str) -> None:
         self.endings.multi_line = not self.endings.multi_line
-        self.say(f"multi-line: {'on, SQL waits for its ;' if self.endings.multi_line else 'off'}")
+        self.say(f"multi-line: {'on (end SQL statements with ;)' if self.endings.multi_line else 'off'}")
 
     def _toggle_vi(self, _: str) -> None:
         self.vi = not self.vi
-        self.say(f"editing keys: {'vi' if self.vi else 'emacs'}")
+        self.say(f"editing mode: {'vi' if self.vi else 'emacs'}")
 
     def _help(self, topic: str) -> None:
         try:
@@ -480,9 +480,9 @@ class Shell:
                     self.session.client.run(ast.Rollback())
             if shows_error:
                 self.output.error(e)
-            self.output.info("not connected; the next statement tries again")
+            self.output.info("not connected; the next statement will try to reconnect")
             return
-        self.output.info("connected again" + (", the open transaction was rolled back" if was_open else ""))
+        self.output.info("reconnected" + ("; the open transaction was rolled back" if was_open else ""))
 
 
 def _table(argument: str, command: str) -> ast.Name | None:
@@ -491,7 +491,7 @@ def _table(argument: str, command: str) -> ast.Name | None:
 
     name = name_in(argument)
     if argument and name is None:
-        raise Misuse(f"write the name of one table: {command} orders")
+        raise Misuse(f"expected a single table name, as in {command} orders")
     return name
 
 

@@ -64,12 +64,12 @@ class Edit:
                 self._description = Description.of_namespace(self._client, self._namespace)
             old = self._read(key)
         if old is None:
-            hint = "SHOW KEYS lists the keys, and PUT creates one"
+            hint = "use SHOW KEYS to list the keys, or PUT to create one"
             raise errors.error(errors.NO_SUCH_KEY, f"key {shorten(key)} does not exist", hint=hint)
         try:
             return self._edit(old)
         except OSError as e:
-            raise Misuse(f"nothing was changed: {e.filename or 'the file for the editor'}: {e.strerror}") from None
+            raise Misuse(f"nothing was changed: {e.filename or 'temporary file'}: {e.strerror}") from None
 
     def _edit(self, old: Version) -> str | None:
         original = value_texts.to_text(old.value).encode()
@@ -82,12 +82,14 @@ class Edit:
         if edited == original:
             file.unlink()
         if code:
-            advice = "VISUAL or EDITOR names the editor" if edited == original else f"your text is in {file}"
-            raise Misuse(f"the editor ended with code {code}, so nothing was changed; {advice}")
+            advice = (
+                "set VISUAL or EDITOR to choose an editor" if edited == original else f"your edits are saved in {file}"
+            )
+            raise Misuse(f"the editor exited with code {code}, so nothing was changed; {advice}")
         if edited == original:
             self._output.tell("nothing was changed")
             return None
-        kept = f"your text is in {file}; repeat the command to go on with it"
+        kept = f"your edits are saved in {file}; run the command again to continue editing"
         self._drafts[old] = file
         try:
             with Interrupt(self._client.cancel):
@@ -95,7 +97,7 @@ class Edit:
         except ValueError as e:
             raise errors.error(errors.BAD_CAST, str(e), hint=kept) from None
         except _Conflict as e:
-            hint = f"your text is in {file}"
+            hint = f"your edits are saved in {file}"
             raise errors.error(errors.CONFLICT, str(e), hint=hint) from None
         except Error as e:
             e.hint = f"{e.hint}; {kept}" if e.hint else kept
@@ -113,10 +115,10 @@ class Edit:
         if not result.row_count:
             now = self._read(old.key)
             if now is not None:
-                self._output.tell("changed meanwhile:")
+                self._output.tell("changes made while you were editing:")
                 self._show(old.value, now.value)
-            event = "was deleted or has expired" if now is None else "was changed"
-            raise _Conflict(f"key {shorten(old.key)} {event} while you edited it, so nothing was written")
+            event = "expired or was deleted" if now is None else "was changed"
+            raise _Conflict(f"key {shorten(old.key)} {event} while you were editing it, so nothing was written")
         self.change = self._update(old._replace(revision=None), new)
         self._output.result(update, result)
         return undo.advise(self._client, update, result, None, self._output.tell)
@@ -136,8 +138,8 @@ class Edit:
         result = self._client.run(query)
         rows = list(result.rows)
         if any(notice.sqlstate == errors.SUMMARY for notice in result.notices):
-            message = f"key {shorten(key)} is a collection, and only MEMBERS OF can change it"
-            hint = f"write UPDATE {members_of(self._namespace)} SET value = … WHERE key = {shorten(key)} AND …"
+            message = f"key {shorten(key)} is a collection, which cannot be opened in the editor"
+            hint = f"use UPDATE {members_of(self._namespace)} SET value = … WHERE key = {shorten(key)} AND …"
             raise errors.error(errors.WRONG_OBJECT, message, hint=hint)
         return Version(self._namespace.text, key, *rows[0]) if rows else None
 
@@ -165,7 +167,7 @@ def _key_in(argument: str) -> str:
         match parser.parse(f"GET {argument}"):
             case [ast.Get([ast.Literal(str(key))])]:
                 return key
-    raise Misuse("write one key of the namespace in use, as after GET: \\edit ann")
+    raise Misuse("\\edit requires a single key in the current namespace, as in \\edit ann")
 
 
 def _new_file(content: bytes, ending: str) -> Path:

@@ -43,14 +43,14 @@ class Endings:
             return questions.NEEDS_END
         *earlier, statement = questions.unended(text) or (None,)
         if isinstance(statement, ast.UpdateKey) and self._may_name_table(statement, text):
-            return "add SET, or type ; to update the key of this name"
+            return "add SET, or type ; to update the key with this name"
         if statement is None or isinstance(statement, ast.ShortQuery | ast.ShortWrite | ast.Use | ast.Take):
             return ""
         if self.multi_line:
             return "type ; to run this statement"
         # earlier statements may choose a namespace, or fill it
         if not earlier and self._reads_namespace(statement) and self._namespace_is_unused():
-            return f"add FROM, or type ; to read the empty {safe(self._first_namespace)}"
+            return f"add FROM, or type ; to query empty namespace {safe(self._first_namespace)}"
         return ""
 
     def _may_name_table(self, statement: ast.UpdateKey, text: str) -> bool:

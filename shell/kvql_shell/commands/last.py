@@ -30,16 +30,16 @@ def last(output: Output, argument: str, file_to_write: Callable[[str], str]) -> 
     if name:
         form = format_named(name)
     if form is Format.KVQL and {KEY, VALUE} <= {*recent.names} and "key.expires_at" not in recent.names:
-        raise Misuse("the last result does not contain when pairs expire; run \\format kvql and the statement again")
+        raise Misuse("the last result does not include expiry times; run \\format kvql, then rerun the statement")
     if not wants_file:
         _show(recent, form, output)
         output.tell_formulas()
         return
     if not file:
-        raise Misuse("the name of the file is missing: \\last csv > FILE")
+        raise Misuse("expected a file name after >, as in \\last csv > FILE")
     if not recent.is_whole:
         kept = f"only the first {len(recent.kept):,} rows of the last result are kept"
-        raise Misuse(f"{kept}; to write all, run \\o {file} and the statement again")
+        raise Misuse(f"{kept}; to write them all, run \\o {file}, then rerun the statement")
     if path := file_to_write(file):
         saved = result_file.opened(path, output)
         try:

@@ -29,17 +29,17 @@ def repeat(shell: Shell, entry: str, interval: str) -> None:
     """Run ``entry`` every ``interval`` seconds, until it fails or the user presses q or Ctrl-C."""
     seconds = _seconds(interval)
     if seconds is None:
-        shell.output.info("write the number of seconds between two runs: \\watch 2")
+        shell.output.info("the interval must be a number of seconds, as in \\watch 2")
     elif not entry:
-        shell.output.info("\\watch repeats a query: write SELECT … \\watch 2")
+        shell.output.info("\\watch requires a query to repeat, as in SELECT … \\watch 2")
     elif not all(_only_reads(parsed.statement) for parsed in parse_script(entry)):
-        shell.output.info("\\watch repeats only statements that read; this one could change data")
+        shell.output.info("\\watch cannot repeat a statement that might modify data")
     else:
         with suppress(KeyboardInterrupt):
             ended = False
             while not ended:
                 start = time.monotonic()
-                shell.say(f"{time.strftime('%H:%M:%S')}, every {seconds:g} s; q or Ctrl-C ends it")
+                shell.say(f"{time.strftime('%H:%M:%S')}, every {seconds:g} s; press q or Ctrl-C to stop")
                 ended = shell.execute(entry, is_logged=False).ended or _quits(start + seconds)
 
 

@@ -22,8 +22,8 @@ def format_of(path: str) -> Format | None:
     """Return the format that the end of a name means. Raise ``Misuse`` if results cannot be written in it."""
     if ending := formats.binary_ending(path):
         is_exported = ending in (formats.PARQUET, formats.XLSX)
-        other = f"EXPORT (SELECT …) TO 'file.{ending}' writes one" if is_exported else "spreadsheets open a .csv file"
-        raise Misuse(f"results cannot be written as .{ending}; end the name in .csv, .json or .csv.gz ({other})")
+        other = f"or run EXPORT (SELECT …) TO 'file.{ending}'" if is_exported else "spreadsheets can open CSV"
+        raise Misuse(f"results cannot be written as .{ending}; use a .csv, .json or .csv.gz file ({other})")
     name = PurePath(path.lower())
     inner = PurePath(name.stem) if name.suffix in PACKINGS else name
     return _BY_ENDING.get(inner.suffix) or _BY_ENDING.get(f".{formats.by_ending(path)}")

@@ -51,8 +51,8 @@ def save(log: SessionLog, session: Session, output: Output, path: str) -> None:
     if log.uncommitted:
         output.warning("the open transaction was left out; to include it, run COMMIT and save again")
     if log.has_discarded_inserts and _has_sequences(client):
-        output.warning("rolled-back statements may have used up sequence numbers, so the script may generate other ids")
-    target = "" if session.file is None else f"; run it with {session.file.path} as the target, and -f"
+        output.warning("rolled-back statements may have used up sequence numbers, so the script may generate other IDs")
+    target = "" if session.file is None else f"; run it with -f, using {session.file.path} as the target"
     output.tell(safe(f"{counted(script.count, 'statement')} saved to {path}{target}"))
 
 
@@ -168,7 +168,7 @@ class _Script:
 
     def _check_is_other_file(self, path: str) -> None:
         if os.path.realpath(path) == os.path.realpath(self._path):
-            raise Misuse(f"this session has run {path}, so the script needs that file; save it under another name")
+            raise Misuse(f"cannot overwrite {path}, because the saved script would run it; choose another file name")
 
     def _check_access(self, path: str, *, writes: bool) -> None:
         try:

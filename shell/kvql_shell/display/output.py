@@ -213,7 +213,7 @@ class Output:
             columns = screen_columns(self.out)
         row_columns = naming("") if naming and columns else ()  # this asks the server, so it comes before the message
         if self.out.isatty() and self.err.isatty():
-            self.info("waiting for changes; Ctrl-C ends")
+            self.info("waiting for changes; press Ctrl-C to stop")
         names = [column.name for column in result.columns]
         live = Live(self.form, names, self.stream(), self.style, columns, row_columns)
         try:
@@ -326,5 +326,5 @@ def _returns_members(statement: ast.Statement) -> bool:
 
 
 def _no_script() -> Error:
-    message = "this output in the format kvql cannot contain the members of collections"
-    return errors.error(errors.NOT_SUPPORTED, message, hint="write EXPORT TO 'dump.kvql', or choose another format")
+    message = "the kvql output format cannot include the members of collections"
+    return errors.error(errors.NOT_SUPPORTED, message, hint="use EXPORT TO 'dump.kvql', or choose another format")

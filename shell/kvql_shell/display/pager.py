@@ -60,7 +60,7 @@ class Pager:
     def _open(self) -> None:
         self._out.flush()
         # options for less: -R shows colours, -S does not wrap long lines, and -P sets the text of the last line
-        options = os.environ.get("LESS", "-S -PsSpace shows more, arrows scroll, q goes back$")
+        options = os.environ.get("LESS", "-S -PsSpace for more, arrows to scroll, q to quit$")
         environment = os.environ | {"LESS": f"-R {options}"}
         try:
             # do not use the parameter preexec_fn: with it, gRPC prints a warning about the fork if a call is open

@@ -71,7 +71,7 @@ class Waiting:
                 elapsed = time.monotonic() - self._since
                 if self._running.is_set() and elapsed >= _AFTER_S and self._has_line():
                     done = changes(*self._changed, elapsed) if self._changed[0] else _work(*self._measure())
-                    show(self._out, f"running for {elapsed:.0f} s{done and ': '}{done}; Ctrl-C cancels")
+                    show(self._out, f"running for {elapsed:.0f} s{done and ': '}{done}; Ctrl-C to cancel")
                     self._dirty = True
 
     def _has_line(self) -> bool:

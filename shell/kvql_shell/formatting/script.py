@@ -49,7 +49,7 @@ def reformat(chunks: Iterator[str], path: str = "") -> tuple[str, str]:
             statements.append((parsed.span, parsed.text, formatted))
     result = _joined(text, statements)
     if result != text and [one.statement for one in Text(iter((result,))).statements()] != trees:
-        raise errors.error(errors.NOT_SUPPORTED, "the standard format would change the meaning of this script")
+        raise errors.error(errors.NOT_SUPPORTED, "cannot format this script without changing its meaning")
     return text, result
 
 

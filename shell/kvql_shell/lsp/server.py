@@ -47,9 +47,9 @@ class _Protocol(LanguageServerProtocol):
         if self._shutdown:
             return types.ResponseError(types.ErrorCodes.InvalidRequest, "the server has been shut down")
         if method == types.INITIALIZE and self.is_initialized:
-            return types.ResponseError(types.ErrorCodes.InvalidRequest, "the server is initialized already")
+            return types.ResponseError(types.ErrorCodes.InvalidRequest, "the server is already initialized")
         if method != types.INITIALIZE and not self.is_initialized:
-            return types.ResponseError(types.ErrorCodes.ServerNotInitialized, "send initialize first")
+            return types.ResponseError(types.ErrorCodes.ServerNotInitialized, "the server has not been initialized")
         return None
 
     @property

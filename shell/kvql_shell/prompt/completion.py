@@ -126,7 +126,7 @@ class KvqlCompleter(Completer):
             yield from keywords  # in an expression, people need names more often
         if "namespace" in wanted.notions:
             for name in _matching(scope_at(text, cursor).queries, prefix, exact=True):
-                yield Completion(written(name), start, display=screen.safe(name), display_meta="query of WITH")
+                yield Completion(written(name), start, display=screen.safe(name), display_meta="WITH query")
             for name in _matching(self._names.namespaces(), prefix, exact=True):
                 shown = name if name.isalnum() else ".".join(map(quoted, name.split(".")))
                 yield Completion(shown, start, display=screen.safe(name), display_meta=self._names.kind(name))

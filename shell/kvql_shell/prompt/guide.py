@@ -43,7 +43,7 @@ class MissingEnd(Processor):
         """Return what an entry waits for after Enter, or an empty string."""
         statements = entries.last_statements(text)
         if mark := parser.open_quote(statements):
-            return f"a text has no closing {mark} yet"
+            return f"waiting for the closing {mark}"
         return self._endings.reason_to_wait(statements)
 
 

@@ -183,7 +183,7 @@ class ServerNames:
             found = read(result.rows)
         except Error as e:
             # ignore the error: the prompt works without completion, and the next statement reports a broken connection
-            _log.debug("no names for completion: %s", e.message)
+            _log.debug("could not load names for completion: %s", e.message)
             if e.sqlstate[:2] == "28":  # after several failed logins, the server would refuse the user's own
                 self._refused = True
         finally:
@@ -199,4 +199,4 @@ class ServerNames:
             try:
                 self._client.close()
             except Error as e:
-                _log.debug("closing the connection for completion: %s", e.message)
+                _log.debug("could not close the connection used for completion: %s", e.message)

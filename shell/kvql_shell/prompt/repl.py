@@ -67,7 +67,7 @@ def loop(shell: Shell) -> int:
             with Interrupt(lambda: None) as interrupt:
                 load_all()  # completion waits only briefly for its statements, so they must not import
             if interrupt.count:
-                shell.output.info("cancelled: the entry was not run")
+                shell.output.info("cancelled: the input was not run")
                 continue
             shell.run(text)
             names.forget()
@@ -103,7 +103,7 @@ def _report(prompt: PromptSession[str], output: Output, details: dict[str, Any])
     _log.debug("%s", details["message"], exc_info=error)
     prompt.default_buffer.complete_state = None
     if prompt.app.is_running:  # otherwise the entry has been read already, and there is nothing to go on with
-        run_in_terminal(lambda: output.info(f"internal error of the prompt: {error or details['message']!r}"))
+        run_in_terminal(lambda: output.info(f"internal error in the prompt: {error or details['message']!r}"))
 
 
 def make_prompt(shell: Shell, names: Names, history: BaseHistory, **streams: Any) -> PromptSession[str]:
@@ -184,12 +184,12 @@ def _typed_ahead(prompt: PromptSession[str]) -> list[KeyPress]:
 def _history(output: Output) -> BaseHistory:
     path = history_path()
     if path is None:
-        output.warning("no history: this user has no home folder; set KVQL_HISTORY to a file")
+        output.warning("command history will not be saved: no home folder was found; set KVQL_HISTORY to a file")
         return InMemoryHistory()
     try:
         return History(path)
     except OSError as e:
-        output.warning(f"no history: {path}: {e.strerror}")
+        output.warning(f"command history will not be saved: {path}: {e.strerror}")
         return InMemoryHistory()
 
 

@@ -16,7 +16,7 @@ from kvql_shell.render.screen import cell, safe, width
 LINES_MAX: Final = 5
 """The lines that a table has for the change of one pair."""
 _SAME: Final = "unchanged"
-_OF_COLLECTION: Final = "other members or expiry"
+_OF_COLLECTION: Final = "members or expiry changed"
 """Equal summaries do not show what a write has changed."""
 _ARROW: Final = " → "
 _VALUES_MIN: Final = 16

@@ -155,7 +155,7 @@ def _time_to_live(expires_at: datetime | None) -> str:
         return "same value, no expiry"
     seconds = round((expires_at - datetime.now(UTC)).total_seconds())
     length = brief(timedelta(seconds=abs(seconds)), UNLIMITED)
-    return f"expires in {length}" if seconds >= 0 else f"expiry was {length} ago"
+    return f"expires in {length}" if seconds >= 0 else f"expired {length} ago"
 
 
 def _statement(row: Row) -> str:
@@ -167,7 +167,7 @@ def _statement(row: Row) -> str:
     if key is None or event == "EXPIRE":
         return f"-- {cell(event)}{'' if key is None else ' ' + cell(key)}\n"
     if type(value) is Json and resembles_summary(value.load()):
-        message = f"the format kvql cannot repeat the changes of the collection {cell(key)}"
+        message = f"the kvql format cannot represent changes to collection {cell(key)}"
         raise errors.error(errors.NOT_SUPPORTED, message, hint="use kvql copy --follow")
     if event not in _REMOVALS:
         return pair(key, value, expires_at)

@@ -32,8 +32,8 @@ def refusal(statement: ast.Statement) -> Error | None:
         if name in seen and not isinstance(item.expression, ast.Star):
             return errors.error(
                 errors.DUPLICATE_COLUMN,
-                f"column {name} specified more than once, but JSON needs different names",
-                hint=f"add AS {_alias(item.expression, name, seen)} to it",
+                f"column {name} specified more than once, but JSON output requires unique names",
+                hint=f"give the column an alias, such as AS {_alias(item.expression, name, seen)}",
                 span=item.span,
             )
         seen.add(name)

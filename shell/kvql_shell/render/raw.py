@@ -10,7 +10,7 @@ from kvql.errors import Error
 from kvql.files.writers import Row, bare
 from kvql.values import display
 
-_NAME: Final = "the format raw"
+_NAME: Final = "the raw format"
 
 
 def refusal(statement: ast.Statement) -> Error | None:
@@ -25,7 +25,7 @@ def refusal(statement: ast.Statement) -> Error | None:
 
 def write(columns: Sequence[str], rows: Iterable[Row], out: TextIO) -> None:
     if (error := bare.refusal(columns, _NAME)) is not None:
-        error.hint = f"the statement has run; {error.hint}"
+        error.hint = f"the statement has already run; {error.hint}"
         raise error
     write_values((row[-1] for row in rows), out)
 

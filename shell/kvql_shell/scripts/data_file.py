@@ -111,7 +111,9 @@ class Opened:
         for notice in notices:
             output.notice(notice)
         output.file_notices.of_target = self.column_notices
-        self.banner = f"{counted(result.row_count, 'row')} of {safe(path)} in memory, as namespace {_typed(name.text)}"
+        self.banner = (
+            f"{counted(result.row_count, 'row')} from {safe(path)} loaded into in-memory namespace {_typed(name.text)}"
+        )
         self._revision = self._revision_now()
 
     def _read(self, host: Host, statement: ast.Import) -> tuple[Input | None, Result]:
@@ -174,7 +176,7 @@ class Opened:
         if (
             self._revision > max(before, self.store.revision) and self._stamp == self._stamp_now()
         ):  # EXPORT may have replaced the file
-            output.info(f"NOTICE: the change is only in memory, and {self.path} is unchanged; EXPORT writes a file")
+            output.info(f"NOTICE: the change is only in memory, and {self.path} is unchanged; use EXPORT to save it")
 
     def _revision_now(self) -> int:
         return self._client.run(ast.ShowNamespaces()).revision

@@ -84,9 +84,7 @@ class FileStore:
                 before += len(piece)
             if refused:
                 (row, error), count = refused[0], counted(len(refused), "row")
-                self.rejections.append(
-                    WarningNotice(f"the store has rejected {count}, such as row {row}: {error.message}")
-                )
+                self.rejections.append(WarningNotice(f"the store rejected {count}, such as row {row}: {error.message}"))
             self.rows = None
         finally:
             session.close()

@@ -32,4 +32,4 @@ class GivenNames:
         """Yield a message for each name that seems misspelled. Call this after the last statement."""
         for name in sorted(self._unused):
             if meant := nearest(name, sorted(self.defaulted)):
-                yield f"parameter {name} was not used, and {meant} took its default; did you mean {meant}?"
+                yield f"parameter {name} was not used, and {meant} kept its default value; did you mean {meant}?"

@@ -25,7 +25,7 @@ def add_to(parameters: dict[str, Any], options: Arguments) -> None:
         for setting in settings:
             name, equals, word = setting.partition("=")
             if not equals or not name.isidentifier():
-                raise Misuse(f"{option} {setting[:60]!r} is not name=value")
+                raise Misuse(f"{option} {setting[:60]!r} is not in the form name=value")
             if name in parameters:
                 raise Misuse(f"{option} {name}: this parameter is set more than once")
             try:
@@ -61,7 +61,7 @@ def json_value(text: str) -> Any:
             if e.msg == "Extra data"
             else e.msg.lower().removesuffix(" at").removesuffix(" starting")
         )
-        raise ValueError(f"invalid JSON in line {e.lineno}, column {e.colno}: {reason}") from None
+        raise ValueError(f"invalid JSON at line {e.lineno}, column {e.colno}: {reason}") from None
     except RecursionError:
         raise ValueError(f"JSON is nested more than {NESTING_MAX} levels deep") from None
     except Error as e:
@@ -85,7 +85,7 @@ class _Files:
     def read(self, name: str) -> bytes:
         is_input = _is_input(name)
         if is_input and self._is_input_taken:
-            raise ValueError("standard input can be read only once; name a file, or pass the statements with -c")
+            raise ValueError("standard input can be read only once; use a file, or pass the statements with -c")
         self._is_input_taken |= is_input
         with nullcontext(sys.stdin.buffer) if is_input else open(os.path.expanduser(name), "rb") as file:
             content = file.read(_FILE_BYTES_MAX + 1)

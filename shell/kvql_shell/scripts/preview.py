@@ -42,7 +42,7 @@ def check_options(options: Arguments, output: Output) -> None:
     if options.carry_on:
         raise Misuse("--preview cannot be combined with --continue, because an error ends its transaction")
     if output.form in (Format.KVQL, Format.RAW):
-        raise Misuse(f"the format {output.form} cannot show differences")
+        raise Misuse(f"the {output.form} format cannot show differences")
 
 
 def begin(client: Client) -> None:
@@ -111,7 +111,7 @@ class PreviewRunner(script.Runner):
 
     def transfer(self, statement: ast.Statement, source: str) -> Result:
         if isinstance(statement, ast.Export):
-            return self.skip_export(statement, "a preview skips EXPORT")
+            return self.skip_export(statement, "EXPORT is skipped in a preview")
         return super().transfer(statement, source)
 
 
@@ -188,7 +188,7 @@ class ScriptPreview(PreviewRunner):
 
     def _show_outcome(self) -> None:
         if self._is_in_transaction:
-            message = "the script ended inside a transaction, so a real run would keep nothing since BEGIN"
-            raise errors.error(errors.ACTIVE_TRANSACTION, message, hint="write COMMIT at the end")
+            message = "the script ended inside a transaction, so a real run would roll back everything since BEGIN"
+            raise errors.error(errors.ACTIVE_TRANSACTION, message, hint="add COMMIT at the end of the script")
         self._check_deferred_constraints()
         print_changes(self.client, self.output, commits=self._commits)

@@ -43,7 +43,7 @@ _SEVERAL: Final = 10
 _TRIED_MAX: Final = 100_000
 """The number of rows up to which ALTER and TRUNCATE are tried first. DRY RUN returns them all."""
 _WRITES: Final = frozenset({"Import", *[name for one in COMMANDS.values() if one.writes for name in one.statements]})
-_GO_ON: Final = ". Go on? [y/N] "
+_GO_ON: Final = ". Continue? [y/N] "
 _IN_USE: Final = ast.Name("")
 _DELETES, _OVERWRITES = "deletes {pairs} of {namespace}", "overwrites {pairs} of {namespace}"
 
@@ -75,12 +75,12 @@ def change_of(statement: ast.Statement | None) -> Change | None:
         case ast.Truncate(namespace):
             return Change(namespace, _DELETES)
         case ast.Restore(as_of, keys, restored, where):
-            effect = "takes {pairs} of {namespace} back to an earlier state"
+            effect = "restores {pairs} of {namespace} to an earlier state"
             if restored is None:
                 return Change(_IN_USE, effect, write=statement, named=len(keys))
             return Change(restored, effect, where, as_of, named=_named(where))
         case ast.DropNamespace(namespace):
-            return Change(namespace, "drops {namespace} and deletes {pairs} of it")
+            return Change(namespace, "drops {namespace} and deletes {pairs} in it")
         case ast.Alter(name=namespace, actions=actions) if any(one.action == "DROP_COLUMN" for one in actions):
             return Change(namespace, "removes a column from {pairs} of {namespace}")
         case ast.Alter(name=namespace) if side_effects.converts(statement):
@@ -202,9 +202,8 @@ def _of_purge(client: Client, purge: ast.PurgeRows, source: str, parameters: dic
     if count < 2:
         return None
     name = purge.namespace.text
-    return (
-        f"this erases {counted(count, _noun(client, name))} of {safe(name)} with their history; that is final{_GO_ON}"
-    )
+    pairs = counted(count, _noun(client, name))
+    return f"this erases {pairs} of {safe(name)}, including history; that cannot be undone{_GO_ON}"
 
 
 def _of_undo(client: Client, undo: ast.RestoreRevision, parameters: dict[str, Any]) -> str | None:
@@ -219,7 +218,7 @@ def _of_undo(client: Client, undo: ast.RestoreRevision, parameters: dict[str, An
     if undo.first is None and undo.where is not None:
         commits = _commits_to_undo(client, ast.And((undo.where, is_write)), parameters)
         if commits is None:
-            return f"this undoes every commit that matches, and they could not be counted{ending}{_GO_ON}"
+            return f"this undoes all matching commits, which could not be counted{ending}{_GO_ON}"
         if not commits.origins:
             return None
         span = f"revision {commits.last}"
@@ -233,7 +232,7 @@ def _of_undo(client: Client, undo: ast.RestoreRevision, parameters: dict[str, An
     if commits is None or len(commits.origins) < 2:
         return None
     count = commits.origins.total()
-    return f"this undoes {count:,} commits: {commits.authors}; WHERE chooses among them{ending}{_GO_ON}"
+    return f"this undoes {count:,} commits: {commits.authors}; add WHERE to undo only some{ending}{_GO_ON}"
 
 
 class _Commits(NamedTuple):
@@ -350,9 +349,9 @@ def _question(client: Client, statement: ast.Statement, source: str, host: Host)
     if isinstance(statement, ast.DropNamespace):
         count = _committed(client, change.namespace)
         if statement.purge or (count is not None and _forgets(client, change.namespace)):
-            ending = "; after COMMIT that is final" if ending else "; that is final"
+            ending = "; after COMMIT that cannot be undone" if ending else "; that cannot be undone"
         if count is None and statement.purge:
-            return f"this removes what dropped namespaces called {name} held{ending}{_GO_ON}"
+            return f"this erases the data of all dropped namespaces named {name}{ending}{_GO_ON}"
     elif isinstance(statement, ast.Alter):
         count = _committed(client, change.namespace)
     elif isinstance(write, ast.Import):
@@ -402,7 +401,7 @@ def _of_several(client: Client, statement: ast.Drop | ast.Truncate) -> str | Non
         effect += ", and empties the referencing tables"
     # a dropped table keeps its pairs outside of the history
     losses = {name.text: 0 if is_drop else count for name, count in zip(names, counts, strict=True) if count}
-    ending = "; that is final" if getattr(statement, "purge", False) else _ending(client, losses)
+    ending = "; that cannot be undone" if getattr(statement, "purge", False) else _ending(client, losses)
     return f"this {effect}{ending}{_GO_ON}"
 
 

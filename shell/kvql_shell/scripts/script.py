@@ -36,10 +36,10 @@ if TYPE_CHECKING:
     from kvql_shell.render.rows import Naming
     from kvql_shell.scripts.given_names import GivenNames
 
-ROLLED_BACK: Final = "the open transaction is rolled back"
+ROLLED_BACK: Final = "the open transaction was rolled back"
 _HINTED: Final = (errors.NO_SUCH_KEY, errors.SYNTAX)
 """The errors whose hints are better at the prompt."""
-_NOT_KEPT: Final = "nothing since BEGIN was kept"
+_NOT_KEPT: Final = "all changes since BEGIN were rolled back"
 Ask = Callable[[str], bool]
 
 
@@ -150,7 +150,7 @@ class Runner(runner.Runner):
                 self.output.info(f"NOTICE: {_NOT_KEPT}")
             else:
                 unfinished = f"the script ended inside a transaction: {_NOT_KEPT}"
-                error = errors.error(errors.ACTIVE_TRANSACTION, unfinished, hint="write COMMIT at the end")
+                error = errors.error(errors.ACTIVE_TRANSACTION, unfinished, hint="add COMMIT at the end of the script")
                 self.output.error(error)
                 self.outcome.code = exits.code(error)
         return self.outcome.code
@@ -168,7 +168,7 @@ class Runner(runner.Runner):
         try:
             super().step(item, rest)
         except _Declined:
-            more = ", and the rest was not carried out" if next(rest, None) is not None else ""
+            more = ", and the remaining statements were not run" if next(rest, None) is not None else ""
             self.output.info(f"nothing was changed{more}")
             self.outcome.ended = True
         finally:
@@ -230,10 +230,10 @@ class Runner(runner.Runner):
         self._fail_in_doubt("the variable was not set")
         return result
 
-    def _fail_in_doubt(self, outcome: str = "the statement has run") -> None:
+    def _fail_in_doubt(self, outcome: str = "the statement has already run") -> None:
         if self.is_strict and (doubt := self.output.doubt) is not None:
             self.output.doubt = None
-            raise errors.error(errors.WARNING, f"--strict does not accept this notice: {doubt}", hint=outcome)
+            raise errors.error(errors.WARNING, f"--strict treats this notice as an error: {doubt}", hint=outcome)
 
     def flight(self) -> Flight:
         # send many PUTs as one request only if no message is printed for each of them
@@ -273,7 +273,7 @@ class Runner(runner.Runner):
     def skip_export(self, statement: ast.Export, message: str) -> Result:
         """Print a notice instead of running an EXPORT, and keep later statements from reading its file."""
         assert self.skipped_files is not None
-        name = text_of(statement.path, Parameters.of(self.parameters), "the name of a file")
+        name = text_of(statement.path, Parameters.of(self.parameters), "the file name")
         self.skipped_files.add_export(self.text.beside(name))
         self.notice(Notice(message))
         return Result()
@@ -356,7 +356,7 @@ class Runner(runner.Runner):
         """Return the hint of an error, in the terms of the command line or the prompt."""
         if name := error.facts.get("variable"):
             option = f"add --set {name}=VALUE to the command, or " if self.ask is None else ""
-            return f"{option}set it before with LET {name} = VALUE"
+            return f"{option}set it first with LET {name} = VALUE"
         if name := error.facts.get("key_variable"):
             value = self.parameters.get(name)
             setting = f"'{value}'" if type(value) is int else "'VALUE'"
@@ -364,7 +364,9 @@ class Runner(runner.Runner):
             return f"use quotes to make it a string: {option}LET {name} = {setting}"
         of_dump = self.text.reading.rules != "kvql" and not isinstance(source, Rows)
         if of_dump and error.sqlstate == errors.NOT_SUPPORTED and not self.carry_on:
-            return "; ".join(filter(None, [error.hint, "to load the rest, remove it or use kvql run --continue"]))
+            return "; ".join(
+                filter(None, [error.hint, "to load the rest, remove this statement or use kvql run --continue"])
+            )
         if error.sqlstate == errors.SYNTAX and error.facts.get("is_translated"):
             from kvql_shell.scripts.store_hints import of_redis_command
 
@@ -384,8 +386,8 @@ def summary(outcome: Outcome, elapsed_s: float | None = None) -> str:
     """Return the last line that a script prints, such as ``3 statements carried out``."""
     done = plural(outcome.done, "statement")
     if outcome.ended and outcome.failed <= 1:
-        return f"{done} before it {'was' if outcome.done == 1 else 'were'} carried out"
-    text = f"{done} carried out"
+        return f"{done} executed before the error"
+    text = f"{done} executed"
     if outcome.failed:
         text += f", {outcome.failed} failed"
     if elapsed_s is not None and not outcome.ended:
@@ -396,7 +398,7 @@ def summary(outcome: Outcome, elapsed_s: float | None = None) -> str:
 def place(client: Client, before: str) -> str:
     """Say in which namespace a file was run. ``before`` was in use when the file began."""
     now = safe(client.namespace)
-    return f" in namespace {now}" if now == before else f"; the namespace in use is now {now}"
+    return f" in namespace {now}" if now == before else f"; the current namespace is now {now}"
 
 
 def given_parameters(options: Arguments) -> dict[str, Any]:
@@ -418,7 +420,7 @@ def parameters_of(settings: Iterable[str]) -> dict[str, Any]:
     for setting in settings:
         name, equals, word = setting.partition("=")
         if not equals or not name.isidentifier():
-            raise Misuse(f"--set {setting!r} is not name=value")
+            raise Misuse(f"--set {setting!r} is not in the form name=value")
         if len(word) >= 2 and word[0] == word[-1] == "'":
             out[name] = word[1:-1].replace("''", "'")
         else:

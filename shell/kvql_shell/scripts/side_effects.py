@@ -42,7 +42,7 @@ def may_cascade(client: Client, table: ast.Name) -> bool:
 def why_final(client: Client, table: str, pairs: int) -> str | None:
     """Return the reason why a change of so many pairs cannot be undone, if there is one."""
     if client.foreign is not None:
-        return "a Redis keeps no history"
+        return "Redis keeps no history"
     asked: Any = Prepared(lambda: pb.Request(describe=pb.DescribeCommand(namespace=table, history_room=True)))
     try:
         rooms = [int(row[2]) for row in client.run(asked).rows if row[:2] == ("history", "room")]
@@ -52,7 +52,7 @@ def why_final(client: Client, table: str, pairs: int) -> str | None:
         return None  # the open transaction has created the table
     if rooms == [0]:
         return f"{table} keeps no history"
-    return f"it is too large for the history of {table}" if rooms and pairs > rooms[0] else None
+    return f"the change is too large for the history of {table}" if rooms and pairs > rooms[0] else None
 
 
 def tried(client: Client, write: Any, source: str, parameters: dict[str, Any]) -> Changes | None:

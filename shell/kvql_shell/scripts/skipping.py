@@ -32,7 +32,7 @@ def place(text: str) -> Position:
     """Parse the value of ``--from``: ``LINE`` or ``LINE:COLUMN``."""
     found = _PLACE.fullmatch(text)
     if found is None:
-        raise Misuse(f"--from {text}: not the number of a line")
+        raise Misuse(f"--from {text}: not a valid line number")
     return Position(int(found[1]), int(found[2] or 1))
 
 
@@ -75,7 +75,7 @@ class _Head:
                     return
             self.size += len(chunk)
             yield chunk
-        raise Misuse(f"--from {shown(self.end)}: the file has fewer lines")
+        raise Misuse(f"--from {shown(self.end)}: this line is past the end of the file")
 
 
 def _prepare(runner: Runner, text: Text, head: _Head | None = None) -> None:
@@ -125,4 +125,4 @@ def _skip(runner: Runner, head: _Head | None) -> None:
 def _inside(end: Position, what: str, positions: Positions) -> Misuse:
     begin = positions.marked
     assert begin is not None
-    return Misuse(f"--from {shown(end)} is inside {what} that begins before it; use --from {shown(begin)}")
+    return Misuse(f"--from {shown(end)} is inside {what} that starts earlier; use --from {shown(begin)}")

@@ -27,7 +27,7 @@ _CLAUSE: Final = re.compile(
 def hint(client: Client, error: Error, source: str) -> str | None:
     """Return a hint for an error of the statement ``source``, or None if nothing in the store explains it."""
     if error.sqlstate == errors.SYNTAX and _CLAUSE.match(source):
-        advice = "Enter has already run the line before; to make SQL wait for its ;, type \\multiline"
+        advice = "the previous line ran when you pressed Enter; type \\multiline to make SQL wait for a semicolon"
         return f"{error.hint}. {advice}" if error.hint else advice
     return _namespace_of(client, error) if error.reason == Reason.KEY_NOT_FOUND else None
 
@@ -71,5 +71,5 @@ def _namespace_of(client: Client, missing: Error) -> str | None:
             with suppress(Error):  # the namespace does not allow such a key
                 ((_, exists),) = other.run(statement, timeout=max(end - time.monotonic(), 0.001)).rows
                 if exists and name != client.namespace:
-                    return f"namespace {name} has this key; to go there, write USE {sql_table(name)}"
+                    return f"this key exists in namespace {name}; to switch to it, run USE {sql_table(name)}"
     return None

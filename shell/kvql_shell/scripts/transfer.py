@@ -98,7 +98,7 @@ def run(runner: Runner, statement: ast.Statement, source: str) -> Result:
 def script_folder(script: str, readable: Sequence[str] = ()) -> Folder:
     """Return the folder whose files a script may use. Somebody else may have written the script, and must neither read
     nor replace the user's other files."""
-    hint = "to let it read another folder, add --files FOLDER; or run the statement with kvql -c"
+    hint = "to read from another folder, add --files FOLDER or run the statement with kvql -c"
     write_hint = "to write to another folder, run the statement with kvql -c"
-    rule = "a script uses only files in its own folder"
+    rule = "a script can only access files in its own folder"
     return Folder(os.path.dirname(script), rule, hint, readable=readable, write_hint=write_hint)

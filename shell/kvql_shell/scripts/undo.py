@@ -44,7 +44,7 @@ def advise(
         tell("nothing was changed")
     elif isinstance(statement, ast.Restore) and not result.row_count:
         pair = noun(statement, result) + ("" if statement.where is None else " that matches")
-        tell(f"no {pair} has changed since then; go further back, or see the changes: \\diff 1h")
+        tell(f"no {pair} has changed since then; try an earlier time, or list recent changes with \\diff 1h")
     return undo
 
 

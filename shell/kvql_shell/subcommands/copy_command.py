@@ -56,22 +56,22 @@ def check_options(options: Arguments) -> None:
         and (is_data_name(source) or formats.of_settings(source))
         and not os.path.exists(os.path.expanduser(source))
     ):
-        raise errors.error(errors.CANNOT_CONNECT, f"there is no file or store {source}")
+        raise errors.error(errors.CANNOT_CONNECT, f"there is no file or store named {source}")
     if options.exit_code and not options.dry_run:
-        raise Misuse("--exit-code needs --dry-run")
+        raise Misuse("--exit-code requires --dry-run")
     if options.follow and (options.dry_run or options.strict):
         raise Misuse("--follow makes many commits, so it cannot be combined with --dry-run or --strict")
     if options.follow and options.if_revision is not None:
         raise Misuse("--follow makes many commits, so it cannot be combined with --if-revision")
     if options.form in (Format.KVQL, Format.RAW):
-        raise Misuse(f"the format {options.form} cannot show differences")
+        raise Misuse(f"the {options.form} format cannot show differences")
 
 
 def run(named: config.Target, access: Access, options: Arguments, settings: config.Config, output: Output) -> int:
     """Copy from the source ``named``, and return the exit code. A refused source creates no store."""
     is_file = named.parsed.kind == "folder" and os.path.isfile(os.path.expanduser(named.parsed.place))
     if is_file and (options.all or options.follow):
-        raise Misuse("a file is one namespace, and is read once; leave out --all and --follow")
+        raise Misuse("--all and --follow cannot be used when the source is a file")
     with ignoring_pauses(), ExitStack() as opened:
         target = None
         if is_file:
@@ -82,7 +82,7 @@ def run(named: config.Target, access: Access, options: Arguments, settings: conf
             source = opened.enter_context(connect(config.MEMORY))
             copy_file.load(os.path.expanduser(named.parsed.place), source, target, output)
             if options.strict and output.doubt is not None:
-                output.warning("nothing was changed, because --strict allows no doubt about the file")
+                output.warning("nothing was changed, because --strict treats warnings about the file as errors")
                 return exits.FAILED
             command = Command(source, named.parsed, options, output, copy_file.definition(source))
         else:
@@ -103,7 +103,7 @@ def _open_target(access: Access, options: Arguments, output: Output, opened: Exi
         empty.namespace = parsed.namespace or empty.namespace
         return empty
     if access.target.is_new and has_other_files(parsed.place):
-        output.info(f"NOTICE: a new store is made among the other files of {parsed.place}")
+        output.info(f"NOTICE: creating a new store alongside the existing files in {parsed.place}")
     target = opened.enter_context(closing(Session(access))).client
     target.exports = parsed.remote  # after a pause, a server would otherwise drop pairs that may not have expired
     return target
@@ -148,37 +148,39 @@ class Command:
         counts, name = {} if is_known else namespaces(source), source.namespace
         self._others = "" if options.all else with_pairs(counts, but=[name])
         self._left_out = [] if options.all or source.foreign is not None else [one for one in counts if one != name]
-        self._hint = f"\nthese namespaces of the source have pairs: {self._others}" if self._others else ""
+        self._hint = f"\nthese source namespaces contain data: {self._others}" if self._others else ""
         if options.all:
             if not (counts or options.allow_empty or options.follow):
-                raise Misuse("the source has no namespace that you may read")
+                raise Misuse("the source has no namespaces that you have permission to read")
         elif address.namespace is None and self._others and not counts.get(name) and not options.allow_empty:
-            one = "kvql+file:FOLDER?ns=NAME" if address.kind == "folder" else "/NAME behind the address"
-            what = f"namespace {name} of the source is empty" if name else "the source names no namespace"
-            raise Misuse(f"{what}, and nothing was copied{self._hint}\nadd --all, or choose one with {one}")
+            one = "kvql+file:FOLDER?ns=NAME" if address.kind == "folder" else "/NAME at the end of the URL"
+            what = f"source namespace {name} is empty" if name else "the source does not specify a namespace"
+            raise Misuse(f"{what}, so nothing was copied{self._hint}\nadd --all, or choose one with {one}")
         elif not has_pairs(source) and not (options.replace or options.allow_empty or options.follow):
-            output.warning(f"namespace {name} of the source is empty{self._hint}")
+            output.warning(f"source namespace {name} is empty{self._hint}")
 
     def run(self, target: Client) -> int:
         """Copy all pairs, compare both sides, and return the exit code."""
         if self._options.all and target.foreign is not None:
-            raise Misuse("--all cannot copy into a Redis, whose databases have no names; copy each namespace alone")
+            raise Misuse("--all is not supported when the target is Redis; copy each namespace separately")
         if self._options.strict and target.foreign is not None:
-            raise Misuse("--strict cannot copy into a Redis, which cannot roll back")
+            raise Misuse("--strict is not supported when the target is Redis, which cannot roll back")
         if self._options.if_revision is not None and target.foreign is not None:
-            raise Misuse("--if-revision cannot copy into a Redis, which has no revisions")
+            raise Misuse("--if-revision is not supported when the target is Redis, which has no revisions")
         # read the revision first, so that a change during the dry run counts as a later one
         revision = undo.revision_now(target) if self._options.dry_run and target.foreign is None else None
         self._add(target)
         if self._left_out:
             names = ", ".join(self._left_out)
-            self._output.warning(f"only {self._source.namespace} is copied; left out: {names}; --all copies all")
+            self._output.warning(
+                f"copying only {self._source.namespace} and skipping {names}; use --all to copy everything"
+            )
         if self._options.dry_run:
             return self._preview(target, revision)
         if needs_one_commit(self._options):
             return self._copy_strictly(target)
         if self._is_atomic and target.foreign is not None:
-            self._use_pages("the target is a Redis")
+            self._use_pages("the target is a Redis server")
         if self._options.follow:
             self._follow(target)
         for copy, one in self._pass(target).items():
@@ -202,13 +204,13 @@ class Command:
             one = copy.previewed
             is_equal &= copy.preview_definition(output) and _is_clean(one)
             if copy.reordered:
-                output.info(f"NOTICE: {counted(copy.reordered, copy.noun)} with equal content would be written again")
+                output.info(f"NOTICE: {counted(copy.reordered, copy.noun)} with equivalent content would be rewritten")
             if one.rejected:
                 output.warning(f"{counted(one.rejected, copy.noun)} would be rejected, such as {one.reason}")
             counts = f"{one.pairs:,} {copy.noun}s compared, {one.written:,} to write, {one.deleted:,} to delete"
             output.info(f"dry run{copy.label}: {counts}")
         if self._options.all and self._source.foreign is None and (views := copy_views.different(self._source, target)):
-            output.warning(f"these views of the target are missing or different: {listed(views)}")
+            output.warning(f"these views are missing or different in the target: {listed(views)}")
             is_equal = False
         if revision is not None:
             output.info(
@@ -226,7 +228,7 @@ class Command:
             passes = in_one_commit(self._source, target, work, bool, is_guarded=is_guarded)
         except NoSingleCommit as e:
             if e.error.sqlstate not in (errors.OUTCOME_UNKNOWN, errors.CONNECTION_LOST):
-                self._output.warning(f"nothing was changed, because {option} needs one commit")
+                self._output.warning(f"nothing was changed, because {option} requires the copy to fit in one commit")
             raise e.error from None
         if not passes:
             self._output.warning(f"nothing was changed, because {option} copies everything or nothing")
@@ -324,7 +326,7 @@ class Command:
 
     def _use_pages(self, reason: str) -> None:
         self._is_atomic = False
-        self._output.info(f"NOTICE: the changes are not one commit, so readers can see a part of them: {reason}")
+        self._output.info(f"NOTICE: copying in several commits, so readers may see a partial copy: {reason}")
 
     def _counted(self, passes: Passes) -> Passes:
         self._changes.update({copy: one.written + one.deleted for copy, one in passes.items()})
@@ -366,7 +368,7 @@ class Command:
         with _stops() as stops:
             for copy, one in self._pass(target).items():
                 self._report("copied", copy, one)
-            self._output.info("press Enter when no program writes to the source any more, or send SIGTERM")
+            self._output.info("once all writes to the source have stopped, press Enter or send SIGTERM to finish")
             while not _has_come(stops):
                 self._add(target)
                 for copy, one in self._pass(target).items():
@@ -382,13 +384,15 @@ class Command:
             warning(f"{_were(count, copy.noun)} converted: {change}")
         if last.rejected:
             were = _were(last.rejected, copy.noun)
-            warning(f"{were} not copied; {copy.rejected} contains the key and the reason of each")
+            warning(f"{were} not copied; see {copy.rejected} for the keys and reasons")
         if last.rejected and self._of_file is not None:
-            warning("nothing was deleted, because the file was not copied whole")
+            warning("nothing was deleted, because the file was not copied completely")
         if last.written or last.deleted:
-            warning("the source has changed meanwhile; stop the programs that write to it, or use --follow")
+            warning("the source changed during the copy; stop the applications that write to it, or use --follow")
         if last.is_kept:
-            warning(f"the source has become empty, and the target keeps its {copy.noun}s; --allow-empty deletes them")
+            warning(
+                f"the source is now empty, but the target's {copy.noun}s were kept; use --allow-empty to delete them"
+            )
         return is_equal
 
     def _report(self, word: str, copy: NamespaceCopy, one: Pass) -> None:

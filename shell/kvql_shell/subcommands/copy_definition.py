@@ -98,15 +98,17 @@ def finish(target: Client, wanted: Definition, output: Output) -> None:
 def report_minor(differences: comparison.Differences, subject: str, output: Output) -> None:
     """Name the differences that don't make a copy fail. ``subject`` is for example ``table orders``."""
     if differences.minor:
-        output.info(f"NOTICE: {subject} of the target is declared differently in: {listed(differences.minor)}")
+        output.info(
+            f"NOTICE: {subject} in the target has minor differences from the source: {listed(differences.minor)}"
+        )
     if differences.additional:
-        output.info(f"NOTICE: {subject} of the target also has: {listed(differences.additional)}")
+        output.info(f"NOTICE: {subject} in the target also has: {listed(differences.additional)}")
 
 
 def warn_of_rules(definition: Definition, output: Output) -> None:
     if older.depends_on_rules(definition):
         output.warning(
-            f"{definition.name} has subscripts or ORDER BY, and was copied under KVQL's rules; if it was declared "
+            f"{definition.name} has subscripts or ORDER BY, and was copied using KVQL's dialect; if it was declared "
             "through the PostgreSQL port, upgrade the source and copy again"
         )
 
@@ -134,4 +136,4 @@ def add(
                 raise
             lacking.append(f"{part} ({e.message})")
     if lacking := [*lacking, *left_out]:
-        output.warning(f"namespace {target.namespace} of the target did not get this of the source: {listed(lacking)}")
+        output.warning(f"these definitions were not copied to target namespace {target.namespace}: {listed(lacking)}")

@@ -69,12 +69,12 @@ class NamespaceCopy:
         if not self._options.replace:
             raise Misuse(
                 f"{self._kind} {target} is not empty; "
-                f"--replace makes it equal to the source and deletes its other {self.noun}s"
+                f"use --replace to overwrite it and delete any {self.noun}s that are not in the source"
             )
         if not (self._options.allow_empty or has_pairs(self._source)):
-            what = "the file" if self._is_file else f"{self._kind} {source} of the source"
+            what = "the file" if self._is_file else f"source {self._kind} {source}"
             raise Misuse(
-                f"{what} is empty, and nothing was changed{hint}\n"
+                f"{what} is empty, so nothing was changed{hint}\n"
                 f"to delete all {self.noun}s of {self._kind} {target} in the target, add --allow-empty"
             )
 
@@ -135,7 +135,7 @@ class NamespaceCopy:
         if self._has_definition and self._target.foreign is None:
             options = comparison.other_options(self._definition, copy_definition.of(self._target))
         if options:
-            output.warning(f"{self._kind} {name} of the target differs from the source in: {listed(options)}")
+            output.warning(f"{self._kind} {name} differs between the source and the target: {listed(options)}")
         return self.compare_definitions(output) and not options
 
     def complete(self, output: Output) -> None:
@@ -171,6 +171,6 @@ class NamespaceCopy:
             serious = [part for part in serious if parents.get(part) in (None, ast.Name(name))]
         kind = "table" if found.columns else "namespace"
         if serious:
-            output.warning(f"{kind} {name} of the target differs from the source in: {listed(serious)}")
+            output.warning(f"{kind} {name} differs between the source and the target: {listed(serious)}")
         copy_definition.report_minor(differences, f"{kind} {name}", output)
         return not serious or bool(wanted.columns and not found.columns)  # documents can take the rows of any table

@@ -35,7 +35,7 @@ def copy(source: Client, target: Client, output: Output, *, replaces: bool) -> b
         except (Error, ValueError) as e:
             if isinstance(e, Error) and exits.code(e) == exits.CONNECTION:
                 raise
-            problem = f"was not copied: {getattr(e, 'message', 'its text is not one query')}"
+            problem = f"was not copied: {getattr(e, 'message', 'its definition is not a single query')}"
         if problem:
             output.warning(f"view {name} {problem}")
             is_equal = False
@@ -65,12 +65,12 @@ def _copy(target: Client, name: str, views: dict[str, Definition], output: Outpu
         _replace(target, name, views)
         output.info(f"replaced view {name}")
     else:
-        return "of the target differs from that of the source; --replace makes it equal"
+        return "differs between the source and the target; use --replace to overwrite it"
     target.namespace = name
     if wanted.description.materialized:
         target.run(ast.RefreshView(ast.Name(name), no_data=not wanted.description.has_data))
         copy_definition.complete(target, wanted, output, is_new=True, had_pairs=False)
-        output.info(f"refreshed materialized view {name} from the tables of the target")
+        output.info(f"refreshed materialized view {name} from the target's tables")
     else:
         copy_definition.add(target, creation.default_steps(wanted), output, [], wanted.left_out)
     copy_definition.finish(target, wanted, output)
@@ -78,7 +78,7 @@ def _copy(target: Client, name: str, views: dict[str, Definition], output: Outpu
     differences = comparison.compare(wanted, reading.read(target, name), is_new=True)
     copy_definition.report_minor(differences, f"view {name}", output)
     parts = " and ".join(differences.serious)
-    return parts and f"of the target differs from that of the source in its {parts}"
+    return parts and f"differs between the source and the target in its {parts}"
 
 
 def _is_same(wanted: Definition, found: Definition) -> bool:

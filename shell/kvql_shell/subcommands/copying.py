@@ -60,7 +60,7 @@ _UNCERTAIN: Final = frozenset(
 )
 """Errors of a dry run that the copy itself may not get: they depend on the user, or on the copy's other changes."""
 _SHOWN_AT_ONCE: Final = 64
-_NATIVE: Final = "?collections=native keeps its type"
+_NATIVE: Final = "add ?collections=native to the source URL to preserve its type"
 _READ: Final = "SELECT {0}key, {0}value, key.expires_at, key.type WHERE key = ''"
 _KEYS: Final = "SELECT {0}key WHERE key = ''"
 _WRITE: Final = """INSERT ({0}key, {0}value, key.expires_at) VALUES ('', '', NULL)
@@ -167,7 +167,9 @@ class _Side:
         if pair.collection != "STREAM":
             return rows, ""
         last_id, has_groups = self.redis.stream_state(self.client.namespace, pair.key)
-        change = "a stream loses its consumer groups, which KVQL does not have" if has_groups else ""
+        change = (
+            "consumer groups were dropped from the stream, because KVQL does not support them" if has_groups else ""
+        )
         return chain(rows, [pair.head._replace(member=last_id)]), change
 
 
@@ -306,7 +308,7 @@ class Copy:
         if isinstance(other, str):
             raise _refused(f"the pair in the target cannot be compared: {other}")
         if self._target.text(pair.key) is None:
-            raise errors.error(errors.INVALID, "a key must be UTF-8 text")
+            raise errors.error(errors.INVALID, "key is not valid UTF-8")
         if pair.collection:
             rows, change = self._source.rows_of(pair)
             is_equal = self._has_collection(pair, rows, other)
@@ -319,7 +321,7 @@ class Copy:
 
     def _has_collection(self, pair: Pair, rows: Iterable[members.Row], other: Pair | None) -> bool:
         if self._target.redis is not None:
-            raise _refused(f"the key is a {pair.collection}; only strings are copied into a Redis")
+            raise _refused(f"the key is a {pair.collection}; only strings can be copied to Redis")
         if other is None or not other.collection or not _expire_together(pair, other):
             return False
         return copy_collections.are_equal(rows, copy_collections.rows_of(self._target.client, other.head))
@@ -330,7 +332,7 @@ class Copy:
         original = pair.original
         if self._target.redis is not None:
             if original is not None and original.kind != "string" and not (other and _equal(pair, other)):
-                raise _refused(f"a {original.kind} would become a string; only strings are copied into a Redis")
+                raise _refused(f"a {original.kind} would become a string; only strings can be copied to Redis")
             is_hash = other is not None and other.original is not None and other.original.kind == "hash"
             is_object = type(pair.value) is Json and pair.value.text.startswith("{")
             return pair, "a JSON object becomes a string, not a hash" if is_object and not is_hash else ""
@@ -339,7 +341,7 @@ class Copy:
                 return pair, ""
             return pair._replace(value=with_nulls(pair.value, self._nulls, self._target.description.fields)), ""
         if self._source.redis.plain and original.kind in ("sorted set", "stream"):
-            raise _refused(f"Redis clients cannot use a {original.kind} that has become JSON; {_NATIVE}")
+            raise _refused(f"Redis clients cannot use a {original.kind} that has been converted to JSON; {_NATIVE}")
         if type(pair.value) is Json:
             pair = pair._replace(value=Json.parse(pair.value.text))
         change = original.changes(pair.value)
@@ -496,7 +498,7 @@ def _equal(one: Pair, other: Pair, *, in_any_order: bool = False) -> bool:
 def _pair_of(key: bytes, original: Original, *, as_bytes: bool) -> Pair | str:
     micros = original.expires_at
     if micros is not None and micros > _MICROS_MAX:
-        return "the pair expires later than a TIMESTAMP can show"
+        return "the pair's expiry time is out of range for type TIMESTAMP"
     collection = original.key_type if original.value is None and not as_bytes else ""
     return Pair(key, original.value, None if micros is None else from_micros(micros), original, collection)
 

@@ -35,12 +35,12 @@ def find(options: Arguments, output: Output) -> list[Migration]:
     try:
         found = scripts.find(options.files[0], takes_sql=options.sql, sql_option="--sql", may_be_empty=options.undo)
     except Error as e:
-        usage = "write: kvql migrate FOLDER TARGET" if e.facts.get("subject") == options.files[0] else ""
+        usage = "usage: kvql migrate FOLDER TARGET" if e.facts.get("subject") == options.files[0] else ""
         raise Misuse("; ".join(filter(None, [e.message, e.hint or usage]))) from None
     for notice in found.notices:
         output.notice(notice)
     if options.strict and output.doubt is not None:
-        message = f"--strict does not accept this notice: {output.doubt}"
+        message = f"--strict treats this notice as an error: {output.doubt}"
         raise errors.error(errors.WARNING, message, hint="no script was run")
     return found.migrations
 
@@ -61,7 +61,7 @@ class _Runner(script.Runner):
 
     def transfer(self, statement: ast.Statement, source: str) -> Result:
         if self.is_dry and isinstance(statement, ast.Export):
-            return self.skip_export(statement, "a dry run leaves out EXPORT")
+            return self.skip_export(statement, "EXPORT is skipped in a dry run")
         return super().transfer(statement, source)
 
 
@@ -129,7 +129,7 @@ class Command:
         for one in self._migrator.apply():
             applied += 1
             self._print(f"applied {one.name}")
-            self._output.info(f"{one.name} is revision {self._client.last_revision}")
+            self._output.info(f"{one.name} was committed as revision {self._client.last_revision}")
         self._output.info(f"{counted(applied, 'script')} applied" if applied else "nothing to apply")
 
     def _undo(self) -> None:
@@ -138,15 +138,13 @@ class Command:
         try:
             undone = self._migrator.undo(is_dry=is_dry, around=self._previewing if is_preview else nullcontext)
         except Error as e:
-            self._outcome = (
-                "see --status before you repeat this" if e.sqlstate == errors.OUTCOME_UNKNOWN else _UNCHANGED
-            )
+            self._outcome = "check --status before you retry" if e.sqlstate == errors.OUTCOME_UNKNOWN else _UNCHANGED
             raise
         for notice in undone.notices:
             self._output.notice(notice)
         tell = self._output.info if is_preview else self._print  # in a preview, standard output has the diff
         tell(f"{'would undo' if is_dry else 'undone'} {undone.name}")
-        done = f"revision {self._client.last_revision} has undone revision {undone.revision}; the script is pending"
+        done = f"revision {self._client.last_revision} reverted revision {undone.revision}; the script is pending again"
         self._output.info(_UNCHANGED if is_dry else done)
 
     def _dry_run(self) -> None:

@@ -45,7 +45,7 @@ def _below(folder: str) -> list[str]:
         folders[:] = [name for name in folders if not name.startswith(".")]
         found += [os.path.join(parent, name) for name in files if name.endswith(_SUFFIXES) and name[0] != "."]
     if not found:
-        raise Misuse(f"{folder} is a folder without files that end in {' or '.join(_SUFFIXES)}")
+        raise Misuse(f"{folder} contains no files ending in {' or '.join(_SUFFIXES)}")
     return sorted(found)
 
 
@@ -93,7 +93,7 @@ def _check_migration(series: Series, path: str, report: _Report) -> None:
     with sources.opener(path) as text:
         report.add(series.mistakes(path, text), text)
     if series.are_independent and not were_independent:
-        message = f"{path} creates something that exists already, so it and the later scripts are checked alone"
+        message = f"{path} creates something that already exists, so it and later scripts are checked independently"
         report.output.notice(Notice(message, "as a migration, it would fail; if it is not a migration, add --alone"))
     if (error := series.down_section(path)) is not None:
         report.reported.add((path, 0, error.span, error.message))
@@ -112,7 +112,7 @@ class _Report:
 
         for count, (error, where, start, position) in enumerate(mistakes):
             if count >= ERRORS_MAX:
-                self.output.info(f"NOTICE: after {count:,} errors, the rest of {text.name} is not checked")
+                self.output.info(f"NOTICE: stopped checking {text.name} after {count:,} errors")
                 break
             mistake = (os.path.realpath(where.name or ""), start, error.span, error.message)
             if mistake not in self.reported:

@@ -27,7 +27,7 @@ def server(port: int) -> Callable[..., None]:
         return partial(import_module("kvql_server.frontends.http.ui").serve, port=port)
     except ModuleNotFoundError as e:
         packages = import_module("kvql_server.frontends.http").PACKAGES
-        raise Misuse(f"the console needs {e.name}; {install_hint(*packages)}") from None
+        raise Misuse(f"the console requires {e.name}; {install_hint(*packages)}") from None
 
 
 def run(serve: Callable[..., None], session: Session, file: str | None, output: Output, *, opens: bool) -> int:
@@ -37,12 +37,12 @@ def run(serve: Callable[..., None], session: Session, file: str | None, output: 
         session.file = Opened(file, session.client, output)
         for notice in session.file.column_notices():
             output.notice(notice)
-        output.info(f"{session.file.banner}; changes do not reach the file")
+        output.info(f"{session.file.banner}; changes are not saved to the file")
         name = f"{os.path.basename(file)} (in memory)"
 
     def on_link(link: str) -> None:
         nonlocal is_first
-        print(f"the console is at {link}\nCtrl-C ends it" if is_first else f"for another tab: {link}", flush=True)
+        print(f"the console is at {link}\npress Ctrl-C to stop" if is_first else f"for another tab: {link}", flush=True)
         if is_first and opens and _has_screen():
             threading.Thread(target=webbrowser.open, args=(link,), daemon=True).start()
         is_first = False

@@ -120,7 +120,7 @@ def test_large_items_do_not_use_up_the_memory_of_their_user(server, admin):
     with server.connect("shop", "user") as con:
         for key in "abcdefgha":
             assert con.execute("POP jobs", idempotency_key=key).fetchall() == [("jobs", job)]
-        with pytest.raises(kvql.Error, match="too large to be stored"):
+        with pytest.raises(kvql.Error, match="too large to be saved"):
             con.execute("POP jobs", idempotency_key="h")
 
 

@@ -122,7 +122,7 @@ def test_a_repetition_fails_if_the_rows_were_not_stored(pair: Wire, key: bytes) 
     made = command("UPDATE t SET value = 'y' RETURNING OLD.value", idempotency_key=key)
     assert len(content(pair.execute(made))) == 102
     error = pair.refusal(made)
-    assert error.sqlstate == "54001" and "was carried out at revision" in error.message and "101 rows" in error.message
+    assert error.sqlstate == "54001" and "was committed at revision" in error.message and "101 rows" in error.message
 
 
 def test_texts_of_several_statements(pair: Wire, key: bytes) -> None:
@@ -194,7 +194,7 @@ def test_a_commit_that_arrives_after_its_repetition(pair: Wire, key: bytes) -> N
     assert fresh.ask(act(COMMIT, id=1, idempotency_key=key)).error.sqlstate == "25P01"
     for session in (fresh, slow):
         error = session.ask(act(COMMIT, id=3, idempotency_key=key)).error
-        assert error.sqlstate == "25P01" and "found no transaction" in error.message
+        assert error.sqlstate == "25P01" and "when no transaction was in progress" in error.message
     assert pair.rows(get("a", namespace="t")) == [("a", 1)]
     slow.close()
     fresh.close()

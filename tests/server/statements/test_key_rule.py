@@ -137,7 +137,7 @@ def test_a_key_that_others_put_meanwhile_is_a_conflict(store: TimedStore) -> Non
     other("PUT 127.0.0.1 1")
     assert one.refusal("COMMIT").sqlstate == "40001"
     assert one.refusal("ALTER NAMESPACE s SET (keys = 'word')").message == (
-        "option keys cannot be 'word' while key '127.0.0.1' exists"
+        "cannot set keys = 'word', because existing key '127.0.0.1' would be invalid"
     )
     other("DELETE 127.0.0.1; BEGIN; PUT 127.0.0.1 1")
     one("ALTER NAMESPACE s SET (keys = 'word')")
@@ -161,7 +161,7 @@ def test_an_existing_forbidden_key_prevents_the_option(store: TimedStore) -> Non
     store("USE s; PUT a 1")
     step(store.engine.commit_many([Transaction((), [Put(store.storage("s"), "a\u200bb", 1)])]))
     error = store.first.refusal("ALTER NAMESPACE s SET (keys = 'text')")
-    assert "option keys cannot be 'text' while key" in error.message
+    assert "cannot set keys = 'text', because existing key" in error.message
     store("DELETE FROM s; ALTER NAMESPACE s SET (keys = 'text')")
 
 

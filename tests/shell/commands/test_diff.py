@@ -77,7 +77,9 @@ def test_many_changes(shell: Shell) -> None:
 def test_mistakes(shell: Shell) -> None:
     typed(shell, "USE shop; PUT a 1")
     for argument in ("", "shop", "shop yesterdya", "1h shop"):
-        assert typed(shell, f"\\diff {argument}").startswith("write the namespace and a time, such as \\diff orders ")
+        assert typed(shell, f"\\diff {argument}").startswith(
+            "\\diff requires a namespace and a time, as in \\diff orders "
+        )
     for argument in ("shop yesterday", "yesterday", "'2 hours ago'", "shop 2 hours ago"):
         assert typed(shell, f"\\diff {argument}") == "PUT\ta\t\\N\t1\n"
     assert "3F000" in typed(shell, "\\diff shpo 1m")

@@ -63,7 +63,7 @@ def test_another_encoding(shell: Shell, edit: Edit) -> None:
 
 def test_invalid_json_can_be_corrected(shell: Shell, edit: Edit) -> None:
     typed(shell, 'PUT k {"a": {"b": 1}}')
-    assert "invalid JSON in line 3, column 12" in edit("s/1/2 oops/")
+    assert "invalid JSON at line 3, column 12" in edit("s/1/2 oops/")
     assert typed(shell, "GET k") == '{"a": {"b": 1}}\n'
     assert edit("s/oops//").startswith("a.b: 1 → 2\n")
 
@@ -107,8 +107,8 @@ def test_a_row_of_a_table(shell: Shell, edit: Edit) -> None:
 def test_nothing_is_written(shell: Shell, edit: Edit) -> None:
     typed(shell, "PUT k [1], n 1")
     assert edit("") == edit("s/ //") == "nothing was changed\n"
-    assert "the editor ended with code 1" in edit("s/")
+    assert "the editor exited with code 1" in edit("s/")
     assert "is not of type integer" in edit("s/1/1.5/", "n")
     assert "does not exist" in edit("", "other")
-    assert "write one key" in edit("", "k; DELETE k")
+    assert "requires a single key" in edit("", "k; DELETE k")
     assert typed(shell, "SELECT key.version") == "1\n1\n"

@@ -104,7 +104,7 @@ def test_a_pasted_text_asks_before_it_starts_a_program(terminal: Open, tmp_path:
     t.wait_for("@main >")
     for answer in ("n", "y"):
         t.keys("\x1b[200~UPSERT a 1;\nGET a; \\| touch started\n\x1b[201~\r")
-        t.wait_for("the pasted text starts a program: touch started. Go on? [y/N]")
+        t.wait_for("the pasted text will run a shell command: touch started. Continue? [y/N]")
         assert not (tmp_path / "started").exists()
         t.keys(f"{answer}\r")
         if answer == "n":
@@ -163,7 +163,7 @@ def test_results_in_a_file(terminal: Open, tmp_path: Path) -> None:
     t.keys("PUT a 'x, y', b 2\r")
     t.wait_for("2 pairs put")
     t.keys("\\o pairs.csv\r")
-    t.wait_for("results go to pairs.csv in the format csv")
+    t.wait_for("writing results to pairs.csv in csv format")
     t.keys("SHOW DATA\r")
     t.wait_for("2 rows written to the file")
     t.keys("UPSERT b 2\r")
@@ -171,10 +171,10 @@ def test_results_in_a_file(terminal: Open, tmp_path: Path) -> None:
     t.keys("GET nothing\r")
     t.wait_for("ERROR 02000")
     t.keys("\\o\r")
-    t.wait_for("results are shown here again")
+    t.wait_for("results are shown in the terminal again")
     assert (tmp_path / "pairs.csv").read_bytes() == b'key,value\r\na,"x, y"\r\nb,2\r\n'
     t.keys("\\o pairs.csv\r")
-    t.wait_for("this replaces pairs.csv. Go on? [y/N]")
+    t.wait_for("this replaces pairs.csv. Continue? [y/N]")
     t.keys("\r")
     t.wait_for("nothing was written")
     t.keys("SELECT 'here'\r")
@@ -187,7 +187,7 @@ def test_a_full_disk(terminal: Open) -> None:
     t = terminal(":memory:")
     t.wait_for("@main >")
     t.keys("\\o /dev/full\r")
-    t.wait_for("results go to /dev/full")
+    t.wait_for("writing results to /dev/full")
     t.keys("SELECT 'x'\r")
     t.wait_for("cannot write the results: No space left on device")
     t.keys("SELECT 'here'\r")
@@ -205,7 +205,7 @@ def test_a_file_with_an_error(terminal: Open, tmp_path: Path) -> None:
     t.keys("\\i missing.kvql\r")
     t.wait_for("missing.kvql: no such file")
     t.keys("\\i\r")
-    t.wait_for("write the name of a file: \\i stock.kvql")
+    t.wait_for("\\i requires a file name, as in \\i stock.kvql")
 
 
 @pytest.mark.long
@@ -213,7 +213,7 @@ def test_watch_repeats_a_query(terminal: Open) -> None:
     t = terminal(":memory:")
     t.wait_for("@main >")
     t.keys("SELECT 'again' AS word \\watch 0.1\r")
-    t.wait_for("every 0.1 s; q or Ctrl-C ends it")
+    t.wait_for("every 0.1 s; press q or Ctrl-C to stop")
     t.wait_for("\n again\n", times=3)
     t.keys("\x03")
     t.wait_for("@main >", times=2)
@@ -228,9 +228,9 @@ def test_watch_repeats_a_query(terminal: Open) -> None:
     t.wait_for("\n piped\n", times=3)
     t.keys("q")
     t.keys("PUT a 1 \\watch\r")
-    t.wait_for("\\watch repeats only statements that read")
+    t.wait_for("\\watch cannot repeat a statement that might modify data")
     t.keys("\\watch soon\r")
-    t.wait_for("write the number of seconds between two runs: \\watch 2")
+    t.wait_for("the interval must be a number of seconds, as in \\watch 2")
     t.keys("HAS a\r")
     t.wait_for("false")
 

@@ -110,7 +110,7 @@ def test_paths_are_relative_to_the_script(shell):
         Path(name).write_text("n,m\n1,2\n")
     script, printed = saved(shell, "FROM 'work/a.csv' | FROM 'b.csv'", "work/s.kvql")
     assert script == "SELECT * FROM 'a.csv';\nSELECT * FROM '../b.csv';\n"
-    assert "not b.csv; to let it read another folder, add --files" in printed
+    assert "not b.csv; to read from another folder, add --files" in printed
 
 
 def test_a_file_is_only_replaced_with_consent(shell):
@@ -120,7 +120,7 @@ def test_a_file_is_only_replaced_with_consent(shell):
     assert saved(shell, "DELETE a")[0] == "PUT a 1;\nDELETE a;\n"
     script, printed = saved(shell, "\\i s.kvql")
     assert script == "PUT a 1;\nDELETE a;\n"
-    assert "another name" in printed
+    assert "another file name" in printed
     assert "requires a file name" in typed(shell, "\\save")
     assert "No such file" in typed(shell, "\\save missing/s.kvql")
 

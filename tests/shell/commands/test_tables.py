@@ -72,7 +72,7 @@ def test_indexes_are_listed(shop: Prompt) -> None:
         "orders_pkey\torders\ttrue\t(id)",
     ]
     assert "people_name_key\tpeople\ttrue\t(name)" in shop.run("\\di")
-    assert "write the name of one table" in shop.run("\\di orders; DROP TABLE orders")
+    assert "expected a single table name" in shop.run("\\di orders; DROP TABLE orders")
 
 
 def test_the_schema_creates_the_same_tables(shop: Prompt) -> None:

@@ -35,8 +35,8 @@ def folder(tmp_path_factory: pytest.TempPathFactory) -> Path:
 def test_progress_at_a_terminal(folder: Path, words: list[str]) -> None:
     terminal = Terminal([*words, "--limit", "spill_bytes=4MB"], {**os.environ, "TERM": "xterm"}, folder, columns=110)
     try:
-        shown = terminal.wait_for("MB spilled; Ctrl-C cancels")
-        assert re.fullmatch(r"running for \d+ s: [\d,]+ read( \(\d+ %\))?, \d+ MB spilled; Ctrl-C cancels", shown)
+        shown = terminal.wait_for("MB spilled; Ctrl-C to cancel")
+        assert re.fullmatch(r"running for \d+ s: [\d,]+ read( \(\d+ %\))?, \d+ MB spilled; Ctrl-C to cancel", shown)
         terminal.keys("\x03")
         terminal.wait_for("57014")
         assert terminal.leave() == 130

@@ -96,7 +96,7 @@ def test_the_last_result_in_other_formats(typed: Typed, tmp_path: Path) -> None:
     typed.shell.ask = lambda question: "replaces" not in question
     assert typed(f"\\last json > {path}") == "nothing was written\n" and path.read_bytes().startswith(b"key")
     assert "No such file" in typed(f"\\last > {tmp_path}/none/a.csv")
-    assert "name of the file is missing" in typed("\\last csv >")
+    assert "expected a file name" in typed("\\last csv >")
 
 
 def test_a_plan_speaks_of_the_rows_of_a_table(typed: Typed) -> None:
@@ -113,7 +113,7 @@ def test_a_plan_speaks_of_the_rows_of_a_table(typed: Typed) -> None:
 
 def test_pairs_are_not_written_as_statements_without_their_time_of_expiry(typed: Typed) -> None:
     typed("PUT session 1 TTL 1h; SHOW DATA LIKE 'session'")
-    assert "does not contain when pairs expire" in typed("\\last kvql")
+    assert "does not include expiry times" in typed("\\last kvql")
     typed("\\format kvql")
     typed("SHOW DATA LIKE 'session'")
     assert "key.expires_at" in typed("\\last kvql")
@@ -127,7 +127,7 @@ def test_a_result_that_is_too_large_to_keep(typed: Typed, monkeypatch: pytest.Mo
     assert shown.endswith(f"\n(15 of more than {kept} rows)  \\last shows the first {kept}\n")
     assert typed("\\last").endswith(f"\n({kept} of more than {kept} rows)\n")
     path = tmp_path / "keys.csv"
-    assert "to write all" in typed(f"\\last > {path}") and not path.exists()
+    assert "to write them all" in typed(f"\\last > {path}") and not path.exists()
 
 
 def test_the_rest_of_a_long_query_is_cancelled_on_the_server(

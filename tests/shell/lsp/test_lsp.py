@@ -147,7 +147,7 @@ def test_without_the_extra(tmp_path: Path) -> None:
     done = subprocess.run(
         [sys.executable, "-c", program], cwd=tmp_path, env=environment(tmp_path), capture_output=True, text=True
     )
-    assert (done.returncode, done.stderr) == (1, "kvql: the language server needs pygls; run: pip install pygls\n")
+    assert (done.returncode, done.stderr) == (1, "kvql: the language server requires pygls; run: pip install pygls\n")
 
 
 @pytest.mark.long

@@ -124,7 +124,7 @@ def test_an_error_of_the_editor_is_one_line(shell: Shell) -> None:
         keys.send_text("GET a")
         assert read(prompt, shell, None) == "GET ab"
         thread.join()
-    assert err.getvalue() == "internal error of the prompt: IndexError('list index out of range')\n"
+    assert err.getvalue() == "internal error in the prompt: IndexError('list index out of range')\n"
 
 
 @pytest.mark.long

@@ -30,7 +30,7 @@ def test_a_server_that_dies(server: Server, monkeypatch: pytest.MonkeyPatch) -> 
     shell.run("GET a")
     error = err.getvalue()
     assert error.startswith("ERROR 08") and error.count("ERROR") == 1
-    assert error.endswith("\nnot connected; the next statement tries again\n")
+    assert error.endswith("\nnot connected; the next statement will try to reconnect\n")
     server.start()
     shell.run("GET a")
     assert "(1 row)" in out.getvalue()

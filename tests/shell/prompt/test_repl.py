@@ -128,7 +128,7 @@ def test_control_c_while_the_first_entry_loads_the_code(shell: Shell, monkeypatc
     except KeyboardInterrupt:
         pytest.fail("Ctrl-C has ended the shell")
     out, err = shown(shell)
-    assert "cancelled: the entry was not run" in err
+    assert "cancelled: the input was not run" in err
     assert (out + err).count("1 pair put") == 1
 
 
@@ -175,7 +175,7 @@ def test_an_editor(shell: Shell, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 
 def test_the_keys_of_vi(shell: Shell) -> None:
     shell.run("\\vi")
-    assert shown(shell) == ("editing keys: vi\n", "")
+    assert shown(shell) == ("editing mode: vi\n", "")
     with create_pipe_input() as keys:
         prompt = make_prompt(shell, Known(), InMemoryHistory(), input=keys, output=DummyOutput())
         keys.send_text("GET two\x1bbcwone\r")
@@ -245,14 +245,14 @@ def test_commands(shell: Shell) -> None:
         shell.run(entry)
         assert shown(shell)[0].startswith("-[ row 1 ]"), entry
     shell.run("GET a \\bar")
-    assert shown(shell)[1] == "unknown command \\bar; behind a statement, write \\| PROGRAM, \\watch or \\gx\n"
+    assert shown(shell)[1] == "unknown command \\bar; after a statement, use \\| PROGRAM, \\watch or \\gx\n"
     shell.run("\\format json")
     shell.run("GET a")
     assert '{"key": "a", "value": 1}' in shown(shell)[0]
     shell.run("\\format nonsense")
     assert "the formats are table" in shown(shell)[1]
     shell.run("\\nonsense")
-    assert "help commands lists them" in shown(shell)[1]
+    assert "for a list, type: help commands" in shown(shell)[1]
     for typed, meant in (
         ("\\hlep", "\\help"),
         ("\\reconect", "\\reconnect"),
@@ -260,7 +260,7 @@ def test_commands(shell: Shell) -> None:
         ("\\! date", "SELECT … \\| PROGRAM"),
     ):
         shell.run(typed)
-        told = f"unknown command {typed.split()[0]}; did you mean {meant}? help commands lists them\n"
+        told = f"unknown command {typed.split()[0]}; did you mean {meant}? for a list, type: help commands\n"
         assert shown(shell) == ("", told)
     for typed in ("\\l", "\\dt"):
         shell.run(typed)
@@ -319,7 +319,7 @@ def test_leaving_warns_of_an_open_transaction(shell: Shell) -> None:
 def test_reconnect(shell: Shell) -> None:
     shell.run("USE shop; BEGIN")
     shell.run("\\reconnect")
-    assert "connected again, the open transaction was rolled back" in shown(shell)[1]
+    assert "reconnected; the open transaction was rolled back" in shown(shell)[1]
     assert shell.prompt().endswith("@shop > ")
 
 

@@ -84,7 +84,7 @@ def test_a_quote_that_tab_has_closed(terminal: Callable[..., Terminal]) -> None:
     t.keys("';\r")  # the user types the quote too, without looking
     t.wait_for("(2 rows)")
     t.keys("PUT c 'open\r")
-    t.wait_for("a text has no closing ' yet")
+    t.wait_for("waiting for the closing '")
     t.keys("'\r")
     t.wait_for("1 pair put")
 
@@ -163,7 +163,7 @@ def test_a_folder_that_is_made(terminal: Callable[..., Terminal], tmp_path: Path
     """The shell announces a new store, so that the user notices a typing error in the path."""
     t = terminal("./shop")
     t.wait_for("@main >")
-    assert "NOTICE: ./shop does not exist yet, a new store is made there" in t.text()
+    assert "NOTICE: ./shop does not exist yet; creating a new store there" in t.text()
     t.keys("exit\r")
     assert t.leave() == 0
     t = terminal("shop")
@@ -178,7 +178,7 @@ def test_the_end_of_a_watch_is_a_line_of_its_own(terminal: Callable[..., Termina
     t = terminal(":memory:")
     t.wait_for("@main >")
     t.keys("WATCH main WITH INITIAL\r")
-    t.wait_for("waiting for changes; Ctrl-C ends\n")
+    t.wait_for("waiting for changes; press Ctrl-C to stop\n")
     t.wait_for("LIVE")
     t.keys("\x03")
     t.wait_for("\n(1 event)")

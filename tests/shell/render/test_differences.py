@@ -22,7 +22,7 @@ NAMES = ("change", "key", "old_value", "new_value")
         ('{"user": {"id": 1, "type": "User"}}', '{"user": {"type": "Bot", "id": 1}}', "user.type: User → Bot"),
         ('{"a": [{"n": 1}, {"n": 2}]}', '{"a": [{"n": 1}, {"n": 3, "m": null}]}', "a[1].n: 2 → 3, + a[1].m: NULL"),
         ('{"t": ["x", "a", "x", "b"]}', '{"t": ["a", "b"]}', "- t[2]: x, - t[0]: x"),
-        (*['{"collection": "list", "size": 2}'] * 2, "other members or expiry"),
+        (*['{"collection": "list", "size": 2}'] * 2, "members or expiry changed"),
         ("[1, 1]", "[1, 1, 1]", "+ value[2]: 1"),
         ('{"a.b": {"c": 1.5}}', '{"a.b": {"c": 1.50}}', '"a.b".c: 1.5 → 1.50'),
         ('{"key": "a"}', '{"key": ""}', 'value.key: a → ""'),

@@ -32,7 +32,7 @@ def typed(target: str, entry: str, **login: str) -> str:
 @pytest.mark.parametrize("statement", ["GET apples", "DELETE apples", "UPDATE apples 6", "BEGIN; GET apples"])
 def test_the_hint_names_the_namespace(statement: str) -> None:
     shown = typed(":memory:", f"INSERT INTO shop VALUES ('apples', 5); USE other; PUT a 1; {statement}")
-    assert "HINT: namespace shop has this key; to go there, write USE shop\n" in shown
+    assert "HINT: this key exists in namespace shop; to switch to it, run USE shop\n" in shown
 
 
 def test_an_update_of_a_key_as_if_it_were_a_namespace() -> None:

@@ -106,7 +106,7 @@ def test_scripts_and_missing_files_are_refused(kvql: Kvql, tmp_path: Path, name:
 def test_the_prompt_names_the_namespace(terminal: Callable[..., Terminal], tmp_path: Path) -> None:
     (tmp_path / "2024.csv").write_bytes(ORDERS)
     child = terminal("2024.csv", TERM="dumb").child
-    child.expect(r'3 rows of 2024.csv in memory, as namespace "?2024')
+    child.expect(r'3 rows from 2024.csv loaded into in-memory namespace "?2024')
     child.sendline("PUT a 1;")
     assert child.expect_exact("2024.csv is unchanged") == 0
 
@@ -164,7 +164,7 @@ def test_a_cancelled_import_begins_again(tmp_path: Path) -> None:
         assert client.run("SELECT count(*)").rows == [(5000,)]
         client.run("DELETE '000000000001'")
         result = client.run("SELECT count(*)")
-        assert result.rows == [(4998,)] and "the store has rejected 1 row, such as row 8" in result.notices[0].message
+        assert result.rows == [(4998,)] and "the store rejected 1 row, such as row 8" in result.notices[0].message
         file.close()
 
 

@@ -129,7 +129,7 @@ def test_the_question_of_an_import_leaves_out_equal_values(prompt: Prompt, endin
 
 def test_an_import_inside_a_transaction(prompt: Prompt) -> None:
     prompt.run(f"BEGIN; IMPORT FROM 'a.csv' {UPDATE};")
-    assert prompt.asked == ["this overwrites 15 of the 20 pairs of main (ROLLBACK undoes it). Go on? [y/N] "]
+    assert prompt.asked == ["this overwrites 15 of the 20 pairs of main (ROLLBACK undoes it). Continue? [y/N] "]
 
 
 @pytest.mark.parametrize(("ending", "module"), [("gz", gzip), ("bz2", bz2), ("xz", lzma)])

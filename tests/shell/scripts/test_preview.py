@@ -159,7 +159,7 @@ def test_a_preview_writes_no_file_and_creates_no_store(run):
     script = "EXPORT users TO 'a.csv'; COPY users TO 'b.csv'; IMPORT FROM 'users.csv' INTO users"
     code, printed, said = run("./shop", "--preview", "-c", script)
     assert (code, [row[:2] for row in changes(printed)]) == (0, [("INSERT", "users")]), said
-    assert said.count("a preview skips EXPORT") == 2
+    assert said.count("EXPORT is skipped in a preview") == 2
     assert run("./new", "--create", "--preview", "-c", "PUT a 1")[0] == 0
     assert sorted(os.listdir()) == ["shop", "users.csv"]
 

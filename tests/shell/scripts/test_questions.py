@@ -109,12 +109,12 @@ def count(t: Terminal, number: int) -> None:
 @pytest.mark.long
 def test_a_question_with_the_number_of_pairs(prompt: Terminal) -> None:
     prompt.keys("DELETE FROM main;\r")
-    prompt.wait_for("this deletes all 3 pairs of main. Go on? [y/N]")
+    prompt.wait_for("this deletes all 3 pairs of main. Continue? [y/N]")
     prompt.keys("n\r")
     prompt.wait_for("nothing was changed")
     count(prompt, 3)
     prompt.keys("DELETE FROM main;\r")
-    prompt.wait_for("this deletes all 3 pairs of main. Go on? [y/N]", times=2)
+    prompt.wait_for("this deletes all 3 pairs of main. Continue? [y/N]", times=2)
     prompt.keys("y\r")
     prompt.wait_for("3 pairs deleted")
     prompt.keys("DELETE FROM main;\r")
@@ -125,7 +125,7 @@ def test_a_question_with_the_number_of_pairs(prompt: Terminal) -> None:
 @pytest.mark.parametrize("answer", ["\r", "\x03", "\x04", "yesterday\r"])
 def test_all_other_answers_mean_no(prompt: Terminal, answer: str) -> None:
     prompt.keys("TRUNCATE NAMESPACE main;\r")
-    prompt.wait_for("this deletes all 3 pairs of main. Go on? [y/N]")
+    prompt.wait_for("this deletes all 3 pairs of main. Continue? [y/N]")
     prompt.keys(answer)
     prompt.wait_for("nothing was changed")
     count(prompt, 3)
@@ -134,24 +134,33 @@ def test_all_other_answers_mean_no(prompt: Terminal, answer: str) -> None:
 @pytest.mark.parametrize(
     ("statement", "asked"),
     [
-        ("UPDATE main SET value = 0;", "this changes all 3 pairs of main. Go on? [y/N]"),
-        ("DELETE FROM main WHERE value > 0;", "this deletes all 3 pairs of main. Go on? [y/N]"),
-        ("DELETE FROM main WHERE key IN (key, 'a');", "this deletes all 3 pairs of main. Go on? [y/N]"),
+        ("UPDATE main SET value = 0;", "this changes all 3 pairs of main. Continue? [y/N]"),
+        ("DELETE FROM main WHERE value > 0;", "this deletes all 3 pairs of main. Continue? [y/N]"),
+        ("DELETE FROM main WHERE key IN (key, 'a');", "this deletes all 3 pairs of main. Continue? [y/N]"),
+        ("RESTORE FROM main AS OF TIMESTAMP (now() - 1d);", "all 3 pairs of main to an earlier state with 0 pairs."),
+        ("LET least = 1; DELETE FROM main WHERE value >= :least;", "this deletes all 3 pairs of main. Continue? [y/N]"),
+        ("LET then = now() - 1d; RESTORE FROM main AS OF TIMESTAMP :then;", "an earlier state with 0 pairs. Continue?"),
+        ("EXPLAIN ANALYZE DELETE FROM main;", "this deletes all 3 pairs of main. Continue? [y/N]"),
+        ("DROP NAMESPACE main;", "this drops main and deletes all 3 pairs of it. Continue? [y/N]"),
         (
-            "RESTORE FROM main AS OF TIMESTAMP (now() - 1d);",
-            "all 3 pairs of main back to an earlier state with 0 pairs.",
+            "DROP NAMESPACE main PURGE;",
+            "this drops main and deletes all 3 pairs of it; that cannot be undone. Continue? [y/N]",
         ),
-        ("LET least = 1; DELETE FROM main WHERE value >= :least;", "this deletes all 3 pairs of main. Go on? [y/N]"),
-        ("LET then = now() - 1d; RESTORE FROM main AS OF TIMESTAMP :then;", "an earlier state with 0 pairs. Go on?"),
-        ("EXPLAIN ANALYZE DELETE FROM main;", "this deletes all 3 pairs of main. Go on? [y/N]"),
-        ("DROP NAMESPACE main;", "this drops main and deletes all 3 pairs of it. Go on? [y/N]"),
-        ("DROP NAMESPACE main PURGE;", "this drops main and deletes all 3 pairs of it; that is final. Go on? [y/N]"),
-        ("ALTER NAMESPACE main SET (history = '0s'); DROP NAMESPACE main;", "pairs of it; that is final. Go on? [y/N]"),
+        (
+            "ALTER NAMESPACE main SET (history = '0s'); DROP NAMESPACE main;",
+            "pairs of it; that cannot be undone. Continue? [y/N]",
+        ),
         ("BEGIN; USE new; PUT a 1; DELETE FROM new WHERE value = 1;", "this deletes the only pair of new (ROLLBACK"),
-        ("BEGIN; DROP NAMESPACE main;", "this drops main and deletes all 3 pairs of it (ROLLBACK undoes it). Go on?"),
-        ("BEGIN; DROP NAMESPACE main PURGE;", "all 3 pairs of it; after COMMIT that is final. Go on? [y/N]"),
-        ("BEGIN; DELETE a; DELETE FROM main;", "this deletes all 2 pairs of main (ROLLBACK undoes it). Go on? [y/N]"),
-        ("BEGIN; DELETE FROM main WHERE key > '';", "this deletes all 3 pairs of main (ROLLBACK undoes it). Go on?"),
+        (
+            "BEGIN; DROP NAMESPACE main;",
+            "this drops main and deletes all 3 pairs of it (ROLLBACK undoes it). Continue?",
+        ),
+        ("BEGIN; DROP NAMESPACE main PURGE;", "all 3 pairs of it; after COMMIT that cannot be undone. Continue? [y/N]"),
+        (
+            "BEGIN; DELETE a; DELETE FROM main;",
+            "this deletes all 2 pairs of main (ROLLBACK undoes it). Continue? [y/N]",
+        ),
+        ("BEGIN; DELETE FROM main WHERE key > '';", "this deletes all 3 pairs of main (ROLLBACK undoes it). Continue?"),
     ],
 )
 def test_every_statement_that_changes_a_whole_namespace(statement: str, asked: str) -> None:
@@ -180,7 +189,7 @@ def test_the_running_time_is_shown_while_the_pairs_are_counted() -> None:
         client.run("PUT a 1, b 2")
         runner = Runner(client, Output(out, out, Format.TABLE, Style()), ask=ask, waiting=Waiting())
         runner.run(Text(iter(("DELETE FROM main;",))))
-    question = "this deletes all 2 pairs of main. Go on? [y/N] "
+    question = "this deletes all 2 pairs of main. Continue? [y/N] "
     assert log == ["runs", "ends", question, "runs", "ends"]
 
 
@@ -188,11 +197,11 @@ def test_the_running_time_is_shown_while_the_pairs_are_counted() -> None:
 def test_purge_after_drop(terminal: Open) -> None:
     t = opened(terminal)
     t.keys("DROP NAMESPACE main;\r")
-    t.wait_for("this drops main and deletes all 3 pairs of it. Go on? [y/N]")
+    t.wait_for("this drops main and deletes all 3 pairs of it. Continue? [y/N]")
     t.keys("y\r")
     t.wait_for("RESTORE NAMESPACE main")
     t.keys("DROP NAMESPACE main PURGE;\r")
-    t.wait_for("this removes what dropped namespaces called main held; that is final. Go on? [y/N]")
+    t.wait_for("this erases the data of all dropped namespaces named main; that cannot be undone. Continue? [y/N]")
     t.keys("\r")
     t.wait_for("nothing was changed")
     t.keys("RESTORE NAMESPACE main\r")
@@ -262,7 +271,7 @@ def test_no_undo_without_a_commit_in_the_history() -> None:
     ("option", "ending"),
     [
         ("history = '0s'", "; that cannot be undone, because big keeps no history"),
-        ("history_bytes = 1100000", "; that cannot be undone, because it is too large for the history of big"),
+        ("history_bytes = 1100000", "; that cannot be undone, because the change is too large for the history of big"),
         ("history_bytes = 3000000", ""),
     ],
 )
@@ -274,7 +283,7 @@ def test_the_question_says_if_there_is_no_undo(change: str, option: str, ending:
 
 def test_the_question_before_a_change_of_all_pairs_is_undone() -> None:
     asked, _ = typed("UPSERT a 5, b 5, c 5", "RESTORE FROM main WHERE key.revision = 2 AS OF REVISION 1;")
-    assert asked == ["this takes all 3 pairs of main back to an earlier state. Go on? [y/N] "]
+    assert asked == ["this restores all 3 pairs of main to an earlier state. Continue? [y/N] "]
 
 
 @pytest.mark.parametrize(
@@ -412,11 +421,11 @@ def test_a_pasted_script_with_bracketed_paste(terminal: Open) -> None:
     """The shell asks about each statement of a pasted script, and a no ends it."""
     t = opened(terminal)
     t.keys("\x1b[200~DELETE FROM main;\rPUT d 4;\rDELETE FROM main;\rPUT e 5;\x1b[201~\r")
-    t.wait_for("this deletes all 3 pairs of main. Go on? [y/N]")
+    t.wait_for("this deletes all 3 pairs of main. Continue? [y/N]")
     t.keys("y\r")
-    t.wait_for("this deletes the only pair of main. Go on? [y/N]")
+    t.wait_for("this deletes the only pair of main. Continue? [y/N]")
     t.keys("n\r")
-    t.wait_for("nothing was changed, and the rest was not carried out")
+    t.wait_for("nothing was changed, and the remaining statements were not run")
     t.wait_for("2 statements before it were carried out")
     t.keys("SHOW KEYS\r")
     t.wait_for("(1 row)")
@@ -426,9 +435,9 @@ def test_a_pasted_script_with_bracketed_paste(terminal: Open) -> None:
 def test_a_pasted_script_without_bracketed_paste(prompt: Terminal) -> None:
     """The pasted lines do not answer the question, and a no drops the rest of them."""
     prompt.keys("DELETE FROM main;\rPUT d 4;\rDELETE FROM main;\rPUT e 5;\r")
-    prompt.wait_for("this deletes all 3 pairs of main. Go on? [y/N]")
+    prompt.wait_for("this deletes all 3 pairs of main. Continue? [y/N]")
     prompt.keys("y\r")
-    prompt.wait_for("this deletes the only pair of main. Go on? [y/N]")
+    prompt.wait_for("this deletes the only pair of main. Continue? [y/N]")
     prompt.keys("n\r")
     prompt.wait_for("nothing was changed")
     count(prompt, 1)
@@ -437,7 +446,7 @@ def test_a_pasted_script_without_bracketed_paste(prompt: Terminal) -> None:
 @pytest.mark.long
 def test_a_pasted_yes_is_not_an_answer(prompt: Terminal) -> None:
     prompt.keys("DELETE FROM main;\ry\ryes\r")
-    prompt.wait_for("this deletes all 3 pairs of main. Go on? [y/N]")
+    prompt.wait_for("this deletes all 3 pairs of main. Continue? [y/N]")
     prompt.keys("\r")
     prompt.wait_for("nothing was changed")
     count(prompt, 3)
@@ -464,7 +473,7 @@ def test_a_question_in_a_transaction_causes_no_conflict(server_of: Callable[[str
         shell.run("COMMIT")
         assert "transaction committed" in out.getvalue() and not asked
         shell.run("BEGIN; DELETE FROM shop WHERE value > 1; ROLLBACK")
-        assert asked == ["this deletes all 2 pairs of shop (ROLLBACK undoes it). Go on? [y/N] "]
+        assert asked == ["this deletes all 2 pairs of shop (ROLLBACK undoes it). Continue? [y/N] "]
     shell.session.close()
 
 
@@ -485,6 +494,6 @@ def test_a_surprise_is_shown_once_and_before_the_question(statement, words, can_
     shell.run('PUT a {"n": 7, "code": "07"}, b {"n": 8, "code": "08"}')
     shell.run(statement)
     shell.session.close()
-    before, after = out.getvalue().split("Go on?")
+    before, after = out.getvalue().split("Continue?")
     assert (before.count(words), after.count(words)) == (1, 0)
     assert "2 pairs" in after

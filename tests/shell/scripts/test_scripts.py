@@ -85,7 +85,7 @@ def test_the_prompt_names_the_namespace_that_a_file_has_filled(tmp_path: Path) -
     assert out.getvalue().endswith(f"\n{file} was run in namespace prices\n")
     file.write_text("USE main")
     shell.run(f"\\i {file}")
-    assert out.getvalue().endswith("\n1 statement carried out; the namespace in use is now main\n")
+    assert out.getvalue().endswith("\n1 statement carried out; the current namespace is now main\n")
     shell.session.close()
 
 

@@ -45,7 +45,7 @@ def test_question_and_message(prompt: Prompt, write: str, question: str, counts:
     prompt.run(FIRMS)
     prompt.answer = True
     assert f"changed rows: {counts}\n" in prompt.run(write)
-    assert prompt.asked == [f"this {question}. Go on? [y/N] "]
+    assert prompt.asked == [f"this {question}. Continue? [y/N] "]
 
 
 @pytest.mark.parametrize("write", ["DELETE FROM firms WHERE id > 1", "ALTER TABLE bills ALTER firm TYPE bigint"])
@@ -67,4 +67,4 @@ def test_a_failed_count_is_reported_and_spares_the_transaction(prompt: Prompt, m
     monkeypatch.setattr(modes, "dry_run", too_large)
     prompt.answer = True
     assert DELETED in prompt.run(f"{FIRMS} BEGIN; DELETE FROM firms WHERE id = 1")
-    assert prompt.asked == ["this may change referencing tables, whose rows could not be counted. Go on? [y/N] "]
+    assert prompt.asked == ["this may change referencing tables, whose rows could not be counted. Continue? [y/N] "]

@@ -56,12 +56,12 @@ def test_skipped_statements_prepare_the_session(kvql: Kvql, tmp_path: Path) -> N
 @pytest.mark.parametrize(
     ("place", "message"),
     [
-        ("4", "--from 4 is inside a statement that begins before it; use --from 3:13"),
-        ("6", "--from 6 is inside a transaction that begins before it; use --from 5"),
+        ("4", "--from 4 is inside a statement that starts earlier; use --from 3:13"),
+        ("6", "--from 6 is inside a transaction that starts earlier; use --from 5"),
         ("1:5", "--from 1:5 is inside a comment"),
-        ("10", "--from 10: the file has fewer lines"),
-        ("0", "--from 0: not the number of a line"),
-        ("x", "--from x: not the number of a line"),
+        ("10", "--from 10: this line is past the end of the file"),
+        ("0", "--from 0: not a valid line number"),
+        ("x", "--from x: not a valid line number"),
     ],
 )
 def test_a_place_that_is_no_beginning(kvql: Kvql, tmp_path: Path, place: str, message: str) -> None:
@@ -161,6 +161,6 @@ def test_ctrl_c_prints_where_to_go_on(kvql: Kvql, environ: Callable[..., dict[st
     process.send_signal(signal.SIGINT)
     _, err = process.communicate(timeout=WAIT_S)
     assert process.returncode == exits.INTERRUPTED
-    assert err.endswith("HINT: to go on, run the same command with --from 4\n")
+    assert err.endswith("HINT: to resume, run the same command with --from 4\n")
     assert kvql("run", "main.kvql", "./s", "--from", "4").returncode == exits.FINE
     assert kvql("./s", "--no-header", "-c", "SHOW KEYS").stdout == "a\nb\n"

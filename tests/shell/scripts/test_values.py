@@ -57,7 +57,7 @@ def test_files(run: Run, content: bytes, end: bytes) -> None:
         ("--set-json v=1,2", b"more than one value"),
         ('--set-json v="a', b"unterminated string\n"),
         ("--set-json v=NaN", b"NaN is not JSON"),
-        ("--set-json v=@- -c COUNT", b"invalid JSON in line 1"),
+        ("--set-json v=@- -c COUNT", b"invalid JSON at line 1"),
         ("--set-json v=1 --set v=2", b"more than once"),
         ("--set-file v=none", b"No such file"),
         ("--set-file v=-", b"only once"),
@@ -120,7 +120,7 @@ def test_fmt_aligns_json_but_not_in_a_migration(run: Run) -> None:
 def test_a_misspelled_name_gets_a_warning(run: Run, command: str) -> None:
     Path("1.kvql").write_text("LET least DEFAULT 10; PUT a ':laest'")
     printed = run(*command.split(), "--strict", "--set", "laest=5", "--set", "other=1")
-    assert b"WARNING: parameter laest was not used, and least took its default; did you mean least?" in printed
+    assert b"WARNING: parameter laest was not used, and least kept its default value; did you mean least?" in printed
     assert printed.count(b"WARNING") == 1
 
 

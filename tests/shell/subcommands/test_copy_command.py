@@ -61,7 +61,7 @@ def test_a_source_without_pairs_empties_nothing(copy: Run, source: str) -> None:
 def test_the_user_can_allow_an_empty_source_and_undo_it(copy: Run) -> None:
     ask("./empty", "PUT a 1", "DELETE a")
     ask("./shop", "PUT a 1, b 2")
-    assert copy("./shop", "", "--replace") == (1, "kvql: TARGET is empty; is a variable not set?\n")
+    assert copy("./shop", "", "--replace") == (1, "kvql: TARGET is empty; check for an unset shell variable\n")
     code, said = copy("./empty", "./shop", "--replace", "--allow-empty")
     assert (code, ask("./shop", "COUNT")) == (0, [(0,)])
     assert ask("./shop", said.partition("in the target: ")[2].splitlines()[0], "SHOW DATA") == [("a", 1), ("b", 2)]
@@ -158,7 +158,7 @@ def test_an_outdated_view_is_reported_or_replaced(copy: Run) -> None:
     )
     ask("./b", table, "CREATE VIEW v AS SELECT id AS n, 0 AS old FROM t", "CREATE VIEW w AS SELECT n FROM v")
     code, said = copy("--all", "./a", "./b")
-    assert (code, "view v of the target differs" in said, ask("./b", "SELECT * FROM w")) == (3, True, [(1,)])
+    assert (code, "view v differs between" in said, ask("./b", "SELECT * FROM w")) == (3, True, [(1,)])
     code, said = copy("--all", "./a", "./b", "--replace")
     assert (code, "replaced view v" in said, ask("./b", "SELECT * FROM w")) == (0, True, [(5,)])
 
@@ -179,7 +179,7 @@ def test_another_definition_is_not_verified(copy: Run, old: str, new: str, part:
     ask("./a", *script.split(";"), "INSERT INTO t VALUES (5)")
     ask("./b", *script.replace(old, new).split(";"))
     code, said = copy("--all", "./a", "./b")
-    assert (code, "verified" in said, f"differs from the source in: {part}\n" in said) == (3, False, True)
+    assert (code, "verified" in said, f"between the source and the target: {part}\n" in said) == (3, False, True)
 
 
 def test_a_table_is_reported_with_its_rows(copy: Run) -> None:
@@ -187,7 +187,7 @@ def test_a_table_is_reported_with_its_rows(copy: Run) -> None:
     _, said = copy("./a", "./b", "--all")
     assert "verified t: 2 rows compared" in said and "verified main: 2 pairs compared" in said
     _, said = copy("kvql+file:./a?ns=t", "kvql+file:./b?ns=t")
-    assert "table t is not empty; --replace makes it equal to the source and deletes its other rows" in said
+    assert "table t is not empty; use --replace to overwrite it and delete any rows that are not in the source" in said
 
 
 ORDERS = (
@@ -225,7 +225,7 @@ def test_a_minor_difference_only_gives_a_notice(copy: Run, change: str, notice: 
 def test_a_copy_under_another_name_has_its_own_sequence_and_is_private(copy: Run) -> None:
     ask("./a", *ORDERS, "ALTER SEQUENCE t_id_seq RENAME TO ids", "ALTER NAMESPACE t SET (public = TRUE)")
     code, said = copy("kvql+file:./a?ns=t", "kvql+file:./a?ns=u")
-    assert (code, "NOTICE" in said, "did not get this of the source: option public" in said) == (0, False, True)
+    assert (code, "NOTICE" in said, "not copied to target namespace main: option public" in said) == (0, False, True)
     assert ask("./a", "SELECT nextval('u_id_seq'), nextval('ids')") == [(2, 2)]
     assert "public" not in str(ask("./a", "SHOW CREATE TABLE u"))
 

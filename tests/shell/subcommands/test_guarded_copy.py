@@ -166,7 +166,7 @@ def test_a_strict_copy_of_a_doubtful_file_changes_nothing(copy, prod, monkeypatc
     before = history()
     code, _, said = copy(*RELEASE, "--strict")
     assert (code, history()) == (3, before)
-    assert "allows no doubt" in said
+    assert "treats warnings about the file as errors" in said
 
 
 def test_a_source_without_namespaces_is_refused(copy):
@@ -215,8 +215,8 @@ def test_a_strict_copy_into_another_definition_changes_nothing(copy, source, exi
         ("--follow --strict", "makes many commits"),
         ("--dry-run --format raw", "cannot show differences"),
         ("--dry-run --format kvql", "cannot show differences"),
-        ("--all", "a file is one namespace"),
-        ("--follow", "a file is one namespace"),
+        ("--all", "cannot be used when the source is a file"),
+        ("--follow", "cannot be used when the source is a file"),
     ],
 )
 def test_contradictory_options_create_no_store(copy, options, words):
@@ -229,7 +229,7 @@ def test_contradictory_options_create_no_store(copy, options, words):
 def test_a_redis_cannot_be_the_target_of_a_guarded_copy(copy, prod, monkeypatch, options):
     monkeypatch.setattr(copy_command, "_open_target", lambda *_: SimpleNamespace(foreign="a Redis server"))
     code, _, said = copy("./prod", "./redis", *options)
-    assert (code, f"{options[0]} cannot copy into a Redis" in said) == (1, True)
+    assert (code, f"{options[0]} is not supported when the target is Redis" in said) == (1, True)
 
 
 def test_a_history_that_is_too_short_stops_the_copy(copy, prod):

@@ -141,7 +141,7 @@ def test_the_command_prints_revisions_and_what_stays(folder, tmp_path, capsys):
     assert run("--accept", "3")[0] == 0
     code, out, err = run("--undo")
     assert (code, out) == (0, "undone 003_role.kvql\n")
-    assert "revision 5 has undone revision 3" in err and "roles or grants, and these changes stay" in err
+    assert "revision 5 reverted revision 3" in err and "roles or grants, and these changes stay" in err
     assert "003_role.kvql\tpending" in run("--status")[1]
     assert run("--undo", "--status")[0] == 1
     with kvql.connect(tmp_path / "store", autocommit=True) as con:

@@ -132,7 +132,7 @@ def test_a_refused_value_leaves_the_collection_that_it_would_replace(copy, optio
     ask("./prod", "CREATE NAMESPACE main WITH (max_value_bytes = 200)", "PUSH jobs a")
     ask("./new", MANY.format(1), "PUT jobs (repeat('x', 300))")
     code, _, said = copy("./new", "./prod", "--replace", *options)
-    assert (code, "not one commit" in said) == (3, bool(options))
+    assert (code, "in several commits" in said) == (3, bool(options))
     assert (ask("./prod", "COUNT"), ask("./prod", "SELECT value FROM MEMBERS OF main")) == ([(61,)], [("a",)])
 
 
@@ -156,7 +156,7 @@ def test_another_writer_makes_the_copy_compare_again(copy, monkeypatch, conflict
 
     monkeypatch.setattr(copying.Copy, "_write", disturbed)
     code, _, said = copy("./new", "./prod", "--replace")
-    assert (code, "not one commit" in said) == (0, conflicts > 1)
+    assert (code, "in several commits" in said) == (0, conflicts > 1)
     assert ask("./prod", "SHOW DATA") == [("a", 2), ("b", 1)]
 
 

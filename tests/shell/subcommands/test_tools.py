@@ -139,7 +139,7 @@ def test_scripts_of_odd_forms(kvql: Kvql, tmp_path: Path) -> None:
     assert (done.returncode, done.stdout) == (0, "a\t007\n"), done.stderr
     done = kvql("run", "a.kvql", ":memory:", "--set", "k", "--set", "v=1")
     assert done.returncode == 1
-    assert "is not name=value" in done.stderr
+    assert "is not in the form name=value" in done.stderr
 
 
 @pytest.mark.long

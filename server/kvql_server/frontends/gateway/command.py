@@ -68,7 +68,7 @@ def gateway(
     try:
         target = parse_target(url)
         if not target.remote:
-            fail(f"{url} is not the address of a server; write kvql://USER@HOST:PORT", USAGE)
+            fail(f"{url} is not a server URL; use kvql://USER@HOST:PORT", USAGE)
         address = config.address(listen, "--listen")
         nodes = memcached.split(",") if memcached else []
         for node in nodes:
@@ -79,7 +79,7 @@ def gateway(
     try:
         from kvql_server.frontends.gateway import http
     except ModuleNotFoundError as e:
-        fail(f"the gateway needs {e.name}; {install_hint('uvicorn', 'httptools')}", FAILED)
+        fail(f"the gateway requires {e.name}; {install_hint('uvicorn', 'httptools')}", FAILED)
     from kvql_server.frontends.gateway.answers import Answers
     from kvql_server.frontends.gateway.copies import Memory, ServerClock
     from kvql_server.frontends.gateway.memcached import Memcached

@@ -71,7 +71,7 @@ class Node(asyncio.Protocol):
                     await loop.create_connection(lambda: self, host.strip("[]"), int(port))
             except (OSError, TimeoutError) as e:
                 if not is_reported:
-                    _LOG.warning("memcached %s cannot be reached: %s", self.address, e or "no answer")
+                    _LOG.warning("memcached %s cannot be reached: %s", self.address, e or "no response")
                 is_reported = True
             else:
                 is_reported = False
@@ -123,16 +123,16 @@ class Node(asyncio.Protocol):
             elif stored is not None:
                 self._refuses_flush = True
                 self.send(b"".join(_delete(name) for name in stored))
-                self._report(logging.ERROR, "is not used, because it refuses flush_all", reply)
+                self._report(logging.ERROR, "will not be used, because it rejected flush_all", reply)
             elif not self._refuses_flush:  # for example, a value is too large; nginx then asks the gateway for it
-                self._report(logging.WARNING, "has refused a command", reply)
+                self._report(logging.WARNING, "rejected a command", reply)
 
     def _flushed(self) -> None:
         """Flush once more in a moment. The node may have hung, and then it carries out the commands of the old
         connection at the same time."""
         self._refuses_flush = False
         self._reported.clear()
-        _LOG.info("memcached %s is in use", self.address)
+        _LOG.info("memcached %s is ready", self.address)
         asyncio.get_running_loop().call_later(_SETTLED_S, self.send, b"flush_all noreply\r\n")
 
     def _report(self, level: int, what: str, reply: str) -> None:
@@ -143,7 +143,7 @@ class Node(asyncio.Protocol):
 
     def pause_writing(self) -> None:
         self._is_behind = True
-        _LOG.warning("memcached %s does not react", self.address)
+        _LOG.warning("memcached %s is not responding", self.address)
 
     def resume_writing(self) -> None:
         self._is_behind = False

@@ -107,7 +107,9 @@ class Source(Struct):
             if is_admin:
                 raise Refused(f"{name} is an administrator; create a user for the gateway: GRANT {GATEWAY} TO …")
             if GATEWAY not in roles.split(", "):
-                _LOG.warning("user %s does not have the role %s, and may not read all public namespaces", name, GATEWAY)
+                _LOG.warning(
+                    "user %s does not have the role %s, so some public namespaces may not be served", name, GATEWAY
+                )
 
     async def _listed(self, transport: WireTransport) -> dict[str, Public]:
         """Return the public namespaces by name."""
@@ -153,7 +155,7 @@ class Source(Struct):
         if name in self._followers and self._followers[name][0] is copy:
             del self._followers[name], self._answers.copies[name.encode()]
             self._clear(copy)
-            _LOG.info("namespace %s is not public any more", name)
+            _LOG.info("namespace %s is no longer public", name)
 
     def _clear(self, copy: Copy) -> None:
         copy.clear()
@@ -168,7 +170,7 @@ class Source(Struct):
             try:
                 await feed.follow(transport, lambda events, _: self._apply(copy, events))
             except Full:
-                _LOG.error("namespace %s is not served: the copies would need more than --memory", name)
+                _LOG.error("cannot serve namespace %s: the cached data would exceed the --memory limit", name)
                 self._clear(copy)
                 await asyncio.sleep(_FULL_S)
             except Error as e:
@@ -179,7 +181,7 @@ class Source(Struct):
                 if self._refused is not None:
                     return
                 if feed.failures == 1:
-                    _LOG.warning("namespace %s cannot be followed: %s", name, e.message)
+                    _LOG.warning("cannot watch namespace %s for changes: %s", name, e.message)
                 await asyncio.sleep(feed.pause_s)
 
     def _apply(self, copy: Copy, events: Sequence[PairEvent]) -> None:
@@ -194,7 +196,7 @@ class Source(Struct):
 
 def _log_failure(task: asyncio.Task[None]) -> None:
     if not task.cancelled() and task.exception() is not None:
-        _LOG.error("a copy has failed, and is made again", exc_info=task.exception())
+        _LOG.error("replication of a namespace failed and will be restarted", exc_info=task.exception())
 
 
 async def _rows(transport: WireTransport, request: pb.Request) -> list[Any]:

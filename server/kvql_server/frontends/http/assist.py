@@ -81,7 +81,7 @@ def _help(topic: str) -> str:
         text = manual.answer(topic)
     except LookupError as e:
         return str(e)
-    return text + "\n\nCommands with a backslash work only in the shell." * bool(re.search(r"(^|\s)\\[a-z]", text))
+    return text + "\n\nBackslash commands work only in the shell." * bool(re.search(r"(^|\s)\\[a-z]", text))
 
 
 def _rows(statement: Any) -> dict[str, Any]:

@@ -125,7 +125,7 @@ class Connected(StoreAccess):
         self._tokens.clear()
         while self._calls:
             for call in list(self._calls):
-                call.end(errors.error(errors.SHUTTING_DOWN, "kvql ui has ended"))
+                call.end(errors.error(errors.SHUTTING_DOWN, "kvql ui has stopped"))
             await asyncio.sleep(0.02)
         for worker in self._idle:
             worker.close(wait=True)
@@ -136,8 +136,8 @@ def _digest(token: str) -> bytes:
 
 
 def _needs_link() -> Error:
-    hint = "open the newest link that kvql ui has printed"
-    return errors.error(errors.TOKEN_INVALID, "this link was used already, or is invalid", hint=hint)
+    hint = "open the latest link printed by kvql ui"
+    return errors.error(errors.TOKEN_INVALID, "this link is invalid or has already been used", hint=hint)
 
 
 class _Call(Caller):

@@ -52,14 +52,14 @@ class Guard:
         app, host = self._app, hosts[0].lower() if hosts else None
         # HTTP/1.0 needs no Host (RFC 9112, section 3.2), and no browser leaves it out
         if len(hosts) > 1 or (host is None and scope["http_version"] != "1.0"):
-            app = refusal(errors.error(errors.INVALID, "the request must have exactly one header Host"))
+            app = refusal(errors.error(errors.INVALID, "the request must have exactly one Host header"))
         elif host is not None and not self._is_own(host):
-            hint = "add it to the certificate, or to the setting http_hosts"
-            message = f"{shorten(host)} is not a name of this server"
+            hint = "add the host name to the server's certificate or to the http_hosts setting"
+            message = f"{shorten(host)} is not an allowed host name for this server"
             app = refusal(errors.error(errors.PERMISSION_DENIED, message, hint=hint), 421)
         elif origin is not None and origin.partition("://")[2] != host and origin not in self._origins:
-            hint = "add the origin to the setting http_origins"
-            message = f"pages of {shorten(origin)} may not use this server"
+            hint = "add the origin to the http_origins setting"
+            message = f"requests from origin {shorten(origin)} are not allowed"
             app = refusal(errors.error(errors.PERMISSION_DENIED, message, hint=hint))
         await app(scope, receive, with_headers)
 

@@ -90,12 +90,16 @@ class _Session(Session):
 def _import(task: Task) -> pb.Response:
     statement, *others = parse(f"IMPORT FROM {quote(task.name)} {task.clauses}")
     if others or not isinstance(statement, ast.Import):
-        raise errors.error(errors.SYNTAX, "clauses contains another statement")
-    host = Host(_Session(task.namespace), Folder("", "an upload is the only file", ""))
+        raise errors.error(errors.SYNTAX, "the clauses parameter must not contain another statement")
+    host = Host(_Session(task.namespace), Folder("", "an import over HTTP can only access the uploaded file", ""))
     message, result = import_file(host, statement, dry_run=task.dry_run)
     response = pb.Response(done=pb.Done(row_count=result.row_count))
     notices = [
-        one._replace(hint=_without_file(one.hint, f"{REJECTED_ROWS_IN}{one.subject}", "they are in the next result"))
+        one._replace(
+            hint=_without_file(
+                one.hint, f"{REJECTED_ROWS_IN}{one.subject}", "the rejected rows are listed in the next result"
+            )
+        )
         for one in result.notices
     ]
     encode_notices([Notice(message), *notices], response.done.notices)

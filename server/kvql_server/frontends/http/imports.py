@@ -126,8 +126,8 @@ async def _read(task: Task, folder: Path, caller: Caller, settings: Settings, cl
             response = await _carry_out(request, caller)
             out, revision = response.SerializeToString(), max(revision, response.done.revision)
     except asyncio.IncompleteReadError:
-        hint = "rows that were written stay in the namespace; for a large file, use IMPORT in the shell"
-        why = f"{task.name} cannot be read within the limits of an upload"
+        hint = "rows that were already imported have been kept; for a large file, use IMPORT in the shell"
+        why = f"{task.name} could not be read within the resource limits for uploads"
         raise errors.error(errors.TOO_COMPLEX, why, hint=hint) from None
     finally:
         with contextlib.suppress(ProcessLookupError):

@@ -74,12 +74,12 @@ def credentials(request: Request) -> Credentials:
     if scheme.lower() == "bearer":
         return Credentials(None, rest.strip())
     if scheme.lower() != "basic":
-        hint = "send the header Authorization with Basic or Bearer, as curl --user does"
+        hint = "send a Basic or Bearer Authorization header, for example with curl --user"
         raise errors.error(errors.TOKEN_INVALID, "the request has no credentials", hint=hint)
     try:
         user, _, password = base64.b64decode(rest.strip(), validate=True).decode().partition(":")
     except ValueError:
-        raise errors.error(errors.LOGIN_FAILED, "the credentials are not UTF-8 in Base64") from None
+        raise errors.error(errors.LOGIN_FAILED, "the credentials are not valid Base64-encoded UTF-8") from None
     return Credentials(user, password)
 
 
@@ -91,20 +91,22 @@ def options(request: Request, kind: type[T]) -> T:
         try:
             name, value = [one.encode("latin-1").decode() for one in pair]
         except UnicodeDecodeError:
-            message = f"the option {shorten(pair[0])} in the URL is not UTF-8"
-            raise errors.error(errors.INVALID, message, hint="escape the bytes of UTF-8: ü is %C3%BC") from None
+            message = f"URL parameter {shorten(pair[0])} is not valid UTF-8"
+            raise errors.error(
+                errors.INVALID, message, hint="percent-encode it as UTF-8, such as %C3%BC for ü"
+            ) from None
         given[name] = value
     params = given.pop("params", None) if issubclass(kind, Query) else None
     try:
         made = msgspec.convert(given, kind, strict=False)
     except msgspec.ValidationError as e:
-        raise _invalid("the options in the URL", e) from None
+        raise _invalid("the URL parameters", e) from None
     if params is not None and isinstance(made, Query):
         made.params = decoded(params.encode(), list[msgspec.Raw] | dict[str, msgspec.Raw], "params")
     return made
 
 
-def decoded(text: bytes, kind: Any, what: str = "the body") -> Any:
+def decoded(text: bytes, kind: Any, what: str = "the request body") -> Any:
     try:
         return msgspec.json.decode(text, type=kind)
     except (msgspec.MsgspecError, ValueError, RecursionError) as e:
@@ -130,7 +132,7 @@ def query(request: Request, body: bytes) -> Query:
         try:
             asked.query = body.decode()
         except UnicodeDecodeError as e:
-            raise errors.error(errors.INVALID, f"the body is not UTF-8, at byte {e.start}") from None
+            raise errors.error(errors.INVALID, f"the request body is not valid UTF-8 at byte {e.start}") from None
     if asked.format is None:
         accepted = [kind.partition(";")[0].strip().lower() for kind in request.headers.get("accept", "").split(",")]
         asked.format = _ACCEPTED.get(accepted[0], "json")  # type: ignore[assignment]  # one of the formats
@@ -140,11 +142,21 @@ def query(request: Request, body: bytes) -> Query:
 async def pieces(request: Request, caller: Caller, settings: Settings, setting: str) -> AsyncIterator[bytes]:
     """Yield the body. Raises error 54001 if it is larger than the named setting, and 53400 if it arrives too slowly."""
     most, length = getattr(settings, setting), request.headers.get("content-length", "0")
-    too_large = Refused(413, errors.TOO_COMPLEX, f"a body has at most {most:,} bytes", f"the setting is {setting}")
+    too_large = Refused(
+        413,
+        errors.TOO_COMPLEX,
+        f"request body is too large (the limit is {most:,} bytes)",
+        f"send less data, or increase {setting}",
+    )
     if int(length) > most:
         raise too_large
     if request.headers.get("content-encoding", "identity") != "identity":
-        raise Refused(415, errors.NOT_SUPPORTED, "the header Content-Encoding is not supported", "leave it out")
+        raise Refused(
+            415,
+            errors.NOT_SUPPORTED,
+            "the Content-Encoding header is not supported",
+            "send the body without this header",
+        )
     if request.headers.get("content-type", "").lower().startswith("multipart/"):
         raise _form()
     loop, size, start = asyncio.get_running_loop(), 0, b""
@@ -153,7 +165,7 @@ async def pieces(request: Request, caller: Caller, settings: Settings, setting: 
         if caller.work.cancelled:
             caller.work.check()
         if loop.time() > ends_s:
-            raise Refused(408, errors.LIMIT, "the body of the request did not arrive in time")
+            raise Refused(408, errors.LIMIT, "timed out waiting for the request body")
         try:
             async with asyncio.timeout(_LOOK_S):
                 message = await request.receive()
@@ -174,7 +186,7 @@ async def pieces(request: Request, caller: Caller, settings: Settings, setting: 
 
 
 def _form() -> Refused:
-    hint = "send the content itself as the body, as curl --data-binary @FILE does"
+    hint = "send the raw content as the body, for example with curl --data-binary @FILE"
     return Refused(415, errors.NOT_SUPPORTED, "a multipart body, such as a form, is not supported", hint)
 
 

@@ -40,9 +40,9 @@ _POLICY: Final = (
 """The content security policy of the console. CodeMirror needs the nonce for its styles."""
 _INSTEAD: Final = {
     "IMPORT": "upload the file: drop it on the console, or send it to POST /v1/import",
-    "EXPORT": "download the result of a SELECT: in the console, or with the format csv or json",
-    "FROM": "import the file: drop it on the console, or send it to POST /v1/import; or run kvql ui FILE",
-    "SOURCE": "send the statements of the file",
+    "EXPORT": "run a SELECT and download the result from the console, or request it in csv or json format",
+    "FROM": "import the file first with the console or POST /v1/import, or open it with kvql ui FILE",
+    "SOURCE": "send the file's statements in the request instead",
 }
 """The hints for the statements that name a file."""
 
@@ -134,9 +134,11 @@ class Site:
                 async with aclosing(text.in_turns(statements, work, alone=True)) as each:
                     async for number, one, is_last in each:
                         if one.request.HasField("watch") and not one.request.mode:
-                            raise one.refuse("the events of WATCH have no end", "use GET /v1/watch")
+                            raise one.refuse("WATCH is not supported on this endpoint", "use GET /v1/watch")
                         if one.request.HasField("use") and is_last and not number:
-                            raise one.refuse("USE would have no effect on later requests", "send the field namespace")
+                            raise one.refuse(
+                                "USE would have no effect on later requests", "set the namespace field in each request"
+                            )
                         result = await caller.run(one)
                         if result.columns is None or work.is_done:
                             completed = completed if caller.in_transaction else number + 1
@@ -161,7 +163,9 @@ class Site:
                 watch.resume = position
             one = await text.only(watch, await caller.begin(timeout_ms=asked.timeout_ms), ("watch",))
             if one is None or one.request.mode:
-                raise errors.error(errors.NOT_SUPPORTED, "/v1/watch carries out one WATCH", hint="use POST /v1/query")
+                raise errors.error(
+                    errors.NOT_SUPPORTED, "/v1/watch requires a single WATCH statement", hint="use POST /v1/query"
+                )
             stream = EventStream(send, caller, request, is_exact=asked.values == "exact")
             try:
                 async with aclosing(caller.watch(one)) as events:
@@ -177,8 +181,8 @@ class Site:
         async with self._call(request) as caller:
             upload = request_parts.options(request, Upload)
             if "idempotency-key" in request.headers and not upload.dry_run:
-                hint = "leave it out; to repeat an import safely, send clauses such as KEY id ON CONFLICT DO NOTHING"
-                raise errors.error(errors.NOT_SUPPORTED, "an import accepts no header Idempotency-Key", hint=hint)
+                hint = "remove the header; to make an import safe to retry, use clauses such as KEY id ON CONFLICT DO NOTHING"
+                raise errors.error(errors.NOT_SUPPORTED, "imports do not support the Idempotency-Key header", hint=hint)
             answer = Results(send, caller, request, is_exact=False)
             pieces = request_parts.pieces(request, caller, self.store_access.settings, "import_bytes_max")
             try:
@@ -237,7 +241,7 @@ class Site:
     async def _metrics(self, request: Request, send: Send) -> Response:
         if not self.store_access.settings.metrics:
             hint = "start the server with --metrics, or run SHOW STATUS"
-            return refusal(errors.error(errors.NO_SUCH_OBJECT, "metrics are switched off", hint=hint), 404)
+            return refusal(errors.error(errors.NO_SUCH_OBJECT, "metrics are disabled", hint=hint), 404)
         return Response(self.store_access.metrics().text(), media_type=metrics.MEDIA_TYPE)
 
     async def _page(self, request: Request, send: Send) -> Response:
@@ -260,7 +264,9 @@ def _read_query(request: Request, body: bytes) -> tuple[request_parts.Query, Any
 
 
 async def _not_found(request: Request, send: Send) -> Response:
-    return refusal(errors.error(errors.NO_SUCH_OBJECT, "no such path", hint="/v1/openapi.json lists them"), 404)
+    return refusal(
+        errors.error(errors.NO_SUCH_OBJECT, "no such path", hint="see /v1/openapi.json for the available paths"), 404
+    )
 
 
 class _Endpoint:

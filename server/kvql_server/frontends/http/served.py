@@ -122,7 +122,9 @@ class Served(StoreAccess):
 
     async def log_in(self, credentials: Credentials, peer: str) -> dict[str, Any]:
         if credentials.user is None:
-            raise errors.error(errors.LOGIN_FAILED, "a login needs a user and a password", hint="send them as Basic")
+            raise errors.error(
+                errors.LOGIN_FAILED, "a user name and password are required", hint="use HTTP Basic authentication"
+            )
         request = pb.LoginRequest(user=credentials.user, password=credentials.secret)
         return _tokens(await self._service.Login(request, _context(peer, credentials)))
 
@@ -265,8 +267,8 @@ class StandingBy(StoreAccess):
         return Metrics(self._gauges())
 
     def _refuse(self) -> NoReturn:
-        hint = "send the request to the server whose /health answers with status 200"
-        raise errors.error(errors.UNAVAILABLE, "this server stands by, and another one leads", hint=hint)
+        hint = "send the request to the server whose /health endpoint returns status 200"
+        raise errors.error(errors.UNAVAILABLE, "this server is a standby, not the leader", hint=hint)
 
     def call(self, credentials: Credentials, connection: Connection) -> AbstractAsyncContextManager[Caller]:
         self._refuse()

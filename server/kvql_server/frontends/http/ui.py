@@ -31,7 +31,7 @@ async def _serve(client: Client, name: str, port: int, on_link: Callable[[str], 
         sockets = listen("127.0.0.1", port)
     except OSError as e:
         message = f"cannot listen on port {port}: {e.strerror}"
-        raise errors.error(errors.CANNOT_CONNECT, message, hint="choose another one with --port") from None
+        raise errors.error(errors.CANNOT_CONNECT, message, hint="choose another port with --port") from None
     store_access = Connected(client, name, lambda token: on_link(f"http://127.0.0.1:{listener.port}/#token={token}"))
     listener = HttpListener(Site(store_access), store_access.settings, sockets, None, _CONNECTIONS_MAX)
     stop = asyncio.Event()

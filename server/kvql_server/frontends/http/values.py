@@ -62,6 +62,8 @@ def parameter(raw: msgspec.Raw, *, is_exact: bool) -> Any:
         ((kind, written),) = _decode_exact(text).items()
         return from_python(_READERS[kind](written))
     except (ValueError, KeyError, ArithmeticError, msgspec.MsgspecError):
-        hint = f'write an object as {{"$json": "its text"}}; the types are {", ".join(_READERS)}' if is_exact else None
+        hint = (
+            f'pass an object as {{"$json": "JSON text"}}; valid types are {", ".join(_READERS)}' if is_exact else None
+        )
         message = f"invalid parameter: {shorten(text.decode(errors='replace'))}"
         raise errors.error(errors.INVALID, message, hint=hint) from None

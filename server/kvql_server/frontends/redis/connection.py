@@ -318,7 +318,7 @@ class Connection(Stream):
         is_full = session.account.used > session.account.bytes_max and session.unread > ROOM_BYTES
         if is_full or session.unread > MESSAGES_BYTES:
             _LOG.warning(
-                "a Redis client of user %s at %s was cut off: it has not read %s bytes of messages",
+                "disconnected a slow Redis client (user %s at %s) with %s bytes of unread messages",
                 session.user, session.address, f"{session.unread:,}",
             )  # fmt: skip
             self.channels.close()

@@ -32,8 +32,8 @@ class RewriteLog:
         if self._counts[namespace] >= OFTEN:
             self._logged.add(namespace)
             _LOG.warning(
-                "large hashes in namespace %s are often rewritten as a whole, the last one with %s bytes; to store"
-                " their fields separately, and no longer as a document, run: ALTER NAMESPACE %s SET (max_hash_bytes ="
+                "large hashes in namespace %s are often being rewritten in full (most recently %s bytes); to store"
+                " their fields separately instead of as one document, run: ALTER NAMESPACE %s SET (max_hash_bytes ="
                 " 8000)",
                 namespace, f"{size:,}", namespace,
             )  # fmt: skip

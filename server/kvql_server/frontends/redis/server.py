@@ -50,8 +50,8 @@ class RedisServer(Listener[Connection]):
         self.run_id = secrets.token_hex(20)
         if sockets and self.scripts.packages is None:
             _LOG.warning(
-                "Redis clients cannot run Lua scripts, which many libraries for locks, counters and rate limits need;"
-                " to allow them, %s, and restart the server",
+                "Redis clients cannot run Lua scripts, which many locking, counter and rate-limiting libraries require;"
+                " to enable them, %s, and restart the server",
                 install_hint("lupa"),
             )
 

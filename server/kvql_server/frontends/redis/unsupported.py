@@ -67,7 +67,7 @@ class RefusalLog:
         name = b" ".join(words).decode().upper()
         if name not in _NOT_LOGGED and (name, why) not in self._logged:
             self._logged.add((name, why))
-            _LOG.warning("the Redis command %s of user %s was refused: %s; this is logged only once", name, user, why)
+            _LOG.warning("Redis command %s from user %s was refused: %s; this is logged only once", name, user, why)
 
 
 def subcommand(name: bytes, known: str) -> Refusal:

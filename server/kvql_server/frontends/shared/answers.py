@@ -62,7 +62,7 @@ def fill_rows(
     size: int = (response.rows if whole else encode_rows(rows, width, response.rows)).ByteSize()
     if size > message_bytes_max - SPARE_BYTES:
         response.ClearField("rows")
-        hint = "select fewer columns at a time, or raise the server's setting message_bytes_max"
+        hint = "select fewer columns at a time, or increase the server's message_bytes_max setting"
         raise errors.error(errors.TOO_COMPLEX, f"a row of {size:,} bytes is too large to send", hint=hint)
     return size
 

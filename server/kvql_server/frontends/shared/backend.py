@@ -127,9 +127,9 @@ class Backend:
         user, settings = session.user, self.settings
         most = settings.sessions_max + (settings.sessions_reserved if session.account.is_admin else 0)
         if len(self.sessions) >= most:
-            raise errors.busy(f"the server has at most {most:,} sessions")
+            raise errors.busy(f"too many sessions on this server (the limit is {most:,})")
         if self._sessions_of[user] >= settings.sessions_per_user_max:
-            raise errors.busy(f"a user has at most {settings.sessions_per_user_max:,} sessions")
+            raise errors.busy(f"too many sessions for this user (the limit is {settings.sessions_per_user_max:,})")
         self.sessions.add(session)
         self.executor.sessions.enter(session)
         self._sessions_of[user] += 1
@@ -209,5 +209,5 @@ def unforeseen(what: str) -> Error:
     identifier = secrets.token_hex(4)
     _LOG.exception("internal error in %s, id=%s", what, identifier)
     return errors.error(
-        errors.INTERNAL, f"internal error, id={identifier}", hint="the server's log has details under this id"
+        errors.INTERNAL, f"internal error, id={identifier}", hint="for details, search the server's log for this id"
     )

@@ -79,7 +79,9 @@ def requests(request: pb.Request, work: Work | None = None, *, alone: bool = Fal
     command = request.text
     if request.mode:
         raise errors.error(
-            errors.NOT_SUPPORTED, "a text accepts no mode", hint="write EXPLAIN or DRY RUN before the statement"
+            errors.NOT_SUPPORTED,
+            "mode cannot be set on a text request",
+            hint="put EXPLAIN or DRY RUN before the statement",
         )
     text = command.text
     out: list[TextStatement] = []
@@ -90,8 +92,8 @@ def requests(request: pb.Request, work: Work | None = None, *, alone: bool = Fal
             if len(out) == STATEMENTS_MAX:
                 raise errors.error(
                     errors.TOO_COMPLEX,
-                    f"a text has at most {STATEMENTS_MAX:,} statements",
-                    hint="send it in several texts",
+                    f"too many statements in one request (the limit is {STATEMENTS_MAX:,})",
+                    hint="split the statements across several requests",
                     span=statement.span,
                 )
             single = compile_statement(statement, parameters)
@@ -108,7 +110,7 @@ def requests(request: pb.Request, work: Work | None = None, *, alone: bool = Fal
             out.append(TextStatement(statement, single, text))
         parameters.finish(statement.span if out else None)
         if not out:
-            raise errors.error(errors.SYNTAX, "the text contains no statement")
+            raise errors.error(errors.SYNTAX, "the request contains no statements")
         _give_keys(request, out, alone=alone or request.standalone)
         if alone or request.standalone:
             _check_alone(out, request)
@@ -127,8 +129,8 @@ def _give_keys(request: pb.Request, statements: list[TextStatement], *, alone: b
     key, first = request.idempotency_key, statements[0]
     if request.repeat_key:
         if len(statements) > 1:
-            hint = "send each statement alone, or use an idempotency key"
-            raise statements[1].refuse("a text of several statements accepts no repeat key", hint)
+            hint = "send each statement separately, or use an idempotency key"
+            raise statements[1].refuse("repeat_key cannot be used with multiple statements", hint)
         first.request.repeat_key, first.request.repeat_sequence = request.repeat_key, request.repeat_sequence
     if not key:
         return
@@ -137,10 +139,10 @@ def _give_keys(request: pb.Request, statements: list[TextStatement], *, alone: b
         command = one.request.WhichOneof("command")
         assert command is not None
         if command == "transaction" and len(statements) > 1:
-            hint = "send COMMIT alone, with the key"
+            hint = "send the key with COMMIT, in a separate request"
             if alone:  # no later request can end the transaction
-                hint = "leave it out; to repeat the transaction safely, let it PUT a unique key, which works only once"
-            raise one.refuse("a text that contains a transaction accepts no idempotency key", hint)
+                hint = "omit the idempotency key; to make retries safe, PUT a unique key in the transaction instead"
+            raise one.refuse("an idempotency key cannot be used for a request that contains a transaction", hint)
         if COMMANDS[command].writes or command == "transaction":
             one.request.idempotency_key = idempotency.of_text(key, number, len(statements))
 
@@ -152,7 +154,7 @@ def _check_alone(statements: list[TextStatement], request: pb.Request) -> None:
     for one in statements:
         command = one.request.WhichOneof("command")
         if command == "use" and request.standalone:
-            hint = f"write the name in the statement, or connect to {one.request.use.namespace}"
+            hint = f"specify the namespace in each statement, or connect to {one.request.use.namespace}"
             raise one.refuse("USE would have no effect on later requests", hint)
         if command != "transaction":
             continue
@@ -164,10 +166,10 @@ def _check_alone(statements: list[TextStatement], request: pb.Request) -> None:
                 begin = None
         # with a key, COMMIT asks whether a transaction was committed
         elif action != pb.TransactionCommand.COMMIT or not (request.idempotency_key or request.repeat_key):
-            raise one.refuse("the transaction does not begin in this request", "send BEGIN in the same text")
+            raise one.refuse("no transaction was started in this request", "send BEGIN in the same request")
     if begin is not None:
-        hint = "send COMMIT or ROLLBACK in the same text"
-        raise begin.refuse("the transaction does not end in this request", hint)
+        hint = "send COMMIT or ROLLBACK in the same request"
+        raise begin.refuse("the request leaves a transaction open", hint)
 
 
 async def in_turns(
@@ -223,7 +225,7 @@ def _parameters(command: pb.TextCommand) -> tuple[list[Any], dict[str, Any]]:
     if len(names) != len(values):
         raise errors.error(errors.INVALID, "parameters must be all positional or all named")
     if len(set(names)) != len(names):
-        raise errors.error(errors.INVALID, "a parameter is named twice")
+        raise errors.error(errors.INVALID, "a parameter name is specified more than once")
     return [], dict(zip(names, values, strict=True))
 
 

@@ -113,7 +113,7 @@ class Coordinator:
             return True
         claim = Claim(locker, set(holdings.unclaimed))
         if claim.size > CLAIM_BYTES:
-            message = f"the locks of a statement have at most {CLAIM_BYTES:,} bytes, with the keys of their rows"
+            message = f"statement locks too many rows (the limit is {CLAIM_BYTES:,} bytes, including their keys)"
             raise errors.error(errors.LIMIT, message, hint="lock fewer rows at a time, or use LOCK TABLE")
         if self.mirror.stops(locker, claim.locks):
             await self._engine.current()

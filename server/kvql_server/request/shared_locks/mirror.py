@@ -29,7 +29,7 @@ class RemoteLocker(Locker):
 
     @property
     def remedy(self) -> str:
-        return "on that server, SHOW SESSIONS shows the session, and CANCEL rolls it back"
+        return "on that server, use SHOW SESSIONS to find the session and CANCEL to roll it back"
 
     def hold(self, lock: Lock) -> None:
         name, mode = lock

@@ -23,8 +23,10 @@ CLAIM_BYTES: Final = 3_000_000
 
 
 def lease_ended(sqlstate: str = errors.CONFLICT) -> errors.Error:
-    message = "the locks of this session are lost, because its server could not renew their lease"
-    return errors.error(sqlstate, message, hint="others may hold them now; roll back, and take them again")
+    message = "this session lost its locks, because the server could not renew their lease"
+    return errors.error(
+        sqlstate, message, hint="other sessions may now hold the locks; roll back and acquire them again"
+    )
 
 
 class Claim:

@@ -83,7 +83,7 @@ def test_pairs_that_do_not_fit_are_listed(store: Redis, tmp_path: Path, monkeypa
     client.rpush("long", *["x" * 100_000] * 11)
     done = run(store.url(), "./new", "--rejected", "left.jsonl")
     assert done.returncode == exits.FAILED
-    assert "3 pairs were not copied; left.jsonl contains the key" in done.stderr
+    assert "3 pairs were not copied; see left.jsonl for the keys" in done.stderr
     rows = [json.loads(line) for line in (tmp_path / "left.jsonl").read_text(encoding="utf-8").splitlines()]
     assert {row["row"]["key"] for row in rows} == {" space", "large", "long"}
     assert all(row["reason"] for row in rows)
@@ -164,7 +164,7 @@ def test_a_redis_gets_no_definition(store: Redis, tmp_path: Path) -> None:
         client.run("PUT a 1")
         client.run("CREATE INDEX byvalue ON main (value)")
     done = run(tmp_path / "old", store.url(WRITABLE[0], "?write=yes"))
-    assert (done.returncode, "did not get this of the source: index byvalue" in done.stderr) == (exits.FINE, True)
+    assert (done.returncode, "not copied to target namespace 0: index byvalue" in done.stderr) == (exits.FINE, True)
 
 
 def test_show_diff_compares_two_databases(store: Redis) -> None:

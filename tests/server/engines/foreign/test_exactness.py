@@ -117,7 +117,7 @@ def test_a_whole_redis_arrives_with_native_collections(
             copy.set("zset", "old")
             done = run(*arguments)
             assert done.returncode == exits.FINE, done.stderr
-            assert "1 pair was converted: a stream loses its consumer groups" in done.stderr
+            assert "1 pair was converted: consumer groups were dropped from the stream" in done.stderr
             assert contents(copy) == contents(client)
     finally:
         server.stop()

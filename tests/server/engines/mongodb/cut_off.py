@@ -15,7 +15,7 @@ if __name__ == "__main__":
 
     def unless_cut(self):
         if cut.exists():
-            raise database.Silent("no answer")
+            raise database.Silent("no response")
         return translated(self)
 
     driver.Driver._translated = unless_cut

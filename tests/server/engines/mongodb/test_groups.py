@@ -139,7 +139,7 @@ async def test_a_group_that_is_too_large_is_cut(on_fake, monkeypatch):
 
 async def test_no_write_of_an_unanswered_group_counts_as_skipped(on_fake, monkeypatch):
     def refuse(*_):
-        raise database.Silent("no answer")
+        raise database.Silent("no response")
 
     monkeypatch.setattr(groups, "LONG_S", 1000)
     monkeypatch.setattr(database, "PATIENCE_S", 0)

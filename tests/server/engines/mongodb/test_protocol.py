@@ -260,7 +260,7 @@ async def test_an_engine_closes_although_the_driver_swallows_a_cancellation(thre
             with suppress(asyncio.CancelledError):
                 await asyncio.Future()
             if not is_answered:
-                raise database.Silent("no answer")
+                raise database.Silent("no response")
         return await records(after)
 
     async def step():

@@ -159,7 +159,7 @@ async def test_errors_are_reported_once_and_flush_nothing(
         await asyncio.sleep(0)
     assert list(made.commands) == [b"set k 0 60 1 noreply\r\n1\r\n"]
     warnings = [record.getMessage() for record in caplog.records if record.levelname == "WARNING"]
-    assert warnings == ["memcached m:1 has refused a command: SERVER_ERROR out of memory"]
+    assert warnings == ["memcached m:1 rejected a command: SERVER_ERROR out of memory"]
 
 
 @pytest.mark.parametrize("reply", [b"CLIENT_ERROR flush_all not allowed", b"CLIENT_ERROR unauthenticated", b"ERROR"])

@@ -45,7 +45,7 @@ def test_nodes_that_refuse_flush_all_get_no_values(edge: Edge) -> None:
 
 
 def test_a_part_of_a_value_in_memcached(edge: Edge) -> None:
-    restart_nodes(edge, "is in use")
+    restart_nodes(edge, "is ready")
     with edge.server.connect("shop") as admin:
         admin.execute("PUT k 'value'")
 

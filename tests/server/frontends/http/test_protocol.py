@@ -83,9 +83,9 @@ def test_only_http_1_0_needs_no_host(admin, head, status):
 @pytest.mark.parametrize(
     ("path", "headers", "message"),
     [
-        ("/v1/query", {"host": "other.example"}, "'other.example' is not a name of this server"),
-        ("/v1/query", {"origin": "null"}, "pages of 'null' may not use this server"),
-        ("/v1/query?namespace=%FC", {}, "the option 'namespace' in the URL is not UTF-8"),
+        ("/v1/query", {"host": "other.example"}, "'other.example' is not an allowed host name for this server"),
+        ("/v1/query", {"origin": "null"}, "requests from origin 'null' are not allowed"),
+        ("/v1/query?namespace=%FC", {}, "URL parameter 'namespace' is not valid UTF-8"),
     ],
 )
 def test_a_refusal_quotes_the_input_once(admin, path, headers, message):
@@ -150,4 +150,4 @@ def test_a_passing_limit_has_retry_after_and_a_killed_server_resets(tmp_path, mo
 def test_a_transaction_with_an_idempotency_key_gets_a_hint_that_needs_no_session(client):
     reply = client.send("POST", "/v1/query", "BEGIN; PUT a 1; COMMIT", {"idempotency-key": "once"}, namespace="shop")
     assert reply.failure == (400, "0A000")
-    assert reply.json["error"]["hint"].startswith("leave it out; to repeat the transaction safely")
+    assert reply.json["error"]["hint"].startswith("omit the idempotency key; to make retries safe")

@@ -29,7 +29,7 @@ class Ui:
         for line in self.process.stdout:
             if found := re.search(r"http://\S+", line):
                 return found[0]
-        raise AssertionError("kvql ui has ended")
+        raise AssertionError("kvql ui has stopped")
 
     def client(self) -> Http:
         tokens = Http(self.port, f"Bearer {self.link().partition('#token=')[2]}").send("POST", "/v1/login").json

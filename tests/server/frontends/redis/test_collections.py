@@ -118,8 +118,8 @@ async def test_a_refused_command_is_logged_once_without_its_data(door: Door, cap
         await wire("EVAL", "redis.pcall('setbit', 'secret', 1, 1)", 0)
         await wire("SADD", "secret\n", "a")
         await wire("LPOP secret -1")  # Redis refuses this, too
-    logged = [line.partition(" of user ann")[0] for line in caplog.messages if "was refused" in line]
-    assert logged == [f"the Redis command {name}" for name in ("PFADD", "CLIENT TRACKING", "SETBIT", "SADD")]
+    logged = [line.partition(" from user ann")[0] for line in caplog.messages if "was refused" in line]
+    assert logged == [f"Redis command {name}" for name in ("PFADD", "CLIENT TRACKING", "SETBIT", "SADD")]
     assert "secret" not in caplog.text
 
 

@@ -263,7 +263,7 @@ def test_a_plan_follows_the_time_zone(con, plannings):
 def test_a_plan_follows_a_reloaded_limit(con, plannings, monkeypatch):
     text = warmed(con, "SELECT array_agg(name) FROM pets WHERE id > $1")
     monkeypatch.setattr(executor_of(con), "settings", replace(executor_of(con).settings, query_bytes_max=100))
-    with pytest.raises(kvql.Error, match="needs more than"):
+    with pytest.raises(kvql.Error, match="exceeded its limit"):
         ask(con, text, 1)
 
 

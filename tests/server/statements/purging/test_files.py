@@ -343,6 +343,6 @@ def test_stored_results_are_erased_by_table_and_not_by_name(folder):
     folder("DROP TABLE old PURGE")
     assert folder.holders("marker-reused") == []
     assert insert("dropped") == [("marker-dropped",)]
-    with pytest.raises(kvql.Error, match="carried out before"):
+    with pytest.raises(kvql.Error, match="already been executed"):
         insert("reused")
     assert folder("SELECT * FROM reused") == [("marker-renamed",)]

@@ -53,7 +53,7 @@ def test_a_repeated_request_is_not_carried_out_again(server, con):
         assert con.execute("PURGE FROM people WHERE id = 'doomed-secret-key'", idempotency_key="purge").rowcount == 1
     assert not holders(server.data, "doomed-secret")
     assert con.execute(his, idempotency_key="his").fetchall() == [("Bob2",)]
-    with pytest.raises(kvql.Error, match="carried out before, but PURGE has erased its stored result"):
+    with pytest.raises(kvql.Error, match="already been executed, but PURGE has erased its stored result"):
         con.execute(hers, idempotency_key="hers")
 
 

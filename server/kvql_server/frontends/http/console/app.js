@@ -26,14 +26,14 @@ const VIEWS = {
 const COMMAND = /Mac|iPhone|iPad/.test(navigator.platform) ? "⌘" : "Ctrl";
 /** What Alt does with each key. */
 const SHORTCUTS = {
-  Digit1: ["Query, and the editor", () => showView("query")],
+  Digit1: ["Query editor", () => showView("query")],
   Digit2: ["History", () => showView("history")],
   Digit3: ["Status", () => showView("status")],
-  KeyT: ["Timeline of all commits, and undo", () => showView("timeline")],
-  KeyA: ["Review the work of accounts with a budget", () => showView("review")],
+  KeyT: ["Commit timeline and undo", () => showView("timeline")],
+  KeyA: ["Review changes by accounts that have a budget", () => showView("review")],
   KeyN: ["Find a table or namespace", () => byId("filter").select()],
   KeyQ: ["Earlier queries", () => (showView("query", false), byId("earlier").click())],
-  KeyR: ["Go to the rows", focusRows],
+  KeyR: ["Go to the results", focusRows],
   KeyC: ["Show or hide the chart", togglePicture],
   KeyL: ["Show or hide live changes", () => byId("live-switch").click()],
   KeyI: ["Import a file", () => byId("file").click()],
@@ -49,21 +49,21 @@ function showView(name, enters = true) {
 
 function showKeys() {
   const keys = [
-    [`${COMMAND} Enter`, "Run the text, or the selection"],
+    [`${COMMAND} Enter`, "Run all statements, or just the selection"],
     [`${COMMAND} Shift Enter`, "Show the plan of the statement at the cursor"],
     ["Ctrl Space", "Complete the word"],
     ["Esc", "Stop the statement"],
     ...Object.entries(SHORTCUTS).map(([code, [text]]) => [`Alt ${code.at(-1)}`, text]),
-    ["Enter", "In the rows: show the whole row"],
-    ["F", "In the rows: keep only those with this value"],
-    ["S", "In the rows: sort by the column"],
-    [`${COMMAND} C`, "In the rows: copy the cell"],
+    ["Enter", "In the results: show the whole row"],
+    ["F", "In the results: filter by this value"],
+    ["S", "In the results: sort by the column"],
+    [`${COMMAND} C`, "In the results: copy the cell"],
   ];
   const rows = keys.map(([key, text]) => [key.split(" ").map((one) => el("kbd", one)), text]);
   const close = el("button", { onclick: () => made.close() }, "Close");
   const made = dialog(
     "dialog",
-    "Keys",
+    "Keyboard shortcuts",
     list(["Keys", "Action"], rows),
     el("div.bar", el("span.muted", `KVQL ${store.about?.version}`), close),
   );
@@ -139,7 +139,7 @@ async function start() {
   editor.focus();
   if (shared) offer(shared);
   else if (!first) showWelcome();
-  else if (editor.text) showInstead(el("p", `${COMMAND}+Enter runs the text.`));
+  else if (editor.text) showInstead(el("p", `${COMMAND}+Enter runs the statements in the editor.`));
   else await showOverview(first);
   document.body.classList.add("ready");
 }

@@ -92,7 +92,7 @@ class Process(asyncio.Protocol):
                 f"the script needs more than {self._bytes_max:,} bytes of memory, and has written nothing",
                 hint="script_bytes_max is the setting",
             )
-        _LOG.warning("a process for Lua scripts has ended with the exit code %s", code)
+        _LOG.warning("a Lua script process exited with code %s", code)
         return errors.error(errors.INTERNAL, "the process of the script has ended, and nothing was written")
 
     def kill(self, why: Error | Refusal | None = None) -> None:

@@ -106,7 +106,7 @@ def test_a_lost_connection_and_expired_tokens(open_console, tmp_path, monkeypatc
         assert console.rows() == [["a", "2"]]
         # after a new password it cannot, and asks for it
         admin.run(f"ALTER USER {ADMIN} PASSWORD '{PASSWORD}2'")
-        expect(console["dialog"]).to_contain_text("Your login has ended")
+        expect(console["dialog"]).to_contain_text("Your session has expired")
         console.log_in(ADMIN, f"{PASSWORD}2")
         expect(console["dialog"]).to_have_count(0)
         expect(console[".cm-content"]).to_have_text("GET a")

@@ -106,7 +106,7 @@ def test_a_typed_query_is_sorted_by_all_digits_and_filtered(console):
     console.press("Alt+r", "s")
     assert [row[0] for row in console.rows()] == ["9007199254740996", "9007199254740997"]
     console["#cell-1-1"].click()
-    console.click("Not these")
+    console.click("Exclude this value")
     expect(console["[role=gridcell]"]).to_have_text(["9007199254740996", "NULL"])
 
 

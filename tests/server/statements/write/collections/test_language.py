@@ -163,11 +163,11 @@ def test_the_prompt_shows_members():
         shell.ask = questions.append
         typed(shell, 'PUSH q first, second; PUT array ["a"];')
         assert " first\n second\n" in typed(shell, "GET q")
-        assert "only MEMBERS OF can change it" in typed(shell, "\\edit q")
+        assert "is a collection, which cannot be opened in the editor" in typed(shell, "\\edit q")
         assert "HINT: write POP q\n" in typed(shell, "LPOP q")
         assert "HINT: write UPDATE main REMOVE" in typed(shell, "LPOP array")
         typed(shell, "DELETE FROM MEMBERS OF main;")
-        assert questions == ["this deletes 2 members of main. Go on? [y/N] "]
+        assert questions == ["this deletes 2 members of main. Continue? [y/N] "]
 
 
 def test_the_hints_for_redis_commands_do_their_work(con):

@@ -31,7 +31,7 @@ export function chart(parent, sheet, chosen, part) {
     "div.controls",
     select(
       "kind",
-      "Kind of chart",
+      "Chart type",
       kinds.map((kind) => [kind, kind[0].toUpperCase() + kind.slice(1)]),
     ),
     "of",
@@ -57,8 +57,8 @@ export function chart(parent, sheet, chosen, part) {
     parent,
     controls,
     el("h2", titleOf(sheet, chosen)),
-    note(part && `From ${part}.`),
-    drawn ?? el("p.empty", "These columns have nothing to draw."),
+    note(part && `Based on ${part}.`),
+    drawn ?? el("p.empty", "These columns have no values to plot."),
   );
 }
 
@@ -75,7 +75,7 @@ function titleOf({ names }, { kind, x, y, split, combine }) {
 
 function without({ rows }, { y }, xOf) {
   const count = rows.filter((row) => Number.isNaN(xOf(row)) || (y !== ROWS && !isDrawn(numberOf(row[y])))).length;
-  return count > 0 && `Without a value to draw: ${counted(count, "row")}.`;
+  return count > 0 && `Skipped ${counted(count, "row")} with no value to plot.`;
 }
 
 function drawBars(sheet, chosen) {
@@ -92,7 +92,7 @@ function drawBars(sheet, chosen) {
     digits,
     parts.indexOf(part) % LINES_MAX,
   ];
-  const largest = all.length > BARS_MAX && `These are the largest ${BARS_MAX} of ${number(all.length)}.`;
+  const largest = all.length > BARS_MAX && `Showing the largest ${BARS_MAX} of ${number(all.length)}.`;
   return [note(largest, without(sheet, chosen, xOf)), bars(marks.map(bar))];
 }
 
@@ -106,7 +106,7 @@ function drawLines(sheet, chosen, isTime) {
   const legend = named.map(([label], n) => el(`span.series-${n}`, el("i"), cut(label, 30)));
   return [
     note(
-      all.length > LINES_MAX && `These are the first ${LINES_MAX} of ${number(all.length)} lines.`,
+      all.length > LINES_MAX && `Showing the first ${LINES_MAX} of ${number(all.length)} lines.`,
       without(sheet, chosen, xOf),
     ),
     lines(titleOf(sheet, chosen), named, { isTime }),
@@ -122,7 +122,7 @@ function drawHistogram(sheet, { x }) {
   const left = sheet.rows.length - found.reduce((sum, { count }) => sum + count, 0);
   if (!found.length) return null;
   return [
-    note(left > 0 && `Without a number: ${counted(left, "row")}.`),
-    histogram(`The distribution of ${sheet.names[x]}`, found),
+    note(left > 0 && `Skipped ${counted(left, "row")} with no numeric value.`),
+    histogram(`Distribution of ${sheet.names[x]}`, found),
   ];
 }

@@ -168,7 +168,7 @@ export function lines(label, named, { isTime, format } = {}) {
 export function histogram(label, bins) {
   const tipAt = (wanted) => {
     const { from, to, count } = bins.find((bin) => wanted < bin.to) ?? bins.at(-1);
-    return [(from + to) / 2, [`${number(from)} to below ${number(to)}`, counted(count, "row")]];
+    return [(from + to) / 2, [`${number(from)} to under ${number(to)}`, counted(count, "row")]];
   };
   const ys = extent([0, ...bins.map(({ count }) => count)]);
   return frame(label, { xs: [bins[0].from, bins.at(-1).to], ys, tipAt }, (x, y, base) =>

@@ -65,7 +65,7 @@ export function showResults(results, { error, seconds }) {
     fill(byId("summary"), parts.filter(Boolean).join(" · "));
   };
   const tab = (result) =>
-    el("button", { title: "The result of this statement", onclick: () => show(result) }, results.indexOf(result) + 1);
+    el("button", { title: "Show this statement's result", onclick: () => show(result) }, results.indexOf(result) + 1);
   fill(byId("which"), tables.map(tab)).hidden = tables.length < 2;
   show(tables.at(-1));
   if (!tables.length) fill(byId("nothing"), !error && el("b", changed ? `${counted(changed, noun)} changed` : "Done"));
@@ -114,7 +114,7 @@ function sort(at, way) {
   const { result, sheet } = view;
   if (hasAll(result) && result.total === undefined) return false;
   if (result.listing) actions.list(result.listing.with({ sort: way && { by: sheet.expressions[at], way } }));
-  else toast("The page does not have all rows of this result. Sort it with ORDER BY.");
+  else toast("Only part of this result is loaded. Use ORDER BY to sort it.");
   return true;
 }
 
@@ -128,8 +128,8 @@ async function inspect(row, at, opens) {
     el(
       "div.tools.about",
       el("span.cut", el("span.name", cut(view.sheet.names[at], 40), " "), shown(row[at] ?? null, 60)),
-      el("button", { onclick: () => filter(row, at) }, "Only these"),
-      el("button", { onclick: () => filter(row, at, false) }, "Not these"),
+      el("button", { onclick: () => filter(row, at) }, "Only this value"),
+      el("button", { onclick: () => filter(row, at, false) }, "Exclude this value"),
     );
   const [pair, values] = [
     el("div.about"),
@@ -156,7 +156,9 @@ async function inspect(row, at, opens) {
       now.tools,
       isNewer &&
         message(
-          { message: `this ${store.noun(listing.namespace)} has changed since the query; below is its new value` },
+          {
+            message: `this ${store.noun(listing.namespace)} has changed since the query ran; its new value is shown below`,
+          },
           "notice",
         ),
     );
@@ -202,7 +204,7 @@ function toggleTable() {
 async function download(save) {
   const { result, sheet } = view;
   if (hasAll(result)) return save("result", result.listing?.hidesKey ? new Sheet(result, true) : sheet, table.rows);
-  if (!result.listing) return toast("The page does not have all rows of this result.");
+  if (!result.listing) return toast("Only part of this result is loaded.");
   toast(`Reading ${counted(totalOf(result), "row")}…`);
   try {
     const whole = new Sheet((await query(result.listing.wholeText, { namespace: result.readIn, most: Infinity }))[0]);

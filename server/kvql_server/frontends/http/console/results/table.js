@@ -129,7 +129,7 @@ export class Table {
     const cells = this.#sheet.shown.map((at, column) => {
       const isActive = index === this.#at[0] && column === this.#at[1];
       const properties = { role: "gridcell", id: `cell-${index}-${column}`, "aria-selected": isActive };
-      const only = this.#sheet.result.listing && el("span.only", { title: "Only rows with this value (F)" });
+      const only = this.#sheet.result.listing && el("span.only", { title: "Show only rows with this value (F)" });
       return el(this.#numbers[column] ? "div.right" : "div", properties, shown(row[at]), only);
     });
     const properties = { role: "row", "aria-rowindex": index + 2, style: { top: `${index * ROW_PX}px` } };

@@ -49,7 +49,7 @@ function columnEditor(column, cell) {
     entered() !== (cell === null ? null : text) && `${quoted(column.name)} = ${literal(entered())}`;
   const input = el(
     "div.column",
-    labelled(column, area, isEscaped && ", as a string of JSON"),
+    labelled(column, area, isEscaped && ", as a JSON string"),
     !column.notNull && !column.isComputed && el("label.null", isNull, "NULL"),
   );
   return { input, assignment };

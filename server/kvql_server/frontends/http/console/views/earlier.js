@@ -71,7 +71,7 @@ export function showEarlier(onChoose) {
   const items = el("div.content.earlier");
   const bar = el(
     "div.bar",
-    el("span.muted", "A query goes into the editor, and does not run."),
+    el("span.muted", "Select a query to load it into the editor without running it."),
     el("button", { onclick: () => (forget(), draw()) }, "Clear"),
     el("button", { onclick: () => made.close() }, "Close"),
   );

@@ -93,7 +93,7 @@ function drawHistory(namespace, commits) {
       about,
       count
         ? [when(time), by && `by ${by}`, comment && `“${cut(comment, 200)}”`].filter(Boolean).join(" · ")
-        : "The oldest state that is kept",
+        : "The oldest available state",
     );
     view.setAttribute("aria-busy", true);
     await sleep(60); // the slider may still be moving
@@ -104,7 +104,7 @@ function drawHistory(namespace, commits) {
       compare(namespace, revision, null, { signal, aside: back }),
     ]);
     if (signal.aborted) return;
-    drawChanges(made, "Changed by this commit", own, "The commit itself is no longer kept.");
+    drawChanges(made, "Changed by this commit", own, "This commit is no longer in the history.");
     drawChanges(since, "Changed since then", later, "This is the current state.");
     restoreAll.disabled = !later.items.length && !later.more;
     view.setAttribute("aria-busy", false);

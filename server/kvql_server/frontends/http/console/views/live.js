@@ -44,7 +44,7 @@ async function follow() {
       setWatching(true);
       own.count += events.length;
       own.waiting = [...own.waiting, ...events].slice(-SHOWN_MAX);
-      note(!own.count && ["Changes of ", el("b", namespace), " appear here as they happen, from every client."]);
+      note(!own.count && ["Changes to ", el("b", namespace), " from any client appear here as they happen."]);
       if (!events.length) continue;
       own.drawing ??= setTimeout(() => draw(own), REDRAW_MS);
       own.reading ??= setTimeout(() => store.written().then(() => (own.reading = null)), REREAD_MS);

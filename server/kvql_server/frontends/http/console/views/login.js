@@ -29,7 +29,7 @@ export async function askForLogin(hasExpired) {
     autocomplete: "current-password",
     required: true,
   });
-  const problem = el("div", hasExpired && el("p.muted", "Your login has ended. Log in again to go on."));
+  const problem = el("div", hasExpired && el("p.muted", "Your session has expired. Log in again to continue."));
   const form = el(
     "form",
     problem,

@@ -25,7 +25,7 @@ const MEMBERS = {
 };
 const changed = () => ({
   message: `somebody else has changed or deleted this ${store.noun(store.namespace)}, so nothing was written`,
-  hint: "open its row again to see it as it is now",
+  hint: "reopen the row to see its current value",
 });
 
 /** Reads a pair again. Returns its `value`, its `revision`, and `tools` that call `onChanged` after a change. */
@@ -90,7 +90,7 @@ function valueInputs(cell) {
     if (type.value === "json") check?.();
     return `${literal(read().trim())}::${type.value}`;
   };
-  const input = cell?.$json ? area : el("label", isEscaped ? "Value, as a string of JSON" : "Value", area);
+  const input = cell?.$json ? area : el("label", isEscaped ? "Value, as a JSON string" : "Value", area);
   return { inputs: [input, el("label", "Type", type)], written };
 }
 
@@ -120,7 +120,12 @@ function ask(title, inputs, statement, onChanged) {
     }
   };
   const cancel = el("button", { type: "button", onclick: () => made.close() }, "Cancel");
-  const bar = el("div.bar", el("span.muted", "Ctrl+Enter shows the change"), cancel, el("button.primary", "Preview"));
+  const bar = el(
+    "div.bar",
+    el("span.muted", "Press Ctrl+Enter to preview the change"),
+    cancel,
+    el("button.primary", "Preview"),
+  );
   const onkeydown = (event) => {
     if (event.key !== "Enter" || !(event.ctrlKey || event.metaKey)) return;
     event.preventDefault();

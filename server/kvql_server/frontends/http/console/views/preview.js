@@ -64,7 +64,7 @@ export async function confirmChanges(statements, options, { showsText, ifNone } 
     failure && message({ ...failure, message: `the dry run failed: ${failure.message}` }),
     notices.map((notice) => message(notice, "notice")),
     others.length > 0 && [
-      el("p.muted", "Without a dry run:"),
+      el("p.muted", "These statements were not previewed:"),
       others.slice(0, SHOWN_MAX).map((one) => el("pre", withoutPassword(one))),
     ],
     el(
@@ -72,7 +72,7 @@ export async function confirmChanges(statements, options, { showsText, ifNone } 
       shown.map((row) => change(...row)),
     ),
     count > shown.length && el("p.muted", `and ${number(count - shown.length)} more`),
-    previews.length > 0 && !count && !shown.length && el("p.muted", `The dry run has found no ${noun} to change.`),
+    previews.length > 0 && !count && !shown.length && el("p.muted", `The dry run found no ${noun}s to change.`),
   );
   const apply = el(
     isRisky ? "button.danger" : "button.primary",
@@ -82,7 +82,7 @@ export async function confirmChanges(statements, options, { showsText, ifNone } 
   );
   const cancel = el("button", { onclick: () => made.close() }, "Cancel ", el("kbd", "Esc"));
   const where = tables.length > 1 ? ` in ${counted(tables.length, "table")}` : "";
-  const title = previews.length ? `This changes ${counted(count, noun)}${where}` : "Carry this out?";
+  const title = previews.length ? `This changes ${counted(count, noun)}${where}` : "Apply these changes?";
   const made = dialog(
     "dialog.wide",
     title,

@@ -78,7 +78,7 @@ function described([name, type, count, nulls, , distinct, ...ends], isSample, de
   const written = (cell) =>
     isTime ? textOf(cell).slice(0, 10) : isNumber && !isCode(name) ? grouped(textOf(cell)) : cut(textOf(cell), 30);
   const hasRange = isNumber || isTime || (distinct === 1 && sort === "text");
-  const values = hasRange ? [...new Set(ends.map(written))].join(" – ") : `${number(distinct)} different`;
+  const values = hasRange ? [...new Set(ends.map(written))].join(" – ") : `${number(distinct)} distinct`;
   // rounding must turn neither some into none, nor most into all
   const percent = (100 * nulls) / count;
   const share = percent < 1 ? "<1" : percent > 99 ? ">99" : Math.round(percent);

@@ -45,18 +45,18 @@ export async function listNamespace(name) {
 export function offer({ text, namespace }) {
   editor.text = text;
   if (namespace) store.use(namespace);
-  showInstead(el("p", "Read the text, and choose Run."));
+  showInstead(el("p", "Review the query, then click Run."));
   editor.focus();
 }
 
 async function share() {
   if (!showInAddress(editor.text, store.namespace))
-    return toast("A text that is empty, very long, or has a password or a token gets no address.");
+    return toast("You can't share a query that is empty, is very long, or contains a password or token.");
   const isCopied = await navigator.clipboard?.writeText(location.href).then(
     () => true,
     () => false,
   );
-  toast(isCopied ? "The address of this query was copied" : "Copy the address of this page");
+  toast(isCopied ? "Link to this query copied" : "Copy the link from the address bar");
 }
 
 export const stop = () => running?.controller.abort();
@@ -101,7 +101,7 @@ async function carryOut(task, explains) {
   const options = { namespace: store.namespace, signal: task.controller.signal };
   if (task.text.length > LENGTH_MAX)
     throw new Failure({
-      message: `a text has at most ${counted(LENGTH_MAX, "character")} here`,
+      message: `the script is too long for the console (the limit is ${counted(LENGTH_MAX, "character")})`,
       hint: "to run a long script: kvql run FILE TARGET",
     });
   const at = offsets(task.text);
@@ -172,8 +172,8 @@ function showFailure(error, task, isSameText) {
   const shown = isStopped ? { message: "the statement was stopped" } : { ...error, message: error.message };
   const isUnknown = task.writes && (isStopped || error.sqlstate === "08006");
   const outcome = isUnknown
-    ? "the change may have been committed; check before you repeat it"
-    : task.writes && error.completed > 0 && `${counted(error.completed, "statement")} before it stayed in effect`;
+    ? "the change may have been committed; check before you retry"
+    : task.writes && error.completed > 0 && `${counted(error.completed, "statement")} had already taken effect`;
   shown.hint = [shown.hint, outcome].filter(Boolean).join("; ");
   remember(task.typed, task.namespace, isStopped ? "stopped" : "failed");
   showResults(error.results ?? [], { error: shown, seconds: (performance.now() - task.begun) / 1000 });

@@ -76,7 +76,7 @@ async function drawFields(onQuery) {
     fill(
       fields,
       error && message(error, "notice"),
-      sample && note(`From ${sample}`),
+      sample && note(`Based on ${sample}`),
       items,
       out > 0 && note(`and ${number(out)} more`),
       about?.map(note),

@@ -12,13 +12,13 @@ const KEPT = 300;
 const OWN = "access_list";
 const TILES = [
   ["pairs", "Pairs", number],
-  ["pair_bytes", "Memory of pairs", bytes],
-  ["resident_bytes", "Memory of process", bytes],
-  ["history_bytes", "Memory of history", bytes],
+  ["pair_bytes", "Data memory", bytes],
+  ["resident_bytes", "Process memory", bytes],
+  ["history_bytes", "History memory", bytes],
   ["sessions", "Sessions", number],
   ["watches", "Watches", number],
   ["conflicts_total", "Conflicts", number],
-  ["uptime_seconds", "Running for", duration],
+  ["uptime_seconds", "Uptime", duration],
   ["checkpoint_age_seconds", "Checkpoint age", duration],
   ["certificate_days", "Certificate valid for", (days) => `${number(Math.floor(days))} days`],
 ];
@@ -97,20 +97,20 @@ function drawFigures(found) {
     ),
     el(
       "div.courses",
-      course("Statements a second", "statements", "uptime", rate),
-      course("Commits a second", "commits", "uptime", rate),
+      course("Statements per second", "statements", "uptime", rate),
+      course("Commits per second", "commits", "uptime", rate),
       course("Mean latency", "seconds", "requests", (seconds) => (seconds ? duration(seconds) : "0")),
     ),
     el(
       "div.card.kinds",
-      el("div.bar", el("h2", "Statements since the start")),
+      el("div.bar", el("h2", "Statements since startup")),
       list(["Kind", "Succeeded", "Failed", "Mean", "Median", "99 %"], byKind, [1, 2, 3, 4, 5]),
     ),
   ];
 }
 
 function drawSessions(found) {
-  if (!found.length) return el("p.empty", "A store without a server has no sessions.");
+  if (!found.length) return el("p.empty", "There are no sessions in embedded mode.");
   const cancel = async (session) => {
     await query(`CANCEL ${session}`).then(
       () => toast(`Session ${session} cancelled`),

@@ -35,7 +35,7 @@ const reload = latest();
 const reopen = latest();
 const search = el("input", {
   type: "search",
-  placeholder: "Find any text",
+  placeholder: "Search commits",
   "aria-label": "Find commits",
   oninput: () => load({ waitMs: TYPING_MS }),
 });
@@ -62,9 +62,9 @@ const keyInput = el("input.key", {
   oninput: () => ((key = keyInput.value), load({ waitMs: TYPING_MS })),
 });
 const undoAll = el("button", { hidden: true, onclick: undoFound }, "Undo these commits…");
-const narrowed = el("div.tools.narrowed", { role: "group", "aria-label": "More conditions" });
-const commits = el("ol.commits", { "aria-label": "Commits, the newest first" });
-const detail = el("section.card.commit", { "aria-label": "The chosen commit" });
+const narrowed = el("div.tools.narrowed", { role: "group", "aria-label": "Additional filters" });
+const commits = el("ol.commits", { "aria-label": "Commits, newest first" });
+const detail = el("section.card.commit", { "aria-label": "Selected commit" });
 fill(
   view,
   el(
@@ -170,7 +170,7 @@ async function undoFound() {
   undoAll.disabled = true;
   try {
     const found = await find(UNDONE_MAX + 1, 0, reload());
-    if (found.length > UNDONE_MAX) throw new Error(`The filter finds more than ${number(UNDONE_MAX)} commits.`);
+    if (found.length > UNDONE_MAX) throw new Error(`The filter matches more than ${number(UNDONE_MAX)} commits.`);
     if (!found.length) return await load();
     // RESTORE has no OF, so a key could also match in another table of a commit
     const where = key ? [`revision IN (${found.map(([revision]) => revision).join(", ")})`] : conditions();
@@ -209,7 +209,7 @@ async function load({ before, waitMs = 0 } = {}) {
 
 function showFirst(items) {
   reopen();
-  fill(detail, el("p.empty", "The rows of a commit appear here."));
+  fill(detail, el("p.empty", "Select a commit to see the rows that it changed."));
   fill(commits, items).scrollTo(0, 0);
   commits.querySelector("button")?.click();
 }
@@ -268,10 +268,10 @@ function narrowing(commit) {
   const { revision } = commit;
   return el(
     "div.tools.origin",
-    { role: "group", "aria-label": "List only such commits" },
+    { role: "group", "aria-label": "Filter by this commit's details" },
     Object.entries(ORIGIN).map(same),
-    button("from", `from ${revision} on`, `revision >= ${revision}`, "Leave out older commits"),
-    button("to", `up to ${revision}`, `revision <= ${revision}`, "Leave out newer commits"),
+    button("from", `from ${revision} on`, `revision >= ${revision}`, "Hide older commits"),
+    button("to", `up to ${revision}`, `revision <= ${revision}`, "Hide newer commits"),
   );
 }
 
@@ -302,7 +302,7 @@ async function rowsOf(name, counts, revision, signal) {
   const isFirst = ["created", "replaced"].includes(counts.definition);
   const aside = (ofKey) =>
     hasOrigins &&
-    el("button", { "aria-label": `Commits of ${ofKey}`, onclick: () => showCommitsOf(name, ofKey) }, "Commits");
+    el("button", { "aria-label": `Commits for ${ofKey}`, onclick: () => showCommitsOf(name, ofKey) }, "Commits");
   const { items, more, error } = await compare(name, revision - 1, revision, { signal, isFirst, aside });
   return error ? message(error) : el("ol.changes", items, more > 0 && el("li.muted", `and ${number(more)} more`));
 }

@@ -14,7 +14,7 @@ const SKIP = " ON CONFLICT DO NOTHING";
 const CHOICES = {
   "Merge by cell": [MERGE, "Keep what was set or added later, and undo the rest"],
   "Keep the later changes": [SKIP, "Leave each conflicting row as it is"],
-  "Overwrite them": [" ON CONFLICT DO UPDATE", "Undo the later changes of these cells, too"],
+  "Overwrite them": [" ON CONFLICT DO UPDATE", "Also undo later changes to these cells"],
 };
 
 /**

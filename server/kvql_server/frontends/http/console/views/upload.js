@@ -51,7 +51,7 @@ function showFile(file, onImported) {
     "div.options",
     el("label", "Namespace", namespace),
     el("label", "Key", key),
-    el("label", "More clauses of IMPORT", clauses),
+    el("label", "Additional IMPORT clauses", clauses),
   );
   const form = el(
     "form",
@@ -78,7 +78,7 @@ function showFile(file, onImported) {
       const most = store.about.import_bytes_max;
       if (file.size > most)
         throw {
-          message: `the file has ${bytes(file.size)}, and an upload has at most ${bytes(most)}`,
+          message: `the file is too large to upload (${bytes(file.size)}; the limit is ${bytes(most)})`,
           hint: "compress it with gzip, or use IMPORT in the shell",
         };
       const [{ rows, notices = [] }] = await upload(file, { ...options(), dry_run: true }, signal);
@@ -97,7 +97,7 @@ function showFile(file, onImported) {
         );
       }
       const exists = store.has(options().namespace) && {
-        message: `namespace ${options().namespace} exists; the rows are added to it`,
+        message: `namespace ${options().namespace} already exists; the rows will be added to it`,
       };
       fill(
         content,
@@ -163,7 +163,7 @@ function showFile(file, onImported) {
   }
 
   made.addEventListener("close", () => {
-    if (isImporting) toast("The import was stopped. The rows that were written stay.");
+    if (isImporting) toast("The import was stopped. Rows that were already imported have been kept.");
     restart();
   });
   preview(0);
