@@ -58,7 +58,7 @@ def test_a_good_file(tmp_path: Path) -> None:
         ('password = "p"', 0o644, "chmod 600"),
         ("url = ", 0o600, "not valid TOML"),
         ('colour = "red"', 0o600, "unknown setting 'colour'"),
-        ("url = 5", 0o600, "must be text"),
+        ("url = 5", 0o600, "must be a string"),
         ('url = "data/shop"', 0o600, "'url' is a relative path"),
         ('url = "kvql+file:shop?ns=orders"', 0o600, "'url' is a relative path"),
     ],

@@ -111,7 +111,7 @@ def test_an_interrupt_is_reported_once(client: Client) -> None:
     outcome = runner.run(Text(chunks(), pipelined=True))
     assert outcome.code == exits.INTERRUPTED
     assert err.getvalue().count("57014") <= 1, err.getvalue()
-    assert summary(Outcome(done=1, failed=3, ended=True)) == "1 statement carried out, 3 failed"
+    assert summary(Outcome(done=1, failed=3, ended=True)) == "1 statement executed, 3 failed"
 
 
 @pytest.mark.long

@@ -71,7 +71,7 @@ def test_a_new_store_on_purpose(kvql: Kvql, tmp_path: Path) -> None:
 def test_the_source_of_a_copy_is_not_created(kvql: Kvql, tmp_path: Path) -> None:
     done = kvql("copy", "shpo", ":memory:")
     assert (done.returncode, os.listdir(tmp_path)) == (2, [])
-    assert "there is no folder shpo" in done.stderr
+    assert "folder shpo does not exist" in done.stderr
 
 
 @pytest.mark.long

@@ -175,13 +175,13 @@ def test_run_is_exact(server: Server, remote: Kvql, tmp_path: Path) -> None:
     lines = [f"PUT k{i} {i};" for i in range(5000)]
     script.write_text("\n".join(lines) + "\n")
     done = remote("run", str(script), f"{server.url}/exact")
-    assert (done.returncode, done.stdout, done.stderr) == (0, "", "5000 statements carried out\n")
+    assert (done.returncode, done.stdout, done.stderr) == (0, "", "5000 statements executed\n")
     lines[3000] = "PUT k7 again;"
     script.write_text("\n".join(lines).replace("PUT k", "PUT x"))
     done = remote("run", str(script), f"{server.url}/exact")
     assert done.returncode == 3
     assert f"ERROR 23505 at {script}:3001:5: key already exists" in done.stderr
-    assert done.stderr.endswith("3000 statements before it were carried out\n")
+    assert done.stderr.endswith("3000 statements executed before the script stopped\n")
     assert remote(f"{server.url}/exact", "--no-header", "-c", "COUNT LIKE 'x%'").stdout == "3000\n"
 
 
@@ -194,7 +194,7 @@ def test_run_with_continue(server: Server, remote: Kvql, tmp_path: Path) -> None
     places = [line.split(":")[1] for line in done.stderr.splitlines() if line.startswith("ERROR")]
     assert places == ["2", "3", "6"], done.stderr
     assert done.stdout == "key\tvalue\nb\t3\n"
-    assert done.stderr.endswith("3 statements carried out, 3 failed\n")
+    assert done.stderr.endswith("3 statements executed, 3 failed\n")
 
 
 @pytest.fixture(scope="module")

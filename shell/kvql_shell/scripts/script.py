@@ -383,10 +383,10 @@ class Runner(runner.Runner):
 
 
 def summary(outcome: Outcome, elapsed_s: float | None = None) -> str:
-    """Return the last line that a script prints, such as ``3 statements carried out``."""
+    """Return the last line that a script prints, such as ``3 statements executed``."""
     done = plural(outcome.done, "statement")
     if outcome.ended and outcome.failed <= 1:
-        return f"{done} executed before the error"
+        return f"{done} executed before the script stopped"
     text = f"{done} executed"
     if outcome.failed:
         text += f", {outcome.failed} failed"

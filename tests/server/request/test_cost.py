@@ -121,7 +121,10 @@ async def test_a_text_has_a_limit_of_statements(here: Here, monkeypatch: Any) ->
     with pytest.raises(grpc.RpcError) as failure:
         await here.stub.Execute(text_of("PUT a 1;" + "SELECT 1;" * 1_000), metadata=ann)
     error = error_of(failure.value)
-    assert (error.sqlstate, error.message) == (errors.TOO_COMPLEX, "a text has at most 1,000 statements")
+    assert (error.sqlstate, error.message) == (
+        errors.TOO_COMPLEX,
+        "too many statements in one request (the limit is 1,000)",
+    )
     assert error.span is not None and error.span.start == 8 + 9 * 999
 
 

@@ -84,7 +84,7 @@ def test_queries_of_the_user(folder: Path, monkeypatch: pytest.MonkeyPatch) -> N
     for entry in ("LET n = 5", "\\i late", "GET a"):
         shell.run(entry)
     shell.session.close()
-    assert out.getvalue() == "1 statement carried out in namespace main\na\t5\n"
+    assert out.getvalue() == "1 statement executed in namespace main\na\t5\n"
 
 
 def test_a_large_folder_offers_the_first_names(folder: Path) -> None:

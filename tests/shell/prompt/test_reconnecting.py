@@ -73,7 +73,7 @@ def test_ctrl_c_ends_the_wait_for_a_server(server: Server, terminal: Callable[..
     shell.wait_for("1 pair")
     server.kill()
     shell.keys("GET apples\r")
-    shell.wait_for("Ctrl-C cancels")
+    shell.wait_for("Ctrl-C to cancel")
     shell.keys("\x03")
     shell.wait_for("canceling statement due to user request")
     server.start()

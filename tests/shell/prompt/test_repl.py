@@ -202,7 +202,7 @@ def test_an_error_ends_a_pasted_script(shell: Shell) -> None:
     out, err = shown(shell)
     assert out == "1 pair put\n"
     assert "ERROR 42601" in err
-    assert err.endswith("1 statement before it was carried out\n")
+    assert err.endswith("1 statement executed before the script stopped\n")
     shell.run("COUNT")
     assert "     1\n" in shown(shell)[0]
 
@@ -210,7 +210,7 @@ def test_an_error_ends_a_pasted_script(shell: Shell) -> None:
 def test_an_error_in_a_pasted_script_leaves_its_transaction_to_the_user(shell: Shell) -> None:
     """Unlike a script, the prompt does not roll the transaction back."""
     shell.run("BEGIN; PUT a 1; SELCT;")
-    assert shown(shell)[1].endswith("2 statements before it were carried out\n")
+    assert shown(shell)[1].endswith("2 statements executed before the script stopped\n")
     assert shell.prompt().endswith("* > ")
     shell.run("COMMIT; GET a")
     assert "(1 row)" in shown(shell)[0]
@@ -313,7 +313,7 @@ def test_leaving_warns_of_an_open_transaction(shell: Shell) -> None:
     shell.run("BEGIN")
     shown(shell)
     shell.farewell()
-    assert shown(shell)[0] == "the open transaction is rolled back\n"
+    assert shown(shell)[0] == "the open transaction was rolled back\n"
 
 
 def test_reconnect(shell: Shell) -> None:

@@ -129,7 +129,7 @@ def test_control_c_clears_the_line_and_cancels_the_statement(terminal: Callable[
     loaded = pexpect.run(
         f"{sys.executable} -m kvql_shell.main run {many} store", env=t.child.env, cwd=str(tmp_path), timeout=WAIT_S
     )
-    assert b"60000 statements carried out" in loaded
+    assert b"60000 statements executed" in loaded
     t = terminal("store")
     t.wait_for("@main >")
     t.keys("\\format tsv\r")  # a table would show the first rows only

@@ -107,7 +107,7 @@ def test_the_position_of_an_error_in_the_file(mark: str, monkeypatch: pytest.Mon
     text += "PUT m 1; PUT k7\n 2; PUT n 1;"
     said = compare(text.encode(), 1, monkeypatch)
     assert "ERROR 23505 at some.kvql:9002:14: key already exists: k7\nLINE 9002: PUT k7\n" in said[1]
-    assert said[-2] == "6001 statements before it were carried out"
+    assert said[-2] == "6001 statements executed before the script stopped"
 
 
 def test_statements_with_messages_are_not_sent_as_columns(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -166,7 +166,7 @@ def test_an_interrupted_load_reports_how_many_statements_have_run(remote: bool, 
         assert process.returncode == 130, stderr
         last = stderr.splitlines()[-1]
         done = int(last.split()[0])
-        assert last == f"{done} statements before it were carried out"
+        assert last == f"{done} statements executed before the script stopped"
         assert done > 0
         writer.join(WAIT_S)
         with Client.in_process(target) if server is None else server.connect("load") as connection:

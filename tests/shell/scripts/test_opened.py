@@ -90,7 +90,7 @@ def test_folders_stay_stores(kvql: Kvql, tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("name", "message"),
     [
-        ("ordrs.csv", "there is no file ordrs.csv; did you mean orders.csv?"),
+        ("ordrs.csv", "file ordrs.csv does not exist; did you mean orders.csv?"),
         ("seed.kvql", "kvql run seed.kvql TARGET"),
         ("seed.sql", "kvql run seed.sql TARGET"),
     ],

@@ -426,7 +426,7 @@ def test_a_pasted_script_with_bracketed_paste(terminal: Open) -> None:
     t.wait_for("this deletes the only pair of main. Continue? [y/N]")
     t.keys("n\r")
     t.wait_for("nothing was changed, and the remaining statements were not run")
-    t.wait_for("2 statements before it were carried out")
+    t.wait_for("2 statements executed before the script stopped")
     t.keys("SHOW KEYS\r")
     t.wait_for("(1 row)")
 

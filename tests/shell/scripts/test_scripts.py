@@ -70,7 +70,7 @@ def test_a_mistake_ends_the_script(kvql: Kvql, statement: str, message: str, pla
         assert done.returncode == (exits.SYNTAX if message == "42601" else exits.FAILED)
         assert f"ERROR {message} at stdin:2:" in done.stderr
         assert place in done.stderr
-        assert "1 statement before it was carried out" in done.stderr or arguments[0] == "-f"
+        assert "1 statement executed before the script stopped" in done.stderr or arguments[0] == "-f"
 
 
 def test_the_prompt_names_the_namespace_that_a_file_has_filled(tmp_path: Path) -> None:
@@ -80,12 +80,12 @@ def test_the_prompt_names_the_namespace_that_a_file_has_filled(tmp_path: Path) -
     shell.ask = lambda _: True
     for entry in ("CREATE NAMESPACE prices", f"PUT a 1; EXPORT main TO '{file}'; USE prices", f"\\i {file}"):
         shell.run(entry)
-    assert out.getvalue().endswith("\n1 statement carried out in namespace prices\n")
+    assert out.getvalue().endswith("\n1 statement executed in namespace prices\n")
     shell.run(f"SOURCE '{file}'")
     assert out.getvalue().endswith(f"\n{file} was run in namespace prices\n")
     file.write_text("USE main")
     shell.run(f"\\i {file}")
-    assert out.getvalue().endswith("\n1 statement carried out; the current namespace is now main\n")
+    assert out.getvalue().endswith("\n1 statement executed; the current namespace is now main\n")
     shell.session.close()
 
 
@@ -107,7 +107,7 @@ def test_an_error_in_another_file(kvql: Kvql, tmp_path: Path) -> None:
     done = kvql("run", "-", ":memory:", input="SOURCE 'other.kvql'; UPSERT c 4;")
     assert done.returncode == exits.FAILED
     assert done.stderr.startswith("ERROR 23505 at other.kvql:2:5: key already exists")
-    assert done.stderr.endswith("1 statement before it was carried out\n")
+    assert done.stderr.endswith("1 statement executed before the script stopped\n")
     done = kvql("--continue", "--no-header", input="SOURCE 'other.kvql'; UPSERT c 4; SHOW DATA;")
     assert (done.returncode, done.stdout) == (exits.FAILED, "a\t1\nb\t3\nc\t4\n")
 

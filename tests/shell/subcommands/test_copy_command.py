@@ -79,7 +79,7 @@ def test_a_source_that_becomes_empty_during_the_copy(tmp_path: Path) -> None:
 def test_other_namespaces_are_named_or_copied(copy: Run) -> None:
     ask("./a", "PUT m 1", "CREATE NAMESPACE spare", *DEFINED)
     code, said = copy("./a", "./one")
-    assert (code, "left out: spare, t;" in said) == (0, True)
+    assert (code, "and skipping spare, t;" in said) == (0, True)
     assert copy("./a", "./one", "--all")[0] == 1
     assert [row[0] for row in ask("./one", "SHOW NAMESPACES")] == ["main"], "a refusal comes before all writes"
     code, said = copy("./a", "./all", "--all")
@@ -203,13 +203,13 @@ ORDERS = (
     ("change", "notice"),
     [
         ("CREATE INDEX extra ON t (tag)", "also has: index extra"),
-        ("ALTER SEQUENCE t_id_seq RENAME TO ids", "differently in: sequence t_id_seq (called ids)"),
-        ("ALTER SEQUENCE t_id_seq AS bigint", "differently in: sequence t_id_seq"),
-        ("ALTER TABLE t RENAME CONSTRAINT c TO d", "differently in: constraint c (called d)"),
-        ("ALTER INDEX i RENAME TO j", "differently in: index i (called j)"),
-        ("COMMENT ON INDEX i IS 'other'", "differently in: comment on index i"),
+        ("ALTER SEQUENCE t_id_seq RENAME TO ids", "differences from the source: sequence t_id_seq (called ids)"),
+        ("ALTER SEQUENCE t_id_seq AS bigint", "differences from the source: sequence t_id_seq"),
+        ("ALTER TABLE t RENAME CONSTRAINT c TO d", "differences from the source: constraint c (called d)"),
+        ("ALTER INDEX i RENAME TO j", "differences from the source: index i (called j)"),
+        ("COMMENT ON INDEX i IS 'other'", "differences from the source: comment on index i"),
         ("COMMENT ON TABLE t IS 'ours'", "also has: comment"),
-        ("ALTER TABLE t SET UNLOGGED", "differently in: the storage parameters"),
+        ("ALTER TABLE t SET UNLOGGED", "differences from the source: the storage parameters"),
     ],
 )
 def test_a_minor_difference_only_gives_a_notice(copy: Run, change: str, notice: str) -> None:

@@ -210,7 +210,7 @@ def test_a_strict_copy_into_another_definition_changes_nothing(copy, source, exi
 @pytest.mark.parametrize(
     ("options", "words"),
     [
-        ("--exit-code", "needs --dry-run"),
+        ("--exit-code", "requires --dry-run"),
         ("--follow --dry-run", "makes many commits"),
         ("--follow --strict", "makes many commits"),
         ("--dry-run --format raw", "cannot show differences"),

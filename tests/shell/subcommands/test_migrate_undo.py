@@ -136,7 +136,10 @@ def test_the_command_prints_revisions_and_what_stays(folder, tmp_path, capsys):
     assert run("--undo")[0] != 0 and not (tmp_path / "store").exists()
     (folder / "003_role.kvql").write_text("CREATE ROLE staff; DELETE FROM users")
     code, out, err = run()
-    assert (code, out.splitlines()[-1]) == (0, "applied 003_role.kvql") and "003_role.kvql is revision 3" in err
+    assert (code, out.splitlines()[-1]) == (
+        0,
+        "applied 003_role.kvql",
+    ) and "003_role.kvql was committed as revision 3" in err
     (folder / "003_role.kvql").write_text("CREATE ROLE staff; DELETE FROM users WHERE true")
     assert run("--accept", "3")[0] == 0
     code, out, err = run("--undo")

@@ -156,7 +156,7 @@ def test_numbered_scripts_that_create_the_same_table_are_checked_alone(capsys):
     write("2.kvql", "CREATE TABLE pay (n int); SELECT n FROM pay;")
     write("3.kvql", "CREATE TABLE pay (m int); SELECT m FROM pay;")
     assert main(["check", "db"]) == main(["check", "db/2.kvql"]) == main(["check", "db/3.kvql"]) == 0
-    assert capsys.readouterr().err.count("checked alone") == 2
+    assert capsys.readouterr().err.count("checked independently") == 2
     write("2.kvql", "CREATE TABLE pay (n int); SELECT amount FROM pay;")
     assert main(["check", "db"]) == 4
     assert "ERROR 42703 at db/2.kvql:1:34" in capsys.readouterr().err

@@ -71,7 +71,7 @@ def test_a_parent_is_deleted_after_its_children(copy):
 
 
 def test_a_missing_file_is_named(copy):
-    assert "there is no file or store app.env" in copy("app.env", "./prod")[2]
+    assert "there is no file or store named app.env" in copy("app.env", "./prod")[2]
 
 
 def test_a_settings_file_as_the_target_is_not_taken_for_a_server(copy):

@@ -133,7 +133,7 @@ def test_scripts_of_odd_forms(kvql: Kvql, tmp_path: Path) -> None:
     path.write_bytes("\ufeffPUT a 'x;y';\r\nPUT b 'two\r\nlines';\r\n\r\n-- end\r\nGET a".encode())
     done = kvql("run", "a.kvql", ":memory:")
     assert (done.returncode, done.stdout) == (0, "key\tvalue\na\tx;y\n"), done.stderr
-    assert done.stderr == "3 statements carried out\n"
+    assert done.stderr == "3 statements executed\n"
     path.write_text("PUT :k :v;\nGET :k;\n")
     done = kvql("run", "a.kvql", ":memory:", "--set", "k=a", "--set", "v=007", "--no-header")
     assert (done.returncode, done.stdout) == (0, "a\t007\n"), done.stderr
@@ -149,7 +149,7 @@ def test_a_statement_that_is_too_long(kvql: Kvql, tmp_path: Path) -> None:
     done = kvql("run", "a.kvql", ":memory:")
     assert done.returncode == 3, done.stderr
     assert "ERROR 54001 at a.kvql:2:" in done.stderr
-    assert done.stderr.endswith("1 statement before it was carried out\n")
+    assert done.stderr.endswith("1 statement executed before the script stopped\n")
     assert len(done.stderr) < 2000
 
 
@@ -158,7 +158,9 @@ def test_an_open_transaction_is_reported(kvql: Kvql, tmp_path: Path) -> None:
     (tmp_path / "a.kvql").write_text("BEGIN;\nPUT a 1;\nSELCT;\n")
     done = kvql("run", "a.kvql", "./store")
     assert done.returncode == 4
-    assert done.stderr.endswith("NOTICE: nothing since BEGIN was kept\n2 statements before it were carried out\n")
+    assert done.stderr.endswith(
+        "NOTICE: all changes since BEGIN were rolled back\n2 statements executed before the script stopped\n"
+    )
     assert kvql("store", "--no-header", "-c", "HAS a").stdout == "a\tfalse\n"
 
 
@@ -168,10 +170,10 @@ def test_a_script_that_ends_inside_a_transaction_fails(kvql: Kvql, tmp_path: Pat
     (tmp_path / "a.kvql").write_text("BEGIN;\nPUT a 1;\n")
     done = kvql("run", "a.kvql", "./store")
     unfinished = (
-        "ERROR 25001: the script ended inside a transaction: nothing since BEGIN was kept\n"
-        "HINT: write COMMIT at the end\n"
+        "ERROR 25001: the script ended inside a transaction: all changes since BEGIN were rolled back\n"
+        "HINT: add COMMIT at the end of the script\n"
     )
-    assert (done.returncode, done.stderr) == (3, unfinished + "2 statements carried out\n")
+    assert (done.returncode, done.stderr) == (3, unfinished + "2 statements executed\n")
     for arguments in (("-f", "a.kvql"), ("-c", "BEGIN", "-c", "PUT a 1")):
         done = kvql("store", *arguments)
         assert (done.returncode, done.stderr) == (3, unfinished)

@@ -181,7 +181,7 @@ class Site:
         async with self._call(request) as caller:
             upload = request_parts.options(request, Upload)
             if "idempotency-key" in request.headers and not upload.dry_run:
-                hint = "remove the header; to make an import safe to retry, use clauses such as KEY id ON CONFLICT DO NOTHING"
+                hint = "remove the header; to make retries safe, use clauses such as KEY id ON CONFLICT DO NOTHING"
                 raise errors.error(errors.NOT_SUPPORTED, "imports do not support the Idempotency-Key header", hint=hint)
             answer = Results(send, caller, request, is_exact=False)
             pieces = request_parts.pieces(request, caller, self.store_access.settings, "import_bytes_max")

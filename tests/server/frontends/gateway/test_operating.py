@@ -33,7 +33,7 @@ def restart_nodes(edge: Edge, expected: str, *options: str) -> None:
 
 
 def test_nodes_that_refuse_flush_all_get_no_values(edge: Edge) -> None:
-    restart_nodes(edge, "refuses flush_all: CLIENT_ERROR flush_all not allowed", "-F")
+    restart_nodes(edge, "rejected flush_all: CLIENT_ERROR flush_all not allowed", "-F")
     with edge.server.connect("brief") as admin:
         admin.execute("CREATE NAMESPACE brief WITH (public = TRUE)")
         admin.execute("PUT k 'value'")

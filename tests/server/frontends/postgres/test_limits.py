@@ -136,11 +136,11 @@ def test_administrators_get_in_when_all_sessions_are_used(server):
         wait_until(lambda: len(admin.execute("SHOW SESSIONS").fetchall()) == 1)
         for _ in range(3):
             stack.enter_context(connect(server, "user"))
-        with pytest.raises(psycopg.OperationalError, match="at most 4 sessions"):
+        with pytest.raises(psycopg.OperationalError, match=r"too many sessions for this user \(the limit is 4\)"):
             connect(server, "user")
         assert value(stack.enter_context(server.connect()), "SELECT 1") == 1
         stack.enter_context(connect(server, "other"))
-        with pytest.raises(psycopg.OperationalError, match="at most 6 sessions"):
+        with pytest.raises(psycopg.OperationalError, match=r"too many sessions on this server \(the limit is 6\)"):
             connect(server)
         admin.execute("DROP ROLE operators")
 

@@ -78,7 +78,7 @@ async def test_limits(door: Door) -> None:
     service = door.here.service
     wires = [await door.log_in() for _ in range(service.settings.sessions_per_user_max)]
     more = await door.connect()
-    assert "a user has at most 200 sessions" in await more("AUTH ann word")
+    assert "too many sessions for this user (the limit is 200)" in await more("AUTH ann word")
     wires[0].close()
     while len(service.sessions) == len(wires):
         await asyncio.sleep(0.001)

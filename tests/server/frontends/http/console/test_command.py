@@ -85,5 +85,5 @@ def test_a_folder_named_ui_still_opens(tmp_path):
 
     shell("ui", "--create", "-c", "PUT a 4711")
     assert "4711" in shell("ui") and "4711" in shell("ui", "-c", "GET a") and "4711" in shell("-c", "GET a", "ui")
-    assert "there is no file nothing.csv" in shell("ui", "nothing.csv")
+    assert "file nothing.csv does not exist" in shell("ui", "nothing.csv")
     assert "kvql ui" in shell("ui", "--help")

@@ -82,7 +82,7 @@ def test_the_chart_is_chosen_from_the_data(console):
     console.press("Alt+c")
     expect(console["[name=kind]"]).to_have_value("Histogram")
     console[".bin"].first.hover()
-    expect(console[".tip"]).to_have_text("0 to below 10181 rows")
+    expect(console[".tip"]).to_have_text("0 to under 10181 rows")
     odd = "(1, 'NaN'::float), (2, NULL), (3, 1e308), (4, -1e308), (5, 0)"
     for text in (f"SELECT * FROM (VALUES {odd}) v", "SELECT 1, TIMESTAMP '0001-01-01'", "SELECT * FROM orders"):
         console.run(text)
