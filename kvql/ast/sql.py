@@ -96,7 +96,7 @@ class Source(Node):
         whole = applied(function, head if all(map(is_, joins, self.joins)) else head.replace(joins=joins))
         times = [one.source.as_of for one in made if isinstance(one, JoinStep) and isinstance(one.source, Source)]
         if any(as_of != getattr(whole, "as_of", None) for as_of in times):
-            raise TypeError("AS OF holds for all tables of a join; give it to the first table, too")
+            raise TypeError("AS OF applies to all the tables in a join, so it must also be set on the first table")
         if isinstance(whole, Source) and len(whole.joins) == len(joins):
             once = list(map(_changed_once, self.joins, joins, whole.joins))
             return whole if all(map(is_, once, whole.joins)) else whole.replace(joins=once)

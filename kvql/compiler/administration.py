@@ -223,7 +223,7 @@ def _option_value(option: ast.Option, bound: Parameters) -> Any:
         raise errors.error(
             errors.INVALID,
             f'the value of "{option.name.text}" must be a constant',
-            hint="put text in single quotes",
+            hint="put strings in single quotes",
             span=option.value.span or option.span,
         )
     return value_of(option.value, bound)

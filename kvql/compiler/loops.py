@@ -54,8 +54,10 @@ def check_own_loops(changes: Sequence[ast.Assignment | ast.Removal]) -> None:
     for one in changes:
         name = _first_name(one.target)
         if one.loop is None and name in loops and name != _first_name(loops[name].array):
-            message = f"{name} is the variable of another change: FOR applies only to the change before it"
-            hint = f"repeat FOR {name} IN … END after each change; for a field {name}, rename the variable"
+            message = f"loop variable {name} is not defined here: FOR only applies to the assignment directly before it"
+            hint = (
+                f"repeat FOR {name} IN … END after each assignment; if you mean the field {name}, rename the variable"
+            )
             raise errors.error(errors.SYNTAX, message, hint=hint, span=one.target.span)
 
 
@@ -67,7 +69,7 @@ def _first_name(path: ast.Expression) -> str:
 
 def _check_target(target: ast.Expression, loop: ast.ForEach) -> None:
     if _first_name(target) != loop.variable:
-        message = f"with FOR, the path to change must begin with {loop.variable}"
+        message = f"the target of an assignment with FOR must start with the loop variable {loop.variable}"
         hint = "for example: SET i.qty = 0 FOR i IN items END"
         raise errors.error(errors.SYNTAX, message, hint=hint, span=target.span)
 
@@ -78,8 +80,10 @@ def _check_needs_no_loop(target: ast.Each, value: ast.Expression) -> None:
     for one in operands:
         if isinstance(one, ast.Each) and one.operand == target.operand:
             star, items = (".*", "items.*") if one.of_object else ("[*]", "items")
-            message = f"on the right of =, {star} is the array of all values, not the value of each item"
-            hint = f"name the item with FOR, as in SET i.qty = i.qty + 1 FOR i IN {items} END"
+            message = (
+                f"on the right-hand side of =, {star} refers to an array of all the values, not to the current item"
+            )
+            hint = f"use FOR to refer to each item, as in SET i.qty = i.qty + 1 FOR i IN {items} END"
             raise errors.error(errors.TYPE_MISMATCH, message, hint=hint, span=one.span)
 
 
@@ -91,6 +95,6 @@ def _check_subquery(select: ast.Select, loop: ast.ForEach) -> None:
     """A subquery runs once for a pair, not for each item."""
     for column in found(select, ast.Column):
         if _is_variable(column, loop):
-            message = f"a subquery cannot use {loop.variable}, the variable of FOR"
+            message = f"a subquery cannot refer to the FOR loop variable {loop.variable}"
             hint = "compare outside the subquery, as in WHEN i.sku IN (SELECT …)"
             raise errors.error(errors.NOT_SUPPORTED, message, hint=hint, span=column.span)

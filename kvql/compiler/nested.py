@@ -82,13 +82,15 @@ class Nested:
                 message = f'WITH query name "{query.name.text}" specified more than once'
                 raise errors.error(errors.DUPLICATE_ALIAS, message, span=query.name.span)
         if len(own) > _NAMES_MAX:
-            raise errors.error(errors.TOO_COMPLEX, f"WITH has at most {_NAMES_MAX:,} queries", span=clause.span)
+            raise errors.error(
+                errors.TOO_COMPLEX, f"too many queries in WITH (the limit is {_NAMES_MAX:,})", span=clause.span
+            )
         if clause.recursive:
             self.names = {**self.names, **own}
         for query, (name, at) in zip(clause.queries, own.items(), strict=True):
             if not isinstance(query.select, ast.Select):
                 if first:
-                    message = "a WITH that contains a write must be at the top level"
+                    message = "WITH clause containing a data-modifying statement must be at the top level"
                     raise errors.error(errors.NOT_SUPPORTED, message, span=query.span)
                 self.writes = True
             self.queries.append(Waiting(query.select, self.names, query.columns))

@@ -17,7 +17,9 @@ from kvql.values import Json, Type, from_python, type_of
 AGGREGATES: Final = frozenset({"count", "sum", "avg", "min", "max", "string_agg"})
 """The aggregates that make a SELECT without columns read the current namespace. Released programs rely on the others
 reading one row, so this is not the list of all aggregates."""
-WITH_FILES: Final = "to allow it for the files of one folder, connect with files=FOLDER, and run it alone with execute"
+WITH_FILES: Final = (
+    "to allow access to a folder, connect with files=FOLDER and pass the statement on its own to execute()"
+)
 
 
 def name_of(name: ast.Name) -> str:
@@ -64,7 +66,7 @@ def pair_value(node: ast.Expression, bound: Parameters, *, timed: bool = False) 
         raise errors.error(
             errors.INVALID,
             "a duration cannot be stored",
-            hint="a time to live is written TTL 60s; a point in time (now() + 60s)",
+            hint="to set a time to live, use TTL 60s; to store a timestamp, use (now() + 60s)",
             span=node.span,
             part=2,
         )

@@ -75,7 +75,7 @@ class Parameters:
         raise errors.error(
             errors.UNDEFINED_PARAMETER,
             f"parameters must be a list, a tuple or a dict, not {type(given).__name__}",
-            hint="write [value] for one parameter" if isinstance(given, str | bytes | int | float) else None,
+            hint="to pass a single parameter, use [value]" if isinstance(given, str | bytes | int | float) else None,
         )
 
     def get(self, param: ast.Param) -> Any:
@@ -103,7 +103,7 @@ class Parameters:
             raise errors.error(
                 errors.UNDEFINED_PARAMETER,
                 f"{counted(len(self._places), 'parameter')} given, but the statement has {self._used or 'none'}",
-                hint="each ? takes one value; text in quotes holds no parameters",
+                hint="pass one value for each ?; a ? inside quotes is not a parameter",
                 span=span,
             )
 
@@ -116,12 +116,12 @@ class Parameters:
         if isinstance(param.name, str):
             shown = f":{param.name}"
             if not self._names:
-                hint = self.hint(f'pass a dict: {{"{param.name}": …}}', "pass the parameters with their names")
+                hint = self.hint(f'pass a dict: {{"{param.name}": …}}', "pass the parameters by name")
         else:
             shown = f"?{param.name + 1}"
             hint = f"{counted(len(self._places), 'value')} given"
             if self._names:
-                hint = self.hint("pass a list for ?, or write :name", "pass values without names, or write :name")
+                hint = self.hint("pass a list for ?, or use :name", "pass the values by position, or use :name")
         error = errors.error(errors.UNDEFINED_PARAMETER, f"no value for parameter {shown}", hint=hint, span=param.span)
         return error.about(variable=param.name) if isinstance(param.name, str) else error
 
@@ -140,7 +140,7 @@ def key_of(operand: ast.Operand, parameters: Parameters) -> str:
     if type(value) is not str:
         hint = parameters.hint("pass str(…)", "pass it as TEXT")
         error = errors.error(
-            errors.INVALID, f"a key must be text, not {kind_of(value)}", hint=hint, span=operand.span, part=1
+            errors.INVALID, f"a key must be a string, not {kind_of(value)}", hint=hint, span=operand.span, part=1
         )
         if isinstance(operand, ast.Param) and isinstance(operand.name, str):
             raise error.about(key_variable=operand.name)
@@ -163,7 +163,7 @@ def text_of(operand: ast.Operand, parameters: Parameters, what: str) -> str:
     """Return the text of a pattern or a comment, which can be a constant or a parameter."""
     value = value_of(operand, parameters)
     if type(value) is not str:
-        raise errors.error(errors.INVALID, f"{what} must be text, not {kind_of(value)}", span=operand.span)
+        raise errors.error(errors.INVALID, f"{what} must be a string, not {kind_of(value)}", span=operand.span)
     return encodable(value, operand.span)
 
 
@@ -180,12 +180,12 @@ def ttl_ms_of(operand: ast.Operand, parameters: Parameters) -> int:
         raise errors.error(
             errors.INVALID,
             f"a TTL must be a duration, not {kind_of(value)}",
-            hint=f"write it with a unit (60s, 5m, 2h), or pass {parameters.hint('a timedelta', 'an INTERVAL')}",
+            hint=f"include a unit (60s, 5m, 2h), or pass {parameters.hint('a timedelta', 'an INTERVAL')}",
             span=operand.span,
             part=5,
         )
     if value <= timedelta(0):
-        raise errors.error(errors.INVALID, "a TTL must be longer than 0", span=operand.span, part=5)
+        raise errors.error(errors.INVALID, "a TTL must be greater than zero", span=operand.span, part=5)
     return -(-value // _MILLISECOND)
 
 
@@ -196,7 +196,7 @@ def number_of(operand: ast.Operand, parameters: Parameters, what: str) -> int:
         raise errors.error(
             errors.INVALID,
             f"{what} must be an integer, not {kind_of(value)}",
-            hint=f"leave {what} out for no limit" if value is None else None,
+            hint=f"omit {what} for no limit" if value is None else None,
             span=operand.span,
         )
     if value < 0:

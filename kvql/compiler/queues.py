@@ -63,7 +63,7 @@ def take(statement: ast.Take, bound: Parameters) -> pb.Request:
     if statement.lease is not None:
         lease = _duration(statement.lease, bound, "FOR")
         if not lease:
-            message = "FOR needs a duration that is longer than 0"
+            message = "FOR requires a duration greater than zero"
             raise errors.error(errors.INVALID, message, span=statement.lease.span)
     request = row_write(changed(update(statement.namespace, lease), comment=statement.comment), bound)
     request.language = LANGUAGE
@@ -80,8 +80,8 @@ def _duration(operand: ast.Operand, bound: Parameters, clause: str) -> timedelta
             value = parse_interval(value)
     if not isinstance(value, timedelta) or value < timedelta(0):
         need = "that is not negative" if isinstance(value, timedelta) else "with a unit"
-        message = f"{clause} needs a duration {need}"
-        hint = f"write {clause} 5s, or pass the text '5s' or {bound.hint('a timedelta', 'an INTERVAL')}"
+        message = f"{clause} requires a duration {need}"
+        hint = f"use {clause} 5s, or pass the string '5s' or {bound.hint('a timedelta', 'an INTERVAL')}"
         raise errors.error(errors.INVALID, message, hint=hint, span=operand.span)
     return value
 

@@ -115,7 +115,11 @@ def _inner_write(statement: ast.RowWrite, bound: Parameters) -> pb.SelectCommand
     from kvql.compiler.writes import row_write
 
     if statement.comment is not None:
-        raise errors.error(errors.NOT_SUPPORTED, "a write in WITH cannot have a COMMENT", span=statement.comment.span)
+        raise errors.error(
+            errors.NOT_SUPPORTED,
+            "a data-modifying statement in WITH cannot have a COMMENT",
+            span=statement.comment.span,
+        )
     return pb.SelectCommand(write=row_write(statement, bound))
 
 

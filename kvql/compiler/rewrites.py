@@ -39,7 +39,7 @@ def without_rows(node: ast.Compare | ast.In | ast.Between | ast.IsTest) -> ast.E
     if operator in _EACH:
         return _EACH[operator](tuple([ast.Compare(operator, a, b, span=span) for a, b in pairs]), span=span)
     if operator not in _STRICT:
-        raise errors.error(errors.UNKNOWN_FUNCTION, f"operator {operator} does not compare rows", span=span)
+        raise errors.error(errors.UNKNOWN_FUNCTION, f"operator {operator} cannot be used to compare rows", span=span)
     out: ast.Expression = ast.Compare(operator, *pairs.pop(), span=span)
     for a, b in reversed(pairs):
         # with >= first, a key or an index can find the start of the rows
@@ -85,7 +85,7 @@ def compared_with_rows(operator: str, row: ast.Row, select: ast.Select) -> ast.S
     calls = [one for one in row.walk() if isinstance(one, ast.Call)]
     if operator not in (*_STRICT, "=", "<>") or any(one.over or is_of(one.name, Kind.AGGREGATE) for one in calls):
         message = "this comparison of a row with a subquery is not supported"
-        raise errors.error(errors.NOT_SUPPORTED, message, hint="compare each value by itself", span=span)
+        raise errors.error(errors.NOT_SUPPORTED, message, hint="compare each value separately", span=span)
     names = [f"compared_{at}" for at in range(len(row.items))]
     # the union adds no row, but makes the server check the number of columns
     no_rows = ast.Select((ast.Item(ast.Literal(None)),) * len(names), where=ast.Literal(False))
@@ -143,7 +143,9 @@ def _sets(group: ast.Expression) -> list[_Set]:
 
 def _check_sets(count: int, group: ast.Expression) -> None:
     if count > _SETS_MAX:
-        raise errors.error(errors.TOO_COMPLEX, f"GROUP BY has at most {_SETS_MAX:,} grouping sets", span=group.span)
+        raise errors.error(
+            errors.TOO_COMPLEX, f"too many grouping sets in GROUP BY (the limit is {_SETS_MAX:,})", span=group.span
+        )
 
 
 def without_named_windows(select: ast.Select) -> ast.Select:

@@ -66,7 +66,7 @@ def parts_of(source: From | None) -> Iterator[Part]:
         case ast.Values(rows=rows):
             for row in rows:
                 if len(row) != len(rows[0]):
-                    raise errors.error(errors.SYNTAX, "VALUES lists must all be of the same length", span=row[-1].span)
+                    raise errors.error(errors.SYNTAX, "VALUES lists must all be the same length", span=row[-1].span)
             yield Part(pb.Source.VALUES, expressions=[value for row in rows for value in row], width=len(rows[0]))
         case ast.Joined():
             yield from parts_of(source.first)
@@ -101,7 +101,11 @@ def _as_number(argument: ast.Expression) -> ast.Expression:
 def unquoted(file: ast.File) -> str | None:
     """Return a hint if the name of a file looks like that of a namespace."""
     name = file.path.value if isinstance(file.path, ast.Literal) else None
-    return f"for a namespace, write a name without quotes: {name}" if type(name) is str and name.isalnum() else None
+    return (
+        f"if you mean a namespace, use the name without quotes: {name}"
+        if type(name) is str and name.isalnum()
+        else None
+    )
 
 
 def as_of_in(source: From | None) -> ast.AsOf | None:
@@ -135,7 +139,7 @@ def compile_sources(source: From, bound: Parameters, into: Any) -> None:
             out.query = nested.add(part.select)
         if part.file is not None:
             if part.file.rows is None:
-                message = "FROM with a file is not supported outside of scripts and the shell"
+                message = "querying a file is not supported outside of scripts and the shell"
                 hint = unquoted(part.file) or WITH_FILES
                 error = errors.error(errors.NOT_SUPPORTED, message, hint=hint, span=part.file.path.span)
                 raise error.about(script_only="FROM")

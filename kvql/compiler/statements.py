@@ -140,7 +140,7 @@ def _compile(statement: ast.Statement, bound: Parameters) -> pb.Request:
             return commented(request, statement.comment, bound)
         case ast.Explain(statement=ast.Import()) | ast.CheckAccess(statement=ast.Import()):
             message = "EXPLAIN and CHECK ACCESS are not supported for IMPORT"
-            hint = "to preview it, write DRY RUN IMPORT"
+            hint = "to preview it, use DRY RUN IMPORT"
             raise errors.error(errors.NOT_SUPPORTED, message, hint=hint, span=statement.span)
         case ast.Explain(statement=inner, analyze=analyze):
             return _in_mode(inner, bound, pb.MODE_EXPLAIN_ANALYZE if analyze else pb.MODE_EXPLAIN)
@@ -192,7 +192,7 @@ def _compile(statement: ast.Statement, bound: Parameters) -> pb.Request:
                 statement, ast.Management | ast.Definition
             ):  # the caller passed an object that is not a statement
                 raise errors.InterfaceError(
-                    f"a statement is text or a syntax tree, not {type(statement).__name__}",
+                    f"a statement must be a string or a syntax tree, not {type(statement).__name__}",
                     sqlstate=errors.INVALID,
                     hint=_SEVERAL if type(statement) in (tuple, list) else None,
                 )
@@ -204,9 +204,9 @@ def _compile(statement: ast.Statement, bound: Parameters) -> pb.Request:
 _SEVERAL: Final = "pass several statements to executescript, or parse one with kvql.parse_statement"
 _SCRIPTED: Final = {
     ast.Let: ("LET", "pass the value as a parameter"),
-    ast.SourceFile: ("SOURCE", "to run a file: kvql run FILE TARGET"),
-    ast.UseRules: ("PRAGMA rules", "connect to the PostgreSQL port for its rules"),
-    ast.Skipped: ("a statement of a dump", "to load a dump: kvql run FILE TARGET"),
+    ast.SourceFile: ("SOURCE", "to run a file, use kvql run FILE TARGET"),
+    ast.UseRules: ("PRAGMA rules", "to use the PostgreSQL dialect, connect to the PostgreSQL port"),
+    ast.Skipped: ("this statement from a dump", "to load a dump, use kvql run FILE TARGET"),
     ast.Import: ("IMPORT", WITH_FILES),
     ast.Export: ("EXPORT", WITH_FILES),
 }

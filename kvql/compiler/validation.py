@@ -263,19 +263,19 @@ def _terms(node: ast.And | ast.Or) -> Any:
 
 def _param(node: ast.Param) -> Any:
     if isinstance(node.name, int) and (node.name < 0 or isinstance(node.name, bool)):
-        raise TypeError(f"Param.name must be a name or a position counted from 0, not {node.name}")
+        raise TypeError(f"Param.name must be a name or a zero-based position, not {node.name}")
     return node
 
 
 def _as_of(node: ast.AsOf) -> Any:
     if node.revision is None and node.timestamp is None:
-        raise TypeError("AsOf needs either a revision or a timestamp")
+        raise TypeError("AsOf requires either a revision or a timestamp")
     return node
 
 
 def _undo(node: ast.RestoreRevision) -> Any:
     if node.first is None and (node.where is None or node.last is not None):
-        raise TypeError("RestoreRevision needs a first revision, unless it has a condition and no last revision")
+        raise TypeError("RestoreRevision requires a first revision, unless it has a condition and no last revision")
     return node
 
 
@@ -286,13 +286,13 @@ def _diff(node: ast.ShowDiff) -> Any:
     if node.transaction and (has_commits or node.old_state is not None):
         raise TypeError("ShowDiff.transaction can't be combined with states or commits")
     if node.where is not None and node.first is None and node.last is not None:
-        raise TypeError("ShowDiff.last needs a first revision")
+        raise TypeError("ShowDiff.last requires a first revision")
     return node
 
 
 def _values(node: ast.Values | ast.Insert) -> Any:
     if not all(node.rows):
-        raise TypeError(f"each of {type(node).__name__}.rows needs at least one value")
+        raise TypeError(f"each row in {type(node).__name__}.rows must have at least one value")
     return node
 
 
@@ -309,7 +309,7 @@ def _index(node: ast.CreateIndex) -> Any:
             raise TypeError(f"CreateIndex.{name} must be empty, or have one entry for each column")
     for name in ("descending", "other_nulls"):
         if not set(getattr(node, name)) <= set(range(len(node.columns))):
-            raise TypeError(f"CreateIndex.{name} must contain positions of columns, counted from 0")
+            raise TypeError(f"CreateIndex.{name} must contain zero-based column positions")
     return node
 
 

@@ -54,8 +54,8 @@ def pop(statement: ast.Pop, bound: Parameters) -> pb.Request:
     if statement.wait is not None:
         wait = value_of(statement.wait, bound)
         if not isinstance(wait, timedelta) or wait < timedelta(0):
-            message = "WAIT needs a duration that is not negative"
-            hint = "write WAIT 5s, or pass a timedelta"
+            message = "WAIT requires a non-negative duration"
+            hint = "use WAIT 5s, or pass a timedelta"
             raise errors.error(errors.INVALID, message, hint=hint, span=statement.wait.span)
         request.pop.wait_ms = -(-wait // timedelta(milliseconds=1))
     return commented(request, statement.comment, bound)
@@ -166,8 +166,10 @@ def _rest(
         into.alias, bound.nested.is_new = name_of(statement.alias), True
     if statement.source is not None:
         if (moment := as_of_in(statement.source)) is not None:
-            hint = "write (SELECT … FROM ns AS OF …) AS earlier"
-            raise errors.error(errors.NOT_SUPPORTED, "AS OF needs a subquery here", hint=hint, span=moment.span)
+            hint = "use (SELECT … FROM ns AS OF …) AS earlier"
+            raise errors.error(
+                errors.NOT_SUPPORTED, "AS OF can only be used inside a subquery here", hint=hint, span=moment.span
+            )
         compile_sources(statement.source, bound, into.sources)
 
 
@@ -183,7 +185,7 @@ def _rows(statement: ast.Insert, bound: Parameters, command: pb.InsertCommand) -
         raise errors.error(errors.SYNTAX, f"INSERT has more {more}", span=statement.rows[0][-1].span)
     for row in statement.rows:
         if len(row) != command.width:
-            raise errors.error(errors.SYNTAX, "VALUES lists must all be of the same length", span=row[-1].span)
+            raise errors.error(errors.SYNTAX, "VALUES lists must all be the same length", span=row[-1].span)
     encode_constants([pair_value(v, bound, timed=True) for row in statement.rows for v in row], command.values)
 
 
@@ -249,7 +251,7 @@ def _revision_of(operand: ast.Operand, bound: Parameters) -> int:
         return number_of(operand, bound, "a revision")
     except errors.Error as e:
         if e.sqlstate == errors.INVALID:
-            e.hint = "SHOW HISTORY lists the revisions"
+            e.hint = "use SHOW HISTORY to list the revisions"
         raise
 
 

@@ -71,8 +71,8 @@ def with_cells(chosen: Options, statement: ast.Import, form: str, source: Source
 def placed(chosen: Options, statement: ast.Import, form: str, declared: Sequence[str]) -> Options:
     """Return the options that put the cells into the columns of the table, and that leave out no line by a guess."""
     if statement.columns and form not in _WITH_POSITIONS:
-        message = f"a list of columns does not apply to a file in the format {form}"
-        hint = "write INSERT INTO table (columns) SELECT … FROM 'file'"
+        message = f"a column list cannot be used with the {form} format"
+        hint = "use INSERT INTO table (columns) SELECT … FROM 'file'"
         raise errors.error(errors.NOT_SUPPORTED, message, hint=hint, span=statement.columns[0].span)
     names = [_declared_name(column, declared) for column in statement.columns]
     for at, name in enumerate(names):

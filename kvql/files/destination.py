@@ -69,16 +69,18 @@ class Destination:
             return
         if formats.of_settings(self._real) != form:
             hint = f"use a name such as {real.name}.{form}"
-            raise errors.error(errors.PERMISSION_DENIED, f"{folder.user} writes only data files", hint=hint)
+            raise errors.error(errors.PERMISSION_DENIED, f"{folder.user} can only write data files", hint=hint)
         # even a new file, such as compose.override.yaml, can decide which programs run
         hint = "run the statement with kvql -c"
         if not folder.creates_settings:
-            raise errors.error(errors.PERMISSION_DENIED, f"{folder.user} does not write settings files", hint=hint)
+            raise errors.error(
+                errors.PERMISSION_DENIED, f"{folder.user} is not allowed to write settings files", hint=hint
+            )
         if _configures_shell(self._real) or _configures_shell(os.path.abspath(self.name)):
-            message = f"{folder.user} does not write the configuration of the shell"
+            message = f"{folder.user} is not allowed to write the shell's configuration file"
             raise errors.error(errors.PERMISSION_DENIED, message, hint=hint)
         if self.replaces:
-            message = f"{folder.user} does not replace a settings file"
+            message = f"{folder.user} is not allowed to overwrite a settings file"
             raise errors.error(errors.PERMISSION_DENIED, message, hint=f"remove {real.name} first, or use another name")
 
     @contextmanager
@@ -96,7 +98,7 @@ class Destination:
                 place = path if self._descriptor is None else os.dup(self._descriptor)
                 out = ending.enter_context(open(place, "wb"))
                 if out.isatty() and (self._packing or not is_text):
-                    raise errors.error(errors.NOT_SUPPORTED, "binary data is not written to a terminal")
+                    raise errors.error(errors.NOT_SUPPORTED, "cannot write binary data to a terminal")
                 folder = ending.enter_context(tempfile.TemporaryDirectory(prefix=".kvql-export-", dir=self.folder))
                 yield (plain := os.path.join(folder, "plain"))
                 self._copy(plain, out)

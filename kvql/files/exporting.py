@@ -29,7 +29,7 @@ _OPTIONS: Final = ("delimiter", "header", "sheet", "escape_formulas", "bare", "l
 _PAIR: Final = (ResultColumn(KEY, Type.TEXT), ResultColumn(VALUE))
 _FIRST: Final = "main"
 _PAGE_ROWS: Final = 1000
-_EXACT: Final = "to copy the pairs exactly, export to a file whose name ends in .kvql"
+_EXACT: Final = "for an exact copy, export to a .kvql file"
 
 
 def export_file(host: Host, statement: ast.Export, source: str | None) -> Report:
@@ -38,15 +38,19 @@ def export_file(host: Host, statement: ast.Export, source: str | None) -> Report
     form = _format(statement, destination.name)
     options.check_used(statement.options, results.OPTIONS.get(form, ()), form)
     if chosen.layout not in (None, "members") or (chosen.layout and chosen.bare):
-        raise errors.error(errors.INVALID, "EXPORT has only the layout members, which excludes the option bare")
+        raise errors.error(
+            errors.INVALID, "EXPORT only supports layout = 'members', which cannot be combined with the bare option"
+        )
     if statement.query is not None and form == formats.KVQL:
-        hint = "write EXPORT ns WHERE … TO, or end the name in .csv, .jsonl, .parquet or .xlsx"
-        raise errors.error(errors.INVALID, "the format kvql is only for pairs", hint=hint, span=statement.path.span)
+        hint = "use EXPORT ns WHERE … TO, or export to a .csv, .jsonl, .parquet or .xlsx file"
+        raise errors.error(
+            errors.INVALID, "a query result cannot be exported in the kvql format", hint=hint, span=statement.path.span
+        )
     destination.check_is_data(form)
     if (
         destination.replaces
         and host.ask is not None
-        and not host.ask(f"this replaces {destination.name}. Go on? [y/N] ")
+        and not host.ask(f"this will overwrite {destination.name}. Continue? [y/N] ")
     ):
         return Report("nothing was written", Result())
     with destination.draft(is_text=form not in results.BINARY) as path:
@@ -57,7 +61,7 @@ def export_file(host: Host, statement: ast.Export, source: str | None) -> Report
         if not work.count and statement.query is None:
             work.notices += _of_nothing(host, statement, destination)
     if statement.path == ast.Literal(STANDARD_INPUT):
-        hint = "to print the rows, run a SELECT with kvql --format csv; write './-' if you mean the file"
+        hint = "to print the rows, run a SELECT with kvql --format csv; use './-' if you mean the file"
         work.notices.append(Notice("wrote a file called '-' instead of standard output", hint, errors.DOUBT))
     message = f"{counted(work.count, 'row' if work.has_rows else 'pair')} written to {destination.name}"
     return Report(message, Result(row_count=work.count, notices=work.notices))
@@ -65,11 +69,13 @@ def export_file(host: Host, statement: ast.Export, source: str | None) -> Report
 
 def _without_members(form: str) -> errors.Error:
     if form == formats.KVQL:
-        return errors.error(errors.CONFLICT, "the namespace has just got its first collection", hint="export it again")
-    message = f"the format {form} cannot contain the members of collections"
+        return errors.error(
+            errors.CONFLICT, "a collection was added to the namespace during the export", hint="retry the export"
+        )
+    message = f"collections cannot be exported in the {form} format"
     hint = (
-        "end the name in .kvql, or write EXPORT (FROM MEMBERS OF ns) TO …; "
-        "for the other pairs, add WHERE key.type NOT IN ('LIST', 'SET', 'ZSET', 'HASH', 'STREAM')"
+        "export to a .kvql file, or use EXPORT (FROM MEMBERS OF ns) TO …; "
+        "to skip collections, add WHERE key.type NOT IN ('LIST', 'SET', 'ZSET', 'HASH', 'STREAM')"
     )
     return errors.error(errors.NOT_SUPPORTED, message, hint=hint)
 
@@ -85,15 +91,19 @@ def _of_nothing(host: Host, statement: ast.Export, destination: Destination) -> 
         return []
     counts = namespaces(session)
     others = with_pairs(counts, but=[name])
-    hint = f"these namespaces have pairs: {others}; write EXPORT and the name of one" if others else None
+    hint = f"to export a namespace that contains data, put its name after EXPORT: {others}" if others else None
     if name not in counts and session.foreign is None:
-        hint = hint or "the store is new or has no pairs; check its path"
-        raise errors.error(errors.NO_SUCH_NAMESPACE, f"namespace {name} does not exist, nothing was written", hint=hint)
+        hint = hint or "the store is new or empty; check that its path is correct"
+        raise errors.error(
+            errors.NO_SUCH_NAMESPACE, f"namespace {name} does not exist, so nothing was written", hint=hint
+        )
     if counts.get(name) or statement.namespace is not None:
         return []
     if destination.replaces and os.path.getsize(destination.name):
-        hint = "; ".join(filter(None, [hint, f"to replace the file all the same, write EXPORT {sql_table(name)} TO …"]))
-        raise errors.error(errors.INVALID, f"namespace {name} is empty, so {destination.name} was kept", hint=hint)
+        hint = "; ".join(filter(None, [hint, f"to overwrite the file anyway, use EXPORT {sql_table(name)} TO …"]))
+        raise errors.error(
+            errors.INVALID, f"namespace {name} is empty, so {destination.name} was not overwritten", hint=hint
+        )
     return [Notice(f"namespace {name} is empty", hint)] if others else []
 
 
@@ -102,10 +112,13 @@ def _format(statement: ast.Export, path: str) -> str:
     form = formats.by_ending(path) if statement.format is None else formats.named(statement.format)
     form = form or formats.of_settings(path)
     if form is None:
-        message, hint = f"the end of {path} says no format", f"add FORMAT and one of {', '.join(formats.FORMATS)}"
+        message, hint = (
+            f"cannot determine the file format of {path} from its extension",
+            f"add FORMAT followed by one of {', '.join(formats.FORMATS)}",
+        )
         raise errors.error(errors.INVALID, message, hint=hint, span=statement.path.span)
     if (ending := formats.binary_ending(path)) not in (None, form):
-        message, hint = f"a file whose name ends in .{ending} cannot have the format {form}", f"end the name in .{form}"
+        message, hint = f"cannot write the {form} format to a .{ending} file", f"use the extension .{form}"
         raise errors.error(errors.INVALID, message, hint=hint, span=statement.path.span)
     return form
 
@@ -163,7 +176,9 @@ class _Export:
                 with self._query() as rows, text_file(path) as file:
                     self._write_script(rows, file)
             if left_out := self._left_out:
-                self.notices.append(Notice(f"the file does not contain this of the namespace: {listed(left_out)}"))
+                self.notices.append(
+                    Notice(f"these parts of the namespace's definition were not exported: {listed(left_out)}")
+                )
             return
         from kvql.files.losses import changes
 
@@ -229,7 +244,7 @@ class _Export:
             return
         with self._result(own or self._select(ast.Star()), self._source if own else None, tells_expiry=False) as result:
             columns = result.columns or ()
-            if (error := bare.refusal([column.name for column in columns], "option bare")) is not None:
+            if (error := bare.refusal([column.name for column in columns], "the bare option")) is not None:
                 raise error
             rows: Iterable[tuple[Any, ...]] = chain.from_iterable(self._pages(result.rows))
             if self._host.session.declared_types:
@@ -247,7 +262,7 @@ class _Export:
         with self._result(own or self._select(ast.Star()), self._source if own else None, tells_expiry=False) as result:
             columns = result.columns or ()
             if len(columns) != len(_PAIR):
-                message = f"the file needs two columns, but the result has {len(columns):,}"
+                message = f"this file format requires two columns, but the result has {len(columns):,}"
                 raise errors.error(errors.INVALID, message, hint="select a key and a value")
             yield dates.as_texts([column.declared for column in columns], chain.from_iterable(self._pages(result.rows)))
 
@@ -395,10 +410,10 @@ class _Export:
 
     def _note_losses(self, changes: list[str]) -> None:
         if self._expiring:
-            changes.insert(0, f"{counted(self._expiring, 'pair')} would lose the time to live")
+            changes.insert(0, f"{counted(self._expiring, 'pair')} would lose the TTL")
         if changes:
             self.notices.append(
-                Notice(f"IMPORT would not make the same pairs from this file: {'; '.join(changes)}", _EXACT)
+                Notice(f"importing this file would not restore the data exactly: {'; '.join(changes)}", _EXACT)
             )
         # IMPORT finds out by itself whether the keys need keys = 'text'
         lost = {"options": [name for name in self._description.options if name != "keys"]}
@@ -407,5 +422,5 @@ class _Export:
         lost["indexes"] = [short(name) for name in self._description.indexes]
         if parts := [f"{what} ({listed(names)})" for what, names in lost.items() if names]:
             noun = "table" if self._description.fields else "namespace"
-            message = f"the file does not contain the {' and the '.join(parts)} of the {noun}"
-            self.notices.append(Notice(message, None if changes else "a file whose name ends in .kvql contains them"))
+            message = f"this file format does not preserve the {noun}'s {' or '.join(parts)}"
+            self.notices.append(Notice(message, None if changes else "to preserve them, export to a .kvql file"))

@@ -22,10 +22,13 @@ _OTHER_NAMES: Final = {"ndjson": JSONL, "jsonlines": JSONL, "geojson": JSON, "ta
 OLD_WORKBOOK: Final = b"\xd0\xcf\x11\xe0"
 """The first bytes of an .xls file, and of a workbook with a password."""
 _UNREADABLE: Final = {
-    b"\x28\xb5\x2f\xfd": ("compressed with Zstandard", "unpack it first; IMPORT unpacks gzip, bzip2, xz and ZIP"),
-    b"7z\xbc\xaf\x27\x1c": ("a 7-Zip archive", "unpack it first; IMPORT unpacks gzip, bzip2, xz and ZIP"),
-    b"SQLite format 3\0": ("an SQLite database", "write a table to a CSV file with sqlite3 -csv -header"),
-    b"%PDF-": ("a PDF document", "IMPORT needs a table, such as a CSV file"),
+    b"\x28\xb5\x2f\xfd": (
+        "compressed with Zstandard",
+        "decompress the file first; IMPORT supports gzip, bzip2, xz and ZIP",
+    ),
+    b"7z\xbc\xaf\x27\x1c": ("a 7-Zip archive", "extract the archive first; IMPORT supports gzip, bzip2, xz and ZIP"),
+    b"SQLite format 3\0": ("an SQLite database", "export a table to a CSV file with sqlite3 -csv -header"),
+    b"%PDF-": ("a PDF document", "IMPORT requires tabular data, such as a CSV file"),
 }
 _NOT_TEXT: Final = (
     *("parquet", "xlsx", "xlsm", "xlsb", "xls", "ods", "numbers", "docx", "pdf", "sqlite", "sqlite3", "duckdb"),
@@ -111,7 +114,7 @@ def named(word: ast.Name) -> str:
     name = (_OTHER_NAMES | _OF_SETTINGS).get(word.text.lower(), word.text.lower())
     if name not in FORMATS:
         near = nearest(name, FORMATS)
-        hint = f"did you mean {near}?" if near else f"the formats are {', '.join(FORMATS)}"
+        hint = f"did you mean {near}?" if near else f"the supported formats are {', '.join(FORMATS)}"
         raise errors.error(errors.INVALID, f"unknown format {name}", hint=hint, span=word.span)
     return name
 
@@ -128,7 +131,7 @@ def of_source(source: Source, statement: ast.Import, encoding: str | None, has_d
         if head.startswith(start):
             raise errors.error(errors.NOT_SUPPORTED, f"{source.name} is {what}", hint=hint)
     if head[257:262] == b"ustar":
-        raise errors.error(errors.NOT_SUPPORTED, f"{source.name} is a tar archive", hint="unpack it first")
+        raise errors.error(errors.NOT_SUPPORTED, f"{source.name} is a tar archive", hint="extract the archive first")
     text = head.decode(encoding_of(head, encoding), "replace").removeprefix("\ufeff")
     settings = of_settings(source.member or source.name)
     if form is None and settings is not None and not has_delimiter and not _has_other_content(text, settings):
@@ -140,8 +143,8 @@ def of_source(source: Source, statement: ast.Import, encoding: str | None, has_d
     if not has_delimiter and _JSON_START.match(_REMARKS.sub("", text)):
         return JSONL
     if not has_delimiter and is_named_like_settings(source) and not _is_table(text):
-        message = f"{source.name} looks like a settings file in a format that KVQL does not know"
-        hint = "convert it to JSON, or add FORMAT and one of env, properties, toml, yaml, csv"
+        message = f"{source.name} looks like a settings file in an unsupported format"
+        hint = "convert it to JSON, or add FORMAT followed by one of env, properties, toml, yaml, csv"
         raise errors.error(errors.INVALID, message, hint=hint, span=statement.path.span)
     if (
         has_delimiter
@@ -149,8 +152,13 @@ def of_source(source: Source, statement: ast.Import, encoding: str | None, has_d
         or (re.search(r"[,;\t|]|\A.*\S  +\S", text) and not re.search(r"(?m);\s*$", text))
     ):
         return CSV
-    hint = f"add FORMAT and one of {', '.join(FORMATS)}"
-    raise errors.error(errors.INVALID, f"the end of {source.name} says no format", hint=hint, span=statement.path.span)
+    hint = f"add FORMAT followed by one of {', '.join(FORMATS)}"
+    raise errors.error(
+        errors.INVALID,
+        f"cannot determine the file format of {source.name} from its extension",
+        hint=hint,
+        span=statement.path.span,
+    )
 
 
 def doubts(
@@ -165,5 +173,5 @@ def doubts(
         return [Notice(message, add_format(settings) + ", or " + add_format(CSV), errors.DOUBT)]
     if len(names()) != 1:
         return []
-    message = f"the format of {source.name} was guessed to be csv, but it has only one column"
+    message = f"{source.name} was assumed to be a CSV file, but it has only one column"
     return [Notice(message, "if that is right, " + add_format(CSV), errors.DOUBT)]

@@ -18,11 +18,11 @@ from kvql.result import Notice
 from kvql.values import quote
 
 _SECOND_ITEM: Final = Notice(
-    "subscripts count from 0, so [1] is the second item", "write [0] for the first item, or -> 1 for the second"
+    "subscripts start at 0, so [1] is the second item", "use [0] for the first item, or -> 1 for the second"
 )
 _RATIO_OF_COUNTS: Final = Notice(
     "counts are integers, so dividing one by another drops the fraction",
-    "to keep the fraction, add ::numeric after the second count; to drop it, write div(a, b) instead of a / b",
+    "to keep the fraction, add ::numeric after the second count; to drop it, use div(a, b) instead of a / b",
 )
 _COUNTS: Final = ("count", "count_if", "countif")
 _WORD_PATTERN: Final = re.compile(r"%?[a-z][a-z ]{2,}%?")
@@ -43,7 +43,7 @@ def habit_notices(statement: ast.Statement, files: Sequence[DataFile], used: set
             case ast.Like(operand, ast.Literal(str(pattern)), escape=None, insensitive=False):
                 if any(_is_column(operand, name) and _misses_capitals(pattern, files[0], name) for name in used):
                     message = f"LIKE is case-sensitive, so {quote(pattern)} misses some values with capital letters"
-                    yield Notice(message, "to ignore case, write ILIKE")
+                    yield Notice(message, "to ignore case, use ILIKE")
 
 
 def _is_column(node: ast.Expression, name: str) -> bool:

@@ -91,7 +91,7 @@ class Folder(NamedTuple):
         hint = self.write_hint if writes and self.write_hint else self.hint
         if any(not {os.pardir, os.curdir}.intersection(parts) for parts in refused):
             message += ", which is hidden"
-            hint = "use a file and folders whose names do not begin with a dot"
+            hint = "use a path in which no file or folder name starts with a dot"
         raise errors.error(errors.PERMISSION_DENIED, message, hint=hint)
 
 
@@ -140,11 +140,11 @@ class Host:
 
     def path(self, operand: ast.Operand, *, writes: bool = False) -> str:
         """Return the path of the file that a statement names. Raise 42501 if the statement may not use it."""
-        name = text_of(operand, Parameters(), "the name of a file")
+        name = text_of(operand, Parameters(), "a file name")
         if "\0" in name:
-            raise errors.error(errors.INVALID, "the name of a file cannot contain U+0000", span=operand.span)
+            raise errors.error(errors.INVALID, "a file name cannot contain U+0000", span=operand.span)
         if _URL.match(name):
-            message = f"{redact(name)}: no such file, and URLs are not read"
+            message = f"{redact(name)}: reading from a URL is not supported"
             raise errors.error(errors.NO_SUCH_FILE, message, hint="download the file first", span=operand.span)
         name = os.path.expanduser(name)
         path = name if self.folder is None else os.path.join(self.folder.path, name)

@@ -96,7 +96,7 @@ class _Import:
         self._start = time.monotonic()
         self._form = format_of(source, copying.with_known_format(statement) if statement.is_copy else statement, chosen)
         if self._form == formats.KVQL and (statement.key or statement.ttl or statement.on_conflict):
-            raise errors.error(errors.SYNTAX, "KEY, TTL and ON CONFLICT do not apply to a file of statements")
+            raise errors.error(errors.SYNTAX, "KEY, TTL and ON CONFLICT cannot be used when importing a KVQL script")
         self._findings = Findings()
         self._findings.notices += source.notices
         try:
@@ -111,7 +111,7 @@ class _Import:
             chosen = copying.placed(chosen, statement, self._form, list(self._target.declared))
             self._options = chosen = copying.with_cells(chosen, statement, self._form, source)
         if statement.key is not None and chosen.generate_keys:
-            raise errors.error(errors.SYNTAX, "KEY and the option generate_keys exclude each other")
+            raise errors.error(errors.SYNTAX, "KEY cannot be used together with the generate_keys option")
         if statement.on_conflict is not None and chosen.generate_keys is None:
             chosen = replace(chosen, generate_keys=False)  # the user expects keys that repeat
         if KEY in map(str.lower, self._target.declared):
@@ -235,28 +235,32 @@ class _Import:
         if self._is_opening:
             return ""
         if self._needs_one_commit and error.sqlstate != errors.OUTCOME_UNKNOWN:
-            return "the import is one commit, because the user has max_changed_rows"
+            return "the import runs as a single transaction because max_changed_rows is set for this user"
         if self._is_strict or self._needs_one_commit:
             is_large = error.sqlstate == errors.LIMIT
-            advice = "; strict needs one transaction, so check with DRY RUN and import without it" if is_large else ""
+            advice = (
+                "; a strict import must fit in one transaction, so check with DRY RUN and then import without strict"
+                if is_large
+                else ""
+            )
             return "" if error.sqlstate == errors.OUTCOME_UNKNOWN else f"nothing was written{advice}"
         done = f"{counted(writer.count, self._target.noun)} written, up to line {writer.line:,}"
         if writer.generated:
             first, last = writer.generated
             where = f"key BETWEEN '{first}' AND '{last}' AND length(key) = {GENERATED_DIGITS}"
-            return f"{done}; to begin again, first DELETE FROM {sql_table(self._target.name)} WHERE {where}"
-        return f"{done}; ON CONFLICT DO NOTHING goes on there" if writer.count else ""
+            return f"{done}; to start over, first run DELETE FROM {sql_table(self._target.name)} WHERE {where}"
+        return f"{done}; to resume, rerun the import with ON CONFLICT DO NOTHING" if writer.count else ""
 
     def _note_outcome(self, generated: list[str]) -> None:
         rejected = self._rejected
         if generated and self._statement.on_conflict is not None:
             self._findings.note(
-                "ON CONFLICT has no effect, because generated keys are always new", "add KEY and a column"
+                "ON CONFLICT has no effect, because generated keys are always new", "add KEY followed by a column name"
             )
         if generated and not self._is_opening:
             columns, hint = self._keys.advice()
             keys = " to ".join(dict.fromkeys(generated))
-            self._findings.note(f"the keys are generated in the order of the rows: {keys}{columns}", hint)
+            self._findings.note(f"keys were generated in row order: {keys}{columns}", hint)
         is_repeated = rejected.first is not None and rejected.first[1].sqlstate == errors.KEY_EXISTS
         rejected.note(self._findings, self._keys.hint if is_repeated else None, is_dry=self._is_dry)
 

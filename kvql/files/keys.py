@@ -116,7 +116,9 @@ class Keys:
     def hint(self) -> str | None:
         """The hint for a row whose key exists."""
         is_chosen = self._key is not None or self._column != _Place(KEY) or self._is_pair
-        return None if is_chosen else "to keep the column key as a field, " + add_option("generate_keys", True)
+        return (
+            None if is_chosen else "to import the key column as an ordinary field, " + add_option("generate_keys", True)
+        )
 
     def begin(self, page: Page, names: list[str]) -> None:
         """Decide by the first page where the keys come from."""
@@ -131,7 +133,7 @@ class Keys:
         elif self._key is None:
             self._unique = {name: set() for name in names[:_CANDIDATES_MAX] if name}
         if self._key is not None and self._findings.has_names:
-            self._findings.note("the names of the members are left out", "without KEY, they are the keys")
+            self._findings.note("the JSON object's member names were not imported", "to use them as the keys, omit KEY")
         column = self._column
         fields = [name for name in names if column is None or column.inside or name != column.name]
         if not self._findings.has_names:
@@ -148,8 +150,8 @@ class Keys:
         count = len(set(keys))
         repeats = 2 * count < len(keys) or (count < len(keys) and names[0] != KEY and VALUE not in names)
         if self._generates is None and repeats and not self._is_pair:
-            message = "the column key repeats its cells, so it stays a field, and the keys are generated"
-            self._findings.note(message, "to use it as the key and reject the repeats, " + add_key(KEY))
+            message = 'column "key" contains duplicates, so it is treated as an ordinary field and keys are generated'
+            self._findings.note(message, "to use it as the key and reject duplicates, " + add_key(KEY))
             return False
         return True
 
@@ -199,7 +201,7 @@ class Keys:
         named = [name for name in self._unique if name.lower().strip("_").endswith(("id", "key", "no", "code"))]
         name = next(iter(named or self._unique), None)
         if name is None:
-            return "", "to compute them, add KEY and an expression such as (city || ':' || name)"
+            return "", "to build keys from the data, add KEY followed by an expression such as (city || ':' || name)"
         where = f" in the first {self._looked_at:,} rows" if self._looked_at < self._count else ""
         return (f"; column {short(quoted(name))} is unique{where}", "to use it as the key, " + add_key(sql_name(name)))
 
@@ -207,8 +209,10 @@ class Keys:
 def _note_hidden(fields: Sequence[str], findings: Findings) -> None:
     for name in fields if list(fields) != [VALUE] else ():
         if name.lower() in RESERVED:
-            message = f"in a query, {name} means the {name.lower()} of the pair, and not the column {name} of the file"
-            findings.note(message, f"for the column, write value.{name}" + f' or "{name}"' * (name not in RESERVED))
+            message = f"in a query, {name} refers to the pair's {name.lower()}, not to the imported column {name}"
+            findings.note(
+                message, f"to refer to the column, use value.{name}" + f' or "{name}"' * (name not in RESERVED)
+            )
 
 
 def note_dotted(names: Sequence[str], findings: Findings) -> None:
@@ -217,7 +221,7 @@ def note_dotted(names: Sequence[str], findings: Findings) -> None:
     if dotted:
         message = f"the name of column {short(dotted[0])} contains a dot"
         message += f", and so do {len(dotted) - 1:,} more" if len(dotted) > 2 else ""
-        notice = Notice(message, f"in a query, write it in double quotes: {short(quoted(dotted[0]))}")
+        notice = Notice(message, f"in a query, put the name in double quotes: {short(quoted(dotted[0]))}")
         findings.note_columns([ColumnNotice(tuple(dotted), notice)])
 
 
@@ -238,7 +242,11 @@ def _as_key(value: Any) -> Any:
     if value is None:
         return errors.error(errors.INVALID, "the key is empty")
     if type(value) is Json:
-        return errors.error(errors.INVALID, "the key must be a text or a number", hint="name its field: KEY user.id")
+        return errors.error(
+            errors.INVALID,
+            "the key must be a string or a number",
+            hint="to use a nested field, specify its path, as in KEY user.id",
+        )
     return display(value)
 
 

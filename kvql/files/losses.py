@@ -54,7 +54,7 @@ def changes(
         except Error as e:
             if e.sqlstate == errors.CANCELLED:
                 raise
-            found.rows = f"it would fail ({e.message.replace(path, 'the file')})"
+            found.rows = f"the import would fail ({e.message.replace(path, 'the file')})"
     return found.phrases()
 
 
@@ -89,10 +89,14 @@ class _Changes:
         self._changed_objects = 0
 
     def phrases(self) -> list[str]:
-        lists = {"other types in": self._types, "other values in": self._contents, "other names:": self._names}
+        lists = {
+            "types would change in": self._types,
+            "values would change in": self._contents,
+            "field names would change:": self._names,
+        }
         out = [*self._general, *[f"{words} {listed([*map(short, names)])}" for words, names in lists.items() if names]]
         if self._plain:
-            out.append(f"other types of values: {', '.join(self._plain)}")
+            out.append(f"value types would change: {', '.join(self._plain)}")
         return [*out, self.rows] if self.rows else out
 
     def compare(self, pairs: Iterable[Batch], copies: Iterator[tuple[list[Any], list[Any]]]) -> None:
@@ -112,12 +116,12 @@ class _Changes:
                 same = next((at for at, key in enumerate(keys[:count]) if key != batch.keys[at]), len(keys))
             self._compare_values(batch, values[:same])
             if same < count:
-                self.rows = f"the key {shorten(batch.keys[same])} is changed or left out"
+                self.rows = f"the key {shorten(batch.keys[same])} would be changed or lost"
                 return
             del keys[:count], values[:count]
             done += count
         if keys or any(more for more, _ in copies):
-            self.rows = "there are more pairs"
+            self.rows = "extra pairs would be created"
 
     def _compare_values(self, batch: Batch, copies: Sequence[Any]) -> None:
         with suppress(AttributeError):  # a copy is not JSON
@@ -126,7 +130,7 @@ class _Changes:
         for value, copy in zip(batch.values, copies, strict=False):
             if type(value) is not type(copy):
                 if is_object(copy) and VALUE in _decode_members(copy.text):
-                    self._general["all values become objects"] = None
+                    self._general["all values would become objects"] = None
                 else:
                     self._plain[f"{type_of(value).name} becomes {type_of(copy).name}"] = None
             elif display(value) == display(copy):
@@ -134,7 +138,7 @@ class _Changes:
             elif is_object(value) and is_object(copy):
                 self._compare_objects(_decode_members(value.text), _decode_members(copy.text))
             elif is_object(copy):
-                self._general["all values become objects"] = None
+                self._general["all values would become objects"] = None
             else:
                 self._contents[VALUE] = None
 
@@ -155,5 +159,5 @@ class _Changes:
                     (self._contents if type(before) is type(after) else self._types)[name], is_changed = None, True
         # the column ``value`` has the values that are not objects, which are reported themselves
         if any(name != VALUE and bytes(member) == b"null" for name, member in copy.items()):
-            self._general["missing fields become null"] = None
+            self._general["missing fields would become null"] = None
         self._changed_objects += is_changed or bool(copy.keys() - {VALUE})

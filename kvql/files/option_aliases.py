@@ -35,10 +35,10 @@ _DEFAULTS: Final = frozenset({("all_varchar", "false"), ("auto_detect", "true")}
 """The settings that ask for what KVQL does anyway."""
 _SWITCHES: Final = {"1": "true", "on": "true", "0": "false", "off": "false"}
 HINTS: Final = {
-    "all_varchar": "write all_varchar = true, or leave it out",
+    "all_varchar": "use all_varchar = true, or omit the option",
     "columns": 'give each column a name and a type, as in columns = {"id": "integer", "city": "text"}',
-    "ignore_errors": "when you read a file, write ignore_errors = true or false",
-    "strict_mode": "to accept rows with missing cells, write fill = true",
+    "ignore_errors": "ignore_errors must be true or false, and only applies when reading a file",
+    "strict_mode": "to accept rows with missing cells, use fill = true",
 }
 """Hints for DuckDB's options that ``canonical`` couldn't translate."""
 

@@ -221,21 +221,21 @@ def _sheet(value: Any) -> Any:
 
 _READERS: Final[dict[str, tuple[Callable[[Any], Any], str]]] = {
     "delimiter": (_delimiter, "one character, such as ';' or '\\t', or 'spaces'"),
-    "header": (_header, "true, false, or the number of its rows"),
+    "header": (_header, "true, false, or the number of header rows"),
     "skip": (_skip, "the number of lines above the header"),
     "encoding": (_encoding, "the name of an encoding, such as 'windows-1252'"),
-    "null": (_null, """a text such as 'NA', a list such as ["NA", "-"], or for one column, {"price": "NA"}"""),
+    "null": (_null, """a string such as 'NA', a list such as ["NA", "-"], or for one column, {"price": "NA"}"""),
     "decimal": (_decimal, "',' or '.'"),
     "date_format": (_date_format, "a pattern such as 'DD/MM/YYYY', 'MM/DD/YYYY' or '%d %b %Y'; 'auto'; or ''"),
-    "types": (_types, """the types of columns, such as {"zip": "text"}, or 'text' for all"""),
+    "types": (_types, """column types such as {"zip": "text"}, or 'text' for all columns"""),
     "path": (_path, "the member that contains the rows, such as 'data' or 'result.items'"),
-    "sheet": (_sheet, "the name of a sheet, or its number from 1"),
+    "sheet": (_sheet, "a sheet name, or a sheet number starting at 1"),
     "strict": (_switch, "true or false"),
     "escape_formulas": (_switch, "true or false"),
     "quote": (_one_of('"', "'", ""), "'\"', '''' for a single quote, or '' for none"),
     "escape": (_one_of("\\", ""), "'\\', or '' for none"),
-    "comment": (_comment, "the start of a comment, such as '#', or '' for none"),
-    "names": (_names, 'a list of different names, such as ["id", "city"]'),
+    "comment": (_comment, "a comment prefix such as '#', or '' for none"),
+    "names": (_names, 'a list of unique names, such as ["id", "city"]'),
     "layout": (_one_of(*LAYOUTS), "'members', 'record', 'columns' or 'arrays'"),
     **dict.fromkeys(("fill", "row_names", "totals", "merged", "generate_keys"), (_switch, "true or false")),
     **dict.fromkeys(("hive_partitioning", "filename", "typed", "bare"), (_switch, "true or false")),
@@ -252,7 +252,7 @@ def read(nodes: Sequence[ast.Option], allowed: Collection[str] = OF_IMPORT) -> O
         name = node.name.text
         if name not in allowed:
             near = nearest(name, list(allowed))
-            hint = f"did you mean {near}?" if near else f"the options are {listed(list(allowed))}"
+            hint = f"did you mean {near}?" if near else f"the valid options are {listed(list(allowed))}"
             raise errors.error(
                 errors.INVALID, f"unknown option {name}", hint=HINTS.get(name, hint), span=node.name.span
             )
@@ -273,9 +273,9 @@ def read(nodes: Sequence[ast.Option], allowed: Collection[str] = OF_IMPORT) -> O
         except (_Wrong, Error):
             shown = "" if value is None else f": {literal(value)[:60]}"
             message = f"invalid value for option {name}{shown}"
-            raise errors.error(errors.INVALID, message, hint=f"write {wanted}", span=node.value.span) from None
+            raise errors.error(errors.INVALID, message, hint=f"use {wanted}", span=node.value.span) from None
     if values.get("delimiter", ",") in (values.get("quote"), values.get("escape")):
-        raise errors.error(errors.INVALID, "the delimiter must differ from the quote and the escape")
+        raise errors.error(errors.INVALID, "the delimiter must be different from the quote and escape characters")
     return Options(**values)
 
 
@@ -297,5 +297,5 @@ def check_used(nodes: Sequence[ast.Option], used: Collection[str], form: str) ->
     """Raise 22023 for an option that has no effect on a file of this format."""
     for node in canonical(nodes):
         if node.name.text not in used:
-            message = f"option {node.name.text} does not apply to a file in the format {form}"
+            message = f"option {node.name.text} does not apply to the {form} format"
             raise errors.error(errors.INVALID, message, span=node.span)

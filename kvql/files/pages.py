@@ -22,7 +22,7 @@ COLUMNS_MAX: Final = 4096
 PIECE_LENGTH: Final = 1 << 20
 """The number of characters that a query reads in one step."""
 ABSENT: Final = b"~"
-HEADER_HINT: Final = "if this line is a header, add the option HEADER"
+HEADER_HINT: Final = "if this line is a header, add the HEADER option"
 
 
 class Origin(NamedTuple):
@@ -166,7 +166,7 @@ NAME: Final = "\0name"
 
 
 def too_long(line: int, most: int) -> Error:
-    return errors.error(errors.TOO_COMPLEX, f"line {line} has more than {most:,} characters")
+    return errors.error(errors.TOO_COMPLEX, f"line {line} is too long (the limit is {most:,} characters)")
 
 
 def field_value(text: str) -> Any:

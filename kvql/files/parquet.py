@@ -73,7 +73,7 @@ def chosen_package() -> _Package:
         from kvql.files import parquet_pyarrow
 
         return parquet_pyarrow
-    message = "Parquet files need the Python package duckdb, or pyarrow 21 or later"
+    message = "Parquet support requires the Python package duckdb, or pyarrow 21 or later"
     raise errors.error(errors.NOT_SUPPORTED, message, hint=install_hint("duckdb"))
 
 

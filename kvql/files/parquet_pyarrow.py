@@ -21,7 +21,7 @@ from kvql.files.parquet import Column, Machine
 from kvql.values import as_json
 
 if int(pa.__version__.partition(".")[0]) < 21:
-    raise ImportError("earlier versions do not read the type JSON")
+    raise ImportError("pyarrow 21 or later is required to read the JSON type")
 
 ERRORS: Final = (pa.ArrowException, OSError, UnicodeDecodeError)
 _GROUP_BYTES: Final = 1 << 22

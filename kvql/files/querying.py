@@ -35,7 +35,7 @@ _NOTICES_MAX: Final = 20
 """The maximum number of notices about the files of a pattern, besides those about their rejected rows."""
 _REJECTED: Final = ".rejected.jsonl"
 _UNTYPED: Final = Notice(
-    "the columns that come from the file get the type any, so their values aren't checked",
+    "columns created from the file have type any, so their values are not type-checked",
     "to declare the types that DESCRIBE shows, " + add_option("typed", True),
 ).about(reason=Reason.UNTYPED_COLUMNS)
 _FILENAME: Final = "filename"
@@ -112,7 +112,7 @@ class Files:
     def explain(self, error: Error) -> None:
         """Give an error a hint that depends on the files, because an error has no notices."""
         if self._date_hints and error.reason == Reason.INVALID_TIME:
-            error.hint = f"if it is a date of the file: {self._date_hints[0]}"
+            error.hint = f"if the date comes from the file: {self._date_hints[0]}"
         elif error.sqlstate == errors.UNKNOWN_COLUMN and ["column0"] in column_paths(self._whole):
             names = {name for opened in self._inputs.values() for name in opened.rows.message.columns}
             if "column1" in names and "column0" not in names:
@@ -141,7 +141,7 @@ class Files:
     def _opened(self, node: ast.File) -> ast.File | ast.Derived:
         plain = ast.File(node.path, node.format, node.options, is_described=node.is_described)
         plain = replaced(plain, ast.Param, lambda param: ast.Literal(self._given.get(param), span=param.span))
-        name = text_of(plain.path, self._given, "the name of a file")
+        name = text_of(plain.path, self._given, "a file name")
         if plain not in self._inputs:
             self._inputs[plain] = self._input(plain, name, node)
         opened = self._inputs[plain]
@@ -223,7 +223,7 @@ def _constants(files: dict[str, DataFile], name: str, columns: Sequence[str]) ->
     added: dict[str, list[Any]] = {}
     if next(iter(files.values())).shows_name:
         if _FILENAME in taken:
-            message = f"the option filename adds a column {_FILENAME}, but {name} has one"
+            message = f"cannot use the filename option: {name} already has a column called {_FILENAME}"
             raise errors.error(errors.DUPLICATE_COLUMN, message)
         added[_FILENAME] = list(files)
     if _has_partitions(files, name):
@@ -332,7 +332,8 @@ def _notices(files: dict[str, DataFile], name: str, used: Container[str]) -> lis
         rows = f"; {sum([file.rejected for file in files.values()]):,} rows were rejected in {listed(rejecting)}"
         kind = WarningNotice if any(one.severity == "WARNING" for one in hidden) else Notice
         more = kind(
-            f"{name}: {len(hidden):,} more notices{rows if rejecting else ''}", "to see those of a file, name it alone"
+            f"{name}: {len(hidden):,} more notices{rows if rejecting else ''}",
+            "to see all the notices for a file, query that file on its own",
         )
         out[_NOTICES_MAX:] = [(None, more.about(reason=Reason.ROWS_REJECTED) if rejecting else more)]
     tables = {path: file for path, file in files.items() if file.types and file.count}
@@ -352,10 +353,10 @@ def _differences(tables: dict[str, DataFile], used: Container[str]) -> Iterator[
     for path, file in tables.items():
         if lacking := [short(quoted(column)) for column in kinds if column not in file.types]:
             yield WarningNotice(
-                f"the files have different columns: {path} lacks {listed(lacking)}, so its rows have NULL there"
+                f"the files have different columns: {path} is missing {listed(lacking)}, so NULL is used instead"
             )
             break
     if mixed := [column for column, own in kinds.items() if len(own) > 1]:
         where = ", ".join([f"{kind} in {path}" for kind, path in kinds[mixed[0]].items()])
-        hint = "to read all as text, " + add_option("types", dict.fromkeys(mixed, "text"))
+        hint = "to read these columns as text, " + add_option("types", dict.fromkeys(mixed, "text"))
         yield WarningNotice(f"the files have different types: column {short(quoted(mixed[0]))} is {where}", hint)

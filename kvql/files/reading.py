@@ -76,7 +76,10 @@ def _opened(host: Host, statement: ast.Import) -> Iterator[tuple[Source, str, Op
         with source:
             form = format_of(source, statement, chosen)
             if form == formats.KVQL:
-                message, hint = f"{source.name} is a script, and has no columns", "IMPORT it, and query the namespace"
+                message, hint = (
+                    f"{source.name} is a script, so it cannot be queried directly",
+                    "IMPORT it, and query the namespace",
+                )
                 raise errors.error(errors.NOT_SUPPORTED, message, hint=hint, span=statement.path.span)
             yield source, form, chosen
     except OSError as e:

@@ -59,7 +59,7 @@ class Rehearsal:
         """Return the notice about the overwritten rows. ``noun`` is "row" or "pair"."""
         self._flush()
         if self._failure is not None:
-            return [Notice(f"existing {noun}s may be overwritten, but the check failed: {self._failure.message}")]
+            return [Notice(f"could not check whether existing {noun}s would be overwritten: {self._failure.message}")]
         if not self._keys:
             return []
         named = [short(key) for key in sorted(self._keys)[:_NAMED_MAX]]

@@ -15,7 +15,7 @@ from kvql.files.pages import Findings, Origin
 from kvql.language.names import counted
 from kvql.result import Notice, WarningNotice
 
-ALL_ROWS_IN: Final = "the rows are in "
+ALL_ROWS_IN: Final = "the rejected rows are in "
 REJECTED_ROWS_IN: Final = "all rejected rows are in "
 
 

@@ -21,7 +21,7 @@ OPTIONS: Final = {
 }
 """The options that apply to each format."""
 BINARY: Final = (formats.PARQUET, formats.XLSX)
-UNESCAPED: Final = "IMPORT removes it; to write none, add WITH (escape_formulas = false)"
+UNESCAPED: Final = "IMPORT removes the apostrophe; to export without it, add WITH (escape_formulas = false)"
 
 
 def write(

@@ -40,7 +40,7 @@ class Source:
         self.notices: list[Notice] = []
         if self._is_stdin and os.path.isfile(self._path):
             self._is_stdin = False
-            hint = "delete that file to read standard input, or write './-' if you mean the file"
+            hint = "delete that file to read standard input, or use './-' if you mean the file"
             self.notices.append(Notice("reading the file called '-' instead of standard input", hint, errors.DOUBT))
         self._ending = ExitStack()
         self.is_pipe = False
@@ -73,8 +73,10 @@ class Source:
     def _find(self) -> None:
         if self._is_stdin:
             if self._host.stdin is None:
-                hint = "pipe the data to kvql, and give the statement with -c"
-                raise errors.error(errors.NOT_SUPPORTED, "standard input contains no data here", hint=hint)
+                hint = "pipe the data to kvql, and pass the statement with -c"
+                raise errors.error(
+                    errors.NOT_SUPPORTED, "cannot read data from standard input in this context", hint=hint
+                )
             self.name, self.is_pipe = "standard input", True
             self._path = self._copy(self._host.stdin)
         elif not os.path.exists(self._path) or os.path.isdir(self._path):
@@ -100,7 +102,11 @@ class Source:
         names = [name for name in names if name.rpartition("/")[2][:1] not in ("", ".")]  # macOS adds hidden files
         if len(names) != 1:
             message = f"{self.name} is a ZIP archive with {len(names)} files{': ' * bool(names)}{listed(names)}"
-            raise errors.error(errors.NOT_SUPPORTED, message, hint="unpack it first; an archive must contain one file")
+            raise errors.error(
+                errors.NOT_SUPPORTED,
+                message,
+                hint="extract the files first; only archives that contain a single file can be read",
+            )
         self.packing, self.member = _ZIP, names[0]
 
     def keep(self, data: bytes) -> Callable[[], bytes]:
@@ -138,14 +144,14 @@ class Source:
                 with self._unzipped(module.ZipFile(raw)) if self.member else module.open(raw) as file:
                     yield file
             except (EOFError, zlib.error, *faults) as e:
-                raise errors.error(errors.INVALID, f"{self.name} cannot be unpacked: {e}") from None
+                raise errors.error(errors.INVALID, f"could not decompress {self.name}: {e}") from None
 
     def _unzipped(self, archive: Any) -> Any:
         try:
             return archive.open(self.member)
         except (NotImplementedError, RuntimeError) as e:  # an unknown method, or a password
-            reason = "it has a password" if "password" in str(e) else e
-            raise errors.error(errors.NOT_SUPPORTED, f"{self.name} cannot be unpacked: {reason}") from None
+            reason = "the archive is password-protected" if "password" in str(e) else e
+            raise errors.error(errors.NOT_SUPPORTED, f"could not decompress {self.name}: {reason}") from None
 
     def head(self) -> bytes:
         with self.open(counts=False) as file:

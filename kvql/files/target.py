@@ -97,8 +97,8 @@ class Target:
     def note_unused(self, exported: Description) -> None:
         """Tell the user if a blank namespace keeps the definition in a file from being used."""
         if self.is_blank and self._session.foreign is None and (exported.fields or exported.indexes):
-            message = f"namespace {self.name} already exists, so it does not get the columns and indexes in the file"
-            self._findings.note(message, "to get them, import the file into a namespace that does not exist yet")
+            message = f"namespace {self.name} already exists, so the columns and indexes in the file were not created"
+            self._findings.note(message, "to create them, import the file into a namespace that does not exist yet")
 
     def is_ready_for(self, keys: Sequence[Any]) -> bool:
         return self.exists and not (self._may_widen and self._needs_text(keys))
@@ -117,7 +117,7 @@ class Target:
         if widens:
             self._may_widen = False
             self._findings.note(
-                f"namespace {self.name} was created with keys = 'text', because keys have dots or spaces"
+                f"namespace {self.name} was created with keys = 'text' because some keys contain dots or spaces"
             )
 
     def _needs_text(self, keys: Sequence[Any]) -> bool:
@@ -171,7 +171,7 @@ class Target:
             except Error as e:
                 if self._session.transaction_state != "none" or e.sqlstate[:2] not in ("0A", "23", "3F", "42"):
                     raise
-                message = f"table {self.name} did not get its {part}: {e.message}"
+                message = f"could not add {part} to table {self.name}: {e.message}"
                 rules = "" if step.dialect is KVQL else f"PRAGMA rules = {step.dialect.name}; "
                 self._findings.warn(message, f"to add it later: {rules}{unparse(step.statement)}")
 
@@ -189,7 +189,7 @@ class Target:
 
 
 def _is_view(name: str, verb: str) -> Error:
-    hint = f"name its table, or write INSERT INTO {sql_table(name)} SELECT … FROM 'file'"
+    hint = f"specify the underlying table, or use INSERT INTO {sql_table(name)} SELECT … FROM 'file'"
     return errors.error(errors.NOT_SUPPORTED, f'cannot {verb} view "{name}"', hint=hint)
 
 

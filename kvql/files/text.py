@@ -42,7 +42,7 @@ def decoded(file: BinaryIO, encoding: str | None = None, *, has_options: bool = 
         data += more  # a pipe has given only a part of the mark
     name = encoding_of(data, encoding)
     if encoding is None and name == "UTF-8" and (wide := _wide(data)):
-        raise _invalid(f"not valid UTF-8: the file looks like {wide} without a byte order mark", wide, has_options)
+        raise _invalid(f"invalid UTF-8: the file looks like {wide} without a byte order mark", wide, has_options)
     decoder = codecs.getincrementaldecoder(name)()
     done, line, mark, ends_with_cr = 0, 1, "\ufeff", False
     while True:
@@ -52,15 +52,15 @@ def decoded(file: BinaryIO, encoding: str | None = None, *, has_options: bool = 
         except UnicodeDecodeError as e:
             text, failure = bytes(e.object[: e.start]).decode(name, "replace"), e
         except UnicodeError as e:
-            raise errors.error(errors.SYNTAX, f"not valid {name}: {e}") from None
+            raise errors.error(errors.SYNTAX, f"invalid {name}: {e}") from None
         if text:
             line += line_ends(text) - (ends_with_cr and text[0] == "\n")
             text, mark, ends_with_cr = text.removeprefix(mark), "", text[-1] == "\r"
         if text:
             yield text
         if failure is not None:
-            place = f"byte 0x{failure.object[failure.start]:02x} in line {line}"
-            message = f"not valid {name}: {place}, at offset {done - pending + failure.start}"
+            place = f"byte 0x{failure.object[failure.start]:02x} on line {line}"
+            message = f"invalid {name}: {place}, at offset {done - pending + failure.start}"
             raise _invalid(message, _likely(data) if name == "UTF-8" else "", has_options)
         if not data:
             return

@@ -193,8 +193,10 @@ class Writer:
         first = self._target.highest_generated() + 1 if self._next is None else self._next
         self._next = first + len(batch.values)
         if self._next > 10**GENERATED_DIGITS:
-            message = f"no key can be generated, because namespace {self._target.name} has the key {first - 1}"
-            raise errors.error(errors.LIMIT, message, hint="add KEY and a column, or import into a new namespace")
+            message = f"cannot generate more keys: namespace {self._target.name} already contains the key {first - 1}"
+            raise errors.error(
+                errors.LIMIT, message, hint="add KEY followed by a column name, or import into a new namespace"
+            )
         return batch._replace(keys=list(map(f"%0{GENERATED_DIGITS}d".__mod__, range(first, self._next))))
 
     def statement_of(self, batch: Pairs | Statement) -> ast.Statement:
@@ -332,7 +334,7 @@ def _at_row(batch: Pairs | Statement, error: Error) -> Error:
 
 def _too_large(value: Any, key_length: int, text_max: int) -> Error | None:
     if key_length > KEY_BYTES_MAX:
-        return errors.error(errors.INVALID, f"a key has at most {KEY_BYTES_MAX} bytes, this one has {key_length:,}")
+        return errors.error(errors.INVALID, f"key is too long ({key_length:,} bytes; the limit is {KEY_BYTES_MAX:,})")
     try:
         size = encoded_size(Json.parse(value.text) if type(value) is Json else value)
     except Error as e:
@@ -340,4 +342,4 @@ def _too_large(value: Any, key_length: int, text_max: int) -> Error | None:
     most = text_max if type(value) in (str, bytes) else VALUE_BYTES_MAX
     if size <= most:
         return None
-    return errors.error(errors.INVALID, f"a value has at most {most:,} bytes, this one has {size:,}")
+    return errors.error(errors.INVALID, f"value is too large ({size:,} bytes; the limit is {most:,})")

@@ -125,7 +125,7 @@ def _filter(text: str, namespace: str, key: str | None) -> Advice:
     except Untranslatable as e:
         if e.hint:
             raise
-        raise Untranslatable("this filter of jq", "help json shows the statements for documents") from None
+        raise Untranslatable("this jq filter", "see help json for how to work with documents") from None
 
 
 def _truth(value: str) -> str:
@@ -181,7 +181,7 @@ class _Stream:
         if len(query.sources) > 1 or query.is_cut or self._others:
             raise Untranslatable
         statement = update(query.sources[0], self._assignments, self._removals, query.conditions)
-        return Advice(f"DRY RUN {statement}", "without DRY RUN, the change is stored; to see it,")
+        return Advice(f"DRY RUN {statement}", "to preview the change (remove DRY RUN to apply it),")
 
     def read(self) -> None:
         while True:
@@ -390,7 +390,7 @@ class _Stream:
 
     def _call(self, name: str) -> str:
         if name not in _FUNCTIONS and name not in ("contains(", "index("):
-            raise Untranslatable(f"jq's {name.rstrip('(')}", "help json shows the statements for documents")
+            raise Untranslatable(f"jq's {name.rstrip('(')}", "see help json for how to work with documents")
         argument = self._nested(self.value, ")").scalar() if name.endswith("(") else ""
         if name == "contains(":
             is_text = argument.startswith("'")

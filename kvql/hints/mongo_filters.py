@@ -38,7 +38,7 @@ def steps(name: str) -> list[Any]:
 
 def key_of(value: Any) -> str:
     if type(value) not in (str, int):
-        raise Untranslatable("this _id", "a key is a text")
+        raise Untranslatable("this _id", "keys are strings")
     return str(value)
 
 
@@ -143,7 +143,7 @@ class _Field:
     def _compared(self, sign: str, operand: Any) -> str:
         if self._is_key:
             if sign != "=" and not isinstance(operand, str):
-                raise Untranslatable("a range of numbers for _id", "a key is a text")
+                raise Untranslatable("a range of numbers for _id", "keys are strings")
             return f"key {sign} {quote(key_of(operand))}"
         if sign == "=" and len(self._path) == 1:
             return f"{self._text} @> {quote(json_text(operand))}"

@@ -43,7 +43,7 @@ def translate(text: str, namespace: str) -> Advice | None:
     except Untranslatable as e:
         if e.hint:
             raise
-        raise Untranslatable("this call of mongosh", "use SELECT, INSERT, UPDATE or DELETE") from None
+        raise Untranslatable("this mongosh call", "use SELECT, INSERT, UPDATE or DELETE") from None
 
 
 def _calls(scanner: Scanner) -> _Calls:
@@ -204,7 +204,7 @@ class _Edit:
     def _target(self, name: str) -> tuple[str, str]:
         """Return the path to change, and the FOR clause for a positional operator in it."""
         if name in ("", "_id"):
-            raise Untranslatable("a change of _id", "use RENAME KEY")
+            raise Untranslatable("changing _id", "use RENAME KEY")
         found = re.fullmatch(r"([^$]+)\.\$(?:\[(\w*)\])?(?:\.([^$]+))?", name)
         if found is None:
             return at_path(steps(name)), ""

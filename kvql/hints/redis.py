@@ -433,7 +433,10 @@ OF_COLLECTIONS: Final[dict[tuple[str, str], _Template]] = {
     ("XRANGE", "x - +"): _xrange,
 }
 """The same as ``COMMANDS``, for a key that is a collection."""
-AT_OTHER_END: Final = {"LPUSH": "PUSH adds at the right end", "BRPOP": "POP takes from the left end"}
+AT_OTHER_END: Final = {
+    "LPUSH": "PUSH appends to the end of the list",
+    "BRPOP": "POP removes from the start of the list",
+}
 """The commands whose statement serves the same purpose, but has another effect."""
 _SHARED_WORDS: Final = frozenset({"SET", "COPY", "RENAME", "EXPIRE", "PERSIST", "DISCARD", "EXEC", "KEYS", "SCAN"})
 """The commands that are probably not meant as those of Redis if their arguments do not fit."""
@@ -498,7 +501,7 @@ def for_value(text: str, namespace: str) -> Advice | None:
     if name == "GET":  # it is KVQL's too, and ``short_forms`` corrects it
         return Advice(text.strip().removeprefix("redis-cli ")) if len(words) == 1 else None
     if name == "FLUSHALL" and not words:
-        return Advice(f"DELETE FROM {namespace}", "no statement empties all namespaces; for this one,")
+        return Advice(f"DELETE FROM {namespace}", "namespaces must be emptied one at a time; to empty the current one,")
     if name == "EXPIRE" and len(words) == 3 and words[2].upper() in ("NX", "XX", "GT", "LT"):
         raise Untranslatable(f"the option {words[2]}", "use UPDATE … SET key.ttl with a condition on key.ttl")
     if name.startswith("JSON.") and len(words) == 1:
@@ -514,7 +517,7 @@ def for_value(text: str, namespace: str) -> Advice | None:
     if forms and name not in _SHARED_WORDS:
         raise Untranslatable(f"this form of {name}", f"the usual form is {name} {next(iter(forms))}".rstrip())
     if _OTHERS.fullmatch(name):
-        raise Untranslatable(name, "WATCH follows the changes of pairs" if "SUBSCRIBE" in name else "")
+        raise Untranslatable(name, "use WATCH to receive changes to pairs" if "SUBSCRIBE" in name else "")
     return None
 
 

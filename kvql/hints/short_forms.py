@@ -70,13 +70,13 @@ def translate(text: str, namespace: str) -> Advice | None:
             return Advice(f"EXPIRE {key_word(key)} {duration(' '.join(time))}")
         case "GET", [key, path] if re.search(r"[$.\[]", path) or (":" in key and path.isidentifier()):
             statement = f"SELECT {at_path(json_path(path))} WHERE {has_key(key)}"
-            return Advice(statement, "several keys need commas; for a field,")
+            return Advice(statement, "multiple keys must be separated by commas; to read a field,")
         case "GET" | "DELETE" | "REMOVE" | "UNSET", [key] if re.search(r"[.\[]", key):
             return _at_path(verb, key, "", namespace)
         case "DELETE" | "REMOVE" | "UNSET" | "RM", [key]:
             return Advice(f"DELETE {key_word(key)}")
         case "GET" | "HAS" | "DELETE", [_, *_] if all(re.fullmatch(r"[\w:/-]+", word) for word in words):
-            remark = "a key with spaces needs single quotes; for several keys," if len(words) > 1 else ""
+            remark = "a key with spaces must be in single quotes; for several keys," if len(words) > 1 else ""
             return Advice(f"{verb} {', '.join(map(key_word, words))}", remark)
     return None
 
@@ -151,8 +151,10 @@ def correct(error: Error, text: str, namespace: str) -> Advice | None:
         return None
     rows = f"FROM {namespace} WHERE {matches_glob(key)}"
     if verb == "DELETE":
-        return Advice(f"DRY RUN DELETE {rows}", "a key is not a pattern; to see what the pattern would delete,")
-    return Advice(f"SELECT * {rows}", "a key is not a pattern;")
+        return Advice(
+            f"DRY RUN DELETE {rows}", "wildcards in keys are not expanded; to see what the pattern would delete,"
+        )
+    return Advice(f"SELECT * {rows}", "wildcards in keys are not expanded;")
 
 
 def _reads_fields(select: ast.Select) -> bool:

@@ -131,7 +131,7 @@ class Rewriter:
         if self._error and self._has_failed(node, errors.UNKNOWN_COLUMN):
             # with a similar name, the server's guess is the better one
             self.has_mended |= not self._error.facts.get("suggestion")
-        self.remark = "double quotes name a field; if they mean a text,"
+        self.remark = "double quotes are for field names; if you mean a string,"
         return ast.Literal(self._text[node.span.start + 1 : node.span.end - 1].replace('""', '"'))
 
     # ── clauses ───────────────────────────────────────────────────────────────────────────────────────────────────

@@ -54,7 +54,7 @@ def advised(text: str, namespace: str, notices: Sequence[Notice]) -> list[Notice
         hint = _first_hint([etcdctl.translate], text, namespace)
         return [*notices, Notice(f"{option} had no effect, because -- begins a comment", hint, SLIP)]
     if found := _SELECT_VALUE.match(text):
-        message = f"VALUE is the whole value, and {found[1]} only names its column; if this is meant, add AS"
+        message = f"VALUE selects the whole value, and {found[1]} is only its alias; add AS if that is what you meant"
         return [*notices, Notice(message, _first_hint([sql.translate], text, namespace), SLIP)]
     return [
         one._replace(hint=_first_hint([sql.translate], text, namespace) or one.hint)

@@ -40,7 +40,7 @@ class Untranslatable(Exception):
         super().__init__(part)
         self.hint = ""
         if part and part.isprintable():
-            self.hint = "; ".join(filter(None, [f"{part} has no exact translation into KVQL", instead]))
+            self.hint = "; ".join(filter(None, [f"{part} has no exact equivalent in KVQL", instead]))
 
 
 def bounded(text: str) -> str:

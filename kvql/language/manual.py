@@ -87,9 +87,11 @@ def answer(name: str, columns: int = COLUMNS_MAX) -> str:
     if text := (listing(name.lower(), columns) or topic(name, columns) if name else overview()):
         return text
     if found := mentions(name):
-        raise LookupError(f"there is no topic {name}; see help for {', '.join(found)}")
+        raise LookupError(f"there is no topic {name}; related topics: {', '.join(found)}")
     meant = nearest(name.split()[0], names())
-    raise LookupError(f"there is no help for {name};{f' did you mean {meant}?' if meant else ''} help lists the topics")
+    raise LookupError(
+        f"there is no help for {name};{f' did you mean {meant}?' if meant else ''} type help to list the topics"
+    )
 
 
 def overview() -> str:

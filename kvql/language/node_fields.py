@@ -106,11 +106,11 @@ def _hint(value: object, wanted: Any) -> str:
             return f"pass a tuple, such as ({value!r},)" if item is str and type(value) is str else "pass a tuple"
         return next((_hint(one, item) for one in value if not _test(item)(one)), "")
     if choices == [ast.Item] and isinstance(value, ast.Expression):
-        return "write kvql.ast.Item(expression)"
+        return "use kvql.ast.Item(expression)"
     if value is None or hasattr(value, "walk"):
         return ""
     if ast.Name in choices:
-        return "write kvql.ast.Name(text)"
+        return "use kvql.ast.Name(text)"
     if ast.Column in choices and isinstance(value, str):
-        return "write kvql.parse_expression(text), or kvql.ast.Literal(text) for a constant"
-    return "write kvql.ast.Literal(value)" if ast.Literal in choices else ""
+        return "use kvql.parse_expression(text), or kvql.ast.Literal(text) for a constant"
+    return "use kvql.ast.Literal(value)" if ast.Literal in choices else ""

@@ -104,7 +104,7 @@ class Migrator:
                 continue
             before = "" if record.name == one.name else f" as {record.name}"
             hint = (
-                "restore the script, and put the change into one with a new number; if it still does the same, "
+                "restore the original script and put the change in a new migration; if its effect is unchanged, "
                 f"run kvql migrate with --accept {one.version}"
             )
             yield errors.error(errors.NOT_READY, f"{one.path} has changed since it was applied{before}", hint=hint)
@@ -113,7 +113,9 @@ class Migrator:
         newest = max(self._records, default=-1)
         for one in self.pending():
             if one.version < newest:
-                yield Notice(f"{one.name} is pending, although {self._records[newest].name} has run")
+                yield Notice(
+                    f"{one.name} is pending, but the later migration {self._records[newest].name} has been applied"
+                )
         for version in sorted(self._records.keys() - {one.version for one in self._migrations}):
             yield Notice(f"{self._records[version].name} was applied, but is not in the folder")
 
@@ -179,7 +181,9 @@ class Migrator:
                 time.sleep(random.uniform(0, 0.01 * 2**conflicts))
         self._read()
         if any(one.version == version and one.changes_rights for one in self._migrations):
-            undone.notices.append(Notice(f"{undone.name} has changed users, roles or grants, and these changes stay"))
+            undone.notices.append(
+                Notice(f"{undone.name} changed users, roles or privileges, and those changes were not undone")
+            )
         return undone
 
     def _run(self, one: Migration) -> None:
@@ -240,7 +244,7 @@ class Migrator:
         for one in self._migrations:
             if one.version == version:
                 return one
-        hint = f"the numbers go from {self._migrations[0].version} to {self._migrations[-1].version}"
+        hint = f"the migrations are numbered from {self._migrations[0].version} to {self._migrations[-1].version}"
         raise errors.error(errors.INVALID, f"the folder has no script with the number {version!r}", hint=hint)
 
     @contextmanager
@@ -252,7 +256,7 @@ class Migrator:
             if not self._records:
                 client.run(f"CREATE TABLE IF NOT EXISTS {self._table} {records.DEFINITION}")
             if list(client.run(f"SELECT count(*) FROM {self._table}").rows) != [(len(self._records),)]:
-                raise errors.error(errors.CONFLICT, "another program has applied a script meanwhile")
+                raise errors.error(errors.CONFLICT, "another process applied a migration at the same time")
             yield
         finally:
             if client.transaction_state != "none":

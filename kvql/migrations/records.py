@@ -65,6 +65,6 @@ def _select(client: Client, table: str, more: str) -> dict[int, Record]:
     rows = client.run(f"SELECT version, name, checksum, applied_at{more} FROM {in_quotes(table)}").rows
     records = {version: Record(*rest) for version, *rest in rows}
     if not all(type(version) is int and record.checksum for version, record in records.items()):
-        message = f"table {in_quotes(table)} contains rows that are not records of kvql migrate"
-        raise errors.error(errors.WRONG_OBJECT, message, hint="name another table with --table")
+        message = f"table {in_quotes(table)} contains rows that were not written by kvql migrate"
+        raise errors.error(errors.WRONG_OBJECT, message, hint="specify a different table with --table")
     return records

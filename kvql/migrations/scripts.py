@@ -79,7 +79,7 @@ class Migration:
     def down_section(self) -> Error | None:
         """Return an error if the script has statements that are meant to undo it. Its span counts from the start."""
         if is_down_file(self.name):
-            message = f"{self.path} looks like a script that undoes another"
+            message = f"{self.path} looks like a down migration, which is not supported"
             return errors.error(errors.NOT_SUPPORTED, message, hint="move it out of the folder, or rename it")
         if not _MAY_HAVE_MARK.search(self.content):
             return None
@@ -90,7 +90,7 @@ class Migration:
             elif mark is not None and not piece.is_comment and piece.text != ";":
                 error = errors.error(
                     errors.NOT_SUPPORTED,
-                    "a migration cannot have a down section: its statements would run, too",
+                    "a migration cannot have a down section, because those statements would also be run",
                     hint="remove the statements after this comment",
                     span=Span(mark.start, mark.start + len(mark.text)),
                     source=self.content,
@@ -143,18 +143,20 @@ def find(folder: str, *, takes_sql: bool, sql_option: str, may_be_empty: bool = 
         is_sql = name.lower().endswith(".sql")
         if version is None:
             if (is_sql or name.lower().endswith(".kvql")) and not name.startswith("."):
-                notices.append(Notice(f"{path} is left out: its name is not like 001_users.kvql"))
+                notices.append(Notice(f"{path} was skipped: migration files must be named like 001_users.kvql"))
         elif is_down_file(name) and version in ups:
-            notices.append(Notice(f"{path} is left out: it undoes another script"))
+            notices.append(Notice(f"{path} was skipped: it is a down migration"))
         elif is_sql and not takes_sql:
             notices.append(
-                WarningNotice(f"{path} is left out: its name ends in .sql", f"to apply it, add {sql_option}")
+                WarningNotice(f"{path} was skipped: its name ends in .sql", f"to apply it, add {sql_option}")
             )
         elif version >= 10**_DIGITS_MAX:
-            raise errors.error(errors.INVALID, f"{path}: the number of a script has at most {_DIGITS_MAX} digits")
+            raise errors.error(
+                errors.INVALID, f"{path}: the migration number is too long (the limit is {_DIGITS_MAX} digits)"
+            )
         elif version in found:
             message = f"{found[version].path} and {path} have the same number"
-            raise errors.error(errors.INVALID, message, hint="rename the one that has not run")
+            raise errors.error(errors.INVALID, message, hint="renumber the script that has not been applied yet")
         else:
             found[version] = read(version, path)
     if not found and not may_be_empty:

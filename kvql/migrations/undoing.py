@@ -38,7 +38,7 @@ def undo(client: Client, table: str, version: int, name: str) -> Undone:
     except errors.Error as e:
         if e.sqlstate in (errors.COMPACTED, errors.NOT_READY):
             hint = e.hint and (e.hint if e.facts.get("suggestion") else f"run {statement} yourself; {e.hint}")
-            raise errors.error(e.sqlstate, f"{name} stays applied: {e.message}", hint=hint).about(**e.facts) from None
+            raise errors.error(e.sqlstate, f"{name} was not undone: {e.message}", hint=hint).about(**e.facts) from None
         raise
     return Undone(version, name, revision, notices)
 
@@ -50,24 +50,26 @@ def _commit_of(client: Client, table: str, version: int, name: str) -> tuple[int
     query = f"SELECT max(key.revision) FROM HISTORY OF {quoted} WHERE version = ? AND key.event = 'PUT'"
     [(revision,)] = client.run(query, [version]).rows
     found = list(client.run(f"SHOW HISTORY OF {quoted} WHERE revision = ?", [revision or 0]).rows)
-    by_hand = "write a new script that takes its changes back"
+    by_hand = "write a new script that reverses the changes"
     if not found:
-        raise errors.error(errors.COMPACTED, f"{name} cannot be undone: its history has ended", hint=by_hand)
+        raise errors.error(errors.COMPACTED, f"{name} cannot be undone: its history has expired", hint=by_hand)
     [(_, _, _, changes, comment, statements)] = found
     counts = changes.to_python().get(table, {})
     if comment == records.BASELINE:
-        raise errors.error(errors.NOT_READY, f"{name} cannot be undone: --baseline has only recorded it", hint=by_hand)
+        raise errors.error(
+            errors.NOT_READY, f"{name} cannot be undone: it was marked as applied by --baseline, not run", hint=by_hand
+        )
     if statements is None:  # before 0.4.0, the history had no definitions either
-        message = f"{name} cannot be undone: the history lacks the statements of revision {revision}"
+        message = f"{name} cannot be undone: the history does not include the statements of revision {revision}"
         raise errors.error(errors.COMPACTED, message, hint=by_hand)
     texts = statements.split("; ")
     is_recorded = any(map(_records_script, reversed(texts)))
     if counts.get("inserted") != 1 or not (is_recorded or texts[-1] == _CUT):
-        message = f"{name} cannot be undone: its record comes from revision {revision}, and not from kvql migrate"
+        message = f"{name} cannot be undone: its record in revision {revision} was not written by kvql migrate"
         raise errors.error(errors.NOT_READY, message, hint=by_hand)
     if not is_recorded and _may_be_dump(client, quoted, revision):
-        message = f"{name} cannot be undone: revision {revision} may be the load of a dump, with its record"
-        hint = f"if SHOW HISTORY shows that it has run the script, run RESTORE REVISION {revision} yourself"
+        message = f"{name} cannot be undone: revision {revision} may have loaded a dump instead of running it"
+        hint = f"if SHOW HISTORY confirms that this revision ran the script, run RESTORE REVISION {revision} yourself"
         raise errors.error(errors.NOT_READY, message, hint=hint)
     return revision, texts
 

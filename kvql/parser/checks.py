@@ -56,12 +56,12 @@ SUBQUERY: Final = re.compile(r"\(\s*(?:--|/\*|SELECT|VALUES|WITH)", re.IGNORECAS
 
 _PARAMETER: Final = "compute the value first, with LET x = (SELECT …) or in your program, and pass it as a parameter"
 _INSTEAD: Final[dict[type, str]] = {
-    ast.Put: "write INSERT VALUES ('k', (SELECT …))",
-    ast.Upsert: "write INSERT VALUES ('k', (SELECT …)) ON CONFLICT DO UPDATE SET value = EXCLUDED.value",
-    ast.UpdateKey: "write UPDATE ns SET value = (SELECT …) WHERE key = 'k'",
-    ast.Push: "write INSERT INTO MEMBERS OF ns (key, value) SELECT 'k', …",
-    ast.Export: "write EXPORT (SELECT key, value FROM ns WHERE …) TO 'file'",
-    ast.CreateIndex: "write a condition on the pair's own fields",
+    ast.Put: "use INSERT VALUES ('k', (SELECT …))",
+    ast.Upsert: "use INSERT VALUES ('k', (SELECT …)) ON CONFLICT DO UPDATE SET value = EXCLUDED.value",
+    ast.UpdateKey: "use UPDATE ns SET value = (SELECT …) WHERE key = 'k'",
+    ast.Push: "use INSERT INTO MEMBERS OF ns (key, value) SELECT 'k', …",
+    ast.Export: "use EXPORT (SELECT key, value FROM ns WHERE …) TO 'file'",
+    ast.CreateIndex: "use a condition that refers only to the pair's own fields",
 }
 _PLACES: Final[dict[type, str]] = {
     ast.UpdateKey: "UPDATE k v",
@@ -70,7 +70,7 @@ _PLACES: Final[dict[type, str]] = {
     ast.ShowHistory: "SHOW HISTORY",
     ast.ShowDiff: "SHOW DIFF",
     ast.RestoreRevision: "RESTORE REVISION",
-    ast.CreateIndex: "the condition of an index",
+    ast.CreateIndex: "an index predicate",
     ast.Option: "a setting",
     ast.FieldDef: "DEFAULT",
     ast.Constraint: "CHECK",

@@ -43,7 +43,10 @@ def explain(text: str, start: int, check: Check | None = None, postgres: bool = 
     mistake = Mistake(text, at, end, seen, possible(seen.stack), START_STATE + postgres)
     refused = hints.refused_by_name(mistake)
     if postgres and mistake.word == "DATABASE" and len(seen.tokens) == 1:
-        refused = f"{mistake.first()} {mistake.word} is not supported", "a store is one database; use CREATE SCHEMA"
+        refused = (
+            f"{mistake.first()} {mistake.word} is not supported",
+            "a store is a single database; use CREATE SCHEMA",
+        )
     elif postgres and mistake.first() in ("GRANT", "REVOKE"):
         refused = f"this form of {mistake.first()} is not supported", hints.near(mistake)
     span = Span(at, end)
@@ -119,7 +122,7 @@ def _unclosed(text: str, at: int) -> Error | None:
 def _unterminated(text: str, start: int, end: int) -> Error:
     """Return the error for the opening quote from ``start`` to ``end``, which may have a prefix such as ``e``."""
     if text[start] == '"':
-        message, hint = "unterminated quoted name", 'the name that starts here has no closing "'
+        message, hint = "unterminated quoted identifier", 'the name that starts here has no closing "'
     else:
-        message, hint = "unterminated quoted text", "the text that starts here has no closing quote"
+        message, hint = "unterminated quoted string", "the string that starts here has no closing quote"
     return errors.error(errors.SYNTAX, message, hint=hint, span=Span(start, end))

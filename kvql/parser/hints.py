@@ -80,9 +80,9 @@ _PLAIN_WORD: Final = re.compile(r"[A-Za-z_]\w*")
 
 _ARTICLES: Final = {
     "key": "a key", "value": "a value", "pattern": "a pattern", "namespace": "a namespace", "user": "a name",
-    "session": "the number of a session", "duration": "a duration such as 60s", "number": "a number",
-    "text": "a text in single quotes", "type": "a type", "name": "a name", "expression": "an expression",
-    "file": "a file in single quotes", "json value": "a JSON value", "json member": 'a name in double quotes',
+    "session": "a session number", "duration": "a duration such as 60s", "number": "a number",
+    "text": "a string in single quotes", "type": "a type", "name": "a name", "expression": "an expression",
+    "file": "a file name in single quotes", "json value": "a JSON value", "json member": 'a name in double quotes',
 }  # fmt: skip
 
 # ── words that other systems have ─────────────────────────────────────────────────────────────────────────────────
@@ -105,17 +105,17 @@ _NEIGHBOURS: Final[dict[str, tuple[str, ...]]] = {
 }  # fmt: skip
 
 _TASKS: Final = {
-    "DIFF": "write SHOW DIFF FROM a TO b, or in the shell \\diff 30m",
-    "EDIT": "in the shell, write \\edit KEY",
-    "PATCH": 'write UPDATE k (json_patch(value, {"a": 1}))',
+    "DIFF": "use SHOW DIFF FROM a TO b, or \\diff 30m in the shell",
+    "EDIT": "in the shell, use \\edit KEY",
+    "PATCH": 'use UPDATE k (json_patch(value, {"a": 1}))',
 }
 
 _OPERATORS: Final = {
-    "<=>": "write IS NOT DISTINCT FROM", "!": "write NOT",
+    "<=>": "use IS NOT DISTINCT FROM", "!": "use NOT",
     "`": 'quote a name as "name"',
-    "\\": "a backslash means something in e'…' only",
+    "\\": "backslash escapes are only recognized in e'…' strings",
     # word processors and web pages make these from straight quotes
-    **dict.fromkeys("‘’“”„", "write straight quotes: 'a' for a text, \"a\" for a name"),
+    **dict.fromkeys("‘’“”„", "use straight quotes: 'a' for a string, \"a\" for a name"),
 }  # fmt: skip
 _TWO_SIGNS: Final = {("=", "="): "=", ("=", ">"): ">=", ("=", "<"): "<=", ("<=", ">"): "IS NOT DISTINCT FROM"}
 
@@ -130,13 +130,13 @@ def refused_by_name(mistake: Mistake) -> tuple[str, str | None] | None:
         if kind is not None and "_SET" not in [NAMES[token.term] for token in mistake.seen.tokens]:
             return no_subquery(kind)
     if mistake.word == "INTO" and mistake.verb() == "SELECT":
-        return "SELECT INTO is not supported", "write CREATE TABLE t AS SELECT …"
+        return "SELECT INTO is not supported", "use CREATE TABLE t AS SELECT …"
     text, start = mistake.text, mistake.seen.tokens[0].start if mistake.seen.tokens else mistake.start
     terms = [NAMES[token.term] for token in mistake.seen.tokens[:5]]
     if terms[:2] == ["_CREATE", "_TYPE"] and terms[2:] and "_ENUM" not in terms:
-        return "CREATE TYPE is not supported, except for enums", "write CREATE TYPE t AS ENUM ('a', 'b')"
+        return "CREATE TYPE is not supported, except for enums", "use CREATE TYPE t AS ENUM ('a', 'b')"
     if first in ("CREATE", "ALTER", "DROP") and mistake.word == "DATABASE" and len(terms) == 1:
-        return f"{first} DATABASE is not supported", "a store is one database; use a SCHEMA or a NAMESPACE"
+        return f"{first} DATABASE is not supported", "a store is a single database; use a SCHEMA or a NAMESPACE"
     if re.compile(r'(?i)ALTER\s+(?:ROLE|USER)\s+\S+\s+SET\s+"?search_path\b').match(text, start):
         return "ALTER ROLE … SET search_path is not supported", "connect with options=-csearch_path=…"
     found = re.compile(_LACKING).match(text, start)
@@ -253,13 +253,13 @@ def _next_statement(m: Mistake) -> str | None:
     """Explain that a ``;`` is missing between two lines, such as ``PUT b 2`` and ``PUT c 3``."""
     if not m.can.end or not m.seen.tokens or "\n" not in m.text[m.seen.tokens[-1].end : m.start]:
         return None
-    return f"write ; before {m.word}, to end the statement above it" if m.word in _first_words() else None
+    return f"add ; before {m.word} to end the previous statement" if m.word in _first_words() else None
 
 
 def _command(m: Mistake) -> str | None:
     """Explain that a script cannot contain commands of the prompt, such as ``\\i stock.kvql``."""
     if m.piece[0] == "\\" and (m.can.end or not m.seen.tokens):
-        return "commands with a backslash work at the prompt only"
+        return "backslash commands only work at the interactive prompt"
     return None
 
 
@@ -267,7 +267,7 @@ def _clause_first(m: Mistake) -> str | None:
     """Explain that ``WHERE n > 1`` is only a part of a statement."""
     if m.seen.tokens or m.word not in (_CONNECTING - {"SET", "END"}) | {"INTO"}:
         return None
-    return f"{m.word} continues a statement, and cannot begin one"
+    return f"a statement cannot start with {m.word}"
 
 
 def _short_form_words(m: Mistake) -> str | None:
@@ -278,13 +278,13 @@ def _short_form_words(m: Mistake) -> str | None:
         if piece[0] in ":?":
             return "put a word that starts with : or ? in single quotes"
         if "--" in piece or "/*" in piece:
-            return f"put a word with -- or /* in single quotes: '{piece}'"
+            return f"put a word that contains -- or /* in single quotes: '{piece}'"
         if piece[0] == '"':
-            return "double quotes name a column; write a text in single quotes"
+            return "double quotes are for column names; use single quotes for a string"
         if following and following in "'\"([{":
-            return f"a word without quotes cannot contain {following}; put it in single quotes"
+            return f"an unquoted word cannot contain {following}; put it in single quotes"
     if piece[0] == '"' and "text" in m.can.notions:
-        return "double quotes name a column; write a text in single quotes"
+        return "double quotes are for column names; use single quotes for a string"
     return None
 
 
@@ -302,12 +302,12 @@ def _word_after_word(m: Mistake) -> str | None:
     if first in ("PUT", "UPSERT", "UPDATE") and len(m.seen.tokens) > 2 and last == "BAREWORD":
         sum_ = _SUM.match(m.text, m.seen.tokens[-1].start)
         if sum_ is not None:
-            return f"to compute, use parentheses: ({sum_[1] or 'value'} {sum_[2]} {sum_[3]})"
-        return "put a key or value with a space or a comma in single quotes"
+            return f"put the expression in parentheses: ({sum_[1] or 'value'} {sum_[2]} {sum_[3]})"
+        return "put a key or value that contains a space or a comma in single quotes"
     if first in ("GET", "HAS", "DELETE") and m.word.upper() == "FROM":
-        return f"choose the namespace with USE first, then write {first} with the keys only"
+        return f"select the namespace with USE first, then run {first} without FROM"
     if first == "RESTORE" and len(m.seen.tokens) == 2 and m.last()[1].upper() == "TABLE":
-        return f"for a dropped table, write RESTORE NAMESPACE {m.piece}; for its rows, RESTORE FROM {m.piece} AS OF …"
+        return f"for a dropped table, use RESTORE NAMESPACE {m.piece}; for its rows, RESTORE FROM {m.piece} AS OF …"
     if first in ("GET", "HAS", "DELETE", "RESTORE") and _mark(",") in m.can.others:
         return "separate keys with a comma, or put a key with spaces in single quotes"
     return None
@@ -322,17 +322,17 @@ def _operators(m: Mistake) -> str | None:
     """Explain how KVQL writes an operator of another language, such as ``==`` or ``&&``."""
     piece, (_, before) = m.piece, m.last()
     if m.text.startswith("=>", m.start):
-        return "write >="
+        return "use >="
     if (before, piece) in _TWO_SIGNS:
-        return f"write {_TWO_SIGNS[before, piece]}"
+        return f"use {_TWO_SIGNS[before, piece]}"
     if piece in ("=", "<", ">", "<=", ">=", "<>", "!=") and any(
         NAMES[t.term] in ("CMP", "EQUAL") for t in m.seen.tokens
     ):
-        return "comparisons do not chain: write a < b AND b < c"
+        return "comparisons cannot be chained; use a < b AND b < c"
     if piece[0] == "$":
-        return f"write ?{piece[1:]}" if piece[1:].isdigit() else f"write :{piece[1:]} for a parameter"
+        return f"use ?{piece[1:]}" if piece[1:].isdigit() else f"use :{piece[1:]} for a parameter"
     if piece[0] == "@" and len(piece) > 1 and "expression" in m.can.notions:
-        return f"write :{piece[1:]} for a parameter"
+        return f"use :{piece[1:]} for a parameter"
     return _OPERATORS.get(piece)
 
 
@@ -341,7 +341,7 @@ def _numbers(m: Mistake) -> str | None:
         return None
     if "duration" in m.can.notions and "expression" not in m.can.notions:
         digits = re.match(r"[0-9]+", m.piece)
-        return f"a duration needs a unit: {digits[0] if digits else 60}s"
+        return f"a duration requires a unit, as in {digits[0] if digits else 60}s"
     if "expression" in m.can.notions or "number" in m.can.notions:
         return f"trailing junk after a number: {m.piece}"
     return None
@@ -350,10 +350,10 @@ def _numbers(m: Mistake) -> str | None:
 def _json(m: Mistake) -> str | None:
     notion = m.can.notions[0] if m.can.notions else ""
     if m.last()[1] == "[" and (name := re.match(r"[^\W\d]\w*(?: \w+)+(?=\])", m.text[m.start :])):
-        return f'square brackets make an array; if you mean a column, write "{name[0]}"'
+        return f'square brackets create an array; if you mean a column, use "{name[0]}"'
     if notion == "json value" and m.piece[:1].isalpha():
-        return "inside JSON, put texts in double quotes, and expressions in parentheses"
-    return "inside JSON, put names and texts in double quotes" if notion in ("json value", "json member") else None
+        return "inside JSON, put strings in double quotes, and expressions in parentheses"
+    return "inside JSON, put names and strings in double quotes" if notion in ("json value", "json member") else None
 
 
 def _quotes(m: Mistake) -> str | None:
@@ -361,7 +361,7 @@ def _quotes(m: Mistake) -> str | None:
     kind, before = m.last()
     touching = bool(m.seen.tokens) and m.seen.tokens[-1].end == m.start
     if kind == "STRING" and touching and _PLAIN_WORD.match(m.piece):
-        return "write a quote inside a text twice: '" + before[1:-1] + "''" + m.piece.rstrip("'") + "'"
+        return "to include a quote in a string, double it: '" + before[1:-1] + "''" + m.piece.rstrip("'") + "'"
     return None
 
 
@@ -374,7 +374,7 @@ def _keyword_as_key(m: Mistake) -> str | None:
     if NAMES[tokens[1].term] not in ("_FROM", "_NAMESPACE") or not (after_as or (len(tokens) == 2 and m.piece == ",")):
         return None
     key = m.text[tokens[1].start : tokens[1].end]
-    return f"a key called {key} must stand in single quotes: '{key}'"
+    return f"a key called {key} must be in single quotes: '{key}'"
 
 
 def _missing(m: Mistake) -> str | None:
@@ -389,8 +389,8 @@ def _missing(m: Mistake) -> str | None:
     if not wanted:
         return None
     if wanted[0] in ("key", "value"):
-        return f"a key or value is missing before {word} (as data it stands in single quotes: '{before}')"
-    return f'{_ARTICLES[wanted[0]]} is missing before {word} (as a name it stands in double quotes: "{before}")'
+        return f"a key or value is missing before {word} (to use it as data, put it in single quotes: '{before}')"
+    return f'{_ARTICLES[wanted[0]]} is missing before {word} (to use it as a name, put it in double quotes: "{before}")'
 
 
 _CONNECTING: Final = frozenset(
@@ -456,16 +456,16 @@ _ABOUT_RIGHTS: Final = frozenset({"GRANT", "REVOKE", "CREATE", "ALTER", "DROP", 
 
 
 _STARTERS: Final = {
-    "EXPLAIN": "EXPLAIN takes a statement that reads or writes data",
-    "DRY": "DRY RUN takes a statement that writes data",
-    "CHECK": "CHECK ACCESS takes a statement that reads or writes data",
+    "EXPLAIN": "EXPLAIN must be followed by a statement that reads or writes data",
+    "DRY": "DRY RUN must be followed by a statement that writes data",
+    "CHECK": "CHECK ACCESS must be followed by a statement that reads or writes data",
 }  # fmt: skip
 
 
 def _start(m: Mistake) -> str | None:
     """Explain which keywords can begin a statement, or can follow EXPLAIN, DRY RUN and CHECK ACCESS."""
     if not m.seen.tokens:
-        return "a statement starts with a word such as GET, PUT, SHOW or SELECT"
+        return "a statement must start with a keyword such as GET, PUT, SHOW or SELECT"
     if "PUT" in m.can.keywords:
         return _STARTERS.get(m.first())
     return None
@@ -480,9 +480,9 @@ def _quoted_name(m: Mistake) -> str | None:
         return None
     name = m.piece[1:-1]
     if _PLAIN_WORD.fullmatch(name):
-        return f"write a name without quotes: {name}"
+        return f"use the name without quotes: {name}"
     unescaped = name.replace("''", "'")
-    return f"write a name in double quotes: {in_quotes(unescaped)}" if any_name else None
+    return f"put the name in double quotes: {in_quotes(unescaped)}" if any_name else None
 
 
 def _unquoted_text(m: Mistake) -> str | None:
@@ -491,18 +491,20 @@ def _unquoted_text(m: Mistake) -> str | None:
         if m.piece.upper() == "STDOUT":
             return "to print the rows, run a SELECT with kvql --format csv"
         if m.piece.upper() == "STDIN":
-            return "to read standard input, write FROM '-'"
+            return "to read standard input, use FROM '-'"
     if m.can.notions == ["text"] or ("text" in m.can.notions and m.word):
-        return "put text in single quotes"
+        return "put strings in single quotes"
     if m.piece[0] == ":" and m.last(2)[1] == "=" and m.seen.tokens[-1].end == m.start:
-        return f"text needs single quotes: '{m.last()[1]}{m.piece}'"
+        return f"put the string in single quotes: '{m.last()[1]}{m.piece}'"
     return None
 
 
 def _general(m: Mistake) -> str | None:
     if "PRIMARY KEY" in m.can.keywords and "DEFAULT" in m.can.keywords and not m.can.notions:
         return "expected NOT NULL, DEFAULT, a constraint or a comma"
-    return expected(m.can) or ("this bracket closes nothing" if m.piece == ")" and m.can.end else None)
+    return expected(m.can) or (
+        "this closing parenthesis has no matching opening parenthesis" if m.piece == ")" and m.can.end else None
+    )
 
 
 def expected(can: Possible) -> str | None:
@@ -520,7 +522,7 @@ def expected(can: Possible) -> str | None:
         marks = [t for t in marks if NAMES[t] not in rare]
     words += map(_mark_text, marks)
     if can.end and words:
-        words += ["; or the end"]
+        words += ["; or the end of the statement"]
     words = list(dict.fromkeys(words))
     if not words:
         return "expected the end of the statement" if can.end else None
@@ -589,7 +591,7 @@ def _final_members(m: Mistake) -> str | None:
     is_at_it = m.text.startswith(".*", m.start) or m.text.startswith(".*", m.start - 1)
     is_after_it = m.last()[0] == "_DOT_STAR" and m.piece.upper() in ("AS", "IS", "=", "<>", "::", "||", "@>")
     if (is_at_it or is_after_it) and m.verb() in ("SELECT", "UPDATE"):
-        return "for the values of an object, put the path in brackets, as in (ports.*)"
+        return "for the values of an object, put the path in parentheses, as in (ports.*)"
     return None
 
 

@@ -259,6 +259,6 @@ def too_deep(span: Span | None) -> errors.Error:
     return errors.error(
         errors.TOO_COMPLEX,
         "the statement is nested too deeply",
-        hint="at most 100 levels of brackets, NOT and CASE",
+        hint="parentheses, brackets, NOT and CASE can be nested up to 100 levels deep",
         span=span,
     )

@@ -25,7 +25,7 @@ def total(pattern: str) -> Total:
     """
     match = re.compile(pattern).match
     if match("") is None:
-        raise ValueError(f"it does not match the empty text: {pattern}")
+        raise ValueError(f"the pattern must match the empty string: {pattern}")
     return cast(Total, match)
 
 

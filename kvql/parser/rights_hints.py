@@ -52,7 +52,7 @@ def _grant(m: re.Match[str]) -> str | None:
     if not names or not _RIGHTS.keys() >= set(names):
         return None
     if m["more"]:
-        return "write one statement for each user, or create a role for them"
+        return "use a separate statement for each user, or create a role for them"
     verb = m["verb"].upper()
     link = "TO" if verb == "GRANT" else "FROM"
     kind = (m["kind"] or "").upper()
@@ -61,14 +61,14 @@ def _grant(m: re.Match[str]) -> str | None:
     if kind == "DATABASE":
         return f"a store has no databases; {verb.lower()} privileges on a table, or ON ALL TABLES IN SCHEMA"
     if kind == "SCHEMA":
-        return "a schema has the privileges USAGE and CREATE; for its tables, write ON ALL TABLES IN SCHEMA"
+        return "schemas only support the USAGE and CREATE privileges; for its tables, use ON ALL TABLES IN SCHEMA"
     if m["who"].upper() == "PUBLIC":
         # PostgreSQL means every user. In KVQL's statement, the word would be the name of one user or role.
         advice = "; use a role instead" if verb == "GRANT" else ", so there is nothing to revoke"
         return f"PUBLIC can't have privileges on tables{advice}"
     if _CONDITION.match(m.string, m.end()) or (m["where"] and m["late"]):
-        return f"the only condition that {verb} accepts is WHERE KEY LIKE 'prefix%', which comes before {link}"
-    write = "write one statement for each table:" if m["others"] else "write"
+        return f"the only condition that {verb} accepts is WHERE KEY LIKE 'prefix%', which must come before {link}"
+    write = "use a separate statement for each table:" if m["others"] else "use"
     namespace = "*" if m["all"] else m["namespace"]
     if namespace.startswith("'"):
         namespace = _named(namespace)
@@ -80,7 +80,7 @@ def _grant(m: re.Match[str]) -> str | None:
     statement = f"{verb} {', '.join(rights)} ON NAMESPACE {scope} {link} {_named(m['who'])}"
     remarks = _excess(verb, set(names))
     if not _END.match(m.string, m.end()):
-        remarks.append("nothing can follow the user's name, so the rest is left out")
+        remarks.append("nothing is allowed after the user name")
     return "; ".join([*remarks, f"{write} {statement}"])
 
 
@@ -89,12 +89,14 @@ def _excess(verb: str, asked: set[str]) -> list[str]:
     if "ADMIN" in asked or (verb == "REVOKE" and "ALL" in asked):
         return []
     if beyond := sorted(asked & {"CREATE", "TRUNCATE"}):
-        return [f"{beyond[0]} needs ADMIN, which also allows changing all rows, dropping the table and granting rights"]
+        return [
+            f"{beyond[0]} requires ADMIN, which also lets the user change rows, drop the table and grant privileges"
+        ]
     if asked & {"WRITE", "ALL"}:
         return []
     changes = asked & _ROW_CHANGES
     if changes and changes != _ROW_CHANGES:
-        return ["separate rights for INSERT, UPDATE and DELETE are not supported: WRITE covers all three, and reading"]
+        return ["separate INSERT, UPDATE and DELETE privileges are not supported: WRITE covers all three, plus reading"]
     if asked & {"READ", "SELECT"}:
         return []
     return (
@@ -106,7 +108,7 @@ def _grant_nowhere(m: re.Match[str]) -> str:
     right = m["right"].upper()
     namespace = "*" if right == "ADMIN" else "…"
     scope = "for all tables and the whole store, " if right == "ADMIN" else ""
-    return f"{scope}write {m['verb'].upper()} {right} ON NAMESPACE {namespace} {m['to'].upper()} {_named(m['who'])}"
+    return f"{scope}use {m['verb'].upper()} {right} ON NAMESPACE {namespace} {m['to'].upper()} {_named(m['who'])}"
 
 
 def _compiled(pattern: str) -> re.Pattern[str]:
@@ -129,7 +131,7 @@ _MISTAKES: Final[tuple[tuple[re.Pattern[str], Callable[[re.Match[str]], str | No
         (r"(?P<verb>GRANT|REVOKE)\s+(?P<right>READ|WRITE|ADMIN)\s+(?P<to>TO|FROM)\s+(?P<who>NAME_)", _grant_nowhere),
         (
             r"(?P<verb>GRANT|REVOKE)\s+ROLE\s+(?P<role>NAME_)\s+(?P<to>TO|FROM)\s+(?P<who>NAME_)",
-            lambda m: f"write {m['verb'].upper()} {_named(m['role'])} {m['to'].upper()} {_named(m['who'])}",
+            lambda m: f"use {m['verb'].upper()} {_named(m['role'])} {m['to'].upper()} {_named(m['who'])}",
         ),
         (
             r"CREATE\s+USER\s+(?P<who>NAME_)\s+PASSWORD\s+'[^']*'\s+(?:WITH\s+)?(?:ADMIN|SUPERUSER)",
@@ -138,30 +140,30 @@ _MISTAKES: Final[tuple[tuple[re.Pattern[str], Callable[[re.Match[str]], str | No
         (
             r"(?P<verb>CREATE|ALTER)\s+USER\s+(?:IF\s+NOT\s+EXISTS\s+)?(?P<who>NAME_)"
             r"(?:\s+(?:WITH|SET|ENCRYPTED|IDENTIFIED|BY|PASSWORD|=)(?!\w))*(?:\s*'|\s*\Z)",
-            lambda m: f"write {m['verb'].upper()} USER {_named(m['who'])} PASSWORD '…'",
+            lambda m: f"use {m['verb'].upper()} USER {_named(m['who'])} PASSWORD '…'",
         ),
         (
             r"DROP\s+(?P<kind>USER|ROLE)\s+(?:IF\s+EXISTS\s+)?(?P<who>NAME_)",
-            lambda m: f"write DROP {m['kind'].upper()} {_named(m['who'])}",
+            lambda m: f"use DROP {m['kind'].upper()} {_named(m['who'])}",
         ),
         (
             r"SHOW\s+GRANTS\s+(?:ON|FOR\s+NAMESPACE)(?!\w)",
-            lambda _: "write SHOW GRANTS; it lists all tables and namespaces",
+            lambda _: "use SHOW GRANTS; it lists all tables and namespaces",
         ),
         (
             r"SHOW\s+GRANTS\s+(?:(?:TO|OF|FROM|FOR)\s+)?(?:(?:USER|ROLE)\s+)?(?P<who>NAME_)",
-            lambda m: f"write SHOW GRANTS FOR {_named(m['who'])}",
+            lambda m: f"use SHOW GRANTS FOR {_named(m['who'])}",
         ),
         (
             r"ALTER\s+(?P<kind>NAMESPACE|TABLE)\s+(?P<namespace>TABLE_)\s+"
             r"(?:SET\s+)?OWNER\s+(?:(?:TO|=)\s+)?(?P<who>NAME_)",
-            lambda m: f"write ALTER {m['kind'].upper()} {m['namespace']} OWNER TO {_named(m['who'])}",
+            lambda m: f"use ALTER {m['kind'].upper()} {m['namespace']} OWNER TO {_named(m['who'])}",
         ),
         (
             r"CHECK\s+ACCESS\s+(?!AS\s)(?:FOR\s+)?(?P<who>NAME_)\s+(?P<verb>GET|HAS|SHOW|COUNT|SELECT|PUT|UPSERT|UPDATE|"
             r"INSERT|DELETE)(?!\w)",
-            lambda m: f"write CHECK ACCESS AS {_named(m['who'])} {m['verb'].upper()} …",
+            lambda m: f"use CHECK ACCESS AS {_named(m['who'])} {m['verb'].upper()} …",
         ),
-        (r"SET\s+PASSWORD(?!\w)", lambda _: "write ALTER USER … PASSWORD '…'"),
+        (r"SET\s+PASSWORD(?!\w)", lambda _: "use ALTER USER … PASSWORD '…'"),
     )
 )  # fmt: skip

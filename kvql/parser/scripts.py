@@ -62,7 +62,7 @@ class Rows(str):
     def blame(self, error: Error, line: int) -> None:
         """Let an error of the INSERT point at its row. The first row is in ``line``."""
         if len(self._sizes) > 1:
-            lost = f"none of the {len(self._sizes):,} rows from line {line} on was inserted"
+            lost = f"none of the {len(self._sizes):,} rows starting at line {line} were inserted"
             error.hint = f"{error.hint}; {lost}" if error.hint else lost
         self._point_at_row(error)
 
@@ -83,7 +83,7 @@ class CopyRows(Rows):
 
     def blame(self, error: Error, line: int) -> None:
         if not self._point_at_row(error) and len(self._sizes) > 1:
-            where = f"the error arose in lines {line} to {line + len(self._sizes) - 1}"
+            where = f"the error occurred in lines {line} to {line + len(self._sizes) - 1}"
             error.hint = f"{error.hint}; {where}" if error.hint else where
 
 
@@ -235,24 +235,24 @@ def parse(text: str, *, postgres: bool = False) -> tuple[Statement, ...]:
     first. With ``postgres``, names and literals follow PostgreSQL semantics.
     """
     if not isinstance(text, str):
-        raise TypeError(f"a text to parse must be str, not {type(text).__name__}; read or decode it first")
+        raise TypeError(f"the text to parse must be a str, not {type(text).__name__}; read or decode it first")
     try:
         return tuple(statements(text, postgres=postgres))
     except Error as e:
         if re.fullmatch(r"(?i)[^\s;'\"]+\.(?:kvql|sql)", text):
-            e.hint = "pass the text of the statements, not the name of a file; read the file first"
+            e.hint = "pass the text of the statements, not a file name; read the file first"
         raise
 
 
 def only_statement(text: str, found: tuple[Statement, ...]) -> Statement:
     """Return the only statement of a text. Fail with 42601 unless the text has exactly one."""
     if not found:
-        raise errors.error(errors.SYNTAX, "the text holds no statement", source=text)
+        raise errors.error(errors.SYNTAX, "the text does not contain a statement", source=text)
     if len(found) > 1:
         raise errors.error(
             errors.SYNTAX,
             f"expected one statement, but the text contains {len(found):,}",
-            hint="execute them one by one; kvql.parse(text) splits the text",
+            hint="execute them one at a time; you can split the text with kvql.parse(text)",
             span=found[1].span,
             source=text,
         )
@@ -328,8 +328,8 @@ def too_long(start: int, most: int = STATEMENT_MAX) -> Error:
     """Return error 54001 for a statement that is longer than the limit."""
     return errors.error(
         errors.TOO_COMPLEX,
-        f"a statement is at most {most // (1024 * 1024)} MiB long",
-        hint="split it, or pass its data as parameters",
+        f"statement is too long (the limit is {most // (1024 * 1024)} MiB)",
+        hint="split the statement, or pass its data as parameters",
         span=Span(start, start + 1),
     )
 
@@ -513,13 +513,13 @@ class Reader:
     def _skip_too_long(self, start: int, split: _Split) -> Iterator[Parsed]:
         """Yield one error for a statement that is too long, and skip its text up to the next ``;``. If that is too far
         away, raise 54001."""
-        hint = "look for an open quote or comment, or a missing ;"
+        hint = "look for an unterminated quote or comment, or a missing ;"
         began = start + self.offset
         head = self.text[start : start + _HEAD]
         error = too_long(0, self._most)
         if 0 <= split.open_at < len(self.text) - STATEMENT_MAX // 2:
             what = "comment" if self.text[split.open_at] == "/" else "quote"
-            error.message += f", and a {what} in this one is not closed within that length"
+            error.message += f", possibly because of an unterminated {what}"
             error.hint = f"close the {what}, or {error.hint}"
             if split.open_at - start < _HEAD:
                 error.span = Span(split.open_at - start, split.open_at - start + 1)
@@ -527,7 +527,9 @@ class Reader:
         while not self.ended and (not split.closed or split.open_at >= 0):
             end = len(self.text)
             if self.offset + end - began > _SKIPPED_MAX:
-                message = f"a statement has no end within {_SKIPPED_MAX >> 20} MiB, so the rest is not read"
+                message = (
+                    f"could not find the end of the statement within {_SKIPPED_MAX >> 20} MiB, so the rest was not read"
+                )
                 raise errors.error(errors.TOO_COMPLEX, message, hint=hint)
             # keep an open quote, and the first half of -- or /*
             self.at = split.open_at if split.open_at >= 0 else end - self.text.endswith(("-", "/"))

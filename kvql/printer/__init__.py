@@ -22,7 +22,7 @@ def unparse(node: ast.Statement | ast.Expression | ast.FromItem | ast.Item | Ite
     for a tree with a wrong value in a field.
     """
     if isinstance(node, str):
-        raise TypeError("unparse takes syntax trees, not str; write kvql.unparse(kvql.parse(text))")
+        raise TypeError("unparse() expects syntax trees, not str; use kvql.unparse(kvql.parse(text))")
     if not isinstance(node, Node) and isinstance(node, Iterable):
         return ";\n".join(map(unparse, node))
     try:
@@ -43,7 +43,7 @@ def _text(node: object) -> str:
         return queries.source(node)
     if isinstance(node, ast.Item):
         return queries.items((node,))
-    raise TypeError(f"unparse takes statements, expressions, sources and items, not {type(node).__name__}")
+    raise TypeError(f"unparse() expects a statement, expression, source or item, not {type(node).__name__}")
 
 
 __all__ = ["unparse"]

@@ -21,7 +21,7 @@ def statement(node: ast.Statement) -> str:
     if isinstance(node, ast.Definition):
         return definitions.definition(node)
     if isinstance(node, ast.PostgresSession):
-        raise errors.error(errors.NOT_SUPPORTED, "a statement of PostgreSQL's sessions has no spelling in KVQL")
+        raise errors.error(errors.NOT_SUPPORTED, "PostgreSQL session statements cannot be printed as KVQL")
     match node:
         case ast.Explain(statement=inner, analyze=analyze):
             return f"EXPLAIN {'ANALYZE ' if analyze else ''}{statement(inner)}"

@@ -111,13 +111,17 @@ class Load:
 
     @property
     def stayed(self) -> str:
-        return f"{self.count} {'row' if self.count == 1 else 'rows'} of this COPY stayed"
+        return f"this COPY loaded {self.count} {'row' if self.count == 1 else 'rows'}"
 
     def _what_stayed(self, error: Error) -> str:
         stayed = self.stayed
         if error.sqlstate == errors.OUTCOME_UNKNOWN:
-            return f"{stayed} for certain; count the rows before you go on"
-        return f"{stayed}, because {self._why_in_parts}" if self._why_in_parts else stayed
+            return f"{stayed}, and possibly more; count the rows before you continue"
+        return (
+            f"{stayed}; it was split into several commits because {self._why_in_parts}"
+            if self._why_in_parts
+            else stayed
+        )
 
     def _in_own_transaction(self) -> None:
         why = "its transaction could not be committed"

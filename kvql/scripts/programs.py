@@ -38,7 +38,11 @@ class Checked:
             with open_file(path) as text:
                 text.reading.merges = True
                 if text.position is None:
-                    raise errors.error(errors.NO_SUCH_FILE, f"{path} is not a regular file", hint="pass its text")
+                    raise errors.error(
+                        errors.NO_SUCH_FILE,
+                        f"{path} is not a regular file",
+                        hint="read the script and pass it as a string",
+                    )
                 for item in self._checked(text):  # a file may be too large to keep, so it is read twice
                     text.positions.release(item.span.start)
             self.opener = open_file(path)
@@ -82,7 +86,7 @@ def _of_trees(script: Any) -> Text:
     trees = list(script) if isinstance(script, Iterable) and not isinstance(script, bytes) else [script]
     for tree in trees:
         if not isinstance(tree, Node):
-            message = f"a script is text, a path or syntax trees, not {type(tree).__name__}"
+            message = f"a script must be a string, a path or syntax trees, not {type(tree).__name__}"
             raise errors.InterfaceError(message, sqlstate=errors.INVALID)
     parsed = [Parsed(executable(tree), None, Span(index, index + 1), "") for index, tree in enumerate(trees)]
     return Text(iter(()), pipelined=True, parsed=parsed)
@@ -92,7 +96,7 @@ def variables_of(parameters: Mapping[str, Any] | None) -> dict[str, Any]:
     """Return a copy of the caller's parameters, to which LET can add."""
     if parameters is not None and not isinstance(parameters, Mapping):
         message = f"the parameters of a script must be a dict, not {type(parameters).__name__}"
-        raise errors.error(errors.UNDEFINED_PARAMETER, message, hint='write :name, and pass {"name": value}')
+        raise errors.error(errors.UNDEFINED_PARAMETER, message, hint='use :name, and pass {"name": value}')
     return dict(parameters or {})
 
 
@@ -115,7 +119,7 @@ def beside_script(
         return statement
 
     def moved(node: Any) -> Any:
-        name = text_of(node.path, Parameters.of(parameters), "the name of a file")
+        name = text_of(node.path, Parameters.of(parameters), "a file name")
         if name == "-" or "://" in name:
             return node
         is_pattern = isinstance(node, ast.File) and glob.has_magic(name)

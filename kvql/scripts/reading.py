@@ -79,7 +79,7 @@ class Text:
 def open_file(name: str) -> AbstractContextManager[Text]:
     """Return a ``with`` block that opens a script. Raise 58P01 now if the file cannot be read."""
     if os.path.isdir(name):
-        raise errors.error(errors.NO_SUCH_FILE, f"{name} is a folder, not a file with statements")
+        raise errors.error(errors.NO_SUCH_FILE, f"{name} is a folder, not a script file")
     if not os.path.exists(name):
         raise errors.error(errors.NO_SUCH_FILE, f"{name}: no such file")
     if not os.access(name, os.R_OK):

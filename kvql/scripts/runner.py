@@ -244,9 +244,11 @@ class Runner(ABC):
     def source(self, statement: ast.SourceFile, run: Callable[[Text], None]) -> str:
         """Call ``run`` with the text of another file, and return its path."""
         if len(self.texts) > DEPTH_MAX:
-            hint = "does a file read itself?"
-            raise errors.error(errors.TOO_COMPLEX, f"more than {DEPTH_MAX} files read each other", hint=hint)
-        name = text_of(statement.path, Parameters.of(self.parameters), "the name of a file")
+            hint = "check whether a script includes itself"
+            raise errors.error(
+                errors.TOO_COMPLEX, f"scripts are nested too deeply (the limit is {DEPTH_MAX} levels)", hint=hint
+            )
+        name = text_of(statement.path, Parameters.of(self.parameters), "a file name")
         try:
             path = self.path_of(name)
             opener = open_file(path)
@@ -363,13 +365,13 @@ class Runner(ABC):
             except copy_rows.Failure as failure:
                 error, part = failure.error, failure.part
             if load.count and not self.carry_on and error.sqlstate != errors.OUTCOME_UNKNOWN:
-                error.hint = f"{error.hint}; the rest begins in line {positions.at(load.start).line}"
+                error.hint = f"{error.hint}; the remaining rows start on line {positions.at(load.start).line}"
             if flight is not None:
                 flight.failed(load.start, errors.cancelled() if self.interrupt.count else error)
             self.failed(error, part.start, part.text)
             if self.is_over or not load.skip_failed():
                 return
         if self.outcome.failed > failed_before:
-            self.notice(Notice(f"in all, {load.stayed}"))
+            self.notice(Notice(f"in total, {load.stayed}"))
         else:
             self._answered(ast.Insert(ast.Name(""), (), ()), result)

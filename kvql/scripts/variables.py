@@ -62,6 +62,6 @@ def _scalar(result: Result) -> Any:
         raise errors.error(
             errors.MORE_THAN_ONE_ROW,
             "more than one row returned by a subquery used as an expression",
-            hint="narrow it with WHERE, add LIMIT 1, or take an aggregate: (SELECT max(value) …)",
+            hint="add a WHERE clause or LIMIT 1, or use an aggregate: (SELECT max(value) …)",
         )
     return rows[0][0] if rows else None

@@ -83,7 +83,7 @@ class _Filterer(Replacer):
 
     def report(self, what: str, hint: str) -> None:
         """Record that something stays unfiltered. In strict mode, raise an error instead."""
-        message = f"filter_tables cannot confine {what}"
+        message = f"filter_tables cannot restrict {what}"
         if self._is_strict:
             raise errors.error(errors.NOT_SUPPORTED, message, hint=hint)
         warning = f"{message}, so it may read or change rows that don't match the condition\nHINT: {hint}"
@@ -171,7 +171,7 @@ class _Filterer(Replacer):
         condition = self._condition_of(table)
         if not isinstance(condition, ast.Expression | None):
             message = f"the function must return an expression or None, not {type(condition).__name__}"
-            raise TypeError(f"{message}; write kvql.parse_expression(text)")
+            raise TypeError(f"{message}; use kvql.parse_expression(text)")
         if (positions := _positional_parameters(condition)) and positions & _positional_parameters(self._tree):
             hint = "use named parameters, such as :tenant, or put the value into the condition with ast.Literal"
             self.report("a statement whose ? parameter would also be used for the ? in the condition", hint)
@@ -191,7 +191,7 @@ class _Filterer(Replacer):
         if self._is_strict or isinstance(name, InPublic) or self._means_table(condition, table):
             return table.replace(namespace=ast.Name(BesideWith(name)))
         hint = f'if the condition should read a table called "{name}", pass strict=True'
-        self.report(f'a statement that defines the condition\'s "{name}" in WITH', hint)
+        self.report(f'a statement whose WITH query "{name}" hides a table used in the condition', hint)
         return table
 
     def _means_table(self, condition: ast.Expression | None, table: ast.Source) -> bool:

@@ -25,7 +25,7 @@ def parse_expression(text: str, *, postgres: bool = False) -> ast.Expression:
     Positions in the tree and in errors are counted from the start of ``text``.
     """
     if not isinstance(text, str):
-        raise TypeError(f"an expression to parse must be str, not {type(text).__name__}")
+        raise TypeError(f"the expression to parse must be a str, not {type(text).__name__}")
     try:
         query, *others = parse(_BEFORE + text, postgres=postgres)
     except Error as error:
@@ -35,8 +35,8 @@ def parse_expression(text: str, *, postgres: bool = False) -> ast.Expression:
     if others or not isinstance(query, ast.Select) or query.where is None or not _is_bare(query):
         raise errors.error(
             errors.SYNTAX,
-            "the text has more than an expression",
-            hint="leave out the clauses and statements after it",
+            "unexpected text after the expression",
+            hint="remove any clauses or statements that follow the expression",
             span=Span(0, len(text)),
             source=text,
         )

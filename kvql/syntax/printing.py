@@ -65,7 +65,7 @@ def _verified(given: Any, contexts: tuple[_Context, ...]) -> str:
         try:
             text = printer.unparse(candidate)
         except _PRINTER_FAILURES:
-            reason = f"this {type(tree).__name__} lacks a field that it needs, or has one that it can't have"
+            reason = f"this {type(tree).__name__} is missing a required field, or has a field that is not allowed"
             continue
         reasons = []
         for template, statement_of in contexts:
@@ -90,18 +90,18 @@ def _difference(tree: ast.Statement, text: str) -> str:
     try:
         statements = parse(text)
     except Error as error:
-        return f"its text would not be valid ({error.message})"
+        return f"the resulting SQL would not be valid ({error.message})"
     if isinstance(tree, ast.Skipped):  # which is printed as a comment
         return "Skipped.reason would end the comment" if statements else ""
     if len(statements) != 1:
-        return f"its text would contain {len(statements)} statements"
+        return f"the resulting SQL would contain {len(statements)} statements"
     if statements[0] == tree:
         return ""
     meant = comparable(tree)
     read = comparable(statements[0])
     if meant == read or _compile_alike(meant, read):
         return ""
-    return f"its text would lose or change {_first_difference(meant, read, type(tree).__name__)}"
+    return f"the resulting SQL would lose or change {_first_difference(meant, read, type(tree).__name__)}"
 
 
 def _compile_alike(tree: ast.Statement, other: ast.Statement) -> bool:
@@ -158,7 +158,7 @@ def _with_case_kept(pragma: str, tree: Any, plain: str) -> str:
     tree = replaced(tree, ast.Column, lambda one: changed(one, parts=tuple(map(quote, one.parts))))
     text = printer.unparse(tree)
     if not _reads_back(pragma, text, plain):
-        raise unprintable(f"after {pragma}, its text would have another meaning")
+        raise unprintable(f"after {pragma}, the resulting SQL would have a different meaning")
     return text
 
 

@@ -145,9 +145,9 @@ class Replacer:
         made = self._function(table)
         if not isinstance(made, ast.FromItem):
             hint = (
-                "write kvql.ast.Derived(query, alias)" if type(made) is ast.Select else "return its argument to keep it"
+                "use kvql.ast.Derived(query, alias)" if type(made) is ast.Select else "return its argument to keep it"
             )
-            raise TypeError(f"the function must return a source after FROM, not {type(made).__name__}; {hint}")
+            raise TypeError(f"the function must return a FROM clause source, not {type(made).__name__}; {hint}")
         return made
 
 

@@ -50,7 +50,7 @@ _NO_TABLES: Final = ("INDEX", "SCHEMA", "TYPE")
 def usage(statements: ast.Statement | Iterable[ast.Statement], *, namespace: str = "main") -> Usage:
     """Return what a statement or script reads and writes. ``namespace`` is the current namespace until a USE."""
     if isinstance(statements, str):
-        raise TypeError("usage takes syntax trees, not str; write kvql.usage(kvql.parse(text))")
+        raise TypeError("usage() expects syntax trees, not str; use kvql.usage(kvql.parse(text))")
     reads: set[str] = set()
     writes: set[str] = set()
     parameters: dict[str | int, None] = {}

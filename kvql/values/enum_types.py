@@ -40,7 +40,7 @@ def enum_in(key: str) -> EnumType:
         "".join([name, *labels]).encode()
         return EnumType(name, int(oid), tuple(labels))
     except (ValueError, TypeError, OverflowError, RecursionError):
-        raise errors.error(errors.INVALID, "malformed definition of an enum") from None
+        raise errors.error(errors.INVALID, "malformed enum definition") from None
 
 
 @lru_cache(maxsize=256)

@@ -217,7 +217,9 @@ def parse_interval(text: str, *, with_months: bool = False) -> timedelta:
             raise errors.error(
                 errors.BAD_CAST,
                 f"invalid input syntax for type interval: {shorten(text)}",
-                hint=f"write it as '5 minutes'; the units are {units}" if stripped else "write it as '5 minutes'",
+                hint=f"use a value such as '5 minutes'; the units are {units}"
+                if stripped
+                else "use a value such as '5 minutes'",
             )
         at = part.end()
     return interval_of(micros, months)

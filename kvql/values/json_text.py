@@ -234,7 +234,7 @@ def _dumps(value: Any, depth: int = 0) -> str:
     if isinstance(value, dict):
         for name in value:
             if not isinstance(name, str):
-                raise errors.error(errors.INVALID, f"a name in a JSON object must be text, not {type(name).__name__}")
+                raise errors.error(errors.INVALID, f"JSON object keys must be strings, not {type(name).__name__}")
         return "{" + ", ".join(f"{_json_text(k)}: {_dumps(v, depth + 1)}" for k, v in value.items()) + "}"
     if isinstance(value, list | tuple):
         return "[" + ", ".join([_dumps(v, depth + 1) for v in value]) + "]"
@@ -257,7 +257,7 @@ def _dumps(value: Any, depth: int = 0) -> str:
         raise errors.error(
             errors.INVALID,
             f"a JSON value cannot contain an object of type {kind.__name__}",
-            hint="convert it to text with str(…), or to another type that JSON has",
+            hint="convert it to a string with str(…), or to another type that JSON supports",
         ) from None
     except ValueError:
         raise errors.error(errors.INVALID, f"a JSON value cannot contain {value}", hint="pass None instead") from None

@@ -24,7 +24,9 @@ def check_decimal(value: Decimal) -> Decimal:
     """Return a decimal number if KVQL can store it. Raise error 22003 for infinity, NaN or more than 1,000 digits."""
     _, digits, exponent = value.as_tuple()
     if not isinstance(exponent, int):
-        raise errors.error(errors.OVERFLOW, f"a decimal cannot be {value}", hint="NaN and infinity exist as FLOAT only")
+        raise errors.error(
+            errors.OVERFLOW, f"a decimal cannot be {value}", hint="NaN and infinity are only supported by FLOAT"
+        )
     length = len(digits) + exponent if exponent > 0 else len(digits)
     if length > DECIMAL_DIGITS_MAX or -exponent > DECIMAL_DIGITS_MAX:
         raise too_many_digits()
@@ -39,7 +41,7 @@ def decimal_of(number: float) -> Decimal:
 
 def too_many_digits() -> errors.Error:
     """Return error 22003 for a decimal number with too many digits."""
-    return errors.error(errors.OVERFLOW, f"a decimal has at most {DECIMAL_DIGITS_MAX:,} digits")
+    return errors.error(errors.OVERFLOW, f"decimal value has too many digits (the limit is {DECIMAL_DIGITS_MAX:,})")
 
 
 def check_text(value: str) -> None:
@@ -47,5 +49,5 @@ def check_text(value: str) -> None:
         value.encode()
     except UnicodeEncodeError as e:
         raise errors.error(
-            errors.INVALID, f"text contains a lone surrogate (\\u{ord(value[e.start]):04x}) and is not valid Unicode"
+            errors.INVALID, f"string contains a lone surrogate (\\u{ord(value[e.start]):04x}) and is not valid Unicode"
         ) from None

@@ -181,6 +181,6 @@ def named(name: str, arguments: Iterable[int] = ()) -> SqlType:
 
         check_not_text_search(spelling(name))
         short = name if len(name) <= 64 else name[:63] + "…"
-        hint = "for example TEXT, INTEGER, DECIMAL, FLOAT"
+        hint = "use a type such as TEXT, INTEGER, DECIMAL or FLOAT"
         raise errors.error(errors.INVALID, f"type {short} does not exist", hint=hint).about(specific_sqlstate="42704")
     return found.sized(arguments)

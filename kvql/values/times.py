@@ -64,7 +64,7 @@ def plain_utc(value: date) -> datetime:
             return INFINITIES[infinity_text(at)]
         return EPOCH.replace(at.year, at.month, at.day, at.hour, at.minute, at.second, at.microsecond)
     except (TypeError, ValueError):  # a pandas.Timestamp can lie after the year 9999
-        raise errors.error(errors.INVALID, f"not a time: {value}", hint="pass None instead") from None
+        raise errors.error(errors.INVALID, f"invalid timestamp: {value}", hint="pass None instead") from None
 
 
 def to_micros(value: datetime) -> int:
@@ -108,7 +108,7 @@ def shifted(time: datetime, interval: timedelta) -> datetime:
 def difference(late: datetime, early: datetime) -> timedelta:
     """Return the interval between two times. Raise error 22008 if one is infinite."""
     if is_infinite(late) or is_infinite(early):
-        raise errors.error("22008", "cannot subtract infinite timestamps", hint="leave them out with isfinite(…)")
+        raise errors.error("22008", "cannot subtract infinite timestamps", hint="filter them out with isfinite(…)")
     return late - early
 
 
@@ -129,7 +129,9 @@ def parse_timestamp(text: str) -> datetime:
     try:
         return utc(datetime.fromisoformat(text.strip()))
     except ValueError:
-        raise errors.invalid_input("timestamp", shorten(text), hint="write it as '2026-01-02T03:04:05Z'") from None
+        raise errors.invalid_input(
+            "timestamp", shorten(text), hint="use a value such as '2026-01-02T03:04:05Z'"
+        ) from None
 
 
 def timestamp_or_infinity(text: str) -> datetime:
@@ -155,6 +157,8 @@ def parse_past(text: str, now: datetime) -> datetime:
         since = parse_interval(word.removesuffix("ago"))
     except Error:
         raise errors.invalid_input(
-            "timestamp", shorten(text), hint="write it as '2026-01-02T03:04:05Z', 'yesterday' or '5 minutes ago'"
+            "timestamp",
+            shorten(text),
+            hint="use a value such as '2026-01-02T03:04:05Z', 'yesterday' or '5 minutes ago'",
         ) from None
     return from_micros(to_micros(now) - to_interval_micros(since))

@@ -119,7 +119,7 @@ def _from_other(value: Any) -> Value | timedelta:
         return from_python(timedelta(value.days, value.seconds, value.microseconds))
     raise errors.error(
         errors.INVALID,
-        f"a parameter of type {type(value).__name__} has no KVQL type",
+        f"parameters of type {type(value).__name__} are not supported",
         hint="pass None, bool, int, float, Decimal, str, bytes, date, datetime, timedelta, dict or list",
     )
 

@@ -47,7 +47,7 @@ def zone_named(name: str) -> tzinfo:
 
 
 def _unknown(name: str) -> errors.Error:
-    hint = "write a name such as 'Europe/Berlin', or an offset as an interval: INTERVAL '2 hours'"
+    hint = "use a name such as 'Europe/Berlin', or an offset as an interval: INTERVAL '2 hours'"
     if not _names():
         from kvql.support.packages import install_hint
 

@@ -92,7 +92,7 @@ def _minor(wanted: Definition, found: Definition) -> Iterator[str]:
         if _column_details(wanted.columns[name]) != _column_details(found.columns[name]):
             yield f"field {name}"
     if wanted.view is not None and found.view is not None and wanted.view.dialect is not found.view.dialect:
-        yield "the rules of the query"
+        yield "the SQL dialect of the query"
     if (wanted.unlogged, wanted.tuning) != (found.unlogged, found.tuning):
         yield "the storage parameters"
     yield from sequence_differences(wanted, found)

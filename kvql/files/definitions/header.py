@@ -82,7 +82,7 @@ def read(start: str) -> Definition | None:
         _keep_to_its_table(definition)
     except (ValueError, TypeError, AttributeError, LookupError, RecursionError, errors.Error):
         hint = "to import only the pairs, delete this line"
-        raise errors.error(errors.INVALID, "line 1: invalid options or fields of the namespace", hint=hint) from None
+        raise errors.error(errors.INVALID, "line 1: invalid namespace options or fields", hint=hint) from None
     return definition
 
 

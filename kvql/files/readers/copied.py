@@ -147,7 +147,7 @@ class Copied:
             return fitting[0] if fitting else max(counts, key=lambda one: counts[one][0])
         if fitting:
             other = shown(fitting[0].delimiter)
-            message = f"the delimiter is taken to be {shown(usual.delimiter)}, but {other} fits, too"
+            message = f"assuming that the delimiter is {shown(usual.delimiter)}, but it could also be {other}"
             self._findings.warn(message, delimiter_hint(fitting[0].delimiter))
         return usual
 
@@ -161,9 +161,9 @@ class Copied:
         for found in _lines(self._syntax, text):
             own = found[1]
             if has_ended:
-                yield Row(line, own, (), f"the row stands behind {_END_OF_DATA}, which ends the data")
+                yield Row(line, own, (), f"the row comes after the end-of-data marker {_END_OF_DATA}")
             elif found[2] != self._line_end:
-                yield Row(line, own, (), "the line ends in another way than the first one")
+                yield Row(line, own, (), "the line ending differs from that of the first line")
             elif own == _END_OF_DATA:
                 has_ended = self._has_ended = True
             elif not self._syntax.is_comment(own):
@@ -202,7 +202,9 @@ class Copied:
     def _unclosed(self, line: int, text: str) -> Error:
         if self._options.cells == CSV_CELLS:
             return open_quote(line, text)
-        return errors.error(errors.SYNTAX, f"line {line} ends with a backslash", hint="write a backslash twice")
+        return errors.error(
+            errors.SYNTAX, f"line {line} ends with a backslash", hint="for a literal backslash, use two backslashes"
+        )
 
     def _block(self, text: str, line: int, widths: range) -> tuple[Block, int]:
         """Return the rows of whole lines, and the length of their text. The rest begins a row that goes on later."""

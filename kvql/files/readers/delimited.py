@@ -138,10 +138,10 @@ class Delimited:
         if dialect.escape:
             options["escape"] = dialect.escape
         if dialect.has_spaces and self._options.placement is not None and dialect.delimiter != " ":
-            self._findings.note("the spaces at the start of cells are left out", "to keep them, add (FORMAT csv)")
+            self._findings.note("leading spaces were removed from cells", "to keep them, add (FORMAT csv)")
         count, line = len(self._above) + self._comments[0], [*self._above, self._comments[1]][0]
         if count and self._options.comment is None:
-            message = f"{counted(count, 'comment')} left out, {'first ' * (count > 1)}in line {line}"
+            message = f"{counted(count, 'comment')} skipped, {'first ' * (count > 1)}on line {line}"
             self._findings.warn(message, "if the file has no comments, " + add_option("comment", ""))
 
     def _block(self, text: str, line: int, widths: range, *, is_whole: bool) -> tuple[Block, int]:
@@ -289,5 +289,5 @@ def _sample(start: str, dialect: Dialect, first_line: int) -> list[Row]:
 
 def open_quote(line: int, text: str) -> Error:
     shown = quote(text[:40].splitlines()[0])
-    hint = 'close the quote; a quote inside a quoted cell is written twice: ""; ' + quote_hint(text)
-    return errors.error(errors.SYNTAX, f"not valid CSV: a quote in line {line} is not closed: {shown}", hint=hint)
+    hint = 'add the closing quote, and double any quotes inside the cell (""); ' + quote_hint(text)
+    return errors.error(errors.SYNTAX, f"invalid CSV: unterminated quote on line {line}: {shown}", hint=hint)

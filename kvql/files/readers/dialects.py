@@ -136,7 +136,7 @@ def rows_of(text: str, dialect: Dialect, first_line: int, most: int | None = Non
         except csv.Error as e:
             if "end of data" in str(e):
                 break
-            error = "a quote inside a quoted cell must be written twice"
+            error = "a quote inside a quoted cell must be doubled"
         own = "".join(lines[done : reader.line_num])
         if error and (mended := _without_spaces(dialect.standard(own), dialect)):
             cells, error = mended, ""

@@ -66,7 +66,7 @@ _OF_MONGODB: Final = re.compile(
 
 _GIVEN: Final = {"members": Layout.MEMBERS, "record": Layout.RECORD, "columns": Layout.COLUMNS}
 _DOUBTS: Final = {
-    Layout.MEMBERS: ("each member of the object becomes a row", "to make a row of each member"),
+    Layout.MEMBERS: ("each member of the object becomes a row", "to read each member as a row"),
     Layout.RECORD: ("the object is read as one row", "to read it as one row"),
     Layout.COLUMNS: ("the members of the object are read as columns", "if the members are columns"),
 }
@@ -129,7 +129,7 @@ class JsonRows:
         if path is not None or layout is not None:
             next(self._inside(scanner := Scanner(chunks(), most), path or ()))
             if layout is not None and scanner.peek() != "{":
-                raise scanner.mistake(f"the layout {self._options.layout} needs an object,")
+                raise scanner.mistake(f"the {self._options.layout} layout requires an object")
             shape = Shape(layout or (Layout.ARRAY if scanner.peek() == "[" else Layout.MEMBERS), path or ())
         elif has_lines(chunks(), most, is_named_so=is_named_lines):
             shape = Shape(Layout.LINES)
@@ -159,16 +159,16 @@ class JsonRows:
             unwrapped += page.unwrapped
             key_name = key_name or page.key_name
         if 0 < unwrapped < total:
-            message = f"the field value is alone in {unwrapped:,} of {total:,} rows, so it becomes their whole value"
+            message = f'in {unwrapped:,} of {total:,} rows, "value" is the only field, so it becomes the whole value'
             findings.note(message, self._how_to_keep_objects(key_name))
 
     def _how_to_keep_objects(self, key_name: str | None) -> str:
         if key_name is not None:
             key = short(key_name if key_name == KEY else sql_name(key_name))
-            return f"to keep all rows as objects, write KEY ({key}::text)"
+            return f"to keep all rows as objects, use KEY ({key}::text)"
         options = f" WITH (path = {quote('.'.join(self._shape.path))})" if self._shape.path else ""
         query = f"SELECT row_number() OVER ()::text, to_jsonb(f) FROM {quote(self._source.name)}{options} AS f"
-        return f"to keep all rows as objects, with null for absent fields, write INSERT INTO … {query}"
+        return f"to keep all rows as objects, with null for absent fields, use INSERT INTO … {query}"
 
     def _pages(self) -> Iterator[_Objects]:
         """JSON has its own types, so its documents are imported as they are unless ``date_format`` is given, or
@@ -215,7 +215,7 @@ class JsonRows:
                     counts = Counter(chain.from_iterable(rows))
                     names |= dict.fromkeys(counts)
                     if len(names) > COLUMNS_MAX:
-                        message = f"the rows have more than {COLUMNS_MAX:,} different members"
+                        message = f"the rows have too many distinct fields (the limit is {COLUMNS_MAX:,})"
                         raise errors.error(errors.TOO_COMPLEX, message, hint="IMPORT the file, and query the namespace")
                     self._times.look_at(rows, counts)
                     self._findings.has_values |= any(len(row) <= (VALUE in row) for row in rows)
@@ -288,7 +288,7 @@ class JsonRows:
                 for name in scanner.items() if layout is Layout.ARRAY else scanner.members():
                     yield name, scanner.line, scanner.value()
         if scanner.peek():
-            error = scanner.mistake("more text after the end of the JSON value,")
+            error = scanner.mistake("unexpected text after the end of the JSON value")
             error.hint = "put all rows into one array, or one object on each line"
             raise error
 
@@ -365,7 +365,9 @@ class JsonRows:
             why = str(e)
         words = set(filter(None, _NOT_FINITE.findall(row)))
         if words - {"NaN"}:
-            return errors.error(errors.BAD_CAST, "JSON has no number Infinity", hint="write null, or a text")
+            return errors.error(
+                errors.BAD_CAST, "Infinity is not a valid JSON number", hint="use null or a string instead"
+            )
         mended = _without_nan(row) if words else row
         with suppress(*_FAULTS):
             # a file that was joined from several has their byte order marks
@@ -383,16 +385,20 @@ class JsonRows:
         note = self._findings.note
         self._findings.notices += self._remarks.notices()
         if self._shape.path and self._options.path is None:
-            others = f"; left out: {listed([short(name) for name in self._left_out])}" if self._left_out else ""
-            hint = "for another member, " + add_option("path", "…")
-            hint += "; to make a pair of each member, " + with_option("path", "")
+            others = f"; ignored: {listed([short(name) for name in self._left_out])}" if self._left_out else ""
+            hint = "to read a different member, " + add_option("path", "…")
+            hint += "; for one row per member, " + with_option("path", "")
             hint += "; for one document, " + with_option("layout", "record")
-            note(f"the rows are those in the member {quote(short('.'.join(self._shape.path)))}{others}", hint)
+            note(f"reading rows from the JSON member {quote(short('.'.join(self._shape.path)))}{others}", hint)
         if (doubt := self._shape.doubt) is not None:
             note(_DOUBTS[self._shape.layout][0], f"{_DOUBTS[doubt][1]}, " + add_option("layout", doubt.name.lower()))
         for kind, (count, line) in self._changes.items():
-            what = "NaN was read as null" if kind == "NaN" else "MongoDB's $oid, $date or $number… became plain values"
-            note(f"{what} in {counted(count, 'row')}, {'first ' * (count > 1)}in line {line}")
+            what = (
+                "NaN was read as null"
+                if kind == "NaN"
+                else "MongoDB's $oid, $date or $number… wrappers were converted to plain values"
+            )
+            note(f"{what} in {counted(count, 'row')}, {'first ' * (count > 1)}on line {line}")
 
 
 def _on_lines(chunks: Iterator[str], size: int, most: int) -> Iterator[_Texts]:

@@ -82,7 +82,7 @@ class Scanner:
         rest = self._text[self._at : self._at + 20].splitlines()
         found = f"at {quote(rest[0])}" if rest else "at the end of the file"
         cause = f"{why} {found}"
-        return errors.error(errors.SYNTAX, f"not valid JSON in line {self.line}: {cause}").about(cause=cause)
+        return errors.error(errors.SYNTAX, f"invalid JSON on line {self.line}: {cause}").about(cause=cause)
 
     def value(self) -> str:
         """Return the text of the next value. Raise 54001 if it is too long for a row."""
@@ -92,7 +92,7 @@ class Scanner:
             try:
                 end = _scan(text, at)[1]
             except RecursionError:
-                message = f"JSON in line {self.line} is nested more than {NESTING_MAX} levels deep"
+                message = f"JSON on line {self.line} is nested more than {NESTING_MAX} levels deep"
                 raise errors.error(errors.TOO_COMPLEX, message) from None
             except (StopIteration, json.JSONDecodeError) as e:
                 place, why = (e.value, "Expecting value") if isinstance(e, StopIteration) else (e.pos, e.msg)
@@ -111,8 +111,8 @@ class Scanner:
 
     def _grow(self) -> bool:
         if len(self._text) - self._at > self._row_length_max:
-            message = f"the row in line {self.line} has more than {self._row_length_max:,} characters"
-            hint = "if the rows are inside it, name their member: " + with_option("path", "data")
+            message = f"the row on line {self.line} is too long (the limit is {self._row_length_max:,} characters)"
+            hint = "if the rows are nested inside this object, specify their path: " + with_option("path", "data")
             raise errors.error(errors.TOO_COMPLEX, message, hint=hint)
         return self._more()
 

@@ -95,9 +95,9 @@ def shape_of(scan: Callable[[], Scanner], key_names: Collection[str], *, is_name
     if mark == "[":
         return Shape(Layout.ARRAY)
     if not mark:
-        raise errors.error(errors.SYNTAX, "the file is empty: it is not a JSON array of objects, nor an object")
+        raise errors.error(errors.SYNTAX, "the file is empty: expected a JSON object or an array of objects")
     if mark != "{":
-        raise scanner.mistake("the file is not a JSON array of objects, nor an object,")
+        raise scanner.mistake("expected a JSON object or an array of objects")
     top = _Survey()
     try:
         is_whole_survey = _survey(scanner, top, 1)
@@ -204,7 +204,7 @@ def _wrapped(survey: _Survey, path: tuple[str, ...] = ()) -> Shape | None:
     if len(survey.arrays) > 1:
         paths = [quote(short(".".join((*path, name)))) for name in survey.arrays]
         hint = "choose one: " + with_option("path", ".".join((*path, survey.arrays[0])))
-        hint += "; to make a pair of each member, " + add_option("path", "")
+        hint += "; for one row per member, " + add_option("path", "")
         hint += "; for one document, " + with_option("layout", "record")
         raise errors.error(errors.INVALID, f"the file has several arrays of rows: {listed(paths)}", hint=hint)
     return Shape(Layout.ARRAY, (*path, survey.arrays[0])) if survey.arrays else None

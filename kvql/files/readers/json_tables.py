@@ -28,7 +28,7 @@ def _items(array: str) -> list[str]:
     scanner = Scanner(iter([array]))
     items = [scanner.value() for _ in scanner.items()]
     if scanner.peek().strip(","):
-        raise scanner.mistake("more text after the end of the array,")
+        raise scanner.mistake("unexpected text after the end of the array")
     return items
 
 
@@ -49,12 +49,12 @@ class Arrays:
             )
             self._names.append(f'{own[:-1]}_{number}"' if own in self._names else own)
         if has_header is None and not names and self.header_rows:
-            message = "the rows are arrays, and the first one is taken for the names of the columns"
-            findings.note(message, "if it is a row, " + add_option("header", False))
+            message = "the rows are arrays, and the first one is assumed to contain the column names"
+            findings.note(message, "if it contains data, " + add_option("header", False))
         elif has_header is None and not names:
             message = f"the rows are arrays, so the columns are called {listed([one[1:-1] for one in self._names[:3]])}"
             findings.note(
-                message + " …" * (len(found) > 3), "if the first has their names, " + add_option("header", True)
+                message + " …" * (len(found) > 3), "if the first row is a header, " + add_option("header", True)
             )
 
     def object(self, row: str) -> str | Error:
@@ -66,7 +66,9 @@ class Arrays:
         except Error as e:
             return errors.error(errors.BAD_CAST, f"not a JSON array: {e.facts.get('cause', e.message)}")
         if len(cells) > len(self._names):
-            message = f"{counted(len(cells), 'item')}, but the file has {counted(len(self._names), 'column')}"
+            message = (
+                f"the row has {counted(len(cells), 'item')}, but the file has {counted(len(self._names), 'column')}"
+            )
             return errors.error(errors.INVALID, message)
         return _object(self._names, cells) if cells else ""
 
@@ -77,7 +79,7 @@ def transposed(scanner: Scanner) -> Iterator[str]:
     columns: dict[str, dict[str, str]] = {}
     for name in scanner.members():
         if scanner.peek() not in ("[", "{"):
-            raise scanner.mistake(f"the column {short(name)} must be an array or an object,")
+            raise scanner.mistake(f"expected an array or an object for column {short(name)}")
         labels = scanner.items() if scanner.peek() == "[" else scanner.members()
         columns[name] = {f"{at if label is None else label}": scanner.value() for at, label in enumerate(labels)}
     rows = list(dict.fromkeys([label for column in columns.values() for label in column]))

@@ -87,7 +87,9 @@ class MemberTimes:
                 times = times.as_written(name, is_for_query=is_for_query, is_alone=is_alone)
             if times.notice:
                 severity = WarningNotice if times.is_doubtful else Notice
-                hint = times.hint or "to keep them, " + add_option("date_format", "", None if is_alone else name)
+                hint = times.hint or "to keep the original values, " + add_option(
+                    "date_format", "", None if is_alone else name
+                )
                 findings.note_columns([ColumnNotice((name,), severity(times.notice, hint))])
             if times.form is not None:
                 findings.times[name] = times.form
@@ -98,9 +100,9 @@ class MemberTimes:
     def _as_given(self, name: str) -> Times:
         if name in self._misfits:
             notice = (
-                f"column {short(name)} stays text: {quote(short(self._misfits[name]))} is not a date of this format"
+                f"column {short(name)} is read as text: {quote(short(self._misfits[name]))} is not in this date format"
             )
-            return Times(notice=notice, hint="correct it, or name another date_format", is_doubtful=True)
+            return Times(notice=notice, hint="correct the value, or specify a different date_format", is_doubtful=True)
         return Times(date_texts.form_of(self._format(name) or "", self._examples[name]), self._given(name))
 
     def converted(self, name: str, members: Sequence[Any]) -> Sequence[Any]:

@@ -158,7 +158,11 @@ class _Page:
         written = _written(self._kinds[name], cells if rows is None else [cells[row] for row in rows], wrong)
         for at, error in wrong.items():
             where = f"row {self._before + (at if rows is None else rows[at]) + 1}, column {short(name)}"
-            raise errors.error(error.sqlstate, f"{where}: {error.message}", hint="IMPORT rejects only such rows")
+            raise errors.error(
+                error.sqlstate,
+                f"{where}: {error.message}",
+                hint="use IMPORT, which rejects the invalid rows and loads the rest",
+            )
         return written
 
     def columns(self, names: Sequence[str]) -> list[Column]:

@@ -53,7 +53,9 @@ def statements(source: Source, options: Options, target: Target, reject: Reject)
             if parsed.error is not None:
                 reject(origin, parsed.error)
             elif not isinstance(statement, _PAIRS) or getattr(statement, "namespace", None) or _reads(parsed):
-                message = "only PUT, UPSERT and INSERT without a namespace are imported"
+                message = (
+                    "an imported script can only contain PUT, UPSERT and INSERT statements that do not name a namespace"
+                )
                 reject(origin, errors.error(errors.NOT_SUPPORTED, message))
             elif _sets_other_sequence(parsed, target):
                 message = "an imported statement can only call setval on a sequence that belongs to its table"

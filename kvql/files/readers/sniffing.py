@@ -39,11 +39,11 @@ def quote_hint(text: str) -> str:
     """Return the option that may help with a text whose quotes break the rules."""
     if '\\"' in text:
         return "if a backslash escapes a quote in this file, " + add_option("escape", "\\")
-    return "if quotes have no meaning in this file, " + add_option("quote", "")
+    return "if this file does not use quoting, " + add_option("quote", "")
 
 
 def delimiter_hint(delimiter: str) -> str:
-    return "for that, " + add_option("delimiter", "\\t" if delimiter == "\t" else delimiter)
+    return "to use that delimiter, " + add_option("delimiter", "\\t" if delimiter == "\t" else delimiter)
 
 
 def shown(delimiter: str) -> str:
@@ -130,7 +130,7 @@ class Sniffer:
         best = max(fits, key=lambda mark: (fits[mark][0], prefers_tabs and mark == "\t", fits[mark][1:]))
         others = [mark for mark in fits if mark != best and fits[mark][:2] == fits[best][:2] and fits[mark][0] == 1]
         if others and not prefers_tabs:
-            message = f"the delimiter is taken to be {shown(best)}, but {shown(others[0])} fits, too"
+            message = f"assuming that the delimiter is {shown(best)}, but it could also be {shown(others[0])}"
             self._findings.warn(message, delimiter_hint(others[0]))
         return best
 
@@ -150,7 +150,7 @@ class Sniffer:
             self.dialect = best.dialect
             if not is_given:
                 hint = "if the file has one column, " + add_option("delimiter", "\\t")
-                self._findings.note("the columns are taken to be aligned by spaces", hint)
+                self._findings.note("assuming that the columns are aligned with spaces", hint)
         elif is_one and by_words and by_words.is_whole and (is_better or len(by_words.dialect.spans) > 2):
             message = f"the file is read as one column, but each line has {len(by_words.dialect.spans)} words"
             self._findings.note(message, "if spaces separate the columns, " + add_option("delimiter", " "))
@@ -186,11 +186,11 @@ class Sniffer:
         if (are_all and faults <= before) or faults == 0 < before:
             self.dialect, self._knows_quote = trial, True
             self._findings.note(
-                "the cells are taken to be in single quotes", "to keep these, " + add_option("quote", '"')
+                "assuming that cells are enclosed in single quotes", "to keep the quotes, " + add_option("quote", '"')
             )
         elif count and not faults:
             example = next(filter(_is_in_apostrophes, body))
-            message = f"single quotes are read as a part of the cell, as in {example[:40]}"
+            message = f"single quotes are read as part of the cell, as in {example[:40]}"
             self._findings.note(message, "if they enclose cells, " + add_option("quote", "'"))
 
     def _find_comments(self, lines: Sequence[str], mark: str, first_line: int) -> None:
@@ -264,11 +264,11 @@ class Sniffer:
             return
         if not self._knows_escape and "\\" in text and (at := text.find("\\" + dialect.quote)) >= 0:
             self._knows_escape, trial = True, dialect._replace(escape="\\")
-            where = f"in line {line + line_ends(text[:at])}"
+            where = f"on line {line + line_ends(text[:at])}"
             if _faults(text, trial) < _faults(text, dialect):
                 self.dialect, self._knows_quote = trial, True
-                message = f"a backslash is taken to escape a quote, as {where}"
-                self._findings.note(message, "if it is a part of the cell, " + add_option("escape", ""))
+                message = f"assuming that quotes are escaped with a backslash, as {where}"
+                self._findings.note(message, "if the backslash is part of the data, " + add_option("escape", ""))
             elif re.search(rf'{dialect.cell_start}[^"\r\n]*\\"[^"\r\n]*\\"', text):
                 self._findings.note(f"backslashes before quotes are kept, as {where}", quote_hint(text))
         if dialect.delimiter == "\t" and not dialect.spans and not self._has_warned:
@@ -297,10 +297,10 @@ class Sniffer:
         is_written_so = is_written_so or re.match('"[^"\t\r\n]*"\t', text[begin:]) or re.match('"[^"\r\n]*"\t', text)
         if is_first and not is_written_so:
             self.dialect = self.dialect._replace(quote=NO_QUOTE)
-            message = f"quotes are read as a part of the cells, because the one in {where} would enclose whole rows"
+            message = f"quotes are read as ordinary characters, because the quote on {where} would enclose entire rows"
             self._findings.note(message, "if they enclose cells, " + add_option("quote", '"'))
         elif '"' in enclosed[0]:
-            self._findings.warn(f"the quotes of a cell in {where} enclose lines that look like rows", quote_hint(""))
+            self._findings.warn(f"a quoted cell on {where} contains lines that look like separate rows", quote_hint(""))
 
 
 def _is_in_apostrophes(cell: str) -> bool:

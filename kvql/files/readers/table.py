@@ -49,7 +49,7 @@ class Table:
         self._grid, self._options, self._findings = grid, options, findings
         rows = [row for row in grid.sample if row.error or options.cells or length(row.cells)]
         if not rows:
-            message = "the file is empty: the first line must contain the names of the columns"
+            message = "the file is empty: the first line must contain the column names"
             raise errors.error(
                 errors.SYNTAX, f"the file ends before line {options.skip + 1}" if options.skip else message
             )
@@ -57,7 +57,7 @@ class Table:
         rows = self._without_titles(self._with_row_names(rows), key_names)
         first = rows[0]
         if first.error and options.header != 0 and not (options.cells and options.header is None):
-            message = f"the names of the columns are not valid CSV: in line {first.line}, {first.error}"
+            message = f"the header on line {first.line} is not valid CSV: {first.error}"
             raise errors.error(errors.SYNTAX, message, hint=quote_hint(first.text))
         if options.header is not None:
             heads = options.header
@@ -80,7 +80,9 @@ class Table:
             names = _renamed(names or [""] * self.width, options.names)
             if heads and options.header is None:
                 hint = "if it contains data, " + add_option("header", False)
-                findings.note(f"line {first.line} is read as a header, whose names are replaced", hint)
+                findings.note(
+                    f"line {first.line} is read as a header, but the column names you specified are used instead", hint
+                )
         if options.placement is not None:
             names = _placed(names, self.width, options.placement)
         self.names = _completed(names or [""] * self.width, first.line, key_names, findings)
@@ -103,7 +105,9 @@ class Table:
         findings.options |= {"header": heads if heads > 1 else bool(heads), "skip": first.line - 1}
         if options.header is None and not heads and options.placement is None and not options.names:
             message = f"line {first.line} looks like data, so the columns are called {listed(self.names[:3])}"
-            findings.note(message + " …" * (self.width > 3), "if it has their names, " + add_option("header", True))
+            findings.note(
+                message + " …" * (self.width > 3), "if that line is the header, " + add_option("header", True)
+            )
 
     # ── the first rows ────────────────────────────────────────────────────────────────────────────────────────────
 
@@ -114,7 +118,9 @@ class Table:
         if self._options.header == 0 or not has_names:
             return rows
         if given is None:
-            message = f"line {rows[0].line} has one cell less than the rows, so their first cell is taken as their name"
+            message = (
+                f"line {rows[0].line} has one cell fewer than the data rows, so the first column is read as row names"
+            )
             self._findings.note(message, "if this is wrong, " + add_option("row_names", False))
         return [rows[0]._replace(cells=["", *rows[0].cells]), *rows[1:]]
 
@@ -124,8 +130,8 @@ class Table:
         if count:
             line = rows[0].line
             where = f"line {line}" if count == 1 else f"lines {line} to {rows[count - 1].line}"
-            hint = f"to begin with line {line}, " + add_option("skip", line - 1)
-            self._findings.warn(f"{where} above the header left out: {self._shown(rows[0])}", hint)
+            hint = f"to start at line {line}, " + add_option("skip", line - 1)
+            self._findings.warn(f"skipped {where} above the header: {self._shown(rows[0])}", hint)
         return rows[count:]
 
     def _shown(self, row: Row) -> str:
@@ -137,19 +143,19 @@ class Table:
             return 0
         if self._options.skip is None and (later := header.later_header(rows)) is not None:
             message = f"line {later.line} is read as a row, but may be the header: {self._shown(later)}"
-            self._findings.warn(message, "to begin there, " + add_option("skip", later.line - 1))
+            self._findings.warn(message, "to start at that line, " + add_option("skip", later.line - 1))
         if len(rows) < 3 or len(rows[1].cells) != len(rows[0].cells) or rows[1].cells == rows[0].cells:
             return 1
         row, nulls = rows[1], self._options.null or frozenset()
         if not nulls.isdisjoint(filter(None, row.cells)) or not header.is_second_header(row, rows[2:]):
             return 1
         if header.has_only_units(row) and rows[0].cells[0] != KEY:
-            message = f"line {row.line} is left out, because it has the units of the columns: {self._shown(row)}"
-            self._findings.warn(message, "if it is a row, " + add_option("header", 1))
+            message = f"line {row.line} was skipped because it appears to contain units: {self._shown(row)}"
+            self._findings.warn(message, "if it contains data, " + add_option("header", 1))
             return 2
-        message = f"line {row.line} is read as a row, but may be a second row of the header: {self._shown(row)}"
-        hint = "to leave it out, " + add_option("header", 2)
-        hint += "; to take the names from it, " + with_option("skip", row.line - 1)
+        message = f"line {row.line} is read as a row, but may be a second header row: {self._shown(row)}"
+        hint = "to skip it, " + add_option("header", 2)
+        hint += "; to use it as the header, " + with_option("skip", row.line - 1)
         self._findings.warn(message, hint)
         return 1
 
@@ -157,8 +163,8 @@ class Table:
         """Return 1 if the first row has the names of the table. Any other first row is data."""
         first = rows[0]
         if header.names_columns(first, placement.names):
-            message = f"line {first.line} is read as the header, because it has the names of the table"
-            self._findings.note(message, "if it is a row, add the option HEADER false")
+            message = f"line {first.line} is read as the header because it matches the table's column names"
+            self._findings.note(message, "if it contains data, add the option HEADER false")
             return 1
         if header.looks_like_header(rows):
             message = f"line {first.line} is read as a row, but looks like a header: {self._shown(first)}"
@@ -173,7 +179,7 @@ class Table:
         fewest = header.fewest_cells(rows, self._least)
         if fewest < self._least:
             line = next(row.line for row in rows if fewest <= len(row.cells) < self._least)
-            message = f"the missing cells at the end of short rows are read as NULL, as in line {line}"
+            message = f"the missing cells at the end of short rows are read as NULL, as on line {line}"
             self._findings.warn(message, "to reject such rows, " + add_option("fill", False))
         return fewest
 
@@ -212,13 +218,13 @@ class Table:
         self._grid.note()
         for reason, (count, line) in self._left_out.items():
             verb = reason.format(*(("s", "was") if count == 1 else ("", "were")))
-            self._findings.note(f"{counted(count, 'row')} {verb} left out, {'first ' * (count > 1)}in line {line}")
+            self._findings.note(f"{counted(count, 'row')} {verb} skipped, {'first ' * (count > 1)}on line {line}")
 
     def _has_noted(self, doubt: _Doubt, block: Block) -> bool:
         text = block.text or ""
         if found := doubt.pattern.search(text):
             line = block.line + line_ends(text[: found.start()])
-            self._findings.note(f"{doubt.message}, such as {found[0]} in line {line}", doubt.hint)
+            self._findings.note(f"{doubt.message}, such as {found[0]} on line {line}", doubt.hint)
         return found is not None
 
     def saved(self, block: Block) -> Callable[[], Block]:
@@ -256,7 +262,7 @@ class Table:
             block.failed = self._not_copied(block, others)
         else:
             if self._options.placement is not None:
-                self._counted("contain{} nothing and {}", block, sorted(others))
+                self._counted("contain{} no data and {}", block, sorted(others))
             others.update(self._counted("repeat{} the header and {}", block, repeats))
         if self._options.totals is False:
             others.update(self._counted("look{} like a total and {}", block, totals.labelled(block, self.width)))
@@ -299,29 +305,29 @@ class Table:
         if row.error and self._options.cells:
             return errors.error(_BAD_COPY, row.error)
         if self._reports_rows and not row.error and not self._options.cells:
-            hint = "delete the line, or add IGNORE_ERRORS; with (FORMAT csv), each line is a row"
+            hint = "delete the line, or add IGNORE_ERRORS; with (FORMAT csv), every line is read as data"
             if not length(row.cells):
                 return errors.error(_BAD_COPY, "the row is empty", hint=hint)
             if self._is_header(row.cells):
                 return errors.error(_BAD_COPY, "the row repeats the header", hint=hint)
         if row.error:
-            return errors.error(errors.BAD_CAST, f"not valid CSV: {row.error}", hint=quote_hint(row.text))
+            return errors.error(errors.BAD_CAST, f"invalid CSV: {row.error}", hint=quote_hint(row.text))
         count, hint = len(row.cells), "to read the missing cells as NULL, " + add_option("fill", True)
         if count > self.width:
-            hint = "put a cell that contains the delimiter into double quotes"
+            hint = "enclose cells that contain the delimiter in double quotes"
         if count > self.width and self._header and row.line < self._first_line + header.SAMPLE_ROWS:
             if row.line == self._first_line and count == self.width + 1:
-                hint += "; if the header lacks its first cell, " + add_option("row_names", True)
+                hint += "; if the header is missing its first cell, " + add_option("row_names", True)
             if header.are_names(row.cells):
                 hint += "; if this line is the header, " + add_option("skip", row.line - 1)
         if mark := re.match("#|//|%|--", row.text):
             hint = "if it is a comment, " + add_option("comment", mark[0]) + "; otherwise, " + hint
         if self._options.cells and self._options.placement is not None:
-            hint += "; or list the columns that the file has: COPY table (a, b) FROM …"
-            message = f"{counted(count, 'cell')}, but COPY expects {self.width}: {listed(self.names)}"
+            hint += "; or list the columns that are in the file: COPY table (a, b) FROM …"
+            message = f"found {counted(count, 'cell')}, but COPY expects {self.width}: {listed(self.names)}"
             return errors.error(_BAD_COPY, message, hint=hint if row.text else "delete the empty line")
         what = "the header has" if self._header else "the other rows have"
-        return errors.error(errors.INVALID, f"{counted(count, 'cell')}, but {what} {self._least}", hint=hint)
+        return errors.error(errors.INVALID, f"found {counted(count, 'cell')}, but {what} {self._least}", hint=hint)
 
 
 class _Doubt(NamedTuple):
@@ -337,10 +343,10 @@ def _doubts_of_copy(options: Options) -> list[_Doubt]:
     if options.placement is None:
         return []
     if options.cells != TEXT_CELLS and not options.escape and "\\N" not in (options.null or ()):
-        hint = "if they are PostgreSQL's escapes, add (FORMAT text)"
-        doubts.append(_Doubt(re.compile(r"\\[Ntnr\\]"), "backslashes are kept", hint))
+        hint = "if they are PostgreSQL escape sequences, add (FORMAT text)"
+        doubts.append(_Doubt(re.compile(r"\\[Ntnr\\]"), "backslash sequences are read literally", hint))
     if options.cells and not options.escape_formulas:
-        hint = "if EXPORT or COPY TO has written the file, add (ESCAPE_FORMULAS true)"
+        hint = "if the file was written by EXPORT or COPY TO, add (ESCAPE_FORMULAS true)"
         doubts.append(
             _Doubt(re.compile(r"""'(?<![^,;|"\t\r\n]')[-=+@]"""), "apostrophes before formulas are kept", hint)
         )
@@ -369,7 +375,7 @@ def _placed(written: list[str], width: int, placement: Placement) -> list[str]:
         return by_header
     if width != len(wanted):
         message = f"the file has {counted(width, 'column')}, but COPY expects {len(wanted)}: {listed(wanted)}"
-        raise errors.error(_BAD_COPY, message, hint="list the columns that the file has: COPY table (a, b) FROM …")
+        raise errors.error(_BAD_COPY, message, hint="list the columns that are in the file: COPY table (a, b) FROM …")
     return wanted
 
 
@@ -384,8 +390,8 @@ def _completed(names: list[str], line: int, key_names: Collection[str], findings
             out.append(name)
             continue
         if name in key_names:
-            message = f"line {line} has two columns {short(name)}, so the key is ambiguous"
-            raise errors.error(errors.SYNTAX, message, hint=f"rename one of the columns {short(name)}; " + hint)
+            message = f"line {line} has two columns called {short(name)}, so the key is ambiguous"
+            raise errors.error(errors.SYNTAX, message, hint=f"rename one of the {short(name)} columns; " + hint)
         made = f"{name}_{counts[name]}" if name else f"column{number}"
         if not name and len(names) > 1 and names.count("") == 1 and made not in key_names:
             made = ""  # as in 0.1.0, whose programs read the field with the empty name
@@ -395,5 +401,7 @@ def _completed(names: list[str], line: int, key_names: Collection[str], findings
         out.append(made)
         renamed += [short(made)] * bool(name)
     if renamed:
-        findings.note(f"line {line} repeats names of columns; the later ones are called {listed(renamed)}", hint)
+        findings.note(
+            f"line {line} has duplicate column names, so the duplicates were renamed to {listed(renamed)}", hint
+        )
     return out

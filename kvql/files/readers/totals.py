@@ -66,7 +66,7 @@ def last_total(
             is_clear = (has_label and (above > 1 or at in doubtful)) or (is_bare and count > 1)
             if is_likely and (is_clear if drops is None else drops):
                 row = tail.row(at)
-                message = f"line {row.line} is left out, because it is the total of the rows above: {shorten(row.text)}"
+                message = f"line {row.line} was skipped because it is the total of the rows above: {shorten(row.text)}"
                 if drops:
                     findings.note(message)
                 else:
@@ -78,7 +78,7 @@ def last_total(
         row, more = tail.row(doubtful[0]), len(doubtful) - 1
         message = f"line {row.line} looks like a total, but is read as a row: {shorten(row.text)}"
         message += f"; so {'is' if more == 1 else 'are'} {counted(more, 'later row')}" * bool(more)
-        findings.warn(message, "to leave out totals, " + add_option("totals", False))
+        findings.warn(message, "to skip totals, " + add_option("totals", False))
     return left_out
 
 

@@ -57,7 +57,7 @@ class Sheet:
         try:
             import python_calamine as calamine
         except ImportError:
-            message = "Excel workbooks need the Python package python-calamine"
+            message = "reading Excel workbooks requires the Python package python-calamine"
             hint = f"save the sheet as CSV, or {install_hint('python-calamine')}"
             raise errors.error(errors.NOT_SUPPORTED, message, hint=hint) from None
         self._source, self._mark = source, options.decimal or "."
@@ -73,7 +73,7 @@ class Sheet:
                 merged = self._sheet.merged_cell_ranges if self._sheet and has_merged else None
         except calamine.CalamineError as e:
             error = _damaged(source, e)
-            error.hint = "if it has a password, save it without one" if is_old else None
+            error.hint = "if the workbook is password-protected, save a copy without the password" if is_old else None
             raise error from None
         self._findings, self._fills = findings, options.merged
         self._merged = sorted(merged or ())
@@ -82,13 +82,16 @@ class Sheet:
         self.sample = list(islice(self._rows(1 + (options.skip or 0)), SAMPLE_ROWS))
         if without_value:
             message = f"the workbook has {counted(without_value, 'cell')} with an error or a formula without a result"
-            findings.warn(f"{message}; such cells are read as NULL", "to compute formulas, save it in a spreadsheet")
+            findings.warn(
+                f"{message}; such cells are read as NULL",
+                "to calculate the formulas, open and save the file in a spreadsheet application",
+            )
         if self._sheet is not None:
             findings.options["sheet"] = name = self._sheet.name
             others = [other for other in wanted if other != name]
             if others and options.sheet is None:
                 message = f"only the sheet {quote(name)} is read; the workbook also has {listed([*map(quote, others)])}"
-                findings.note(message, "for another one, " + add_option("sheet", others[0]))
+                findings.note(message, "to read a different sheet, " + add_option("sheet", others[0]))
 
     def _rows(self, first_line: int) -> Iterator[Row]:
         rows = () if self._sheet is None else self._sheet.iter_rows()
@@ -126,11 +129,11 @@ class Sheet:
 
     def note(self) -> None:
         if self._fills is None and (row := self._filled.get(True)):
-            message = f"a cell that is merged over several rows is read in each of them, as in line {row.line}"
-            self._findings.note(message, "to read it only in the first, " + add_option("merged", False))
+            message = f"the value of a merged cell is repeated in every row that it spans, as on line {row.line}"
+            self._findings.note(message, "to read it only in the first row, " + add_option("merged", False))
         if self._fills is None and (row := self._filled.get(False)):
-            message = f"a merged cell is read only once, and the cells that it covers are NULL, as in line {row.line}"
-            self._findings.note(message, "to read it in each of its rows, " + add_option("merged", True))
+            message = f"a merged cell is read only once, and the cells that it covers are NULL, as on line {row.line}"
+            self._findings.note(message, "to repeat the value in every row, " + add_option("merged", True))
 
 
 def _is_open_document(path: str) -> bool:
@@ -181,16 +184,22 @@ def _check_size(path: str, source: Source) -> int:
         with zipfile.ZipFile(path) as archive:
             parts = archive.infolist()
             if not any(part.filename.lower() in ("xl/workbook.xml", "content.xml") for part in parts):
-                message = f"{source.name} is a ZIP archive, but no Excel workbook"
-                raise errors.error(errors.NOT_SUPPORTED, message, hint="unpack it, or save the table as .xlsx or CSV")
+                message = f"{source.name} is a ZIP archive, not an Excel workbook"
+                raise errors.error(
+                    errors.NOT_SUPPORTED, message, hint="extract the archive, or save the table as .xlsx or CSV"
+                )
             if sum([part.file_size for part in parts]) > BYTES_MAX:
-                raise errors.error(errors.TOO_COMPLEX, f"a workbook has at most {BYTES_MAX:,} bytes", hint=hint)
+                raise errors.error(
+                    errors.TOO_COMPLEX,
+                    f"the workbook is too large (the limit is {BYTES_MAX:,} bytes uncompressed)",
+                    hint=hint,
+                )
             for part in parts:
                 area, count = _measure(archive, part, source) if "sheet" in part.filename.lower() else (0, 0)
                 area = _measure_ods(archive, part, source) if part.filename == "content.xml" else area
                 without_value += count
                 if area > CELLS_MAX:
-                    message = f"a sheet has at most {CELLS_MAX:,} cells, with the empty ones"
+                    message = f"the sheet has too many cells (the limit is {CELLS_MAX:,}, including empty cells)"
                     raise errors.error(errors.TOO_COMPLEX, message, hint=hint)
     except (zipfile.BadZipFile, zlib.error, NotImplementedError, RuntimeError, EOFError) as e:
         raise _damaged(source, e) from None

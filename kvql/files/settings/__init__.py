@@ -41,10 +41,10 @@ def module_of(form: str) -> Format:
     try:
         return cast("Format", import_module(f"{__name__}.{form}_format"))
     except ModuleNotFoundError:
-        raise needs_extra(f"the format {form}") from None
+        raise needs_extra(f"the {form} format") from None
 
 
 def needs_extra(subject: str) -> Error:
-    message = f"{subject} needs a Python package that is not installed"
+    message = f"{subject} requires a Python package that is not installed"
     hint = install_hint("javaproperties", "python-dotenv", "'ruamel.yaml<0.20'", "tomli-w")
     return errors.error(errors.NOT_SUPPORTED, message, hint=hint)

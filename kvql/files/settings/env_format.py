@@ -18,9 +18,12 @@ from kvql.result import Notice
 from kvql.values import as_json
 
 _EXPANDED: Final = Notice(
-    "python-dotenv expands ${…} even in quotes, which would change", "load the file with interpolate=False"
+    "python-dotenv expands ${…} even in quotes, which would change these settings",
+    "load the file with interpolate=False",
 )
-_NOT_FOR_SHELLS: Final = doubt("a shell would change or run a part of", "do not load this file with source")
+_NOT_FOR_SHELLS: Final = doubt(
+    "a shell would expand or execute part of these settings", "do not load this file with source"
+)
 _NOT_IN_KEYS: Final = re.compile(r"[=#\s']")
 _NEEDS_ESCAPES: Final = re.compile(r"['\r]|\\(?:\\|\Z)")
 """Matches what shells and python-dotenv would read differently between single quotes."""
@@ -37,7 +40,7 @@ def read(text: str, remarks: Remarks) -> Iterator[Setting]:
         elif binding.error or binding.key is not None:
             start = re.split("[=:\n]", written.strip(), maxsplit=1)[0]  # the rest may be a secret
             message = f'line {line}: not a valid setting, at or near "{short(start)}"'
-            raise errors.error(errors.SYNTAX, message, hint="write NAME=value, and close each quote")
+            raise errors.error(errors.SYNTAX, message, hint="use NAME=value, and make sure that all quotes are closed")
 
 
 def write(members: dict[str, Any], remarks: Remarks) -> str:

@@ -14,7 +14,7 @@ from kvql.files.settings.scalars import RESPELT
 from kvql.language.names import short
 from kvql.values import as_json
 
-_OVERRIDDEN: Final = doubt("duplicate keys keep only their last value", "remove the others")
+_OVERRIDDEN: Final = doubt("only the last value of each duplicate key is kept", "remove the duplicates")
 
 
 def remark_on_member(text: str, line: int, remarks: Remarks) -> None:
@@ -22,7 +22,7 @@ def remark_on_member(text: str, line: int, remarks: Remarks) -> None:
         if len(dict(members)) < len(members):
             for name, count in Counter(name for name, _ in members).items():
                 if count > 1:
-                    remarks.add(_OVERRIDDEN, f"{short(name)} (inside the member in line {line})")
+                    remarks.add(_OVERRIDDEN, f"{short(name)} (inside the member on line {line})")
 
     with suppress(Error, ValueError, RecursionError):  # an invalid member is rejected later
         if text[0] in "[{":

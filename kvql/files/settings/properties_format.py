@@ -17,8 +17,8 @@ from kvql.values import as_json
 
 _CONTINUED_MAX: Final = 2000
 """The maximum number of lines of one value. The library's time grows with the square of it."""
-_DOUBLE_IT: Final = "to keep a backslash, write two"
-_WITHOUT_SIGN: Final = doubt("keys without = or : after them are read as settings", "begin a comment with #")
+_DOUBLE_IT: Final = "for a literal backslash, use two backslashes"
+_WITHOUT_SIGN: Final = doubt("lines with no = or : after the key are read as settings", "begin a comment with #")
 _DROPPED: Final = doubt("a backslash before a letter or digit is dropped, as in Java", _DOUBLE_IT)
 _KEY_AND_SIGN: Final = re.compile(r"(?s)\s*+(?:\\.|[^\\ \t\f=:]|(?!))*+[\s\\]*+[=:]")
 
@@ -45,7 +45,9 @@ def _check_continuations(text: str) -> None:
     first = 1
     for number, line in enumerate(text.split("\n"), 1):
         if number - first >= _CONTINUED_MAX:
-            raise errors.error(errors.TOO_COMPLEX, f"line {first}: a value has more than {_CONTINUED_MAX:,} lines")
+            raise errors.error(
+                errors.TOO_COMPLEX, f"line {first}: the value spans too many lines (the limit is {_CONTINUED_MAX:,})"
+            )
         backslashes = len(line) - len(line.rstrip("\\"))
         if backslashes % 2 == 0:
             first = number + 1

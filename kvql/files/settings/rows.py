@@ -26,7 +26,7 @@ from kvql.result import Notice, WarningNotice
 from kvql.values import as_json
 from kvql.values.limits import check_text
 
-_OVERRIDDEN: Final = WarningNotice("duplicate keys keep only their last value", "remove the other lines")
+_OVERRIDDEN: Final = WarningNotice("only the last value of each duplicate key is kept", "remove the duplicate lines")
 _REPEATED: Final = Notice("duplicate keys have the same value")
 _LATIN_1: Final = "ISO-8859-1"
 
@@ -36,7 +36,7 @@ class SettingsRows:
 
     def __init__(self, source: Source, form: str, options: Options, findings: Findings) -> None:
         if options.layout not in (None, "members"):
-            raise errors.error(errors.INVALID, f"a file in the format {form} has only the layout members")
+            raise errors.error(errors.INVALID, f"the {form} format only supports layout = 'members'")
         remarks = Remarks(source.check)
         found = module_of(form).read(_text_of(source, form, options.encoding, findings), remarks)
         self._settings = _distinct(map(_check, found), remarks, is_strict=options.strict)
@@ -77,16 +77,20 @@ def _text_of(source: Source, form: str, encoding: str | None, findings: Findings
     with source.open() as file:
         data = file.read(BYTES_MAX + 1)
     if len(data) > BYTES_MAX:
-        raise errors.error(errors.TOO_COMPLEX, f"a settings file has at most {BYTES_MAX:,} bytes")
+        raise errors.error(errors.TOO_COMPLEX, f"the settings file is too large (the limit is {BYTES_MAX:,} bytes)")
     if encoding is None and form == formats.PROPERTIES and _is_latin_1(data):
         encoding = _LATIN_1
         message = f"the file is not UTF-8, so it is read as {_LATIN_1}, as in Java"
-        findings.notices.append(Notice(message, "to choose, " + add_option("encoding", "…"), errors.DOUBT))
+        findings.notices.append(
+            Notice(message, "to specify the encoding, " + add_option("encoding", "…"), errors.DOUBT)
+        )
     findings.options["encoding"] = texts.encoding_of(data, encoding)
     text = "".join(texts.decoded(io.BytesIO(data), encoding, has_options=True))
     text = text.replace("\r\n", "\n").replace("\r", "\n")
     if "\0" in text:
-        error = errors.error(errors.SYNTAX, "the file contains the character U+0000, so it is damaged or not a text")
+        error = errors.error(
+            errors.SYNTAX, "the file contains the character U+0000, so it is either corrupted or not a text file"
+        )
         raise in_line(text.count("\n", 0, text.index("\0")) + 1, error)
     return text
 

@@ -13,7 +13,7 @@ from kvql.values import as_json
 from kvql.values.limits import DECIMAL_DIGITS_MAX, check_decimal, too_many_digits
 
 _IN_QUOTES: Final = "to keep a value as it is written, put it in quotes"
-RESPELT: Final = doubt("numbers change their spelling", _IN_QUOTES)
+RESPELT: Final = doubt("numbers are not stored exactly as written", _IN_QUOTES)
 _PREFIXES: Final = ("0x", "0o", "0b")
 
 
@@ -38,7 +38,7 @@ def _number(written: str) -> int | Decimal:
     if len(written) > DECIMAL_DIGITS_MAX + len("-0."):
         raise too_many_digits()
     if written.lower().endswith(("inf", "nan")):
-        raise errors.error(errors.OVERFLOW, f"JSON has no number {written}")
+        raise errors.error(errors.OVERFLOW, f"{written} cannot be represented as a JSON number")
     if written.startswith(_PREFIXES):
         return int(written, 0)
     if set(written).isdisjoint(".eE"):
@@ -68,4 +68,4 @@ def as_text(form: str, key: str, value: Any) -> str:
 
 
 def cannot_hold(form: str, what: str, place: str, hint: str) -> Error:
-    return errors.error(errors.INVALID, f"the format {form} cannot contain {what} in {short(place)}", hint=hint)
+    return errors.error(errors.INVALID, f"the {form} format cannot represent {what} in {short(place)}", hint=hint)

@@ -21,7 +21,7 @@ from kvql.values import as_json
 from kvql.values.json_text import too_deep
 from kvql.values.limits import NESTING_MAX, too_many_digits
 
-_TIMES: Final = doubt("dates and times become texts", "EXPORT will write them in quotes")
+_TIMES: Final = doubt("dates and times are read as strings", "EXPORT will write them in quotes")
 _TEXT_OR_COMMENT: Final = re.compile(
     r"""(?xs) "{3} (?:\\.|[^"\\]|"(?!"")|(?!))*+ "{0,5} | '{3} (?:[^']|'(?!'')|(?!))*+ '{0,5}
     | " (?:\\.|[^"\\\n]|(?!))*+ "? | '[^'\n]*+'? | \#[^\n]*+"""
@@ -67,7 +67,7 @@ def _check_keys(bare_lines: list[str]) -> None:
 def _invalid(reason: str, lines: list[str]) -> errors.Error:
     reason, _, place = reason.rpartition(" (at ")
     line = int(found[1]) if (found := re.match(r"line (\d+)", place)) else len(lines)
-    message = f"line {line}: not valid TOML: {reason[:1].lower()}{reason[1:]}"
+    message = f"line {line}: invalid TOML: {reason[:1].lower()}{reason[1:]}"
     if start := lines[line - 1].partition("=")[0].strip():
         message += f', at or near "{short(start)}"'
     return errors.error(errors.SYNTAX, message)
@@ -110,7 +110,7 @@ def write(members: dict[str, Any], _remarks: Remarks) -> str:
     try:
         import tomli_w  # reading works without it
     except ModuleNotFoundError:
-        raise needs_extra("an export in the format toml") from None
+        raise needs_extra("exporting to TOML") from None
     for key, value in members.items():
         _refuse_null(value, key)
     return tomli_w.dumps(members)

@@ -25,9 +25,9 @@ from kvql.result import Notice, WarningNotice
 from kvql.values import as_json, type_of
 
 _JSON_BYTES_MAX: Final = 256 << 20
-_EXACT: Final = "to copy the pairs exactly, export to a file whose name ends in .kvql"
-_RETYPED: Final = Notice("IMPORT would read other types from this file", _EXACT)
-_CHANGED: Final = WarningNotice("IMPORT would read other values from this file", _EXACT)
+_EXACT: Final = "for an exact copy, export to a .kvql file"
+_RETYPED: Final = Notice("importing this file would change the types of these values", _EXACT)
+_CHANGED: Final = WarningNotice("importing this file would change these values", _EXACT)
 
 
 def collect(rows: Iterable[tuple[Any, ...]], form: str) -> dict[str, Any]:
@@ -36,7 +36,7 @@ def collect(rows: Iterable[tuple[Any, ...]], form: str) -> dict[str, Any]:
     size = 0
     for key, value in rows:
         if type(key) is not str or not key:
-            message = f"a key must be a text that is not empty, not {short(as_json(key))}"
+            message = f"key must be a non-empty string, not {short(as_json(key))}"
             raise errors.error(errors.INVALID, message, hint="the first column is the key; cast a number with ::text")
         if key in pairs:
             raise errors.error(errors.INVALID, f"duplicate key {short(key)}", hint="the first column must be unique")
@@ -49,8 +49,8 @@ def collect(rows: Iterable[tuple[Any, ...]], form: str) -> dict[str, Any]:
 def _check_size(size: int, form: str) -> None:
     most = _JSON_BYTES_MAX if form == formats.JSON else BYTES_MAX
     if size > most:
-        message = f"a file of members in the format {form} has at most {most:,} bytes"
-        raise errors.error(errors.TOO_COMPLEX, message, hint="export to a file whose name ends in .jsonl or .kvql")
+        message = f"the data is too large to export as a single {form} document (the limit is {most:,} bytes)"
+        raise errors.error(errors.TOO_COMPLEX, message, hint="export to a .jsonl or .kvql file instead")
 
 
 def write(host: Host, path: str, form: str, pairs: dict[str, Any]) -> list[Notice]:

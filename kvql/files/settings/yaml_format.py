@@ -47,9 +47,9 @@ _TYPED_IN_1_1: Final = re.compile(
 _PLAIN_KEY: Final = re.compile(r"(?i)(?!(?:y|n|yes|no|on|off|true|false|null)\Z)[a-z_][a-z0-9_./-]*")
 """Matches keys that every version of YAML reads as texts."""
 _TEXTS: Final = Notice(
-    "these values are texts in YAML 1.2, but not in YAML 1.1", "write true, false or a plain number, or add quotes"
+    "these values are strings in YAML 1.2, but not in YAML 1.1", "use true, false or a plain number, or add quotes"
 )
-_KEYS: Final = Notice("keys become texts")
+_KEYS: Final = Notice("these keys are converted to strings")
 
 
 class _Node(NamedTuple):
@@ -70,15 +70,15 @@ def _parse(text: str, remarks: Remarks) -> Iterator[Any]:
             line = _line(event)
             yield event
     except MarkedYAMLError as e:
-        message = f"line {e.problem_mark.line + 1}: not valid YAML: {e.problem}"
+        message = f"line {e.problem_mark.line + 1}: invalid YAML: {e.problem}"
         if e.context_mark is not None:
-            message += f", {e.context} in line {e.context_mark.line + 1}"
+            message += f", {e.context} on line {e.context_mark.line + 1}"
         raise errors.error(errors.SYNTAX, message) from None
     except ReaderError as e:
-        error = errors.error(errors.SYNTAX, f"not valid YAML: the character U+{e.character:04X} needs an escape")
+        error = errors.error(errors.SYNTAX, f"invalid YAML: the character U+{e.character:04X} must be escaped")
         raise in_line(text.count("\n", 0, e.position) + 1, error) from None
     except (AssertionError, ValueError, OverflowError) as e:  # an unknown version, or an escape beyond Unicode
-        raise errors.error(errors.SYNTAX, f"near line {line}: not valid YAML: {e}") from None
+        raise errors.error(errors.SYNTAX, f"near line {line}: invalid YAML: {e}") from None
 
 
 def _line(event: Any) -> int:
@@ -102,7 +102,9 @@ def _kind(event: Any) -> str:
     tag = str(event.tag)
     if tag.removeprefix(_TAG_START) not in fitting:
         message = f"the tag {short(tag.replace(_TAG_START, '!!'))} is not supported for this value"
-        raise _refusal(event, message, "remove the tag, or put it in quotes with its value", errors.NOT_SUPPORTED)
+        raise _refusal(
+            event, message, "remove the tag, or put both the tag and its value in quotes", errors.NOT_SUPPORTED
+        )
     return tag.removeprefix(_TAG_START)
 
 
@@ -122,7 +124,11 @@ class _Composer:
             if not isinstance(event, events.NodeEvent) or getattr(event, "value", None) == "":
                 continue  # the borders of documents, and an empty document
             if members is not None:
-                raise _refusal(event, "a second YAML document begins", "put each document into a file of its own")
+                raise _refusal(
+                    event,
+                    "multiple YAML documents in one file are not supported",
+                    "put each document in a separate file",
+                )
             if not isinstance(event, events.MappingStartEvent):
                 raise _refusal(event, "the YAML document is not a mapping", "put it under a key, such as items:")
             members = self._node(event, 0).members
@@ -150,10 +156,10 @@ class _Composer:
     def _alias(self, event: Any) -> _Node:
         node = self._anchors.get(event.anchor)
         if node is None:
-            raise _refusal(event, f"the alias *{short(event.anchor)} is unknown, or contains itself")
+            raise _refusal(event, f"the alias *{short(event.anchor)} is undefined or refers to itself")
         self._repeated += len(node.json)
         if self._repeated > BYTES_MAX:
-            raise _refusal(event, f"the aliases repeat more than {BYTES_MAX:,} characters", code=errors.TOO_COMPLEX)
+            raise _refusal(event, f"YAML aliases expand to more than {BYTES_MAX:,} characters", code=errors.TOO_COMPLEX)
         return node
 
     def _scalar(self, event: Any, kind: str) -> str:
@@ -183,13 +189,13 @@ class _Composer:
         for event in self._until_end():
             key = self._key(event)
             if key in lines:
-                raise _refusal(event, f"duplicate key {short(key)}, which is also in line {lines[key]}")
+                raise _refusal(event, f"duplicate key {short(key)} (first defined on line {lines[key]})")
             lines[key] = _line(event)
             node = self._node(next(self._events), depth + 1)
             if key != "<<" or getattr(event, "style", None) is not None:
                 own[key] = Setting(lines[key], key, node.json)
             elif node.members is None:
-                raise _refusal(event, "<< merges only mappings")
+                raise _refusal(event, "the merge key << can only be used with mappings")
             else:
                 merged = node.members
         members = merged | own
@@ -199,7 +205,7 @@ class _Composer:
         if isinstance(event, events.AliasEvent) and (text := self._alias(event).json).startswith('"'):
             return str(json.loads(text))
         if not isinstance(event, events.ScalarEvent):
-            raise _refusal(event, "a key must be a text", "put a placeholder such as {{ name }} in quotes")
+            raise _refusal(event, "a key must be a string", "put a placeholder such as {{ name }} in quotes")
         if _kind(event) != "str":
             self._remarks.add(_KEYS, f"{short(event.value)} (line {_line(event)})")
         if event.anchor is not None:

@@ -179,9 +179,9 @@ class Column:
         hint = None
         if kind is Type.TIMESTAMP:
             choices = [with_option("date_format", form, self.name) for form in ("DD/MM/YYYY", "MM/DD/YYYY")]
-            hint = self.reading.date_hint or "name the format of its dates: " + join_hints(choices, " or ")
+            hint = self.reading.date_hint or "specify the date format: " + join_hints(choices, " or ")
         if self._is_exact and (not text or text in NULL_MARKERS):
-            hint = f"if it means NULL, name it with the option NULL: {quote(text)}"
+            hint = f"if this value means NULL, add the option NULL {quote(text)}"
         return errors.error(errors.BAD_CAST, message, hint=hint)
 
     def values(self, block: Block) -> list[Any]:

@@ -40,7 +40,7 @@ class _Example(NamedTuple):
     cell: str
 
     def __str__(self) -> str:
-        return f"{shorten(self.cell)} in line {self.line}"
+        return f"{shorten(self.cell)} on line {self.line}"
 
 
 class _Rules:
@@ -278,7 +278,7 @@ class Survey:
         if sorts and sorts <= good:
             if doubt := _doubt(seen):
                 hint = "to read them as numbers, " + add_option("types", "decimal", name)
-                self._note(name, "code", f"column {short(name)} stays text: {doubt}", hint)
+                self._note(name, "code", f"column {short(name)} is read as text: {doubt}", hint)
                 return Reading(Type.TEXT)
             if name.lower() in self._options.as_strings:
                 return Reading(Type.TEXT, self._missing(name, seen))
@@ -295,14 +295,17 @@ class Survey:
         if times.form is not None:
             self._findings.times[name] = times.form
         if times.notice:
-            hint = times.hint or "to keep them, " + add_option("types", "text", name)
+            hint = times.hint or "to keep the original values, " + add_option("types", "text", name)
             self._note(name, "unsorted" if times.is_doubtful else "date", times.notice, hint)
         return Reading(Type.TEXT, date=times.convert)
 
     def _note_markers(self, name: str, seen: _Counts) -> None:
         if seen.of[_MISSING]:
             example = seen.example({_MISSING})
-            message = f"column {short(name)} has dates or times, but {example} is a text, unless a date column takes it"
+            message = (
+                f"column {short(name)} contains dates or times, but {example} is read as text "
+                "unless it is loaded into a date column"
+            )
             self._note(name, "date", message, self._null_hint(name, seen, example))
 
     def _numbers(self, seen: _Counts, mark: str | None) -> set[Hashable]:
@@ -324,7 +327,7 @@ class Survey:
         spellings = seen.spellings
         if mark is None and Spelling.DOT_THREE in spellings and self._delimiter != ",":
             example = seen.example({Spelling.DOT_THREE})
-            message = f"the point in column {short(name)} is read as a decimal point, as in {example}"
+            message = f"the dot in column {short(name)} is read as a decimal point, as in {example}"
             clause = add_option("decimal", ",", None if self._has_one_mark else name)
             self._note(name, "mark", message, "if it separates thousands, " + clause)
         if seen.rules.options.decimal is None and (marked := spellings & _MARKED[mark or "."]):
@@ -348,7 +351,7 @@ class Survey:
             self._note(
                 name,
                 "unit",
-                f"column {short(name)} has texts that are read as numbers, such as {seen.stored_as_text}",
+                f"column {short(name)} contains text cells that are read as numbers, such as {seen.stored_as_text}",
                 hint,
             )
         is_plain = seen.is_plain and (mark != "," or spellings == {Spelling.WHOLE})
@@ -359,7 +362,8 @@ class Survey:
             return Reading(kind, date=seen.rules.convert if kind is Type.TEXT and seen.of[_CONVERTED] else None)
         mark = self._mark(seen)
         if mark is None and Spelling.COMMA_THREE in seen.spellings and kind is not Type.INTEGER:
-            message = f"column {short(name)}: the comma in {seen.example({Spelling.COMMA_THREE})} has two meanings"
+            example = seen.example({Spelling.COMMA_THREE})
+            message = f"column {short(name)}: the comma in {example} could be a decimal or thousands separator"
             raise errors.error(errors.BAD_CAST, message, hint=self._which_mark(name))
         if mark is None and kind is Type.INTEGER and Spelling.DOT_THREE in seen.spellings and self._delimiter == ";":
             mark = ","
@@ -382,7 +386,7 @@ class Survey:
     def _missing(self, name: str, seen: _Counts) -> frozenset[str]:
         if count := seen.of[_MISSING]:
             verb = "is" if count == 1 else "are"
-            message = f"{counted(count, 'cell')} of column {short(name)} {verb} read as NULL, such as"
+            message = f"{counted(count, 'cell')} in column {short(name)} {verb} read as NULL, such as"
             hint = "to keep such cells, " + add_option("types", "text", name)
             self._note(name, "null", f"{message} {seen.example({_MISSING})}", hint)
         return seen.rules.markers - seen.values if count else frozenset()
@@ -395,7 +399,7 @@ class Survey:
             self._note(
                 name,
                 "text",
-                f"column {shown} stays text: the comma in {example} has two meanings",
+                f"column {shown} is read as text: the comma in {example} could be a decimal or thousands separator",
                 self._which_mark(name),
             )
             return
@@ -405,7 +409,7 @@ class Survey:
             and seen.rules.options.decimal is None
             and not sorts & numeric
         ):
-            message = f"column {shown} stays text: {seen.example({Spelling.COMMA})} may be a list or a number"
+            message = f"column {shown} is read as text: {seen.example({Spelling.COMMA})} may be a list or a number"
             self._note(name, "text", message, self._which_mark(name))
             return
         for good, what in ((numeric, "number"), ({_BOOLEAN}, "boolean"), ({_CONVERTED}, "date"), ({_JSON}, "JSON")):
@@ -418,7 +422,7 @@ class Survey:
                 elif what == "number" and numbers.as_json(example.cell, ".") is not None:
                     kind = "integer" if example.cell.isdigit() and seen.spellings == {Spelling.WHOLE} else "decimal"
                     hint = "if it is a number, " + add_option("types", kind, name)
-                self._note(name, "text", f"column {shown} stays text: {cells} {_OF_SORT[what]}", hint)
+                self._note(name, "text", f"column {shown} is read as text: {cells} {_OF_SORT[what]}", hint)
                 return
 
     # ── notices ───────────────────────────────────────────────────────────────────────────────────────────────────
@@ -426,7 +430,7 @@ class Survey:
     def _null_hint(self, name: str, seen: _Counts, example: _Example) -> str:
         """Suggest a marker for this column only, because the same word may be a real value in another."""
         if len(example.cell) > _MARKER_LENGTH_MAX:
-            return "if the column is meant as text, " + add_option("types", "text", name)
+            return "if the column is meant to be text, " + add_option("types", "text", name)
         common = self._options.null or frozenset()
         markers: dict[str, str | list[str]] = {ALL_COLUMNS: sorted(common)} if common else {}
         markers |= {column: sorted(own["null"]) for column, own in self._options.of_columns.items() if "null" in own}
@@ -436,7 +440,7 @@ class Survey:
 
     def _which_mark(self, name: str) -> str:
         choices = [with_option("decimal", mark, None if self._has_one_mark else name) for mark in ",."]
-        return "say which mark stands before the decimals: " + join_hints(choices, " or ")
+        return "specify the decimal separator: " + join_hints(choices, " or ")
 
     def _note(self, name: str, topic: str, message: str, hint: str | None) -> None:
         severity = WarningNotice if topic in _DOUBTFUL else Notice
@@ -455,21 +459,21 @@ class Survey:
             new = [*names[: unnamed[""] - 1], f"column{unnamed['']}"]
             note([""], f"column {unnamed['']} has no name in the header", "to name it, " + add_option("names", new))
         elif "" in unnamed:
-            message = f"column {unnamed['']} has no name in the header, so its field has the empty name: value['']"
+            message = f"column {unnamed['']} has no name in the header, so its field name is empty: value['']"
             note([""], message, "to use it as the key, " + add_key(f"column{unnamed['']}"))
         elif unnamed:
             note(unnamed, f"columns without a name in the header are called {listed(list(unnamed))}")
         with_formulas = [name for name, seen in zip(names, self._counts, strict=True) if seen.has_formulas]
-        hint = "to keep it, " + add_option("escape_formulas", False)
+        hint = "to keep the original text, " + add_option("escape_formulas", False)
         if self._formulas:
             count, line = self._formulas
-            message = f'a formula such as ="007" was read as its text in {counted(count, "cell")}'
-            note(with_formulas, f"{message}, {'first ' * (count > 1)}in line {line}", hint)
+            message = f'a formula such as ="007" was read as plain text in {counted(count, "cell")}'
+            note(with_formulas, f"{message}, {'first ' * (count > 1)}on line {line}", hint)
         if self._escaped:
             count, line = self._escaped
             message = f"the apostrophe before a formula was removed from {counted(count, 'cell')}"
             columns = names if self._table.escaped_names else with_formulas
-            note(columns, f"{message}, {'first ' * (count > 1)}in line {line}", hint)
+            note(columns, f"{message}, {'first ' * (count > 1)}on line {line}", hint)
         self._findings.note_columns(self._notes)
 
 
@@ -480,17 +484,17 @@ _MARKED: Final = {
 """For each decimal mark, the spellings about which the user gets a notice."""
 _MARKER_LENGTH_MAX: Final = 80
 _OF_TOPIC: Final = {
-    "mark": "points or commas are read in the same way",
+    "mark": "dots or commas are read in the same way",
     "null": "cells are read as NULL",
-    "text": "cells stay text",
-    "code": "cells stay text",
-    "unsorted": "dates stay text",
-    "date": "there are such dates",
+    "text": "cells are read as text",
+    "code": "cells are read as text",
+    "unsorted": "dates are read as text",
+    "date": "similar dates were found",
     "unit": "cells are read as numbers",
 }
 _DOUBTFUL: Final = frozenset({"mark", "text", "unsorted"})
 """The topics of notices which mean that values may be misread, or compare wrongly."""
-_OF_SORT: Final = {"number": "a number", "boolean": "true or false", "date": "a date of this format", "JSON": "JSON"}
+_OF_SORT: Final = {"number": "a number", "boolean": "true or false", "date": "a date in this format", "JSON": "JSON"}
 
 
 def _look_for_texts(block: Block, at: int, seen: _Counts) -> None:
@@ -517,7 +521,9 @@ def _doubt(seen: _Counts) -> str | None:
         first, second = sorted([one for unit, one in seen.units.items() if unit or "%" in seen.units])[:2]
         return f"{first} and {second} have different units"
     if -1 in seen.fractions and len(seen.fractions) > 2:
-        return f"the sheet stores cells such as {seen.stored_as_text} as texts, and as numbers, 1.1 would equal 1.10"
+        return (
+            f"cells such as {seen.stored_as_text} are stored as text, and converting them would make 1.1 equal to 1.10"
+        )
     return None
 
 

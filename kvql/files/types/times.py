@@ -53,27 +53,29 @@ class Times(NamedTuple):
         form = self.form._replace(spelling=TIMES_AS_WRITTEN)
         if is_for_query:
             return Times(form)
-        notice = f"the dates or times of column {short(name)} are kept as written"
+        notice = f"the dates or times in column {short(name)} are kept as written"
         hint = "to convert them to ISO 8601, " + add_option("date_format", AUTOMATIC, None if is_alone else name)
         if self.is_sorted:
-            return Times(form, notice=f"{notice}; in a store, write constants in the same way", hint=hint)
-        return Times(form, notice=f"{notice}, and do not sort by time", hint=hint, is_doubtful=True)
+            return Times(
+                form, notice=f"{notice}; once they are stored, comparisons must use the same format", hint=hint
+            )
+        return Times(form, notice=f"{notice}, and do not sort chronologically", hint=hint, is_doubtful=True)
 
     def with_zeros(self, name: str) -> Times:
         """Return the decision that only adds leading zeros, which the cells of CSV files and sheets always get."""
         start = f"column {short(name)} has dates such as {shorten(self.unpadded)}"
         form = self.as_written(name, is_for_query=True).form
-        return Times(form, _with_zeros, f"{start}; they get leading zeros, so that they sort by time")
+        return Times(form, _with_zeros, f"{start}; leading zeros are added so that they sort chronologically")
 
 
 def note_unused_formats(options: Options, converted: Collection[str], findings: Findings) -> None:
     """Report each pattern in the option ``date_format`` that fits none of the ``converted`` columns."""
     if date_texts.converter(options.date_format or "") and not converted:
-        findings.note(f"no column has only dates of the format {quote(options.date_format or '')}")
+        findings.note(f"no column consists entirely of dates in the format {quote(options.date_format or '')}")
     for name, own in options.of_columns.items():
         pattern = own.get("date_format", "")
         if date_texts.converter(pattern) and name.lower() not in map(str.lower, converted):
-            findings.note(f"no column called {short(name)} has only dates of the format {quote(pattern)}")
+            findings.note(f"no column called {short(name)} consists entirely of dates in the format {quote(pattern)}")
 
 
 def _with_zeros(cell: str) -> str | None:
@@ -226,9 +228,9 @@ class TimeSurvey:
         if (converted := convert(self._example)) is None:
             return Times()
         if in_utc:
-            notice = f"{start} in several time zones; they are converted to UTC, so that they sort by time"
+            notice = f"{start} in several time zones; they are converted to UTC so that they sort chronologically"
         else:
-            notice = f"{start}; to sort by time, they become ISO 8601 with leading zeros: {quote(converted)}"
+            notice = f"{start}; they are converted to ISO 8601 so that they sort chronologically: {quote(converted)}"
         is_sorted = len(self._marks) == 1 and not (in_utc or is_mixed or self._lacks_zeros or self._has_halves)
         cached = lru_cache(maxsize=4096)(convert)
         unpadded = self._example if self._lacks_zeros and _with_zeros(self._example) else ""
@@ -238,7 +240,7 @@ class TimeSurvey:
         if self._sorts[_YEAR_LAST] and not self._orders:
             return "some begin with the day, and others with the month"
         if self._sorts[_YEAR_LAST] and len(self._orders) > 1:
-            return "the day or the month may come first"
+            return "it is unclear whether the day or the month comes first"
         return "their years have two digits" if self._has_short_years else ""
 
     def _of_ambiguous_dates(self, name: str, cause: str, scope: str | None) -> Times:
@@ -255,9 +257,9 @@ class TimeSurvey:
         elif self._orders:
             hint = "to convert them, set the date_format option to a pattern that matches them"
         else:
-            hint = "write all dates of the column in one order"
+            hint = "use the same day and month order for every date in the column"
         start = f"column {short(name)} has dates such as {shorten(example)}"
-        notice = f"{start}; they stay texts that do not sort by time, because {cause}"
+        notice = f"{start}; they are kept as text and do not sort chronologically, because {cause}"
         return Times(notice=notice, hint=hint, is_doubtful=True)
 
     def _of_clocks(self, name: str) -> Times:
@@ -265,5 +267,5 @@ class TimeSurvey:
         if self._is_iso and len(self._hours) == 1:
             return Times(TimeForm(("HH:MM" if 2 in self._hours else "H:MM") + seconds))
         start = f"column {short(name)} has times such as {shorten(self._example)}"
-        notice = f"{start}; they are all written like '09:30' or '21:30', so that they sort by time"
+        notice = f"{start}; they are converted to 24-hour format, as in '09:30', so that they sort chronologically"
         return Times(TimeForm(f"HH:MM{seconds}"), lru_cache(maxsize=4096)(date_texts.as_iso), notice)

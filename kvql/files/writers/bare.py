@@ -18,8 +18,8 @@ def refusal(columns: Sequence[str], subject: str) -> Error | None:
     """Return an error unless the last column can stand for a row: it is the only one, or the value of a pair."""
     if len(columns) == 1 or list(columns) == [KEY, VALUE]:
         return None
-    message = f"{subject} needs one column, or key and value, but the result has {len(columns):,} columns"
-    return errors.error(errors.INVALID, message, hint="select one column, or write whole rows in the format jsonl")
+    message = f"{subject} requires one column, or key and value, but the result has {len(columns):,} columns"
+    return errors.error(errors.INVALID, message, hint="select one column, or write whole rows in the jsonl format")
 
 
 def write_lines(values: Iterable[Any], out: Write) -> None:
@@ -44,5 +44,5 @@ def write_features(values: Iterable[Any], out: Write) -> None:
 def _check_feature(value: Any) -> Any:
     if is_object(value) and value.load().get("type") == "Feature":
         return value
-    message = f"{shorten(as_json(value))} is not a Feature of GeoJSON"
-    raise errors.error(errors.INVALID, message, hint="add WHERE type = 'Feature', or end the name in .json")
+    message = f"{shorten(as_json(value))} is not a GeoJSON Feature"
+    raise errors.error(errors.INVALID, message, hint="add WHERE type = 'Feature', or export to a .json file")

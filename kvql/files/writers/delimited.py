@@ -57,9 +57,9 @@ class Formulas:
     def notice(self, hint: str | None = None) -> Notice:
         """Return the notice about the texts that were escaped."""
         cells = "1 cell" if self.count == 1 else f"{self.count:,} cells"
-        why = "so that a spreadsheet runs no formula"
+        why = "to prevent spreadsheets from running formulas"
         example = f"{':' if self.count == 1 else ', such as'} {shorten(self.first)}"
-        return Notice(f"{why}, an apostrophe was put before {cells}{example}", hint)
+        return Notice(f"{why}, an apostrophe was added to the start of {cells}{example}", hint)
 
 
 class Documents:
@@ -73,7 +73,7 @@ class Documents:
         rest = iter(rows)
         first = list(islice(rest, 1)) if VALUE in names else []
         if first and type(value := first[0][names.index(VALUE)]) is Json and value.text[0] == "{":
-            hint = "for a column for each field, write SELECT key, value.*"
+            hint = "to get one column per field, use SELECT key, value.*"
             self.notices.append(Notice("each document was written as JSON in one cell", hint))
         return chain(first, rest)
 

@@ -51,10 +51,10 @@ def write(
     """Write a workbook, and return notices. Raise 54001 if the rows do not fit into a sheet."""
     sheet = "Sheet1" if sheet is None else str(sheet)
     if not _SHEET_NAME.fullmatch(sheet):
-        hint = "it has 1 to 31 characters, and none of \\ / ? * : [ ]"
-        raise errors.error(errors.INVALID, f"invalid name of a sheet: {short(sheet)}", hint=hint)
+        hint = "a sheet name must be 1 to 31 characters long and cannot contain \\ / ? * : [ ]"
+        raise errors.error(errors.INVALID, f"invalid sheet name: {short(sheet)}", hint=hint)
     if len(names) > _COLUMNS_MAX:
-        raise _too_large(f"a sheet has at most {_COLUMNS_MAX:,} columns")
+        raise _too_large(f"too many columns for an Excel sheet (the limit is {_COLUMNS_MAX:,})")
     letters, changed = list(map(_letters, range(len(names)))), dict[str, None]()
     with zipfile.ZipFile(path, "w", zipfile.ZIP_DEFLATED, compresslevel=1) as book:
         for name, text in _frame(sheet).items():
@@ -70,11 +70,13 @@ def write(
                 ]
                 data = f'<row r="{number}">{"".join(cells)}</row>'.encode()
                 if number > ROWS_MAX or (size := size + len(data)) > zipfile.ZIP64_LIMIT * 0.9:
-                    raise _too_large(f"a sheet has at most {ROWS_MAX:,} rows and 1.8 GiB")
+                    raise _too_large(f"too much data for an Excel sheet (the limits are {ROWS_MAX:,} rows and 1.8 GiB)")
                 out.write(data)
             out.write(b"</sheetData></worksheet>")
     shown = listed([short(quoted(name)) for name in changed])
-    return [Notice(f"numbers or times that Excel would change were written as text, in {shown}")] * bool(changed)
+    return [Notice(f"some numbers or times in {shown} were written as text because Excel would alter them")] * bool(
+        changed
+    )
 
 
 def _too_large(message: str) -> errors.Error:
@@ -109,7 +111,9 @@ def _text(value: Any, column: str, changed: dict[str, None]) -> str:
     if type(value) in (int, float, Decimal, date, datetime):
         changed[column] = None
     if len(text) > _LENGTH_MAX // 2 and len(text.encode("utf-16-le")) > 2 * _LENGTH_MAX:
-        raise _too_large(f"a cell has at most {_LENGTH_MAX:,} characters, but one of {short(quoted(column))} has more")
+        raise _too_large(
+            f"a value in {short(quoted(column))} is too long for Excel (the limit is {_LENGTH_MAX:,} characters)"
+        )
     return f' t="inlineStr"><is><t xml:space="preserve">{_escaped(text)}</t></is>'
 
 

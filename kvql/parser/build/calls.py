@@ -74,7 +74,7 @@ def named_argument(name: str, expr: Expression, *, span: Span) -> Call:
 
 def _parameter(name: str, span: Span) -> str:
     if not exact(name).isidentifier():
-        raise errors.error(errors.UNKNOWN_FUNCTION, f"no function has a parameter {name[:40]}", span=span)
+        raise errors.error(errors.UNKNOWN_FUNCTION, f"invalid function parameter name {name[:40]}", span=span)
     return exact(name).lower()
 
 

@@ -116,11 +116,13 @@ def field(
             own.append(trait)
         elif "label" not in trait:
             if not constraints:
-                raise errors.error(errors.SYNTAX, "a clause of a constraint stands before the constraint", span=span)
+                raise errors.error(
+                    errors.SYNTAX, "a constraint option must come after the constraint that it applies to", span=span
+                )
             constraints[-1][2].append(trait)
         label = trait.get("label")
     if label is not None:
-        raise errors.error(errors.SYNTAX, "a constraint is missing after its name", span=label.span)
+        raise errors.error(errors.SYNTAX, "expected a constraint definition after the constraint name", span=label.span)
     made = FieldDef(name, type or TypeName("any"), **_merged(own, span), collation=collated_by, span=span)
     return made, tuple([named_constraint(*one, span=span) for one in constraints])
 
@@ -158,7 +160,9 @@ def create_table(
     columns = tuple([one[0] for one in fields if isinstance(one, tuple)])
     constraints = tuple([each for one in fields for each in (one[1] if isinstance(one, tuple) else [one])])
     if filling[0] and (constraints or any(one != FieldDef(one.name, TypeName("any")) for one in columns)):
-        raise errors.error(errors.SYNTAX, "CREATE TABLE AS takes only names for its columns", span=span)
+        raise errors.error(
+            errors.SYNTAX, "the column list of CREATE TABLE AS cannot include types or constraints", span=span
+        )
     stored = tuning.shown([one for one in options if table and tuning.is_of_table(one)])
     options = tuple([one for one in options if not (table and tuning.is_of_table(one))])
     return ast.CreateNamespace(
@@ -320,7 +324,7 @@ def restart_option(number: int | None = None, *, span: Span) -> _Trait:
 
 def _column(dotted: _Names, span: Span) -> _Names:
     if len(dotted) not in (2, 3):
-        raise errors.error(errors.SYNTAX, "write the column as table.column", span=span)
+        raise errors.error(errors.SYNTAX, "the column name must be qualified, as in table.column", span=span)
     if len(dotted) == 2:
         return dotted
     return table_name(f"{dotted[0].text}.{dotted[1].text}", span=dotted[1].span or span), dotted[2]
@@ -355,7 +359,7 @@ def alter_table(
     first = actions[0]
     if any(isinstance(one, tuple) for one in actions):
         if not is_plain or len(actions) > 1:
-            hint = "set KVQL's own options in an ALTER TABLE with nothing else"
+            hint = "set KVQL options in a separate, plain ALTER TABLE statement"
             raise _unsupported(f"ALTER {kind}{' IF EXISTS' * if_exists} with SET (…)", span, hint)
         return ast.AlterNamespace(name, first, span=span)
     if is_plain and len(actions) == 1 and first.action == "OWNER":
@@ -458,7 +462,9 @@ def comment_on_constraint(part: Name, name: Name, text: ast.Operand | None, *, s
 
 def comment_on_index(kind: str, index: Name, table: Name, text: ast.Operand | None, *, span: Span) -> ast.CommentOn:
     if kind != "INDEX":
-        raise errors.error(errors.SYNTAX, "only an index or a constraint is named with ON and its table", span=span)
+        raise errors.error(
+            errors.SYNTAX, "ON with a table name can only be used for an index or a constraint", span=span
+        )
     return ast.CommentOn(kind, table, text, index, span=span)
 
 
@@ -481,7 +487,7 @@ def pragma(name: Name, value: Expression, *, span: Span) -> ast.SetConstraints |
             return ast.SetConstraints((), word in ("off", "false", "0"), True, span=span)
         case "rules", "postgres" | "sqlite" | "kvql":
             return ast.UseRules(word, span=span)
-    hint = "there are foreign_keys = ON | OFF and rules = postgres | sqlite | kvql"
+    hint = "the supported pragmas are foreign_keys = ON | OFF and rules = postgres | sqlite | kvql"
     raise _unsupported(f"PRAGMA {name.text} = {word}", span, hint)
 
 

@@ -111,7 +111,9 @@ def all_members(operand: Expression, *, span: Span) -> Each:
 def further(path: Each, step: str | EachMember | Expression, span: Span) -> Each:
     """Return a path with ``[*]`` that is one step longer."""
     if len(path.steps) >= NESTING_MAX:
-        raise errors.error(errors.TOO_COMPLEX, f"JSON is nested at most {NESTING_MAX} levels deep", span=span)
+        raise errors.error(
+            errors.TOO_COMPLEX, f"the JSON path is nested too deeply (the limit is {NESTING_MAX} levels)", span=span
+        )
     return Each(path.operand, (*path.steps, step), path.of_object, span=span)
 
 
@@ -122,7 +124,7 @@ def slice_step(low: Expression | None, high: Expression | None, *, span: Span) -
 def collation(name: str, *, span: Span) -> Step:
     """Accept the collations that compare texts as KVQL does."""
     if (usual := _COLLATIONS.get(name.strip('"').lower())) is None:
-        hint = "texts are compared by their code points; to ignore case, compare lower(…)"
+        hint = "strings are compared by code point; to ignore case, use lower(…)"
         raise errors.error(errors.NOT_SUPPORTED, f"COLLATE {name[:40]} is not supported", hint=hint, span=span)
     return "", usual, span.end
 
@@ -150,8 +152,8 @@ def postfix(operand: Expression, steps: list[Step], *, span: Span) -> Expression
             node = Call("array_slice", (node, *argument), span=so_far)
         elif kind == "(":
             if type(node) is not Column or ".".join(node.parts).lower() not in SCHEMAS:
-                message = "only the schemas pg_catalog and public can stand before a function"
-                raise errors.error(errors.SYNTAX, message, hint="write function(value)", span=so_far)
+                message = "a function name can only be qualified with the schema pg_catalog or public"
+                raise errors.error(errors.SYNTAX, message, hint="use function(value)", span=so_far)
             node = changed(argument, span=so_far)
         elif kind and type(argument.name) is TypeOrField:
             node = Field(cast(node, argument.name.type, span=so_far), argument.name.field, span=so_far)
@@ -165,7 +167,9 @@ def _longer(node: Column, steps: list[Step], start: int) -> tuple[Column, list[S
     parts = [operand for _, operand, _ in takewhile(lambda step: step[0] == ".", steps)]
     span = Span(start, steps[len(parts) - 1][2])
     if len(parts) > NESTING_MAX:
-        raise errors.error(errors.TOO_COMPLEX, f"JSON is nested at most {NESTING_MAX} levels deep", span=span)
+        raise errors.error(
+            errors.TOO_COMPLEX, f"the JSON path is nested too deeply (the limit is {NESTING_MAX} levels)", span=span
+        )
     return Column((*node.parts, *parts), span=span), steps[len(parts) :]
 
 
@@ -246,7 +250,9 @@ def other_chain(first: Expression, rest: list[Any], *, span: Span) -> Expression
     for operator, operand in zip(rest[::2], rest[1::2], strict=True):
         if operator in _COMPARISONS and type(operand) is Call and operand.name in ("any", "some", "all"):
             if len(operand.arguments) != 1:
-                raise errors.error(errors.SYNTAX, f"{operand.name.upper()} takes one array", span=operand.span)
+                raise errors.error(
+                    errors.SYNTAX, f"{operand.name.upper()} requires a single array argument", span=operand.span
+                )
             first = quantified(first, operator, (as_array(operand.arguments[0]), operand.name == "all"), span=span)
         elif operator in _COMPARISONS:
             first = matches(first, operator, operand, span=span)
@@ -281,7 +287,7 @@ def similar(
 
 def overlaps(left: Expression, right: Expression, *, span: Span) -> Call:
     if type(left) is not Row or type(right) is not Row or not len(left.items) == len(right.items) == 2:
-        raise errors.error(errors.SYNTAX, "OVERLAPS needs (start, end) on both sides", span=span)
+        raise errors.error(errors.SYNTAX, "OVERLAPS requires (start, end) on both sides", span=span)
     return Call("overlaps", (*left.items, *right.items), span=span)
 
 
@@ -299,8 +305,8 @@ def in_query(operand: Expression, select: Select, *, negated: bool = False, span
 
 def in_path(operand: Expression, array: Expression, *, negated: bool = False, span: Span) -> Quantified:
     if (word := bare_word(array)) in ("NULL", "TRUE", "FALSE", "SELECT"):  # the lexer has taken it for a field
-        message = f"{word} needs parentheses after IN"
-        raise errors.error(errors.SYNTAX, message, hint=f"write IN ({word} …)", span=array.span)
+        message = f"{word} must be in parentheses after IN"
+        raise errors.error(errors.SYNTAX, message, hint=f"use IN ({word} …)", span=array.span)
     return Quantified("<>" if negated else "=", operand, as_array(array), negated, span=span)
 
 
@@ -378,7 +384,7 @@ def type_(name: str, precision: str = "", scale: str = "", *, span: Span) -> Typ
 def plain_type(name: str, precision: str = "", scale: str = "", *, span: Span) -> TypeName:
     sizes = [size for size in (precision, scale) if size]
     if any(len(size) > 9 for size in sizes):
-        raise errors.error(errors.OVERFLOW, "the argument of a type is too large", span=span)
+        raise errors.error(errors.OVERFLOW, "type modifier is too large", span=span)
     name = part(name, span=span)
     return TypeName(_type_name(name) if "." in name or '"' in name else name.lower(), tuple(map(int, sizes)), span=span)
 
@@ -398,7 +404,7 @@ def _type_name(written: str) -> str:
 
 def zoned_type(type: TypeName, zone: bool, *, span: Span) -> TypeName:
     if type.name not in ("time", "timestamp"):
-        raise errors.error(errors.SYNTAX, f"type {type.name[:40]} has no time zone", span=span)
+        raise errors.error(errors.SYNTAX, f"type {type.name[:40]} does not support time zones", span=span)
     return TypeName(type.name + "tz" * zone, type.arguments, span=span)
 
 

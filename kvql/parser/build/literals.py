@@ -86,8 +86,8 @@ def escaped_text(token: str, *, span: Span) -> Literal:
             place = span.start + 2 + m.start()
             raise errors.error(
                 errors.INVALID,
-                f"invalid escape {m[0][:10]!s} in a text" if m[0].isprintable() else "invalid escape in a text",
-                hint=r"the escapes are \n \t \r \\ \' \xHH \uXXXX \UXXXXXXXX",
+                f"invalid escape {m[0][:10]!s} in a string" if m[0].isprintable() else "invalid escape in a string",
+                hint=r"the valid escapes are \n \t \r \\ \' \xHH \uXXXX \UXXXXXXXX",
                 span=Span(place, place + len(m[0])),
             )
         return chr(int(m[kind], 16))
@@ -102,12 +102,12 @@ def _unicode_text(token: str, span: Span) -> Literal:
         return "\\" if m[1] == "\\" else chr(int(m[1], 16))
 
     if token[0] == '"':
-        raise errors.error(errors.NOT_SUPPORTED, "a name after U& is not supported", span=span)
+        raise errors.error(errors.NOT_SUPPORTED, "Unicode escapes (U&) are not supported in identifiers", span=span)
     try:
         body = re.sub(r"\\(\\|[0-9A-Fa-f]{4}|\+[0-9A-Fa-f]{6}|)", replace, token[1:-1].replace("'" * 2, "'"))
         return _literal(body.encode("utf-16", "surrogatepass").decode("utf-16"), span)
     except ValueError:
-        hint = r"the escapes are \XXXX \+XXXXXX and \\"
+        hint = r"the valid escapes are \XXXX \+XXXXXX and \\"
         raise errors.error(errors.SYNTAX, "invalid Unicode escape", hint=hint, span=span) from None
 
 
@@ -133,7 +133,7 @@ def bytes_(token: str, *, span: Span) -> Literal:
     raise errors.error(
         errors.BAD_CAST,
         f"invalid hexadecimal digits in {_shorten(token)}",
-        hint="two digits of 0-9 and a-f for each byte: x'1fff'",
+        hint="use two hexadecimal digits (0-9, a-f) for each byte, as in x'1fff'",
         span=span,
     )
 
@@ -214,7 +214,7 @@ def interval_in(string: str, unit: str, digits: str = "", *, span: Span) -> Lite
     try:
         return any_interval(f"{string[:-1]} {unit.lower()}'", span=span)
     except errors.Error as e:
-        hint = f"write a number before the unit: '90' {unit}"
+        hint = f"put a number before the unit: '90' {unit}"
         raise errors.error(e.sqlstate, e.message, hint=hint, span=span).about(**e.facts) from None
 
 
@@ -282,7 +282,7 @@ def param(token: str | int, *, span: Span) -> Param:
         raise errors.error(
             errors.UNDEFINED_PARAMETER,
             f"there is no parameter {_shorten(token)}",
-            hint=f"parameters count from {token[0]}1",
+            hint=f"parameters are numbered from {token[0]}1",
             span=span,
         )
     return _param(place - 1, span)

@@ -174,7 +174,9 @@ def escaped_text(token: str, *, span: Span) -> ast.Literal:
         text = _ESCAPE.sub(_unescaped, token[2:-1].encode()).decode(errors="surrogatepass")
         return ast.Literal(text.encode("utf-16", "surrogatepass").decode("utf-16"), span=span)
     except ValueError:
-        raise errors.error(errors.INVALID, "the escapes of a text are not valid UTF-8", span=span) from None
+        raise errors.error(
+            errors.INVALID, "the escape sequences in the string do not form valid UTF-8", span=span
+        ) from None
 
 
 _OUTSIDE: Final = re.compile(

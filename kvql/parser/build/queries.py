@@ -60,8 +60,8 @@ def namespace_star(qualifier: Expression, excluded: tuple[Name, ...], *, span: S
     if isinstance(qualifier, ast.Each) and not excluded:
         return _item(all_members(qualifier, span=span), None, span)
     if not isinstance(qualifier, ast.Column):
-        hint = "name the value in a subquery: SELECT x.* FROM (SELECT … AS x)"
-        raise errors.error(errors.SYNTAX, "only a name can stand before .*", hint=hint, span=qualifier.span)
+        hint = "give the value an alias in a subquery: SELECT x.* FROM (SELECT … AS x)"
+        raise errors.error(errors.SYNTAX, ".* can only follow a table or column name", hint=hint, span=qualifier.span)
     return _item(Star(qualifier.parts[0], qualifier.parts[1:], excluded, span=span), None, span)
 
 
@@ -73,7 +73,7 @@ def whole_row(qualifier: Expression, *, span: Span) -> Expression:
 
 _MISTAKES: Final = {
     **{word: f"an expression is missing before {word}" for word in ("FROM", "WHERE", "AS", "AND", "OR")},
-    **{word: f"{word} cannot stand here" for word in ("ALL", "DISTINCT", "NOT", "SELECT")},
+    **{word: f"{word} is not allowed here" for word in ("ALL", "DISTINCT", "NOT", "SELECT")},
 }
 """The keywords that are not read as a field if a name follows, each with the likely mistake."""
 
@@ -107,7 +107,7 @@ def labelled(expression: Expression, label: Name, *, span: Span) -> Item:
         raise errors.error(
             errors.SYNTAX,
             f'syntax error at or near "{label.text[:40]}"',
-            hint=f'{mistake} (as a name it stands in double quotes: "{last.parts[0]}")',
+            hint=f'{mistake} (to use it as a name, put it in double quotes: "{last.parts[0]}")',
             span=label.span,
         ).about(is_misread=True)
     return _item(expression, label, span)
@@ -265,8 +265,8 @@ def source(tables: FromItem, as_of: ast.AsOf | None, *, span: Span) -> FromItem:
     if as_of is None:
         return tables
     if any(one.select.span is None for one in found(tables, ast.Derived)):
-        message = "AS OF cannot follow a table with other names for its columns"
-        hint = "write (SELECT * FROM t AS OF …) AS x (a, b)"
+        message = "AS OF cannot follow a table that has column aliases"
+        hint = "use (SELECT * FROM t AS OF …) AS x (a, b)"
         raise errors.error(errors.NOT_SUPPORTED, message, hint=hint, span=as_of.span)
     if type(tables) is ast.Sampled:
         return Joined(tables, (), as_of, span=span)
@@ -277,7 +277,7 @@ def source(tables: FromItem, as_of: ast.AsOf | None, *, span: Span) -> FromItem:
     raise errors.error(
         errors.SYNTAX,
         f"AS OF cannot follow {'HISTORY OF' if history else other}",
-        hint="choose the changes with WHERE key.revision <= n" if history else "write AS OF after a namespace",
+        hint="filter the changes with WHERE key.revision <= n" if history else "put AS OF after a namespace",
         span=as_of.span,
     )
 
@@ -313,7 +313,7 @@ def sampled(
 ) -> ast.Sampled:
     if method.upper() not in ("SYSTEM", "BERNOULLI"):
         message = f"tablesample method {method[:40].lower()} does not exist"
-        raise errors.error(errors.NO_SUCH_OBJECT, message, hint="write SYSTEM or BERNOULLI", span=span)
+        raise errors.error(errors.NO_SUCH_OBJECT, message, hint="use SYSTEM or BERNOULLI", span=span)
     return ast.Sampled(table_or_file(namespace, alias, span=span), method.upper(), percent, seed, span=span)
 
 
@@ -411,7 +411,7 @@ def table_function(
         return ast.TableFunction(_function(name, arguments, span), *heading, ordinality, span=span)
     if ordinality:
         hint = "number the rows with row_number() OVER ()"
-        raise errors.error(errors.NOT_SUPPORTED, "a file has no WITH ORDINALITY", hint=hint, span=span)
+        raise errors.error(errors.NOT_SUPPORTED, "WITH ORDINALITY is not supported for files", hint=hint, span=span)
     return file_table(file_function(name, arguments, span=span), heading, span=span)
 
 
@@ -449,11 +449,11 @@ def file_function(name: Name, arguments: tuple[Expression, ...], *, span: Span) 
     path = arguments[0] if arguments else None
     options = [option for option in map(_file_option, arguments[1:]) if option is not None]
     if word not in FILE_FUNCTIONS:
-        hint = f"write SUMMARIZE SELECT * FROM {word[:40]}(…)"
-        raise errors.error(errors.SYNTAX, "SUMMARIZE needs a namespace, a file or a query", hint=hint, span=span)
+        hint = f"use SUMMARIZE SELECT * FROM {word[:40]}(…)"
+        raise errors.error(errors.SYNTAX, "SUMMARIZE requires a namespace, a file or a query", hint=hint, span=span)
     if not isinstance(path, ast.Literal | ast.Param) or len(options) < len(arguments) - 1:
-        message = f"{word} takes the name of a file, as a constant or a parameter, and options"
-        raise errors.error(errors.SYNTAX, message, hint=f"write {word}('file', option = value, …)", span=span)
+        message = f"{word} requires a file name (a constant or a parameter), followed only by named options"
+        raise errors.error(errors.SYNTAX, message, hint=f"use {word}('file', option = value, …)", span=span)
     form, rest = without_format(tuple(options))
     implied = FILE_FUNCTIONS[word]
     return ast.File(path, form or (Name(implied, span=span) if implied else None), rest, span=span)

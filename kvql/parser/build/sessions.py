@@ -219,7 +219,7 @@ def copy_stream(source: Name | ast.Select, stream: _Stream, *, span: Span) -> as
     if isinstance(source, Name):
         return copy_columns(source, (), stream, span=span)
     if stream[0]:
-        raise errors.error(errors.SYNTAX, "COPY FROM needs a table", span=source.span)
+        raise errors.error(errors.SYNTAX, "COPY FROM requires a table", span=source.span)
     return ast.CopyStream("", (), source, *stream, span=span)
 
 
@@ -255,7 +255,7 @@ def about_extension(word: str, atoms: _Atoms, *, span: Span) -> ast.AboutExtensi
     words.end()
     for name in names:
         if name not in (*BUILT_IN, LANGUAGE) and not may_be_missing:
-            hint = f"the extensions are {', '.join(EXTENSIONS)}"
+            hint = f"the supported extensions are {', '.join(EXTENSIONS)}"
             raise errors.error(errors.NOT_SUPPORTED, f'extension "{name[:64]}" is not supported', hint=hint, span=span)
     return ast.AboutExtension(verb, names, span=span)
 
@@ -271,7 +271,7 @@ def unlisten(atom: _Atom, *, span: Span) -> ast.Unlisten:
 
 def notify(channel: Name, payload: ast.Operand | None = None, *, span: Span) -> ast.Notify:
     if isinstance(payload, ast.Param):
-        raise errors.error(errors.SYNTAX, "NOTIFY takes no parameter", span=payload.span)
+        raise errors.error(errors.SYNTAX, "the payload of NOTIFY cannot be a parameter", span=payload.span)
     return ast.Notify(cut_name(channel.text), "" if payload is None else _text(payload), span=span)
 
 

@@ -180,7 +180,12 @@ def write_only(
     """Make an UPDATE or DELETE with the word ONLY."""
     made = build(*after_only(word, namespace, alias), *rest, span=span)
     if made.alias is not alias and made.where is None:
-        raise errors.error(errors.SYNTAX, "an alias without AS needs a WHERE", hint="or leave out ONLY", span=span)
+        raise errors.error(
+            errors.SYNTAX,
+            "a WHERE clause is required when the alias is given without AS",
+            hint="add a WHERE clause, or remove ONLY",
+            span=span,
+        )
     return made
 
 
@@ -277,8 +282,8 @@ def older_options(words: tuple[Name | Literal, ...], *, span: Span) -> tuple[ast
     for word in rest:
         name = word.text.upper() if isinstance(word, Name) else ""
         if not isinstance(word, Name) or name not in _OLDER_OPTIONS:
-            hint = "write the options in brackets: (FORMAT csv, HEADER)"
-            raise errors.error(errors.SYNTAX, "unknown option of COPY", hint=hint, span=word.span)
+            hint = "put the options in parentheses: (FORMAT csv, HEADER)"
+            raise errors.error(errors.SYNTAX, "unrecognized COPY option", hint=hint, span=word.span)
         if name == "CSV":
             options.append(ast.Option(Name("format", span=word.span), Literal("csv", span=word.span), span=word.span))
         elif name == "HEADER":
@@ -286,7 +291,7 @@ def older_options(words: tuple[Name | Literal, ...], *, span: Span) -> tuple[ast
         elif isinstance(value := next(rest, None), Literal):
             options.append(ast.Option(word, value, span=word.span))
         else:
-            raise errors.error(errors.SYNTAX, f"{name} needs a value in single quotes", span=word.span)
+            raise errors.error(errors.SYNTAX, f"{name} requires a value in single quotes", span=word.span)
     return tuple(options)
 
 

@@ -68,7 +68,7 @@ def _text(option: Option) -> str:
 def of_index(options: Sequence[Option]) -> tuple[str, ...]:
     for option in options:
         if option.name.text.lower() not in _OF_INDEXES:
-            message = f"the option {option.name.text[:40]} of an index is not supported"
+            message = f"index option {option.name.text[:40]} is not supported"
             raise errors.error(errors.NOT_SUPPORTED, message, span=option.span)
     return shown(options)
 
@@ -89,8 +89,8 @@ def of_options(kind: str, given: Options) -> Alteration | _Options:
         stored = shown(options)
     elif kind != "VIEW" and any(map(is_of_table, options)):
         other = next(one for one in options if not is_of_table(one))
-        message = f"option {other.name.text[:40]} is not a storage parameter of PostgreSQL"
-        raise errors.error(errors.INVALID, message, hint="set KVQL's options in another statement", span=other.span)
+        message = f"option {other.name.text[:40]} is not a PostgreSQL storage parameter"
+        raise errors.error(errors.INVALID, message, hint="set KVQL options in a separate statement", span=other.span)
     elif given.resets:
         return tuple([changed(one, value=ast.Literal(None, span=one.span)) for one in options])
     else:
@@ -112,7 +112,7 @@ def set_logging(word: str, *, span: Span) -> Alteration:
 def _check_only(clause: str, given: Name, known: str) -> None:
     if given.text.lower() != known:
         message = f"{clause} is not supported"
-        raise errors.error(errors.NOT_SUPPORTED, message, hint=f"there is only {known}", span=given.span)
+        raise errors.error(errors.NOT_SUPPORTED, message, hint=f"only {known} is available", span=given.span)
 
 
 def tablespace(name: Name, *, span: Span) -> Name:
@@ -125,7 +125,7 @@ def placed(options: _Options, tablespace: Name, *, span: Span) -> _Options:
 
 
 def with_method(method: Name, options: _Options, *, span: Span) -> _Options:
-    _check_only("another access method for tables", method, "heap")
+    _check_only("this table access method", method, "heap")
     return options
 
 

@@ -37,7 +37,7 @@ _of_database: Final = re.compile(
 _of_rights: Final = re.compile(
     r"(?:GRANT\s.*?\sON\s+(?:TABLE|SEQUENCE|SCHEMA)|REVOKE\s.*?\sON\s+SCHEMA)\s", re.IGNORECASE
 ).match
-_ONE_DATABASE: Final = "a store is one database, which has the schema public"
+_ONE_DATABASE: Final = "a store is a single database with a built-in public schema"
 
 
 def translated(text: str, where: Span, reading: Reading) -> Parsed | None:
@@ -55,7 +55,7 @@ def translated(text: str, where: Span, reading: Reading) -> Parsed | None:
             case None if reason := _own_type(text, reading):
                 return Parsed(ast.Skipped(reason), None, where, text)
             case None | ast.GrantSchema() if _of_rights(text):
-                return Parsed(ast.Skipped("KVQL has other rights: see GRANT"), None, where, text)
+                return Parsed(ast.Skipped("KVQL uses a different privilege model (see GRANT)"), None, where, text)
             case None if re.match(r"(?is)COPY\s.*\sFROM\s+STDIN\b", text):
                 reading.copy = ast.CopyStream("")
             case ast.SetSetting(name, values):
@@ -69,7 +69,7 @@ def translated(text: str, where: Span, reading: Reading) -> Parsed | None:
                 return None
             case ast.CopyStream(is_from=True):
                 reading.copy = ast.CopyStream("")
-                raise _refused("COPY with options", "IMPORT reads a CSV file")
+                raise _refused("COPY with options", "to load a CSV file, use IMPORT")
             case ast.CreateNamespace() | ast.Alter() | ast.CreateView() | ast.CreateIndex() if reading.types:
                 return item._replace(statement=_with_base_types(item.statement, reading.types))
             case ast.Analyze():
@@ -90,12 +90,12 @@ def _own_type(text: str, reading: Reading) -> str:
         return ""
     verb, name, rest = *map(str.lower, found.group(1, 2)), found[3]
     if verb != "create":
-        return "the type was replaced" if name in reading.types else ""
+        return "the domain was replaced by its base type" if name in reading.types else ""
     table = parse_one(f"CREATE TABLE t (c {rest})", Span(0, 0), postgres=True).statement
     if not isinstance(table, ast.CreateNamespace):
         return ""
     reading.types[name] = base = _with_base_types(table.fields[0], reading.types)
-    return f"its columns get the type {base.type.name}, without its checks"
+    return f"columns of this domain use the type {base.type.name}, without the domain's constraints"
 
 
 def _with_base_types(node: Any, types: dict[str, ast.FieldDef]) -> Any:
@@ -119,10 +119,10 @@ def _command(words: list[str], reading: Reading) -> ast.Skipped | None:
     if words[0] in ("\\restrict", "\\unrestrict"):  # they forbid the other commands, which KVQL never runs
         return None
     if words[0] not in ("\\c", "\\connect"):
-        raise _refused(f"psql's command {words[0]}")
+        raise _refused(f"the psql command {words[0]}")
     reading.database = reading.database or words[-1]
     if reading.database != words[-1]:
-        raise _refused("a second database", "load each database into a store of its own")
+        raise _refused("a second database", "load each database into a separate store")
     return ast.Skipped(_ONE_DATABASE)
 
 
@@ -139,7 +139,7 @@ def insert_for(copy: ast.CopyStream) -> ast.Insert:
 def copied_row(line: str, columns: tuple[str, ...]) -> tuple[ast.Literal, ...]:
     cells = line.split("\t")
     if columns and len(cells) != len(columns):
-        message = f"a row of COPY has {names.counted(len(cells), 'value')} for {names.counted(len(columns), 'column')}"
+        message = f"a COPY row has {names.counted(len(cells), 'value')} for {names.counted(len(columns), 'column')}"
         raise errors.error(errors.SYNTAX, message)
     return tuple(map(_cell if "\\" in line else _literal, cells))
 
@@ -163,4 +163,4 @@ def unescaped(text: str) -> str:
     try:
         return _ESCAPE.sub(_unescaped, text.encode()).decode() if "\\" in text else text
     except ValueError:
-        raise errors.error(errors.INVALID, "invalid escape in a row of COPY") from None
+        raise errors.error(errors.INVALID, "invalid escape in COPY data") from None

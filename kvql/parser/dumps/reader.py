@@ -159,7 +159,9 @@ def _parts(source: Reader, copy: ast.CopyStream) -> Iterator[Parsed]:
             try:
                 if is_last and own != "\\.":
                     raise errors.error(
-                        errors.SYNTAX, "the rows of COPY do not end with \\.", hint="is the file cut off?"
+                        errors.SYNTAX,
+                        "the COPY data is missing the end-of-data marker \\.",
+                        hint="the file may be truncated",
                     )
                 if copy.table and not is_last:
                     rows.append(postgres.copied_row(own, copy.columns))

@@ -43,7 +43,7 @@ def translated(text: str, where: Span, reading: Reading) -> Parsed | None:
         if node.namespace.text == "sqlite_sequence":
             return item._replace(statement=_counter(node, reading))
         if (fraction := _fraction(node, reading.integers.get(node.namespace.text, []))) is not None:
-            message, hint = "a column for whole numbers has a fraction", "declare the column as NUMERIC"
+            message, hint = "an integer column contains a fractional value", "declare the column as NUMERIC"
             error = errors.error(errors.TYPE_MISMATCH, message, hint=hint, span=fraction.span, source=text)
             return Parsed(None, error, where, text)
         if _needs_work(text):
@@ -83,7 +83,9 @@ def _function(call: ast.Call) -> Any:
 def _respelt(m: re.Match[str], reading: Reading) -> str:
     """Keep the length, so that errors have the right positions."""
     if m["clause"]:
-        reading.left_out.append((m[0], "texts are compared exactly" if m[0][0] in "cC" else "a conflict is an error"))
+        reading.left_out.append(
+            (m[0], "strings are compared exactly" if m[0][0] in "cC" else "conflicts always raise an error")
+        )
     if m.lastgroup == "name":
         return f'"{m[0][1:-1]}"'
     return m[0] if m.lastgroup is None else "= " if m["equal"] else re.sub(r"\S", " ", m[0])
@@ -95,7 +97,7 @@ def _counter(node: ast.Insert, reading: Reading) -> ast.Statement:
             restart = ast.SequenceOptions(restart=True, restart_with=max(last, 0) + 1)
             field = ast.FieldDef(reading.keys[table], ast.TypeName(""), sequence=restart)
             return ast.Alter("TABLE", ast.Name(table), (ast.Alteration("SET_IDENTITY", field.name, field=field),))
-    return ast.Skipped("this is not the counter of a table in this script")
+    return ast.Skipped("the sequence does not belong to a table in this script")
 
 
 def _value(node: ast.Expression) -> ast.Expression:
