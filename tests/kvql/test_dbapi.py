@@ -401,7 +401,7 @@ def test_assertions(auto: dbapi.Connection) -> None:
     assert (error.sqlstate, error.message, error.hint) == ("P0004", "no", "the subquery is 3")
     assert failure(auto, "ASSERT (SELECT value FROM main) = 1").sqlstate == "21000"
     error = failure(auto, "ASSERT TRUE, ?", [5])
-    assert error.sqlstate == "22023" and "message must be text" in error.message
+    assert error.sqlstate == "22023" and "message must be a string" in error.message
     with pytest.raises(kvql.IntegrityError), auto.transaction():
         auto.execute("PUT c 3")
         auto.execute("ASSERT FALSE")
@@ -412,7 +412,7 @@ def test_invalid_arguments(target: dict[str, Any], auto: dbapi.Connection) -> No
     """These calls fail with a helpful error, and the connection stays usable."""
     wrong: Any
     for wrong in (None, 5, b"GET a", ast.Literal(1)):
-        with pytest.raises(kvql.InterfaceError, match="a statement is text or a syntax tree"):
+        with pytest.raises(kvql.InterfaceError, match="a statement must be a string or a syntax tree"):
             auto.execute(wrong)
     with pytest.raises(kvql.DataError, match="must not be empty"):
         auto.execute("PUT a 1", idempotency_key="")

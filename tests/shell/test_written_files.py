@@ -52,9 +52,9 @@ def test_files_at_the_prompt(terminal: Callable[..., Terminal], tmp_path: Path) 
     t.keys("SHOW DATA\r")
     t.wait_for("(1 row")
     t.keys("\\last > b.csv\r")
-    t.wait_for("an apostrophe was put", times=2)
+    t.wait_for("an apostrophe was added", times=2)
     t.keys("\\o c.csv\rSHOW DATA\r")
-    t.wait_for("an apostrophe was put", times=3)
+    t.wait_for("an apostrophe was added", times=3)
     assert {(tmp_path / f"{name}.csv").read_text() for name in "abc"} == {"key,value\na,'=1\n"}
 
 

@@ -246,7 +246,7 @@ def test_parameters_of_the_wrong_shape(given: object) -> None:
 def test_a_key_is_text(key: object) -> None:
     error = refusal(ast.Get((P(0, span=Span(4, 5)),)), [key])
     assert error.sqlstate == "22023" and error.span == Span(4, 5)
-    assert error.message.startswith("a key must be text, not")
+    assert error.message.startswith("a key must be a string, not")
 
 
 @pytest.mark.parametrize(

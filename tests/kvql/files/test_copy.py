@@ -14,7 +14,7 @@ def copy(load, columns, content, options=""):
     (load.folder / "a.csv").write_bytes(content.encode())
     load.con.execute(f"CREATE TABLE t ({columns})")
     notices = load.con.execute(f"COPY t FROM 'a.csv' {options}").notices
-    told = "\n".join(f"{one.message}; {one.hint}" for one in notices if "keys are generated" not in one.message)
+    told = "\n".join(f"{one.message}; {one.hint}" for one in notices if "keys were generated" not in one.message)
     return load.con.execute("SELECT * FROM t ORDER BY key").fetchall(), told
 
 
@@ -43,7 +43,7 @@ def test_cells_arrive_without_a_notice(load, columns, content, options, rows):
         (TEXTS, "B,a\n1,2\n", "(FORMAT csv)", [("2", "1")], "is read as the header"),
         (TEXTS, "x,oops\ny,2\n", "", [("x", "oops"), ("y", "2")], "looks like a header"),
         (TEXTS, "x\\ty\t\\N\n", "", [("x\\ty", "\\N")], "FORMAT text"),
-        (TEXTS, "x, y\nz, w\n", "", [("x", "y"), ("z", "w")], "spaces at the start"),
+        (TEXTS, "x, y\nz, w\n", "", [("x", "y"), ("z", "w")], "leading spaces"),
         (TEXTS, "'=x,y\n", "(FORMAT csv)", [("'=x", "y")], "ESCAPE_FORMULAS"),
         (MIXED, "x,$5\ny,$6\n", "", [("x", 5), ("y", 6)], "without the $"),
         (MIXED, "x,1\n,\ny,2\n", "(IGNORE_ERRORS)", [("x", 1), ("y", 2)], "1 row was rejected: line 2"),
@@ -70,8 +70,8 @@ def test_a_guess_has_a_notice(load, columns, content, options, rows, told):
         (MIXED, "x,1\ny,NA\n", "(FORMAT csv)", "option NULL: 'NA'"),
         (MIXED, 'x,1\ny,""\n', "(FORMAT csv)", "line 2"),
         (MIXED, "x,1\ny,$2\n", "(FORMAT csv)", "line 2"),
-        (MIXED, "x,1\n\\.\ny,2\n", "(FORMAT csv)", "line 3: the row stands behind"),
-        (TEXTS, 'x,1\ny,5" disk\n', "(FORMAT csv)", "a quote in line 2 is not closed"),
+        (MIXED, "x,1\n\\.\ny,2\n", "(FORMAT csv)", "line 3: the row comes after the end-of-data marker"),
+        (TEXTS, 'x,1\ny,5" disk\n', "(FORMAT csv)", "unterminated quote on line 2"),
     ],
 )
 def test_a_row_is_never_dropped(load, columns, content, options, told):

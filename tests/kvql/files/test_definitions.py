@@ -195,7 +195,7 @@ def test_a_new_dict_says_that_it_does_not_get_the_definition(load, tmp_path):
     kvql.open(tmp_path / "store").close()
     with kvql.connect(tmp_path / "store", files=load.folder, autocommit=True) as con:
         [notice] = con.execute("IMPORT FROM 'a.kvql'").notices
-        assert "does not get the columns and indexes" in notice.message
+        assert "the columns and indexes in the file were not created" in notice.message
         assert con.execute("SELECT key, value FROM main").fetchall() == [("a", 1)]
 
 

@@ -25,7 +25,7 @@ from kvql.files.host import Host
 from kvql.values import Json, display
 from tests.servers import ADMIN, PASSWORDS, Server
 
-CHANGES = "IMPORT would not make the same pairs from this file: "
+CHANGES = "importing this file would not restore the data exactly: "
 TEXTS = [
     "", "x", "NA", "1,5", "1.200", " 5", "5 ", "TRUE", "true", "007", "7", "-5", "+1", "=1+1", "'=1", "'", "@a", "\t",
     "a,b\n", "a\r", '"', '""', 'a,"",b', "[1]", "{", "null", "\\N", "key", "value", "ö\x01\x9b\u2028", "a;b;c", "--x",
@@ -179,7 +179,7 @@ def test_a_file_cannot_publish_a_namespace(client: Client, tmp_path: Path) -> No
 )
 def test_a_damaged_definition(client: Client, tmp_path: Path, text: str) -> None:
     (tmp_path / "a.kvql").write_text(f"-- kvql namespace: {text}\nUPSERT a 1;")
-    with pytest.raises(Error, match="line 1: invalid options or fields"):
+    with pytest.raises(Error, match="line 1: invalid namespace options or fields"):
         client.run("IMPORT FROM 'a.kvql' INTO copy")
 
 
@@ -220,13 +220,13 @@ def test_a_column_for_each_field(client: Client, tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("values", "file", "change"),
     [
-        ({"k": {"a": 1}, "l": {"b": ""}}, 'key,a,b k,1, l,,""', "missing fields become null"),
-        ({"k": {"a": 1}, "l": {"a": 2}, "m": 5}, "key,value,a k,,1 l,,2 m,5,", "all values become objects"),
-        ({"k": {"a": "7", "b": 1}}, "key,a,b k,7,1", "other types in a"),
-        ({"k": {"a": 1}, "l": {"a": "x"}}, "key,a k,1 l,x", "other types in a"),
-        ({"k": {"key": 1}}, "key,value.key k,1", "other names: value.key"),
-        ({"k": "10115"}, "key,value k,10115", "other types of values: TEXT becomes INTEGER"),
-        ({"key": "value"}, "key,value key,value", "the key 'key' is changed or left out"),
+        ({"k": {"a": 1}, "l": {"b": ""}}, 'key,a,b k,1, l,,""', "missing fields would become null"),
+        ({"k": {"a": 1}, "l": {"a": 2}, "m": 5}, "key,value,a k,,1 l,,2 m,5,", "all values would become objects"),
+        ({"k": {"a": "7", "b": 1}}, "key,a,b k,7,1", "types would change in a"),
+        ({"k": {"a": 1}, "l": {"a": "x"}}, "key,a k,1 l,x", "types would change in a"),
+        ({"k": {"key": 1}}, "key,value.key k,1", "field names would change: value.key"),
+        ({"k": "10115"}, "key,value k,10115", "value types would change: TEXT becomes INTEGER"),
+        ({"key": "value"}, "key,value key,value", "the key 'key' would be changed or lost"),
     ],
 )
 def test_columns_that_change_the_pairs(client: Client, tmp_path: Path, values: Any, file: str, change: str) -> None:
@@ -249,11 +249,11 @@ def test_other_values_stay_in_one_column(client: Client, tmp_path: Path, values:
     [
         ({"t": "=x", "n": 2}, None),
         ({"n": 2, "t": None}, None),
-        ({"t": 5, "n": 2}, "other types in t"),
-        ({"t": "x", "n": "NA"}, "other types in n"),
-        ({"t": "x"}, "missing fields become null"),
-        ({"t": "x", "n": 2, "late": True}, "missing fields become null"),
-        (5, "all values become objects"),
+        ({"t": 5, "n": 2}, "types would change in t"),
+        ({"t": "x", "n": "NA"}, "types would change in n"),
+        ({"t": "x"}, "missing fields would become null"),
+        ({"t": "x", "n": 2, "late": True}, "missing fields would become null"),
+        (5, "all values would become objects"),
     ],
 )
 def test_the_last_of_many_pairs_differs(client: Client, last: Any, change: str | None) -> None:
@@ -265,9 +265,9 @@ def test_json_says_what_it_loses(client: Client) -> None:
     fill(client, {"a": 1.5, "b": b"x", "c": Decimal(5)})
     fill(client, {"d": 1}, "TTL 1h")
     types = "FLOAT becomes DECIMAL, BYTES becomes TEXT, DECIMAL becomes INTEGER"
-    assert copied(client, "a.jsonl") == [f"1 pair would lose the time to live; other types of values: {types}"]
+    assert copied(client, "a.jsonl") == [f"1 pair would lose the TTL; value types would change: {types}"]
     client.run("CREATE NAMESPACE shop (a integer) WITH (max_keys = 5)")
-    lost = "the file does not contain the options (max_keys) and the column definitions (a) of the table"
+    lost = "this file format does not preserve the table's options (max_keys) or column definitions (a)"
     assert told(client, "EXPORT shop TO 'a.json'") == [lost]
 
 
@@ -323,7 +323,7 @@ def test_parquet_of_several_types_has_text(client: Client) -> None:
     client.run("IMPORT FROM 'a.parquet' INTO texts")
     assert [row[2] for row in pairs(client, "texts")] == ["1", "x", "x'ff'", "2.50"]
     client.run("DELETE b, c")
-    assert copied(client, "b.parquet") == ["other types of values: INTEGER becomes DECIMAL"]
+    assert copied(client, "b.parquet") == ["value types would change: INTEGER becomes DECIMAL"]
 
 
 # ── formulas ──────────────────────────────────────────────────────────────────────────────────────────────────────────
@@ -332,7 +332,9 @@ def test_parquet_of_several_types_has_text(client: Client) -> None:
 @pytest.mark.parametrize(("form", "mark"), [("csv", ","), ("tsv", "\t")])
 def test_formulas(client: Client, tmp_path: Path, form: str, mark: str) -> None:
     fill(client, {"=k": {"@a": "=1+1", "n": -5}, "l": {"@a": "'+x", "n": Decimal("-0.5")}, "m": {"@a": "'x", "n": 1}})
-    notice = "so that a spreadsheet runs no formula, an apostrophe was put before 4 cells, such as '@a'"
+    notice = (
+        "to prevent spreadsheets from running formulas, an apostrophe was added to the start of 4 cells, such as '@a'"
+    )
     assert told(client, f"EXPORT TO 'a.{form}'") == [notice]
     file = "key,'@a,n\n'=k,'=1+1,-5\nl,''+x,-0.5\nm,'x,1\n"
     assert (tmp_path / f"a.{form}").read_text() == file.replace(",", mark)
@@ -347,17 +349,17 @@ def test_formulas(client: Client, tmp_path: Path, form: str, mark: str) -> None:
 @pytest.mark.parametrize(
     ("rest", "code", "message"),
     [
-        ("TO 'a.txt'", "22023", "says no format"),
-        ("TO 'a.ods'", "22023", "says no format"),
+        ("TO 'a.txt'", "22023", "cannot determine the file format"),
+        ("TO 'a.ods'", "22023", "cannot determine the file format"),
         ("TO 'a.csv' FORMAT cvs", "22023", "unknown format cvs"),
         ("TO 'a.csv' WITH (skip = 1)", "22023", "unknown option skip"),
-        ("TO 'a.json' WITH (escape_formulas = false)", "22023", "does not apply to a file in the format json"),
+        ("TO 'a.json' WITH (escape_formulas = false)", "22023", "does not apply to the json format"),
         ("TO 'none/a.csv'", "58P01", "a.csv: No such file or directory"),
         ("TO '../a.csv'", "42501", "this connection uses only files in"),
         ("TO '.a.csv'", "42501", "not .a.csv, which is hidden"),
         ("TO '.cache/a.csv'", "42501", "not .cache/a.csv, which is hidden"),
         ("TO '../.a.csv'", "42501", "not ../.a.csv(?!, which)"),
-        ("TO 'a.py' FORMAT csv", "42501", "this connection writes only data files"),
+        ("TO 'a.py' FORMAT csv", "42501", "this connection can only write data files"),
         ("missing TO 'a.csv'", "3F000", "missing"),
         ("WHERE 1 / value > 0 TO 'a.csv'", "22012", "division by zero"),
     ],
@@ -404,7 +406,7 @@ def test_devices(client: Client) -> None:
     screen, terminal = os.openpty()
     for form in ("csv", "jsonl", "kvql"):
         anywhere(client, f"EXPORT TO '{os.ttyname(terminal)}' FORMAT {form}")
-    with pytest.raises(Error, match="binary data is not written to a terminal"):
+    with pytest.raises(Error, match="cannot write binary data to a terminal"):
         anywhere(client, f"EXPORT TO '{os.ttyname(terminal)}' FORMAT parquet")
     os.write(terminal, b"END")
     shown = b""

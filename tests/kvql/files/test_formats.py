@@ -29,7 +29,7 @@ def test_a_settings_file_is_not_taken_for_csv(load, name):
 def test_json_and_a_stated_format_are_read_under_any_name(load, name, content, clauses):
     done = load(content, clauses, name)
     assert done.values == [{"a": 1, "b": 2}]
-    assert "guessed" not in done.notices
+    assert "assumed" not in done.notices
 
 
 @pytest.mark.parametrize("name", [".env", ".env.production", "a.properties.example"])
@@ -40,13 +40,13 @@ def test_a_settings_file_is_known_by_its_name(load, name):
 
 
 def test_a_guess_with_one_column_gets_a_notice(load):
-    with pytest.warns(DoubtWarning, match="guessed to be csv, but it has only one column"):
+    with pytest.warns(DoubtWarning, match="assumed to be a CSV file, but it has only one column"):
         assert load(SETTINGS, name="a.txt").column("host=db") == ["zones=a,b", "port=80"]
     for statement in ("SELECT * FROM 'a.txt'", "DRY RUN IMPORT FROM 'a.txt'"):
         with pytest.warns(DoubtWarning, match="only one column"):
             load.con.execute(statement)
-    assert "guessed" not in load(SETTINGS, "FORMAT csv", "a.txt").notices
-    assert "guessed" not in load(SETTINGS, name="a.csv").notices
+    assert "assumed" not in load(SETTINGS, "FORMAT csv", "a.txt").notices
+    assert "assumed" not in load(SETTINGS, name="a.csv").notices
 
 
 @pytest.mark.parametrize(

@@ -75,7 +75,7 @@ def test_an_empty_string_is_found_late_in_a_large_file(con, tmp_path):
 
 
 def test_like_points_out_what_sqlite_would_find(con):
-    assert run(con, "count_if(title LIKE '%the%')") == ([(1,)], ["to ignore case, write ILIKE"])
+    assert run(con, "count_if(title LIKE '%the%')") == ([(1,)], ["to ignore case, use ILIKE"])
     assert run(con, "count_if(title ILIKE '%the%')") == ([(2,)], [])
 
 
@@ -105,4 +105,4 @@ def test_the_cast_for_arithmetic_on_strings_keeps_fractions(con):
 
 def test_other_spellings_of_columns_get_a_hint(con):
     assert "numbered from 1" in error_hint(con, "SELECT column0 FROM read_csv('f.csv', header = false)")
-    assert error_hint(con, "SELECT [Unit price] FROM 'f.csv'").endswith('write "Unit price"')
+    assert error_hint(con, "SELECT [Unit price] FROM 'f.csv'").endswith('use "Unit price"')

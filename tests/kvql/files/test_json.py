@@ -57,8 +57,8 @@ def test_a_single_line_is_a_row(load: Importer) -> None:
 def test_what_is_left_out_or_changed_gets_a_notice(load: Importer) -> None:
     done = load('{"count": 1,\n"data": [{"n": NaN}]}', name="a.json")
     assert done.values == [{"n": None}]
-    assert "the rows are those in the member 'data'; left out: count" in done.notices
-    assert "NaN was read as null in 1 row, in line 2" in done.notices
+    assert "reading rows from the JSON member 'data'; ignored: count" in done.notices
+    assert "NaN was read as null in 1 row, on line 2" in done.notices
 
 
 def test_mongoexport(load: Importer) -> None:
@@ -82,7 +82,7 @@ def test_rejected_rows_have_their_text_and_line(load: Importer, end: str) -> Non
         "[1]": "22P02",
         '{"n": 1}': "22023 the row has no field id",
         '{"id": null}': "22023 the key is empty",
-        '{"id": {"a": 1}}': "22023 the key must be a text or a number",
+        '{"id": {"a": 1}}': "22023 the key must be a string or a number",
         '{"id": "a"}': "23505",
         '{"id": "c", "n": Infinity}': "22P02",
         '{"id": "d", "n": 1e1001}': "22003",
@@ -98,10 +98,10 @@ def test_rejected_rows_have_their_text_and_line(load: Importer, end: str) -> Non
 @pytest.mark.parametrize(
     ("content", "clauses", "message"),
     [
-        (f"[{A}]\n[{B}]\n", "", "line 2: more text after the end of the JSON value"),
+        (f"[{A}]\n[{B}]\n", "", "line 2: unexpected text after the end of the JSON value"),
         (f'[{A}, {{"i', "KEY id", "1 pair written, up to line 1"),
         (f"[{A}\n{B}]", "", "line 2: expected ','"),
-        ("\x00\x01", "", "not a JSON array of objects"),
+        ("\x00\x01", "", "expected a JSON object or an array of objects"),
         ("", "", "the file is empty"),
         ("[1, 2]", "", "all 2 rows were rejected"),
         (f'{{"a": [{A}], "b": [{B}]}}', "", "choose one: IMPORT FROM 'a.json' WITH (path = 'a')"),

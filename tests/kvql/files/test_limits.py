@@ -38,13 +38,13 @@ def run(folder: Path, name: str, start: str, piece: str, count: int, end: str, s
 
 
 FILES = {
-    "line.csv": ("id,t\n1,", "x" * MB, 400, "\n", "54001: line 2 has more than 16,777,216 characters"),
-    "quote.csv": ('id,t\n1,"', "2,xxxxxxx\n" * (MB // 10), 400, "", "42601: not valid CSV: a quote in line 2"),
+    "line.csv": ("id,t\n1,", "x" * MB, 400, "\n", "54001: line 2 is too long (the limit is 16,777,216 characters)"),
+    "quote.csv": ('id,t\n1,"', "2,xxxxxxx\n" * (MB // 10), 400, "", "42601: invalid CSV: unterminated quote on line 2"),
     "columns.csv": ("id", ",c" * 100_000, 1, "\n", "54001: the file has 100,001 columns; the limit is 4,096"),
     "commas.csv": ("id", "," * MB, 15, "\n", "54001"),
     "cells.csv": ("id,t\n1,a\n2", ",xy" * MB, 5, "\n", "54001: line 3 has 5,000,001 cells"),
     "line.jsonl": ('{"id": "', "x" * MB, 400, '"}', "54001"),
-    "row.json": ('[{"id": "', "x" * MB, 400, '"}]', "54001: the row in line 1 has more than"),
+    "row.json": ('[{"id": "', "x" * MB, 400, '"}]', "54001: the row on line 1 is too long"),
     "levels.json": ('[{"id": ', "[" * 100_000, 1, "", "nested more than 100 levels deep"),
     "exponent.jsonl": ('{"id":1e999999999}', "", 0, "", "22003"),
     "exponent.json": ('[{"id":1,"n":1e999999999}]', "", 0, "", "22003"),

@@ -121,4 +121,4 @@ def test_on_a_server(folder: Path, server: Server) -> None:
 def test_only_dry_run_previews_an_import(folder: Path, prefix: str) -> None:
     with kvql.connect(":memory:", files=folder) as con, pytest.raises(kvql.NotSupportedError) as caught:
         con.execute(f"{prefix} IMPORT FROM 'few.csv'")
-    assert caught.value.hint == "to preview it, write DRY RUN IMPORT"
+    assert caught.value.hint == "to preview it, use DRY RUN IMPORT"

@@ -48,10 +48,10 @@ def test_options_as_postgresql_writes_them(load: Importer) -> None:
         ("COPY (SELECT 1 / (3000 - n) FROM generate_series(1, 3000) n) TO 'a.xlsx'", "22012"),
         ("COPY (SELECT repeat('x', 40000) AS long) TO 'a.xlsx'", "54001.*one of long has more"),
         ("COPY (SELECT n FROM generate_series(1, 5000) n) TO 'a.xlsx'", "54001.*at most 5,000 rows"),
-        ("COPY (SELECT 1) TO 'a.xlsx' (sheet 'a/b')", "invalid name of a sheet"),
+        ("COPY (SELECT 1) TO 'a.xlsx' (sheet 'a/b')", "invalid sheet name"),
         ("COPY (SELECT 1) TO 'a.xlsx' (delimiter ';')", "does not apply"),
-        ("COPY (SELECT 1) TO 'a.xlsx' (format csv)", "cannot have the format csv"),
-        ("EXPORT (SELECT 1) TO 'a.kvql'", "only for pairs"),
+        ("COPY (SELECT 1) TO 'a.xlsx' (format csv)", "cannot write the csv format"),
+        ("EXPORT (SELECT 1) TO 'a.kvql'", "cannot be exported in the kvql format"),
         ("EXPORT (FROM nothing) TO 'a.xlsx'", "3F000"),
         ("EXPORT (SELECT 1) TO 'a.py' FORMAT csv", "42501"),
     ],
@@ -75,7 +75,7 @@ def test_a_workbook_changes_no_value_in_silence(load: Importer) -> None:
         [noon, 2**62],
     )
     assert [one.message for one in cursor.notices] == [
-        "numbers or times that Excel would change were written as text, in id"
+        "some numbers or times in id were written as text because Excel would alter them"
     ]
     sheet = CalamineWorkbook.from_path(load.folder / "a.xlsx").get_sheet_by_name("Q1 & Q2")
     assert sheet.to_python()[1] == [noon.replace(tzinfo=None), str(2**62), "=A1", "\x01"]

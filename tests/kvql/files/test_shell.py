@@ -69,7 +69,7 @@ def test_control_c(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
             patched.setattr(Progress, "step", press)
             code, shown = run(client, statement)
         assert code == exits.INTERRUPTED
-        assert "ERROR 57014" in shown and "ON CONFLICT DO NOTHING goes on there" in shown
+        assert "ERROR 57014" in shown and "rerun the import with ON CONFLICT DO NOTHING" in shown
         ((written,),) = client.run("COUNT").rows
         assert 0 < written < 30_000
         _, shown = run(client, f"{statement} ON CONFLICT DO NOTHING")

@@ -64,7 +64,7 @@ def test_a_file_has_its_own_columns(load: Importer) -> None:
     assert refusal(load.con, "SELECT totl FROM 'sales.csv'").hint == "did you mean total?"
     assert refusal(load.con, "SELECT key.ttl FROM 'sales.csv'").sqlstate == "42703"
     assert refusal(load.con, "FROM 'sales.csv' WITH (skipp = 1)").hint == "did you mean skip?"
-    assert refusal(load.con, "FROM 'sales'").hint == "for a namespace, write a name without quotes: sales"
+    assert refusal(load.con, "FROM 'sales'").hint == "if you mean a namespace, use the name without quotes: sales"
     assert sorted(os.listdir(load.folder)) == ["it's.txt", "sales.csv"]
 
 
@@ -102,7 +102,7 @@ def test_a_pattern(load: Importer) -> None:
     (load.folder / "1.csv").write_text("zip,n\n00601,1\n")
     (load.folder / "2.csv").write_text("zip\n10115\n")
     assert told(load, "FROM '*.csv'") == [
-        "the files have different columns: 2.csv lacks n, so its rows have NULL there",
+        "the files have different columns: 2.csv is missing n, so NULL is used instead",
         "the files have different types: column zip is text in 1.csv, number in 2.csv",
     ]
     assert rows(load, """SELECT zip FROM '*.csv' WITH (types = {"zip": "text"})""") == [("00601",), ("10115",)]
@@ -154,7 +154,7 @@ def test_no_url_and_no_file_without_a_folder(load: Importer, monkeypatch: pytest
     (load.folder / "a.csv").write_text("n\n1\n")
     monkeypatch.chdir(load.folder)
     for statement in ("FROM 'file://a.csv'", "FROM 'file://a.csv?b=*'", "COPY (SELECT 1) TO 'file://b.csv'"):
-        assert "URLs are not read" in refusal(load.con, statement).message
+        assert "reading from a URL is not supported" in refusal(load.con, statement).message
     assert refusal(load.con, "FROM '-'").sqlstate == "0A000"
     with kvql.connect(":memory:", autocommit=True) as con:
         for statement in ("FROM 'a.csv'", "SUMMARIZE read_csv('a.csv')", "COPY (SELECT 1) TO 'b.csv'"):

@@ -71,15 +71,15 @@ def test_options(load: Importer, content: str | bytes, clauses: str) -> None:
 @pytest.mark.parametrize(
     ("content", "notice"),
     [
-        (SAVED["title-of-sheet.csv"], "line 1 above the header left out: 'Cities'\nto begin with line 1, write IMPORT"),
-        (SAVED["repeated.csv"], "1 row repeats the header and was left out, in line 3"),
+        (SAVED["title-of-sheet.csv"], "skipped line 1 above the header: 'Cities'\nto start at line 1, write IMPORT"),
+        (SAVED["repeated.csv"], "1 row repeats the header and was skipped, on line 3"),
         ("a,1\nb,2\n", "line 1 looks like data, so the columns are called column1, column2"),
         (
             ",n\n0,1\n",
-            "its field has the empty name: value['']\nto use it as the key, write IMPORT FROM 'a.csv' KEY column1",
+            "its field name is empty: value['']\nto use it as the key, write IMPORT FROM 'a.csv' KEY column1",
         ),
         (",n,,m\n0,1,2,3\n", "columns without a name in the header are called column1, column3"),
-        ("a;b,c\nd;e,f\n", "the delimiter is taken to be ';', but ',' fits, too"),
+        ("a;b,c\nd;e,f\n", "assuming that the delimiter is ';', but it could also be ','"),
         ("id,n\n", "the file has no rows below its header"),
     ],
 )
@@ -111,10 +111,10 @@ def test_columns(load: Importer, content: str, clauses: str, rows: list[dict[str
 
 
 def test_a_name_that_is_repeated(load: Importer) -> None:
-    assert "rename one of the columns id" in load.fails("id,id\na,b\n", "KEY id")
+    assert "rename one of the id columns" in load.fails("id,id\na,b\n", "KEY id")
     done = load("why,why,why_2\na,b,c\n")
     assert done.values == [{"why": "a", "why_2_": "b", "why_2": "c"}]
-    assert "line 1 repeats names of columns; the later ones are called why_2_" in done.notices
+    assert "line 1 has duplicate column names, so the duplicates were renamed to why_2_" in done.notices
 
 
 def test_quotes_and_empty_cells(load: Importer) -> None:
@@ -136,26 +136,26 @@ def test_rejected_rows_have_their_text_and_line(load: Importer, end: str) -> Non
 @pytest.mark.parametrize(
     ("name", "content", "clauses", "message"),
     [
-        ("a.csv", 'k,v\na,1\nb,"open\nc,3\n', "", "a quote in line 3 is not closed"),
-        ("a.csv", 'k,v\na,"open\nb,2\nc,"x"\n', "", "a quote in line 2 is not closed"),
-        ("a.csv", 'k,v,w\na,"open,1\nb,2,3\nc,4,5"\nd,6,7\n', "", "a quote in line 2 is not closed"),
-        ("a.csv", 'id,"name\n1,2\n', "", "a quote in line 1 is not closed"),
-        ("a.csv", 'id,"na"me\n1,2\n', "", "the names of the columns are not valid CSV"),
+        ("a.csv", 'k,v\na,1\nb,"open\nc,3\n', "", "unterminated quote on line 3"),
+        ("a.csv", 'k,v\na,"open\nb,2\nc,"x"\n', "", "unterminated quote on line 2"),
+        ("a.csv", 'k,v,w\na,"open,1\nb,2,3\nc,4,5"\nd,6,7\n', "", "unterminated quote on line 2"),
+        ("a.csv", 'id,"name\n1,2\n', "", "unterminated quote on line 1"),
+        ("a.csv", 'id,"na"me\n1,2\n', "", "the header on line 1 is not valid CSV"),
         ("a.csv", '""a\n', "WITH (header = false)", "the only row was rejected"),
         ("a.csv", "", "", "the file is empty"),
         ("a.csv", CLEAN, "WITH (skip = 5)", "the file ends before line 6"),
-        ("a.csv", CLEAN.encode("cp1252"), "", "byte 0xf6 in line 2"),
+        ("a.csv", CLEAN.encode("cp1252"), "", "byte 0xf6 on line 2"),
         ("a.csv", CLEAN.encode("cp1252"), "", "WITH (encoding = 'windows-1252')"),
         ("a.csv", CLEAN.encode("utf-16-le"), "", "WITH (encoding = 'utf-16-le')"),
-        ("a.csv.gz", SAVED["a.csv.gz"][:-9], "", "cannot be unpacked"),
-        ("a.xls", b"\xd0\xcf\x11\xe0", "", "if it has a password, save it without one"),
-        ("a.txt", "a", "", "add FORMAT and one of csv, tsv"),
+        ("a.csv.gz", SAVED["a.csv.gz"][:-9], "", "could not decompress"),
+        ("a.xls", b"\xd0\xcf\x11\xe0", "", "if the workbook is password-protected, save a copy without the password"),
+        ("a.txt", "a", "", "add FORMAT followed by one of csv, tsv"),
         ("a.txt", "a", "FORMAT cvs", "did you mean csv?"),
         ("a.csv", CLEAN, "WITH (delimeter = ';')", "did you mean delimiter?"),
         ("a.csv", CLEAN, "WITH (delimiter = '::')", "write one character"),
         ("a.csv", CLEAN, "WITH (encoding = 'idna')", "invalid value for option encoding"),
         ("a.csv", CLEAN, "WITH (encoding = 'unicode_escape')", "invalid value for option encoding"),
-        ("a.csv", CLEAN, "WITH (sheet = 1)", "option sheet does not apply to a file in the format csv"),
+        ("a.csv", CLEAN, "WITH (sheet = 1)", "option sheet does not apply to the csv format"),
         ("a.csv", CLEAN, "WITH (skip = 1, skip = 1)", "specified more than once"),
     ],
 )

@@ -211,7 +211,10 @@ def test_other_texts_stay(load: Importer, name: str, cells: str) -> None:
 def test_ambiguous_dates_need_the_option(load: Importer, name: str) -> None:
     write(load, name, ["02/01/2026", "01/02/2026"])
     [notice] = load.con.execute(f"FROM '{name}'").notices
-    assert "the day or the month may come first" in notice.message and "date_format = 'DD/MM/YYYY'" in notice.hint
+    assert (
+        "it is unclear whether the day or the month comes first" in notice.message
+        and "date_format = 'DD/MM/YYYY'" in notice.hint
+    )
     source = f"'{name}' WITH (date_format = 'DD/MM/YYYY')"
     assert column(load, f"SELECT c FROM {source} ORDER BY c") == ["2026-01-02", "2026-02-01"]
     assert column(load, f"SELECT n FROM {source} WHERE c = '01/02/2026'") == [1]

@@ -27,7 +27,7 @@ def table(cells: str) -> str:
         ("12,50|1.200,5|1.300", [D("12.50"), D("1200.5"), 1300], "is read with a decimal comma"),
         ("1.200|15", [D("1.200"), 15], "if it separates thousands, write IMPORT FROM 'a.csv' WITH (decimal = ',')"),
         ("TRUE|false|True|NA", [True, False, True, None], "read as NULL"),
-        (r"1|NA|NULL|\N|#N/A", [1, None, None, None, None], "4 cells of column c are read as NULL, such as 'NA' in"),
+        (r"1|NA|NULL|\N|#N/A", [1, None, None, None, None], "4 cells in column c are read as NULL, such as 'NA' on"),
     ],
 )
 def test_numbers_and_booleans(load: Importer, cells: str, values: list[Any], notice: str) -> None:
@@ -39,20 +39,20 @@ def test_numbers_and_booleans(load: Importer, cells: str, values: list[Any], not
 @pytest.mark.parametrize(
     ("cells", "notice"),
     [
-        ("01067|10115", "column c stays text: '01067' in line 2 is not a number"),
+        ("01067|10115", "column c is read as text: '01067' on line 2 is not a number"),
         ("+4930123|+4489123", ""),
         ("713752e1|220145e3", ""),
         ("DE|NA|FR", ""),
         ("1.2.10|10.0.0.1", ""),
         (
             "1|2|unknown",
-            "'unknown' in line 4 is not a number\n"
+            "'unknown' on line 4 is not a number\n"
             """if it means NULL, write IMPORT FROM 'a.csv' WITH (null = {"c": "unknown"})""",
         ),
-        ("1,200|15", "the comma in '1,200' in line 2 has two meanings"),
+        ("1,200|15", "the comma in '1,200' on line 2 could be a decimal or thousands separator"),
         ("1.5|2.5|3,5", "WITH (decimal = ',') or IMPORT FROM 'a.csv' WITH (decimal = '.')"),
-        ("1|2|1e+999999999", "stays text"),
-        ("1|2|" + "9" * 5000, "stays text"),
+        ("1|2|1e+999999999", "is read as text"),
+        ("1|2|" + "9" * 5000, "is read as text"),
         ("2024-01-31|2024-02-01", ""),
         (
             "01/02/2024|03/04/2024",
@@ -92,7 +92,7 @@ def test_decimal_commas_among_commas(load: Importer, content: str, option: str, 
 @pytest.mark.long
 def test_a_late_text_decides_for_all_rows(load: Importer) -> None:
     done = load(table("|".join(["12345678901234567"] * 8000 + ["x"])))
-    assert set(done.column("c")) == {"12345678901234567", "x"} and "'x' in line 8002" in done.notices
+    assert set(done.column("c")) == {"12345678901234567", "x"} and "'x' on line 8002" in done.notices
 
 
 @pytest.mark.parametrize(

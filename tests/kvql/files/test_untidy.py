@@ -28,7 +28,7 @@ def table(*cells: str) -> str:
 
 
 TABLES: dict[str, Case] = {
-    "total": ("name,n\npen,1\nink,2\nTotal,3\n", PENS, "line 4 is left out, because it is the total"),
+    "total": ("name,n\npen,1\nink,2\nTotal,3\n", PENS, "line 4 was skipped because it is the total"),
     "total in numbers": ("y;n\n20;1,5\n21;2\nSumme:;3,50\n", rows("y,n", (20, D("1.5")), (21, 2)), "totals = true"),
     "total of money": (
         'x,n\na,$900\nb,$300.50\nAll items,"$1,200.50"\n',
@@ -43,7 +43,7 @@ TABLES: dict[str, Case] = {
     "sum by chance": ("name,n\npen,1\nink,2\npad,3\n", [*PENS, {"name": "pad", "n": 3}], ""),
     "film": ("name,n\npen,1\nink,2\nTotal Recall,7\n", [*PENS, {"name": "Total Recall", "n": 7}], ""),
     "comments": ('# a\n# b\n# c, "d\nname,n\npen,1\n# x\n#y\n# z, too\nink,2\n', PENS, "6 comments left out, first in"),
-    "comment like a row": ("# by us, today\nname,n\npen,1\nink,2\n", PENS, "1 comment left out, in line 1"),
+    "comment like a row": ("# by us, today\nname,n\npen,1\nink,2\n", PENS, "1 comment skipped, on line 1"),
     "comments without space": ("#a\n#b=1;2\nname,n\npen,1\nink,2\n", PENS, "2 comments"),
     "late comment": ("name,n\npen,1\n# again\nink,2\n#end", PENS, "2 comments"),
     "comments with commas": ("name,n\n# start, again\npen,1\nink,2\n# end, really\n", PENS, "2 comments"),
@@ -60,7 +60,7 @@ TABLES: dict[str, Case] = {
     "facts": ("Account,123\nPeriod,March\nOwner,Ann\n\na,b,c\nx,y,1\n", rows("a,b,c", ("x", "y", 1)), "lines 1 to 3"),
     "facts of a sheet": ("Owner;Ann;\nAccount;123;\na;b;c\nx;y;1\n", rows("a,b,c", ("x", "y", 1)), "skip = 0"),
     "facts as wide": ("Account,123\nPeriod,March\n\nname,n\npen,1\nink,2\n", PENS, "lines 1 to 2"),
-    "units": ("name,n\n,kg\npen,1\nink,2\n", PENS, "line 2 is left out, because it has the units"),
+    "units": ("name,n\n,kg\npen,1\nink,2\n", PENS, "line 2 was skipped because it appears to contain units"),
     "units in brackets": ("t,v\n[s],(m/s)\n0,1\n", rows("t,v", (0, 1)), "header = 1"),
     "second header": ("a,n\nName,Zahl\nx,1\n", rows("a,n", ("Name", "Zahl"), ("x", "1")), "header = 2"),
     "row names": (
@@ -88,10 +88,10 @@ TABLES: dict[str, Case] = {
     "inches": ('t,n\n5" disk,1\n"a,""b",2\n3",3\n', rows("t,n", ('5" disk', 1), ('a,"b', 2), ('3"', 3)), ""),
     "TSV": ('a\tt\nx\t"Night\ny\tday\nz\t12"\n', rows("a,t", ("x", '"Night'), ("y", "day"), ("z", '12"')), "quote"),
     "TSV with one quote": ('t\tn\nx\t1\n"Night\t2\n', rows("t,n", ("x", 1), ('"Night', 2)), "whole rows"),
-    "TSV with all quotes": ('"a"\t"t"\n"x"\t"y\nz\tw"\n', rows("a,t", ("x", "y\nz\tw")), "look like rows"),
+    "TSV with all quotes": ('"a"\t"t"\n"x"\t"y\nz\tw"\n', rows("a,t", ("x", "y\nz\tw")), "look like separate rows"),
     "two totals": ("name,n\npen,1\nink,2\nTotal,3\nTotal,6\n", [*PENS, {"name": "Total", "n": 3}], "line 4 looks"),
     "TSV with lines": ('t\tn\n"a\nb"\t1\n', rows("t,n", ("a\nb", 1)), ""),
-    "aligned": ("name    n\n----  ---\npen     1\nink     2\n", PENS, "aligned by spaces"),
+    "aligned": ("name    n\n----  ---\npen     1\nink     2\n", PENS, "aligned with spaces"),
     "aligned words": (
         "full name  city   cost\nAnn Lee    Ulm    1,50\nBob              12,00\n",
         rows("full name,city,cost", ("Ann Lee", "Ulm", D("1.5")), ("Bob", None, 12)),
@@ -110,7 +110,7 @@ TABLES: dict[str, Case] = {
     "codes of money": (table("CHF 1'200.50", "CHF 3"), column(D("1200.5"), 3), "currency CHF"),
     "percent": (table("12%", "+0.5%", "-3 %"), column(12, D("0.5"), -3), "percent sign"),
     "two currencies": (table("$1", "€2"), column("$1", "€2"), "have different units"),
-    "shares": (table("12%", "0.5"), column("12%", "0.5"), "stays text"),
+    "shares": (table("12%", "0.5"), column("12%", "0.5"), "is read as text"),
     "codes": (table("USD1", "USD2"), column("USD1", "USD2"), ""),
     "dates": (
         table("2026-9-1", "2026-10-12", "2026/1/5 7:05"),
@@ -152,7 +152,7 @@ def test_the_rows_as_they_were_meant(load: Importer, monkeypatch: pytest.MonkeyP
     (content, expected, notice), name = (TABLES | OBJECTS)[case], "a.csv" if case in TABLES else "a.json"
     done = load(content, name=name)
     assert done.values == expected
-    told = done.notices.rpartition("the keys are generated in the order")[0]
+    told = done.notices.rpartition("keys were generated in row order")[0]
     assert notice in told and bool(notice) == bool(told) and "rejected" not in told
     assert load.asked(name) == expected
     monkeypatch.setattr("kvql.files.readers.delimited._LARGE", 0)
@@ -257,7 +257,7 @@ def test_an_archive_with_one_file(load: Importer) -> None:
     assert load(zipped(files), name="a.zip").values == load.asked("a.zip") == PENS
     assert "2 files: d/a.tsv, b.csv" in load.fails(zipped(files | {"b.csv": ""}), name="a.zip")
     damaged = zipped({"a.csv": "n\n" + "12345\n" * 50}).replace(b"a.csv", b"b.csv", 1)
-    assert "cannot be unpacked" in load.fails(damaged, name="a.zip")
+    assert "could not decompress" in load.fails(damaged, name="a.zip")
 
 
 def test_the_hint_for_a_name_with_a_dot(load: Importer) -> None:

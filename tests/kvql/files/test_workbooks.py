@@ -46,7 +46,7 @@ def test_a_sheet_with_a_title_that_begins_at_c5(load: Importer) -> None:
     first = {"C8": 1, "D8": ' s="1"><v>45293</v></c>', "E8": "><f>1.1+2.2</f><v>3.3000000000000003</v></c>"}
     done = load(workbook(Orders={**cells, **first, "F8": "01067", "C9": 1}), "KEY id", "a.xlsx")
     assert done.pairs == {"1": {"day": "2024-01-02", "sum": Decimal("3.3"), "zip": "01067"}}
-    assert "line 5 above the header left out: 'Orders'" in done.notices and "rejected: line 9" in done.notices
+    assert "skipped line 5 above the header: 'Orders'" in done.notices and "rejected: line 9" in done.notices
 
 
 def test_several_sheets(load: Importer) -> None:
@@ -68,7 +68,7 @@ def test_cells_without_a_value_get_a_notice(load: Importer) -> None:
 def test_the_decimal_mark_concerns_only_texts(load: Importer) -> None:
     book = workbook(S={"A1": "number", "B1": "text", "A2": 1.234, "B2": "1,200"})
     done = load(book, name="a.xlsx")
-    assert done.values == [{"number": Decimal("1.234"), "text": 1200}] and "'1,200' in line 2" in done.notices
+    assert done.values == [{"number": Decimal("1.234"), "text": 1200}] and "'1,200' on line 2" in done.notices
     assert load(book, "WITH (decimal = ',')", "a.xlsx").values[1] == {
         "number": Decimal("1.234"),
         "text": Decimal("1.2"),
@@ -77,7 +77,9 @@ def test_the_decimal_mark_concerns_only_texts(load: Importer) -> None:
 
 def test_only_cells_with_a_value_count_for_the_size(load: Importer) -> None:
     cells = {"A1": "key", "A2": "a"}
-    assert "54001 a sheet has at most" in load.fails(workbook(S={**cells, "XFD1000000": 1}), name="a.xlsx")
+    assert "54001 the sheet has too many cells (the limit is" in load.fails(
+        workbook(S={**cells, "XFD1000000": 1}), name="a.xlsx"
+    )
     assert list(load(workbook(S={**cells, "XFD1000000": ' s="1"/>'}), name="a.xlsx").pairs) == ["a"]
 
 
@@ -90,7 +92,10 @@ def test_a_workbook_that_cannot_be_read(load: Importer, monkeypatch: pytest.Monk
 def test_texts_that_look_like_numbers(load: Importer) -> None:
     done = load(workbook(S={"A1": "version", "B1": "n", "A2": "1.1", "B2": "5", "A3": "1.10", "B3": 6}), name="a.xlsx")
     assert done.values == load.asked("a.xlsx") == [{"version": "1.1", "n": 5}, {"version": "1.10", "n": 6}]
-    assert "column version stays text" in done.notices and "column n has texts that are read as numbers" in done.notices
+    assert (
+        "column version is read as text" in done.notices
+        and "column n contains text cells that are read as numbers" in done.notices
+    )
 
 
 def test_merged_cells(load: Importer) -> None:
@@ -98,7 +103,7 @@ def test_merged_cells(load: Importer) -> None:
     book = workbook("B1:D2 B4:B5 D4:D5", S=cells | {"B4": "North", "C4": "Kiel", "D4": 5, "C5": "Lund"})
     done = load(book, name="a.xlsx")
     assert (done.column("region"), done.column("n")) == (["North", "North"], [5, None])
-    assert "as in line 5\nto read it only in the first" in done.notices and "merged = true" in done.notices
+    assert "as on line 5\nto read it only in the first" in done.notices and "merged = true" in done.notices
     assert load.asked("a.xlsx", "WITH (merged = true)")[1] == {"region": "North", "city": "Lund", "n": 5}
     assert load.asked("a.xlsx", "WITH (merged = false)")[1] == {"region": None, "city": "Lund", "n": None}
 
@@ -118,4 +123,4 @@ def open_document(repeats: int) -> bytes:
 
 def test_open_document(load: Importer) -> None:
     assert load(open_document(1), name="a.ods").values == [{"n": 7}]
-    assert "54001 a sheet has at most" in load.fails(open_document(10_000), name="a.ods")
+    assert "54001 the sheet has too many cells (the limit is" in load.fails(open_document(10_000), name="a.ods")

@@ -129,5 +129,5 @@ def test_the_fast_parser_accepts_the_same_texts(seed: int) -> None:
         theirs = terminals(text.removeprefix("\ufeff"))  # our parser drops a leading byte-order mark
         assert error is not None or theirs is not None, text
         # the grammar reads ``SELECT a, FROM t`` as a field with an alias, and a builder refuses it
-        if error is not None and "as a name it stands" not in (error.hint or ""):
+        if error is not None and "to use it as a name" not in (error.hint or ""):
             assert not error.message.startswith("syntax error") or theirs is None, text

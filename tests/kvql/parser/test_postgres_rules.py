@@ -95,7 +95,7 @@ def test_a_dump_can_arrive_in_any_pieces(dump: str) -> None:
 
 def test_a_cut_dump_is_an_error() -> None:
     *_, last = read_statements([DUMPS[0].partition("\\.")[0]], Reading())
-    assert "do not end" in str(last.error)
+    assert "missing the end-of-data marker" in str(last.error)
 
 
 @pytest.mark.long
@@ -123,5 +123,5 @@ def test_a_namespace_can_be_called_only(form: str, word: str) -> None:
 @pytest.mark.parametrize("text", ["UPDATE ONLY t SET a = 1", "DELETE FROM ONLY t"])
 def test_only_without_where_needs_the_rules_of_postgres(text: str) -> None:
     assert parse(text, postgres=True) == parse(text.replace("ONLY ", ""))
-    with pytest.raises(Error, match="needs a WHERE"):
+    with pytest.raises(Error, match="WHERE clause is required"):
         parse(text)

@@ -39,11 +39,11 @@ def test_replace_takes_lists_and_leaves_the_original():
     [
         (lambda: QUERY.replace(wehre=None), "Select has no field wehre; did you mean where?"),
         (lambda: ast.Name("a", colour=1), "Name has no field colour; its fields are: text"),
-        (lambda: QUERY.replace(where="a > 1"), "not str; write kvql.parse_expression(text)"),
+        (lambda: QUERY.replace(where="a > 1"), "not str; use kvql.parse_expression(text)"),
         (lambda: QUERY.replace(limit=5), "Select.limit must be Expression | None, not int; write kvql.ast.Literal"),
-        (lambda: QUERY.replace(items=[ast.Star()]), "not a tuple of Star; write kvql.ast.Item(expression)"),
+        (lambda: QUERY.replace(items=[ast.Star()]), "not a tuple of Star; use kvql.ast.Item(expression)"),
         (lambda: QUERY.replace(items=ast.Item(ast.Star())), "pass a tuple"),
-        (lambda: QUERY.source.replace(namespace="t"), "write kvql.ast.Name(text)"),
+        (lambda: QUERY.source.replace(namespace="t"), "use kvql.ast.Name(text)"),
         (lambda: QUERY.transform(lambda node: None), "return its argument to keep it"),
         (lambda: QUERY.transform(lambda n: ast.Star() if type(n) is ast.Name else n), "Source.namespace must be Name"),
         (lambda: QUERY.find("Column"), "such as kvql.ast.Column"),
@@ -53,7 +53,7 @@ def test_replace_takes_lists_and_leaves_the_original():
         (lambda: kvql.unparse(ast.Delete("t")), "Delete.namespace must be Name, not str"),
         (lambda: kvql.parse(b"SELECT 1"), "must be str, not bytes"),
         (lambda: kvql.usage("SELECT 1"), "write kvql.usage(kvql.parse(text))"),
-        (lambda: kvql.replace_tables(QUERY, lambda table: QUERY), "write kvql.ast.Derived(query, alias)"),
+        (lambda: kvql.replace_tables(QUERY, lambda table: QUERY), "use kvql.ast.Derived(query, alias)"),
     ],
 )
 def test_wrong_use_has_a_hint(wrong, message):

@@ -182,11 +182,11 @@ def test_a_corrected_grant_keeps_its_names(name):
         ("GRANT SELECT, INSERT, UPDATE ON log TO agent", "WRITE covers all three", "READ, WRITE"),
         ("REVOKE DELETE ON log FROM agent", "WRITE covers all three", "WRITE"),
         ("GRANT INSERT, UPDATE, DELETE ON log TO agent", "WRITE also covers reading", "WRITE"),
-        ("GRANT TRUNCATE ON log TO agent", "ADMIN, which also allows", "ADMIN"),
+        ("GRANT TRUNCATE ON log TO agent", "ADMIN, which also lets the user", "ADMIN"),
         ("GRANT USAGE ON log TO agent", "READ covers reading", "READ"),
         ("GRANT ADMIN TO agent", "the whole store", "ADMIN"),
         ("GRANT SELECT ON log TO agent WHERE tenant = 7", "only condition", None),
-        ("GRANT SELECT ON log TO agent TTL 1h", "the rest is left out", "READ"),
+        ("GRANT SELECT ON log TO agent TTL 1h", "nothing is allowed after the user name", "READ"),
         ("GRANT USAGE ON ALL SEQUENCES TO agent", "not to sequences", None),
         ("GRANT CREATE ON DATABASE log TO agent", "no databases", None),
     ],
@@ -195,7 +195,7 @@ def test_a_hint_says_if_it_grants_more_than_was_asked_for(statement, warning, su
     with pytest.raises(kvql.ProgrammingError) as caught:
         kvql.parse(statement)
     hint = caught.value.hint
-    assert warning in hint if warning else hint.startswith("write GRANT")
+    assert warning in hint if warning else hint.startswith("use GRANT")
     offered = re.search(r"(?:GRANT|REVOKE) (.*) ON NAMESPACE", hint)
     assert (offered and offered[1]) == suggested
 

@@ -74,7 +74,7 @@ def test_a_file_that_the_prompt_reads_starts_no_program(terminal: Open, tmp_path
         t.keys(f"\\i evil{number}.kvql\r")
         t.wait_for(f"ERROR 42601 at evil{number}.kvql")
         t.wait_for("executed")
-        assert "HINT: commands with a backslash work at the prompt only" in t.text()
+        assert "HINT: backslash commands only work at the interactive prompt" in t.text()
         assert not (tmp_path / "stolen").exists()
         t.screen.reset()
 

@@ -283,9 +283,9 @@ def test_help(shell: Shell) -> None:
     shell.run("HELP PUT")
     assert "PUT" in shown(shell)[0]
     shell.run("help nonsense")
-    assert shown(shell)[1] == "there is no help for nonsense; help lists the topics\n"
+    assert shown(shell)[1] == "there is no help for nonsense; type help to list the topics\n"
     shell.run("help csv")
-    assert "there is no topic csv; see help for SELECT, IMPORT, EXPORT" in shown(shell)[1]
+    assert "there is no topic csv; related topics: SELECT, IMPORT, EXPORT" in shown(shell)[1]
     shell.run("help max_unreviewed_rows")
     assert "ACCEPT CHANGES" in shown(shell)[0]
     shell.run("help search")

@@ -70,14 +70,14 @@ def test_a_bad_row_leaves_nothing(client: Client, count: int, bad: str, pipeline
     lines = script(count, bad, after="INSERT INTO t VALUES (999, 'later');")
     _, printed = run(client, lines, pipelined=pipelined)
     place = f"to {count + 1}" if "twice" in bad else f"dump.sql:{count - 3}:1"
-    assert place in printed and " 0 rows of this COPY stayed" in printed
+    assert place in printed and "this COPY loaded 0 rows" in printed
     assert notes(client) == []
     outcome, _ = run(client, lines, pipelined=pipelined, carry_on=True)
     assert outcome.failed == 1 and notes(client) == ["later"]
 
 
 def test_a_file_that_is_cut_off(client: Client) -> None:
-    assert "is the file cut off?" in run(client, script(FITS)[:-2])[1]
+    assert "the file may be truncated" in run(client, script(FITS)[:-2])[1]
     assert notes(client) == []
 
 
@@ -89,8 +89,8 @@ def test_a_quota_does_not_split_a_copy(client: Client) -> None:
 @pytest.mark.parametrize(("bad", "stayed"), [("x\ta", 90), ("too few", 95)])
 def test_a_larger_copy_says_what_stayed(client: Client, bad: str, stayed: int) -> None:
     _, printed = run(client, script(TOO_MANY, bad))
-    assert "dump.sql:97:1" in printed and f" {stayed} rows of this COPY stayed" in printed
-    assert f"the rest begins in line {stayed + 2}" in printed and len(notes(client)) == stayed
+    assert "dump.sql:97:1" in printed and f"this COPY loaded {stayed} rows" in printed
+    assert f"the remaining rows start on line {stayed + 2}" in printed and len(notes(client)) == stayed
     run(client, script(TOO_MANY), start=Position(stayed + 2, 1))
     assert len(notes(client)) == TOO_MANY
 
@@ -99,7 +99,7 @@ def test_a_larger_copy_can_carry_on(client: Client) -> None:
     lines = script(TOO_MANY, "too few")
     lines[65] = "x\ta\n"
     outcome, printed = run(client, lines, carry_on=True)
-    assert outcome.failed == 2 and "in all, 89 rows of this COPY stayed" in printed and len(notes(client)) == 89
+    assert outcome.failed == 2 and "in total, this COPY loaded 89 rows" in printed and len(notes(client)) == 89
 
 
 @pytest.mark.parametrize(("count", "bad", "end", "stayed"), [

@@ -92,7 +92,7 @@ def test_a_bad_row_has_its_line(load: Kvql, tmp_path: Path) -> None:
     dump = POSTGRES + "COPY t (id, note) FROM stdin;\n" + "".join(f"{n}\ta\n" for n in range(4, 2100)) + "\\.\n"
     done = load(dump.replace("\n2050\t", "\nx\t"))
     assert "ERROR 22P02 at dump.sql:2050:1" in done.stderr
-    assert "0 rows of this COPY stayed" in done.stderr
+    assert "this COPY loaded 0 rows" in done.stderr
     assert rows(tmp_path, "SELECT max(id) FROM t") == [(None,)]
     done = load(dump, "--from", "4")
     assert rows(tmp_path, "SELECT count(*) FROM t") == [(2096,)], done.stderr

@@ -96,7 +96,7 @@ def test_invalid_utf_8(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     lines = [f"PUT k{i} 'ä{i}';".encode() for i in range(3000)]
     lines[rng.randrange(3000)] = rng.choice((b"PUT bad '\xff';", b"PUT b\xc3 1;", b"\x80", b"PUT a 1; \xed\xa0\x80"))
     said = compare(b"\n".join(lines), seed, monkeypatch)
-    assert "not valid UTF-8" in said[1]
+    assert "invalid UTF-8" in said[1]
     assert said[2] == 4
 
 

@@ -56,7 +56,7 @@ def test_doubtful_cells_and_rejected_rows_get_notices_and_no_file(kvql: Kvql, tm
     (tmp_path / "a.csv").write_text("id,n\n1,1\n2,2\n3,x3\n4,4,4\n")
     done = kvql("a.csv", "--no-header", "-c", "SELECT count(n)")
     assert done.stdout == "3\n"
-    assert "'x3' in line 4" in done.stderr
+    assert "'x3' on line 4" in done.stderr
     assert "1 row was rejected: line 5" in done.stderr
     assert """write FROM 'a.csv' WITH (null = {"n": "x3"})""" in done.stderr
     assert [path.name for path in tmp_path.iterdir()] == ["a.csv"]
@@ -192,7 +192,7 @@ def test_files_after_from(kvql: Kvql, tmp_path: Path) -> None:
     assert done.stdout == "city\nUlm\n" and "ERROR 42501 at own/a.kvql:2:6" in done.stderr
     joined = "SELECT n, city FROM '-' a JOIN 'orders.csv' o ON o.id = a.n WHERE n IN (SELECT n FROM '-')"
     assert kvql(":memory:", "-c", joined, input='{"n": 2}\n{"n": 99}\n').stdout == "n\tcity\n2\tBonn\n"
-    assert "write SELECT key, value.*" in kvql("orders.csv", "--format", "csv", "-c", "SELECT *").stderr
+    assert "use SELECT key, value.*" in kvql("orders.csv", "--format", "csv", "-c", "SELECT *").stderr
 
 
 @pytest.mark.parametrize(("name", "columnar_rows"), [("a.csv", 0), ("keyed.csv", 10_000), ("a.jsonl", 10_000)])

@@ -153,7 +153,7 @@ def test_no_text_under_the_name_of_a_binary_format(prompt: Prompt, command: str,
 
 
 def test_a_clause_cannot_begin_a_statement(prompt: Prompt) -> None:
-    assert "HINT: WHERE continues a statement" in prompt.run("WHERE value > 1")
+    assert "HINT: a statement cannot start with WHERE" in prompt.run("WHERE value > 1")
 
 
 def test_an_import_that_removes_a_field_asks(prompt):

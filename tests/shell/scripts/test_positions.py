@@ -48,5 +48,5 @@ def test_the_error_names_the_line_of_an_invalid_byte() -> None:
     assert next(chunks) == "PUT a 1;\nPUT b "
     with pytest.raises(Error) as caught:
         next(chunks)
-    assert caught.value.message == "not valid UTF-8: byte 0xff in line 2, at offset 15"
+    assert caught.value.message == "invalid UTF-8: byte 0xff on line 2, at offset 15"
     assert caught.value.sqlstate == "42601"

@@ -72,5 +72,5 @@ def test_the_content_of_a_long_comment_is_never_run() -> None:
     pieces = ["/*", *[piece] * (3 * STATEMENT_MAX // len(piece)), "*/ GET a; GET b;"]
     skipped, last = read_statements(pieces)
     assert skipped.error is not None
-    assert "a comment in this one is not closed" in skipped.error.message
+    assert "because of an unterminated comment" in skipped.error.message
     assert last.text == "GET b"

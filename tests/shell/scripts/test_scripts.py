@@ -118,7 +118,7 @@ def test_files_that_read_each_other(kvql: Kvql, tmp_path: Path) -> None:
     (tmp_path / "b.kvql").write_text("SOURCE 'a.kvql';")
     done = kvql("--no-header", "-f", "a.kvql")
     assert done.returncode == exits.FAILED
-    assert "more than 16 files read each other" in done.stderr
+    assert "scripts are nested too deeply (the limit is 16 levels)" in done.stderr
     done = kvql("--no-header", "--continue", "-c", "SOURCE 'a.kvql'; GET depth")
     assert done.stdout == "depth\t8\n"
 

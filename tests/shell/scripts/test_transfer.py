@@ -146,7 +146,7 @@ def test_parquet_without_a_package(kvql: Kvql, tmp_path: Path) -> None:
         done = without(kvql, tmp_path, "duckdb", "pyarrow")("./s", "-c", f"UPSERT a 1; {statement}")
         assert done.returncode == exits.FAILED
         assert (
-            "Parquet files need the Python package duckdb, or pyarrow 21 or later\nHINT: run: pip install"
+            "Parquet support requires the Python package duckdb, or pyarrow 21 or later\nHINT: run: pip install"
             in done.stderr
         )
     assert not list(tmp_path.glob("b.*"))

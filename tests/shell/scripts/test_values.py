@@ -74,8 +74,8 @@ def test_json_in_another_encoding(run: Run) -> None:
 
 def test_no_column_is_dropped(run: Run) -> None:
     out = run("--continue", "-c", "PUT k 7; SELECT 1, 2; DELETE FROM main RETURNING value, 1; GET k", code=3)
-    assert out.startswith(b"7\n") and out.count(b"needs one column") == 2
-    assert b"needs one column" in run("-c", "EXPORT (SELECT 1, 2) TO 'a.json' WITH (bare = TRUE)", code=3)
+    assert out.startswith(b"7\n") and out.count(b"requires one column") == 2
+    assert b"requires one column" in run("-c", "EXPORT (SELECT 1, 2) TO 'a.json' WITH (bare = TRUE)", code=3)
 
 
 def test_bare_exports(run: Run) -> None:
@@ -92,7 +92,7 @@ def test_geojson(run: Run) -> None:
     copy = "IMPORT FROM 'a.geojson' INTO g; EXPORT g TO 'b.geojson'"
     assert b"is not GeoJSON" in run("-c", copy)
     run("-c", f"{copy} WITH (bare = TRUE)")
-    assert b"not a Feature" in run("-c", "PUT a 1; EXPORT TO 'b.geojson' WITH (bare = TRUE)", code=3)
+    assert b"not a GeoJSON Feature" in run("-c", "PUT a 1; EXPORT TO 'b.geojson' WITH (bare = TRUE)", code=3)
     assert json.loads(Path("b.geojson").read_text()) == places
 
 

@@ -75,7 +75,7 @@ def test_the_script_that_ran_last_is_undone_even_without_its_file(folder, con):
         (
             "DELETE FROM kvql_migrations WHERE version = 2; RESTORE REVISION 3",
             "55000",
-            "revision 4, and not from kvql migrate",
+            "revision 4 was not written by kvql migrate",
         ),
     ],
 )
@@ -90,7 +90,7 @@ def test_a_refused_undo_changes_nothing(folder, con, later, sqlstate, reason):
 
 def test_a_baseline_is_not_undone(folder, con):
     kvql.migrate(folder, con, baseline=1)
-    with pytest.raises(kvql.Error, match="--baseline has only recorded it"):
+    with pytest.raises(kvql.Error, match="marked as applied by --baseline"):
         kvql.migrate(folder, con, undo=True)
 
 
@@ -114,7 +114,7 @@ def test_a_long_first_script_is_told_from_a_dump_in_one_transaction(tmp_path, co
     con.executescript(f"""BEGIN; CREATE TABLE kvql_migrations {records.DEFINITION}; {tables}
         INSERT INTO kvql_migrations VALUES (1, '001_wide.kvql', repeat('a', 64), '2020-01-01', NULL);
         INSERT INTO t0 VALUES (1, 2); COMMIT""")
-    with pytest.raises(kvql.Error, match="revision 1 may be the load of a dump"):
+    with pytest.raises(kvql.Error, match="revision 1 may have loaded a dump"):
         kvql.migrate(tmp_path, con, undo=True)
     assert con.execute("SELECT * FROM t0").fetchall() == [(1, 2)]
 
@@ -144,7 +144,7 @@ def test_the_command_prints_revisions_and_what_stays(folder, tmp_path, capsys):
     assert run("--accept", "3")[0] == 0
     code, out, err = run("--undo")
     assert (code, out) == (0, "undone 003_role.kvql\n")
-    assert "revision 5 reverted revision 3" in err and "roles or grants, and these changes stay" in err
+    assert "revision 5 reverted revision 3" in err and "roles or privileges, and those changes were not undone" in err
     assert "003_role.kvql\tpending" in run("--status")[1]
     assert run("--undo", "--status")[0] == 1
     with kvql.connect(tmp_path / "store", autocommit=True) as con:

@@ -44,7 +44,10 @@ def test_an_array_of_tables_is_not_taken_for_json(load):
 def test_what_older_yaml_reads_differently_is_named(load):
     done = load("a: no\nb: {200: 22:22}\n", name="a.yaml")
     assert done.values == ["no", {"200": "22:22"}]
-    assert "no (line 1), 22:22 (line 2)" in done.notices and "keys become texts: 200 (line 2)" in done.notices
+    assert (
+        "no (line 1), 22:22 (line 2)" in done.notices
+        and "these keys are converted to strings: 200 (line 2)" in done.notices
+    )
 
 
 @pytest.mark.parametrize(("name", "content", "value", "named"), [
@@ -82,17 +85,17 @@ WRONG = [
     ("env", "a=1\nb\n", "42601 line 2"),
     ("env", "a=1\n\0\0", "42601 line 2: the file contains the character U+0000"),
     ("properties", "a=1\nb=C:\\users", "42601 line 2: invalid escape"),
-    ("properties", "a=\\ud800", "22023 line 1: text contains a lone surrogate"),
+    ("properties", "a=\\ud800", "22023 line 1: string contains a lone surrogate"),
     ("properties", "a=" + "b\\\n" * 3000, "54001 line 1"),
-    ("toml", "a=1\na=2\n", '42601 line 2: not valid TOML: cannot overwrite a value, at or near "a"'),
+    ("toml", "a=1\na=2\n", '42601 line 2: invalid TOML: cannot overwrite a value, at or near "a"'),
     ("toml", "a=1\nb=007", "42601 line 2"),
-    ("toml", "a=1\nb={c=-inf}", "22003 line 2: JSON has no number -inf"),
+    ("toml", "a=1\nb={c=-inf}", "22003 line 2: -inf cannot be represented as a JSON number"),
     ("toml", "a=1e999999999", "22003 line 1"),
     ("toml", "a=" + "1" * 5000, "22003"),
     ("toml", "a." * 200 + "a=1", "54001 line 1"),
     ("toml", "a=" + "[" * 50_000, "54001"),
-    ("yaml", "a:\n  1: x\n  '1': y", "22023 line 3: duplicate key 1, which is also in line 2"),
-    ("yaml", "a: 1\n---\nb: 2", "22023 line 3: a second YAML document"),
+    ("yaml", "a:\n  1: x\n  '1': y", "22023 line 3: duplicate key 1 (first defined on line 2)"),
+    ("yaml", "a: 1\n---\nb: 2", "22023 line 3: multiple YAML documents"),
     ("yaml", "- a", "22023 line 1: the YAML document is not a mapping"),
     ("yaml", "a: 1\nb: c: d", "42601 line 2"),
     ("yaml", "a: \x01", "42601 line 1"),
@@ -100,11 +103,11 @@ WRONG = [
     ("yaml", "%YAML 1.9\n---\na: 1", "42601"),
     ("yaml", "a: !!python/object/apply:os.getcwd []", "0A000 line 1: the tag !!python"),
     ("yaml", "a: !!int x", "0A000 line 1"),
-    ("yaml", "a: {{ name }}", "22023 line 1: a key must be a text"),
+    ("yaml", "a: {{ name }}", "22023 line 1: a key must be a string"),
     ("yaml", "a: .nan", "22003 line 1"),
     ("yaml", "a: &a 1\nb: &a [*a]", "22023 line 2: the alias *a"),
     ("yaml", "a:\n" + "- " * 5000, "54001 line 2"),
-    ("yaml", BOMB, "54001 line 8: the aliases repeat"),
+    ("yaml", BOMB, "54001 line 8: YAML aliases expand"),
 ]
 
 

@@ -82,11 +82,11 @@ def test_a_query_gives_keys_and_values(load):
     ("(SELECT 'a', [1]) TO 'a.properties'", "the array in a"),
     ("(SELECT 'a=b', 'c') TO 'a.env'", "the key a=b"),
     ("(SELECT 'a', 1 UNION SELECT 'a', 2) TO 'a.yaml'", "duplicate key a"),
-    ("(SELECT NULL, 1) TO 'a.yaml'", "must be a text"),
+    ("(SELECT NULL, 1) TO 'a.yaml'", "must be a non-empty string"),
     ("(SELECT 1) TO 'a.yaml'", "two columns"),
-    ("TO 'a.json' WITH (layout = 'record')", "only the layout members"),
+    ("TO 'a.json' WITH (layout = 'record')", "only supports layout = 'members'"),
     ("TO 'a.env'", "members of collections"),
-    ("TO 'a.toml' FORMAT csv", "only data files"),
+    ("TO 'a.toml' FORMAT csv", "only write data files"),
 ])  # fmt: skip
 def test_what_a_format_cannot_contain_gives_no_file(load, statement, message):
     load.con.execute("PUSH jobs 1")
@@ -97,7 +97,7 @@ def test_what_a_format_cannot_contain_gives_no_file(load, statement, message):
 
 def test_a_connection_replaces_no_settings_file(load):
     (load.folder / "a.toml").write_text("# mine")
-    with pytest.raises(kvql.Error, match="does not replace a settings file"):
+    with pytest.raises(kvql.Error, match="not allowed to overwrite a settings file"):
         export(load, {"a": 1}, "toml")
     assert (load.folder / "a.toml").read_text() == "# mine"
 
@@ -106,6 +106,6 @@ def test_a_connection_replaces_no_settings_file(load):
 def test_a_connection_does_not_create_the_configuration_of_the_shell(load, monkeypatch, name):
     monkeypatch.setenv("KVQL_CONFIG", str(load.folder / "named.toml"))
     (load.folder / "kvql").mkdir()
-    with pytest.raises(kvql.Error, match="configuration of the shell"):
+    with pytest.raises(kvql.Error, match="shell's configuration file"):
         load.con.execute(f"EXPORT (SELECT 'pager', 'cat') TO '{name}'")
     assert not (load.folder / name).exists()

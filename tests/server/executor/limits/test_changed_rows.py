@@ -269,7 +269,7 @@ def test_a_copy_in_a_script_is_not_split_to_fit_the_limit(admin, server, monkeyp
     monkeypatch.setattr("kvql.parser.dumps.reader.ROWS_MAX", LIMIT // 2)
     rows = "".join(f"{number}\n" for number in range(10, 40))
     before = state(admin)
-    with server.connect("main", USER) as con, pytest.raises(kvql.Error, match="0 rows of this COPY stayed") as caught:
+    with server.connect("main", USER) as con, pytest.raises(kvql.Error, match="this COPY loaded 0 rows") as caught:
         con.executescript(f"PRAGMA rules = postgres; COPY notes (id) FROM stdin;\n{rows}\\.\n")
     assert caught.value.reason == "row_limit"
     assert caught.value.message.startswith("the commit would change 30 rows")

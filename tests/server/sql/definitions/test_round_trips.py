@@ -161,9 +161,9 @@ def test_an_export_has_each_part(source, tmp_path, case):
     found = shown(tmp_path / "copy")
     # of two tables that reference each other, the first is imported without its foreign key
     first = {"comments": "a", "columns that differ in case": "Pair"}.get(case)
-    assert [notice.partition(" did not get its constraint")[0] for notice in notices] == [f"table {first}"] * bool(
-        first
-    )
+    assert [re.sub(r"(?s)could not add constraint .*? to (.*?): .*", r"\1", notice) for notice in notices] == [
+        f"table {first}"
+    ] * bool(first)
     assert {key[0] for key in wanted if found[key] != wanted[key]} == {first} - {None}
 
 

@@ -58,7 +58,7 @@ def test_a_dump_has_all_members_and_can_be_loaded_twice(con, tmp_path):
     con.execute("EXPORT WHERE key = 'z' TO 'one.kvql'")
     assert (tmp_path / "one.kvql").read_text().count("INSERT") == 1
     for target in ("'a.jsonl'", "'a.csv' WITH (header = FALSE)"):
-        with pytest.raises(kvql.NotSupportedError, match="members of collections"):
+        with pytest.raises(kvql.NotSupportedError, match="collections cannot be exported"):
             con.execute(f"EXPORT TO {target}")
     assert not list(tmp_path.glob("a.*"))
 
@@ -206,7 +206,7 @@ def test_any_name_can_follow_members_of():
 def test_the_hint_for_limit_chooses_members_and_not_whole_collections(con, write):
     with pytest.raises(kvql.Error) as raised:
         con.execute(f"{write} WHERE key = 'long' LIMIT 2")
-    condition = raised.value.hint.removeprefix("write ").replace("MEMBERS OF ", "")
+    condition = raised.value.hint.removeprefix("use ").replace("MEMBERS OF ", "")
     condition = condition.replace("…", "{}").format("MEMBERS OF main WHERE key = 'long'", "member", 2)
     assert con.execute(f"{write} {condition}").rowcount == 2
 
