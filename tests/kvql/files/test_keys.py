@@ -18,7 +18,7 @@ def test_keys_are_generated_in_the_order_of_the_file(load: Importer) -> None:
     assert list(done.pairs) == ["000000000001", "000000000002"] and done.column("First Name") == ["Bob", "Ann"]
     assert "is unique\nto use it as the key, write IMPORT FROM 'a.csv' KEY \"First Name\"" in done.notices
     done = load("city\nUlm\nUlm\n", "ON CONFLICT DO NOTHING")
-    assert "000000000003 to 000000000004\nto compute them" in done.notices and len(done.pairs) == 4
+    assert "000000000003 to 000000000004\nto build keys from the data" in done.notices and len(done.pairs) == 4
     assert "ON CONFLICT has no effect" in done.notices
 
 

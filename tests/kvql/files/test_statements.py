@@ -97,7 +97,7 @@ def test_copy_keeps_a_first_row_of_texts(load: Importer) -> None:
         ("1,a\n", "COPY t FROM 'a.csv'", "22P04 the file has 2 columns, but COPY expects 3"),
         ("1,a\n", "COPY t (id, nam) FROM 'a.csv'", "42703 column nam does not exist"),
         ("1,a\n", "COPY t (id, id) FROM 'a.csv'", "more than once"),
-        ("1,a\n", "COPY t FROM 'a.csv' DELIMITER", "DELIMITER needs a value"),
+        ("1,a\n", "COPY t FROM 'a.csv' DELIMITER", "DELIMITER requires a value"),
         ("1,a\n", "COPY u FROM 'a.csv'", "u does not exist"),
     ],
 )

@@ -152,7 +152,7 @@ def test_rejected_rows_have_their_text_and_line(load: Importer, end: str) -> Non
         ("a.txt", "a", "", "add FORMAT followed by one of csv, tsv"),
         ("a.txt", "a", "FORMAT cvs", "did you mean csv?"),
         ("a.csv", CLEAN, "WITH (delimeter = ';')", "did you mean delimiter?"),
-        ("a.csv", CLEAN, "WITH (delimiter = '::')", "write one character"),
+        ("a.csv", CLEAN, "WITH (delimiter = '::')", "use one character"),
         ("a.csv", CLEAN, "WITH (encoding = 'idna')", "invalid value for option encoding"),
         ("a.csv", CLEAN, "WITH (encoding = 'unicode_escape')", "invalid value for option encoding"),
         ("a.csv", CLEAN, "WITH (sheet = 1)", "option sheet does not apply to the csv format"),

@@ -35,14 +35,18 @@ TABLES: dict[str, Case] = {
         rows("x,n", ("a", 900), ("b", D("300.5"))),
         "total",
     ),
-    "total without label": ("x,a,b\np,1,2\nq,3,4\n,4,6\n", rows("x,a,b", ("p", 1, 2), ("q", 3, 4)), "line 4 is left"),
+    "total without label": (
+        "x,a,b\np,1,2\nq,3,4\n,4,6\n",
+        rows("x,a,b", ("p", 1, 2), ("q", 3, 4)),
+        "line 4 was skipped",
+    ),
     "total above a remark": ("name,n\npen,1\nink,2\nTOTAL,3\nby us,\n", [*PENS, {"name": "by us", "n": None}], "total"),
     "doubtful total": ("name,n\npen,1\nink,2\n,3\n", [*PENS, {"name": None, "n": 3}], "line 4 looks like a total"),
     "firm": ("name,n\npen,1\nink,2\nTotal,9\n", [*PENS, {"name": "Total", "n": 9}], "totals = false"),
     "header of numpy": ("# by us\n# x, y\n1, 2\n3, 4\n", rows("# x,y", (1, 2), (3, 4)), "1 comment"),
     "sum by chance": ("name,n\npen,1\nink,2\npad,3\n", [*PENS, {"name": "pad", "n": 3}], ""),
     "film": ("name,n\npen,1\nink,2\nTotal Recall,7\n", [*PENS, {"name": "Total Recall", "n": 7}], ""),
-    "comments": ('# a\n# b\n# c, "d\nname,n\npen,1\n# x\n#y\n# z, too\nink,2\n', PENS, "6 comments left out, first in"),
+    "comments": ('# a\n# b\n# c, "d\nname,n\npen,1\n# x\n#y\n# z, too\nink,2\n', PENS, "6 comments skipped, first on"),
     "comment like a row": ("# by us, today\nname,n\npen,1\nink,2\n", PENS, "1 comment skipped, on line 1"),
     "comments without space": ("#a\n#b=1;2\nname,n\npen,1\nink,2\n", PENS, "2 comments"),
     "late comment": ("name,n\npen,1\n# again\nink,2\n#end", PENS, "2 comments"),
@@ -124,8 +128,8 @@ TABLES: dict[str, Case] = {
     "spaces after commas": ('a, b\n"x, y",  1\nz, \n', rows("a,b", ("x, y", 1), ("z", None)), ""),
     "long cells": (table("é" * 70, "", '""', '"a\nb"'), column("é" * 70, None, "", "a\nb"), ""),
     "key of a song": ("song,key\na,C\nb,C\nc,G\n", rows("song,key", ("a", "C"), ("b", "C"), ("c", "G")), "KEY key"),
-    "hidden key": ("Key,n\na,1\n", rows("Key,n", ("a", 1)), 'write value.Key or "Key"'),
-    "hidden value": ("day,value\na,1\n", rows("day,value", ("a", 1)), "write value.value"),
+    "hidden key": ("Key,n\na,1\n", rows("Key,n", ("a", 1)), 'use value.Key or "Key"'),
+    "hidden value": ("day,value\na,1\n", rows("day,value", ("a", 1)), "use value.value"),
     "dot": ("user.name,n\na,1\n", rows("user.name,n", ("a", 1)), '"user.name"'),
 }
 OBJECTS: dict[str, Case] = {
@@ -219,7 +223,7 @@ def test_a_doubt_names_its_option(load: Importer, content: str, hint: str) -> No
 def test_rows_with_only_a_value_can_stay_objects(load: Importer, wrapper: str) -> None:
     done = load(wrapper % '[{"value": 1}, {"value": 2, "unit": "kg"}]', name="a.json")
     assert done.values[0] == 1
-    assert "alone in 1 of 2 rows" in done.notices
+    assert 'in 1 of 2 rows, "value" is the only field' in done.notices
     load.clear()
     load.con.execute("INSERT INTO main" + done.notices.partition("INSERT INTO …")[2].splitlines()[0])
     assert [row["value"] for row in load.pairs().values()] == [1, 2]

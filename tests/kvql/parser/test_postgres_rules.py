@@ -74,7 +74,7 @@ def test_names_and_constants(text: str, same: str) -> None:
 
 @pytest.mark.parametrize("exponent", ["9" * 5, "9" * 30, "-" + "9" * 30])
 def test_a_huge_exponent_is_out_of_range(exponent) -> None:
-    with pytest.raises(Error, match="at most 1,000 digits") as caught:
+    with pytest.raises(Error, match=r"too many digits \(the limit is 1,000\)") as caught:
         parse(f"SELECT 1e{exponent}", postgres=True)
     assert caught.value.sqlstate == "22003"
 

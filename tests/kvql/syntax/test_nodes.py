@@ -40,19 +40,19 @@ def test_replace_takes_lists_and_leaves_the_original():
         (lambda: QUERY.replace(wehre=None), "Select has no field wehre; did you mean where?"),
         (lambda: ast.Name("a", colour=1), "Name has no field colour; its fields are: text"),
         (lambda: QUERY.replace(where="a > 1"), "not str; use kvql.parse_expression(text)"),
-        (lambda: QUERY.replace(limit=5), "Select.limit must be Expression | None, not int; write kvql.ast.Literal"),
+        (lambda: QUERY.replace(limit=5), "Select.limit must be Expression | None, not int; use kvql.ast.Literal"),
         (lambda: QUERY.replace(items=[ast.Star()]), "not a tuple of Star; use kvql.ast.Item(expression)"),
         (lambda: QUERY.replace(items=ast.Item(ast.Star())), "pass a tuple"),
         (lambda: QUERY.source.replace(namespace="t"), "use kvql.ast.Name(text)"),
         (lambda: QUERY.transform(lambda node: None), "return its argument to keep it"),
         (lambda: QUERY.transform(lambda n: ast.Star() if type(n) is ast.Name else n), "Source.namespace must be Name"),
         (lambda: QUERY.find("Column"), "such as kvql.ast.Column"),
-        (lambda: kvql.unparse("SELECT 1"), "write kvql.unparse(kvql.parse(text))"),
+        (lambda: kvql.unparse("SELECT 1"), "use kvql.unparse(kvql.parse(text))"),
         (lambda: kvql.unparse(5), "not int"),
         (lambda: kvql.unparse(ast.Select(QUERY.items, where="a")), "Select.where must be"),
         (lambda: kvql.unparse(ast.Delete("t")), "Delete.namespace must be Name, not str"),
-        (lambda: kvql.parse(b"SELECT 1"), "must be str, not bytes"),
-        (lambda: kvql.usage("SELECT 1"), "write kvql.usage(kvql.parse(text))"),
+        (lambda: kvql.parse(b"SELECT 1"), "must be a str, not bytes"),
+        (lambda: kvql.usage("SELECT 1"), "use kvql.usage(kvql.parse(text))"),
         (lambda: kvql.replace_tables(QUERY, lambda table: QUERY), "use kvql.ast.Derived(query, alias)"),
     ],
 )
@@ -104,7 +104,7 @@ def test_an_expression_is_nothing_more(text):
 
 @pytest.mark.parametrize("text", ["", "GET a; GET b"])
 def test_a_statement_is_exactly_one(text):
-    with pytest.raises(kvql.ProgrammingError, match=r"no statement|expected one statement"):
+    with pytest.raises(kvql.ProgrammingError, match=r"does not contain a statement|expected one statement"):
         kvql.parse_statement(text)
 
 

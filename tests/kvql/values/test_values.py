@@ -279,7 +279,7 @@ def test_sizes_count_bytes() -> None:
 )
 def test_a_json_number_that_no_type_can_hold_is_refused_when_it_is_written(number: str) -> None:
     for make in (Json.parse, lambda text: Json.scan(text, 0)):
-        with pytest.raises(errors.DataError, match="at most 1,000 digits") as caught:
+        with pytest.raises(errors.DataError, match=r"too many digits \(the limit is 1,000\)") as caught:
             make(f'{{"a": [{number}]}}')
         assert caught.value.sqlstate == errors.OVERFLOW
     with pytest.raises(errors.DataError):

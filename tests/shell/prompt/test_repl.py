@@ -293,7 +293,7 @@ def test_help(shell: Shell) -> None:
     shell.run("help diff")
     assert "\\diff [NAME] TIME" in shown(shell)[0]
     shell.run("help craete namespace")
-    assert "there is no help for craete namespace; did you mean CREATE? help lists" in shown(shell)[1]
+    assert "there is no help for craete namespace; did you mean CREATE? type help to list" in shown(shell)[1]
     for topic, wanted in (
         ("upper", "upper(text)\n  Converts the string to upper case.\n    SELECT upper('Ulm') → ULM TEXT\n"),
         ("UPPER()", "upper(text)\n"),

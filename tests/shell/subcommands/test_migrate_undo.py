@@ -71,7 +71,7 @@ def test_the_script_that_ran_last_is_undone_even_without_its_file(folder, con):
         ("UPDATE users SET name = 'Ann' WHERE id = 1", "55000", "conflict"),
         ("INSERT INTO notes VALUES (1)", "55000", "conflict"),
         ("ALTER NAMESPACE users SET (history = '0s')", "72000", "history"),
-        ("ALTER NAMESPACE kvql_migrations SET (history = '0s')", "72000", "history has ended"),
+        ("ALTER NAMESPACE kvql_migrations SET (history = '0s')", "72000", "history has expired"),
         (
             "DELETE FROM kvql_migrations WHERE version = 2; RESTORE REVISION 3",
             "55000",
@@ -83,7 +83,7 @@ def test_a_refused_undo_changes_nothing(folder, con, later, sqlstate, reason):
     kvql.migrate(folder, con)
     con.executescript(later)
     before = newest(con), users(con)
-    with pytest.raises(kvql.Error, match=f"002_tidy.kvql (cannot be undone|stays applied): .*{reason}") as refused:
+    with pytest.raises(kvql.Error, match=f"002_tidy.kvql (cannot be undone|was not undone): .*{reason}") as refused:
         kvql.migrate(folder, con, undo=True)
     assert (refused.value.sqlstate, newest(con), users(con)) == (sqlstate, *before)
 

@@ -53,7 +53,7 @@ def test_what_older_yaml_reads_differently_is_named(load):
 @pytest.mark.parametrize(("name", "content", "value", "named"), [
     ("a.yaml", "a:\n- 007\n- 1e3", [7, 1000], "007 becomes 7 (line 2), 1e3 becomes 1000.0 (line 3)"),
     ("a.toml", "a = [\n[0o17], 1_000]", [[15], 1000], "0o17 becomes 15 (line 2), 1_000 becomes 1000 (line 2)"),
-    ("a.toml", "a.b = 2026-01-05 09:00:00Z", {"b": "2026-01-05T09:00:00Z"}, "become texts: a.b"),
+    ("a.toml", "a.b = 2026-01-05 09:00:00Z", {"b": "2026-01-05T09:00:00Z"}, "are read as strings: a.b"),
     ("a.properties", "a=C:\\data", "C:data", "dropped, as in Java: a (line 1)"),
     ("a.properties", "\na title: b", "title: b", "read as settings: a (line 2)"),
     ("a.properties", b"a=gr\xfcn", "grün", "ISO-8859-1"),

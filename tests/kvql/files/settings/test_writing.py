@@ -85,7 +85,7 @@ def test_a_query_gives_keys_and_values(load):
     ("(SELECT NULL, 1) TO 'a.yaml'", "must be a non-empty string"),
     ("(SELECT 1) TO 'a.yaml'", "two columns"),
     ("TO 'a.json' WITH (layout = 'record')", "only supports layout = 'members'"),
-    ("TO 'a.env'", "members of collections"),
+    ("TO 'a.env'", "collections cannot be exported"),
     ("TO 'a.toml' FORMAT csv", "only write data files"),
 ])  # fmt: skip
 def test_what_a_format_cannot_contain_gives_no_file(load, statement, message):
