@@ -81,7 +81,7 @@ class _Backup:
         """Return the restored revision, and the peak of memory in MiB."""
         output = subprocess.check_output(self._command("restore", f"file://{self.far}", self._restored), text=True)
         shutil.rmtree(self._restored)
-        return int(re.findall(r"up to revision (\d+)", output)[0]), _peak(output)
+        return int(re.findall(r"revision (\d+)", output)[0]), _peak(output)
 
     def peaks(self) -> tuple[float, float]:
         with self.followed() as process:

@@ -73,7 +73,7 @@ def start(folder: Path) -> None:
             "--listen", f"localhost:{port}", "--engine", store,
         ]  # fmt: skip
         log = processes.run(folder, f"server-{number}", command)
-        word = "connect" if number == 1 else "standing by"
+        word = "to connect" if number == 1 else "standing by"
         processes.wait(lambda log=log, word=word: word in log.read_text(), f"server {number} does not answer")  # type: ignore[misc]  # mypy cannot infer lambdas with defaults
     places = ",".join(f"localhost:{port}" for port in servers)
     connect = first_start.shell_command(

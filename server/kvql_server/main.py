@@ -39,7 +39,7 @@ _ON_WINDOWS: Final = ("backup", "copy", "reset-time", "restore", "status", "veri
 def main(context: click.Context) -> None:
     """Run a KVQL server, and manage its certificates, users and store."""
     if sys.platform == "win32" and context.invoked_subcommand not in _ON_WINDOWS:
-        fail("the server needs Linux or macOS; on Windows use WSL, or open a folder without a server: kvql ./shop", 1)
+        fail("the server requires Linux or macOS; on Windows, use WSL or open a folder directly with: kvql ./shop", 1)
 
 
 @main.command()
@@ -155,7 +155,7 @@ def start(file: str | None, print_port: bool, **flags: Any) -> None:
         fail(str(e), 2)
     except Exception as e:
         logging.getLogger("kvql.server").exception("the server failed")
-        fail(f"the server failed: {type(e).__name__}; the log above says more", 1)
+        fail(f"the server stopped because of an internal error ({type(e).__name__}); see the log above for details", 1)
     logging.shutdown()
     os._exit(code)  # end the process without waiting for gRPC's threads, which have nothing left to write
 
@@ -192,9 +192,11 @@ def make_certs(hosts: tuple[str, ...], out: str, renew: bool, authority: str | N
     except (certs.CertificateError, OSError) as e:
         fail(str(e), 1)
     if not made:
-        fail(f"{folder} holds certificates already; renew the server's with --renew, or replace all with --force", 1)
+        hint = "use --renew to renew the server certificate, or --force to replace the CA too"
+        fail(f'"{folder}" already contains certificates', 1, hint=hint)
     click.echo(
-        f"made {folder / certs.CA}, {folder / certs.CERTIFICATE}, {folder / certs.KEY}; clients need {certs.CA} only"
+        f"created {folder / certs.CA}, {folder / certs.CERTIFICATE} and {folder / certs.KEY}; "
+        f"clients only need {certs.CA}"
     )
 
 
@@ -202,27 +204,27 @@ def _renew(folder: Path, hosts: tuple[str, ...], authority: Path | None) -> None
     from kvql_server.system import certs
 
     done = certs.renew(folder, hosts, authority)
-    made = f"made {folder / certs.CERTIFICATE}, valid for {done.days} days"
+    made = f"created {folder / certs.CERTIFICATE}, valid for {done.days} days"
     if done.days is not None and done.old_end is None:
-        click.echo(f"{made}; clients need nothing new")
+        click.echo(f"{made}; clients can keep their current {certs.CA}")
     elif done.old_end is not None and not done.has_new_authority:
         click.echo(
-            f"{made}, because its authority ends then; replace that: kvql-server certs --renew --out {authority}"
+            f"{made}, until the CA certificate expires; renew the CA with: kvql-server certs --renew --out {authority}"
         )
     elif done.old_end is not None and done.old_end.timestamp() < time.time():
         click.echo(
-            f"{made}, with a new authority, because the old one has ended on {done.old_end:%Y-%m-%d}.\n"
+            f"{made}, with a new CA because the old one expired on {done.old_end:%Y-%m-%d}.\n"
             f"Give {folder / certs.CA} to all clients: they cannot connect without it."
         )
     elif done.old_end is not None:
         click.echo(
-            f"{made}, because its authority ends on {done.old_end:%Y-%m-%d}. {folder / certs.CA} also contains a new "
-            f"authority now.\nGive {certs.CA} to all clients. Then run this command again for a whole year."
+            f"{made}, because the CA certificate expires on {done.old_end:%Y-%m-%d}. A new CA has been added to "
+            f"{folder / certs.CA}.\nGive {certs.CA} to all clients. Then run this command again to get a certificate "
+            "that is valid for a full year."
         )
     else:
         click.echo(
-            f"{folder / certs.CA_KEY} was gone, so there is a new authority; {folder / certs.CA} also contains the old"
-            " one.\n"
+            f"{folder / certs.CA_KEY} was missing, so a new CA was created and added to {folder / certs.CA}.\n"
             f"Give {certs.CA} to all clients. Then run this command again to replace the server's certificate."
         )
 

@@ -75,4 +75,4 @@ def test_a_longer_lease_does_not_let_the_leader_answer_for_longer(
             lock.release()
     finally:
         etcd.stop()
-    assert caplog.text.count("etcd grants a lease of 2 s instead of 1 s") == 1
+    assert caplog.text.count("etcd granted a lease of 2 s instead of 1 s") == 1

@@ -36,7 +36,7 @@ def test_the_leader_ends_and_the_standby_goes_on_with_the_snapshot(tmp_path, req
     etcd.restore(tmp_path / "snapshot")
     assert pair.leader.process.wait(WAIT_S) == exits.STOPPED
     # on a busy machine, the restore can take longer than the leader waits
-    assert re.search("etcd was restored|etcd does not answer", pair.leader.logs[0].read_text())
+    assert re.search("etcd was restored|etcd is not responding", pair.leader.logs[0].read_text())
     run(pair.taken_over(), "INSERT INTO shop VALUES ('new', 1) RETURNING key")
     assert run(pair.other, "SELECT key FROM shop") == [("kept",), ("new",)]
     assert pair.other.stop() == 0

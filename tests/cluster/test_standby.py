@@ -72,7 +72,7 @@ def test_no_port_is_printed_while_the_leader_is_dead(etcd: EtcdCluster, tmp_path
     server = Server(tmp_path / "a", arguments=("--engine", etcd.url("shop", lease=3))).start()
     server.kill()
     server.start()
-    assert "this server leads" in server.logs[-1].read_text()
+    assert "this server is the leader" in server.logs[-1].read_text()
     assert server.stop() == 0
 
 

@@ -49,7 +49,7 @@ class Pair:
 
     def taken_over(self) -> Server:
         """Wait until the other server leads, and return it."""
-        wait_until(lambda: "this server leads" in self.other.logs[0].read_text())
+        wait_until(lambda: "this server is the leader" in self.other.logs[0].read_text())
         return self.other
 
     def stop(self) -> None:

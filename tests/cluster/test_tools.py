@@ -54,7 +54,7 @@ def test_the_tools_while_the_servers_run_and_afterwards(tmp_path: Path, monkeypa
         assert [(member["error"], member["leads"]) for member in found["etcd"]] == [(None, True)]
         tool("users", "add", "eve", "--engine", url)
         assert "eve" in tool("users", "list", "--engine", url)
-        assert "sound, up to revision" in tool("verify", url)
+        assert "no problems found (checked up to revision" in tool("verify", url)
         assert "verified" in tool("backup", url, "copy")
     finally:
         pair.stop()
@@ -86,7 +86,7 @@ def test_a_role_for_one_prefix(tmp_path: Path) -> None:
             with server.connect("shop") as connection:
                 connection.execute("PUT ? 1", [f"k{number}"])
             assert server.stop() == 0
-        assert "sound" in tool("verify", f"etcd://{etcd.place}/shop{login}")
+        assert "no problems found" in tool("verify", f"etcd://{etcd.place}/shop{login}")
         refused = tool(
             "copy", "--from", str(tmp_path / "a"), "--to", f"etcd://{etcd.place}/other{login}", code=exits.FOLDER
         )

@@ -101,7 +101,7 @@ def read_committed(one, other, case):
     other.execute("UPDATE t SET n = 11 WHERE id = 1")
     assert firsts(one, "SELECT n FROM t WHERE id = 1") == [10 if warns else 11]
     assert firsts(one, "SHOW transaction_isolation") == ["serializable" if warns else "read committed"]
-    assert ("no READ COMMITTED" in case.servers[0].logs[-1].read_text()) == warns
+    assert ("READ COMMITTED is not supported" in case.servers[0].logs[-1].read_text()) == warns
     if warns:
         server = case.servers[0]
         con = kvql.connect(server.url, password=PASSWORD, ca=str(server.ca), isolation="read committed")
@@ -273,7 +273,7 @@ def purge(one, other, case):
 
 def tool(*arguments):
     done = preloaded.run([BIN / "kvql-server", *arguments], capture_output=True, text=True, check=False)
-    if done.returncode and "needs a store in a folder" in done.stderr:
+    if done.returncode and "only supported for on-disk stores" in done.stderr:
         raise Refused
     assert not done.returncode, done.stderr
     return done.stderr

@@ -101,8 +101,8 @@ def test_the_page_leads_to_a_restored_store(tmp_path, monkeypatch):
                 with suppress(ProcessLookupError):
                     os.killpg(shell.pid, signal.SIGKILL)
     assert shell.returncode == 0, output + log.read_text()
-    monitored, rehearsed, restored = output.split(" bytes, verified")
+    monitored, rehearsed, restored = output.split(" and verified (revision ")
     assert "apples" in rehearsed and "pears" in rehearsed
-    assert "kvql_backup_failed 0.0" in monitored and "sound, up to revision" in monitored
+    assert "kvql_backup_failed 0.0" in monitored and "no problems found (checked up to revision" in monitored
     assert re.findall(r"^\d+\W+(apples|pears)$", restored, re.MULTILINE) == ["apples", "apples", "pears"], restored
     assert " 0 s behind" in restored and "ERROR" not in log.read_text()

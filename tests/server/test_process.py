@@ -123,7 +123,7 @@ def test_certificates_that_cannot_be_used(stopped: Server, tmp_path: Path) -> No
     (tmp_path / "server.pem").write_bytes((other / "server.pem").read_bytes())
     refused_with("does not match")
     (tmp_path / "server.key").write_text("nonsense")
-    refused_with("is not a private key")
+    refused_with("not an unencrypted private key")
 
 
 @pytest.mark.long
@@ -175,7 +175,7 @@ def test_known_passwords_are_for_loopback_only(tmp_path: Path, stopped: Server) 
     (tmp_path / "users.json").write_text(json.dumps(seed))
     code, said = start(stopped, "--data", str(tmp_path), "--listen", "0.0.0.0:0")
     assert code == exits.USERS
-    assert "everybody knows" in said
+    assert "well-known password" in said
     (tmp_path / "users.json").write_text(json.dumps([{**seed[0], "password": passwords.hash_password("password")}]))
     assert start(stopped, "--data", str(tmp_path), "--listen", "0.0.0.0:0")[0] == exits.USERS
 
@@ -278,7 +278,7 @@ def test_a_folder_that_others_can_enter_is_closed(tmp_path: Path, monkeypatch: p
 def test_users_add_names_missing_arguments(tmp_path: Path) -> None:
     server = Server(tmp_path)
     ordinary = command(server, "users", "add", "admin", stdin="admin-word-6\n")
-    assert ordinary.returncode == 1 and "without administrator rights; add --admin" in ordinary.stderr
+    assert ordinary.returncode == 1 and "not have administrator privileges; add --admin" in ordinary.stderr
     silent = command(server, "users", "add", "ann")
     assert silent.returncode == 1 and "no password given" in silent.stderr and "--password-file" in silent.stderr
     assert not server.data.exists()

@@ -166,7 +166,7 @@ class Run:
         self.counts["restores"] += 1
         verified = preloaded.run([self.server.programs / "kvql-server", "verify", to], capture_output=True, text=True)
         assert verified.returncode == 0, verified.stdout
-        revision = int(re.search(r"sound, up to revision (\d+)", verified.stdout)[1])
+        revision = int(re.search(r"no (?:other )?problems found \(checked up to revision (\d+)", verified.stdout)[1])
         assert revision >= least
         at = max(at for at, state in enumerate(self.states) if state.revision <= revision)
         possible = [at, *[at + 1 for state in self.states[at + 1 : at + 2] if not state.is_exact]]

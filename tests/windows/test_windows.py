@@ -79,7 +79,7 @@ def test_the_tools_beside_a_program(tmp_path: Path) -> None:
     with started(tmp_path, "-m", PROGRAMS, "holder") as holder:
         process = int(holder.stdout.readline())
         assert json.loads(run(tmp_path, TOOLS, "status", "--format=json", "shop"))["process"] == process
-        assert "sound" in run(tmp_path, TOOLS, "verify", "shop")
+        assert "no problems found" in run(tmp_path, TOOLS, "verify", "shop")
         assert "verified" in run(tmp_path, TOOLS, "backup", "shop", "copy")
         assert url in run(tmp_path, TOOLS, "backup", "shop", url)
     run(tmp_path, TOOLS, "restore", url, "restored")
@@ -102,6 +102,8 @@ def test_the_console(tmp_path: Path) -> None:
 
 
 def test_services_are_refused(tmp_path: Path) -> None:
-    assert "the server needs Linux or macOS" in run(tmp_path, TOOLS, "start", exit_code=1)
-    assert "needs Linux or macOS" in run(tmp_path, TOOLS, "backup", "--follow", "shop", "file:///C:/b", exit_code=2)
+    assert "the server requires Linux or macOS" in run(tmp_path, TOOLS, "start", exit_code=1)
+    assert "--follow is not supported" in run(
+        tmp_path, TOOLS, "backup", "--follow", "shop", "file:///C:/b", exit_code=2
+    )
     assert not list(tmp_path.iterdir())

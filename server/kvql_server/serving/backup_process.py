@@ -66,7 +66,7 @@ class BackupProcess:
         if process.poll() is None:
             process.kill()
         if self._watcher.is_alive() or process.returncode:
-            _LOG.warning("the backup at %s may lack the last commits; run kvql-server backup", self._url)
+            _LOG.warning("the backup at %s may be missing the latest commits; run kvql-server backup", self._url)
 
     def _command(self) -> list[str]:
         settings = self._settings
@@ -87,15 +87,15 @@ class BackupProcess:
             began_s = time.monotonic()
             try:
                 code = self._run()
-                cause = f"was ended by signal {-code}" if code < 0 else f"has ended with exit code {code}"
+                cause = f"was terminated by signal {-code}" if code < 0 else f"exited with code {code}"
             except OSError as e:
-                code, cause = 1, f"cannot be started: {e.strerror}"
+                code, cause = 1, f"could not be started: {e.strerror}"
             if self._ended.is_set():
                 return
             self._is_down = True
             if code <= 0 or time.monotonic() - began_s > PAUSE_MAX_S:
                 pause_s = PAUSE_MIN_S
-            _LOG.error("the process of the backup %s; it starts again in %g s", cause, pause_s)
+            _LOG.error("the backup process %s; restarting it in %g s", cause, pause_s)
             self._ended.wait(pause_s)
             pause_s = min(2 * pause_s, PAUSE_MAX_S)
 
@@ -112,7 +112,7 @@ class BackupProcess:
                 start_new_session=True,
             )
         self._is_down = False
-        _LOG.info("process %d writes the backup to %s", process.pid, self._url)
+        _LOG.info("started backup process %d, writing to %s", process.pid, self._url)
         with process:
             for line in process.stderr or ():
                 _relay(line)
@@ -142,10 +142,10 @@ def _checked_url(settings: Settings) -> str:
             or settings.backup_keep
             or settings.backup_interval
         ):
-            raise SettingsError("the settings of a backup need --backup-to URL")
+            raise SettingsError("the backup settings require --backup-to URL")
         return ""
     if settings.engine != "hashtable":
-        raise SettingsError("--backup-to needs a store in a folder")
+        raise SettingsError("--backup-to is only supported for on-disk stores")
     options = backup_options.for_writing(
         settings.backup_to,
         settings.backup_key_file or None,

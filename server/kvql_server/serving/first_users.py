@@ -32,12 +32,10 @@ def read_users(settings: Settings, *, public: bool) -> list[users.Listed]:
             if (plain or public) and user.is_known_default:
                 if public:
                     raise users.UsersFileError(
-                        f"user {user.name} in {path} has a password that everybody knows; set another one before"
-                        " listening outside this machine: kvql-server users passwd"
+                        f"user {user.name} in {path} has a well-known password; "
+                        f"before accepting remote connections, change it with: kvql-server users passwd {user.name}"
                     )
-                _LOG.warning(
-                    "user %s has a password that everybody knows; change it: kvql-server users passwd", user.name
-                )
+                _LOG.warning("user %s has a well-known password; change it with kvql-server users passwd", user.name)
         return users.hash_in_place(path, listed)
     except users.UsersFileError as e:
         raise StartError(str(e), exits.USERS) from e
@@ -62,7 +60,7 @@ async def make_users(engine: Any, settings: Settings, port: int) -> None:
         audit.event("create_user", "ok", actor="kvql-server", what=name)
     if not await users.listing(engine):
         servers = "all servers" if settings.in_etcd else "the server"  # a standby would take over, and ask for a login
-        _LOG.warning("there is no user yet; stop %s and run: %s", servers, first_start.add_user(settings))
+        _LOG.warning("no users exist yet; stop %s and run: %s", servers, first_start.add_user(settings))
 
 
 async def _first_start(engine: Any, settings: Settings, *, tls: bool) -> tuple[list[str], int]:
@@ -81,7 +79,7 @@ async def _refuse_known_passwords(engine: Any) -> None:
         known = passwords.DEFAULTS.get(name)
         if known is not None and passwords.verify(known, user.hash):
             raise StartError(
-                f"user {name} still has the password that everybody knows; set another one before listening outside"
-                f" this machine: kvql-server users passwd {name}",
+                f"user {name} still has a well-known password; "
+                f"before accepting remote connections, change it with: kvql-server users passwd {name}",
                 exits.USERS,
             )

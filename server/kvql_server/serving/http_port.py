@@ -21,12 +21,12 @@ from kvql_server.system.settings import Settings
 def check(settings: Settings) -> None:
     """Raise StartError if the settings ask for something that HTTP cannot do here."""
     if settings.metrics and not settings.http:
-        raise StartError("--metrics needs a port for HTTP; add --http HOST:PORT", exits.USAGE)
+        raise StartError("--metrics requires an HTTP port; add --http HOST:PORT", exits.USAGE)
     if settings.http:
         try:
             import kvql_server.frontends.http.routes  # noqa: F401 - only to see whether it loads
         except ModuleNotFoundError as e:
-            raise StartError(f"--http needs {e.name}; {install_hint(*PACKAGES)}", exits.USAGE) from None
+            raise StartError(f"--http requires the {e.name} package; {install_hint(*PACKAGES)}", exits.USAGE) from None
 
 
 class HttpPort:
@@ -43,7 +43,9 @@ class HttpPort:
         try:
             sockets = listen(host, port)
         except OSError as e:
-            message = f"cannot listen on {settings.http} for HTTP: {e.strerror or e}; choose another with --http"
+            message = (
+                f"cannot listen on {settings.http} for HTTP: {e.strerror or e}; choose another address with --http"
+            )
             raise StartError(message, exits.PORT_IN_USE) from e
         self._names = [host, *settings.http_hosts.replace(",", " ").split()]
         self._certificates = certificates

@@ -117,7 +117,8 @@ def _for_clients(
             sockets = listen(host, port or listening.free_port(host))
         except OSError as e:
             raise StartError(
-                f"cannot listen on {place} for {clients} clients: {e.strerror or e}; choose another with --{name}",
+                f"cannot listen on {place} for {clients} clients: {e.strerror or e}; "
+                f"choose another address with --{name}",
                 exits.PORT_IN_USE,
             ) from e
     context = None if certificates is None else certificates.context()

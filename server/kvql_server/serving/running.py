@@ -21,6 +21,7 @@ from typing import Any, Final
 
 import click
 
+from kvql import __version__
 from kvql_server.catalog import first_start
 from kvql_server.catalog.tokens import Tokens
 from kvql_server.engines import base, garbage, management
@@ -62,9 +63,11 @@ async def serve(reloader: Reloader, *, print_port: bool) -> int:
     backup = BackupProcess(settings)
     public = is_public(settings)
     if settings.plain_text and public:
-        raise StartError("plain text is for loopback and Unix sockets only; leave out --plain-text", exits.USAGE)
+        raise StartError(
+            "--plain-text is only allowed on loopback addresses and Unix sockets; remove it to use TLS", exits.USAGE
+        )
     if public and (commands := first_start.commands_needed(settings)):
-        needed = "a server that other machines can reach needs certificates and a user; run first:"
+        needed = "the server needs certificates and a user before it can accept remote connections; first run:"
         raise StartError("\n  ".join((needed, *commands)), exits.CERTIFICATES)
     ports = Ports(host, port, print_port)
     if not certs.are_missing(Path(settings.certs)):
@@ -137,7 +140,7 @@ async def _open_or_forward(settings: Settings, clock: SystemClock, ports: Ports)
                 ports.forward_others(forwarder, settings)
                 ports.open_http(settings)
                 url = advertised_url(settings, host, ports.port)
-                _LOG.info("the others reach this server at %s; calls are forwarded to the leader", url)
+                _LOG.info("KVQL %s is on standby at %s, forwarding requests to the leader", __version__, url)
             if lives and leader.url:  # after a leader was killed, nobody answers until a server has taken over
                 _print(ports.lines(bound))
                 systemd.notify(systemd.READY)
@@ -170,7 +173,7 @@ async def _serve_engine(
         await executor.start()
         if settings.history:
             await retention.choose(engine, executor.catalog, settings.history)
-    with startup_step("counting the stored results of requests"):
+    with startup_step("counting stored request results"):
         await count_stored(engine, executor.sessions)
     with startup_step("setting up users and certificates"):
         await make_users(engine, settings, port)
@@ -211,7 +214,7 @@ async def _serve_engine(
         command = await first_start.connect_command(engine, settings, url)
     announce(engine.lock, announced, command or "")
     if settings.in_etcd:
-        _LOG.info("this server leads; the others reach it at %s", announced)
+        _LOG.info("this server is the leader; its advertised address is %s", announced)
     lines = ports.lines(bound)
     if command:
         shown = ["to connect:", f"  {command}", *([] if http is None else [f"  {http.url}"])]
@@ -224,7 +227,7 @@ async def _serve_engine(
     # a full garbage collection stops the server for a moment, so it runs only every ten minutes (``Service.tick``)
     gc.set_threshold(*gc.get_threshold()[:2], listening.INT_MAX)
     try:
-        return await _until_stopped(settings, service, server, healthy, lines)
+        return await _until_stopped(settings, service, server, healthy, place, lines)
     finally:
         for task in maintenance:
             task.cancel()
@@ -239,7 +242,7 @@ async def _serve_engine(
 
 
 async def _until_stopped(
-    settings: Settings, service: Service, server: Server, healthy: Health, lines: Sequence[str]
+    settings: Settings, service: Service, server: Server, healthy: Health, place: str, lines: Sequence[str]
 ) -> int:
     stop = asyncio.Event()
     loop = asyncio.get_running_loop()
@@ -253,6 +256,7 @@ async def _until_stopped(
         loop.add_signal_handler(number, on_signal)
     await set_health(healthy, serves=True)
     await set_store_health(healthy, is_cut_off=False)
+    _LOG.info("KVQL %s is ready to accept connections on %s", __version__, place)
     _print(lines)
     systemd.notify(systemd.READY)
     stopped: asyncio.Future[Any] = asyncio.create_task(stop.wait())
@@ -272,7 +276,7 @@ async def _until_stopped(
     if service.failed.done():
         stopped.cancel()
         sys.stderr.write(f"kvql-server: stopped: {service.failed.result()}\n")
-        _LOG.error("the engine has stopped: %s", service.failed.result())
+        _LOG.error("the storage engine has stopped: %s", service.failed.result())
         service.end_sessions()
         await server.stop(1.0)
         return exits.STOPPED

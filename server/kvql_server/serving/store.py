@@ -56,7 +56,7 @@ def open_engine(
             **options,
         )
     except base.BadAddress as e:
-        raise StartError(f"setting engine: {e}", exits.USAGE) from e
+        raise StartError(f"invalid engine setting: {e}", exits.USAGE) from e
     except base.Locked as e:
         raise StartError(str(e), exits.LOCKED) from e
     except base.EngineError as e:
@@ -72,17 +72,17 @@ async def open_mongodb(settings: Settings, clock: SystemClock, *, is_server: boo
     usual = Settings()
     for name in ("sync", "checkpoint_interval_s", "max_bytes"):
         if getattr(settings, name) != getattr(usual, name):
-            raise StartError(f"setting {name} does not apply to a store in MongoDB; leave it out", exits.USAGE)
+            raise StartError(f"setting {name} does not apply to a store in MongoDB; remove it", exits.USAGE)
     if settings.isolation != usual.isolation:
         _LOG.warning(
-            "setting isolation: a store in MongoDB has no READ COMMITTED; every transaction is serializable, so"
-            " programs must repeat it after 40001"
+            "setting isolation: READ COMMITTED is not supported on MongoDB, "
+            "so every transaction is serializable and applications must retry after a serialization failure (40001)"
         )
     try:
         before_creation = partial(_before_creation, settings, is_server)
         return await opening.in_mongodb(settings.engine, clock, before_creation=before_creation)
     except base.BadAddress as e:
-        raise StartError(f"setting engine: {e}", exits.USAGE) from e
+        raise StartError(f"invalid engine setting: {e}", exits.USAGE) from e
     except base.EngineError as e:
         raise engine_failed(e) from e
 
@@ -96,19 +96,19 @@ def _before_creation(settings: Settings, is_server: bool) -> None:
         place = "MongoDB"
     if not settings.create_store:
         raise StartError(
-            f"there is no store in {place}, and the setting create_store (--no-create) forbids a new one; check the "
-            "address or mount the disk, or restore a backup",
+            f"there is no store in {place}, and --no-create (create_store = false) prevents creating one; "
+            "check the location, mount the disk or restore a backup, or remove the option if this is the first start",
             exits.FOLDER,
         )
     if not is_server:
         # A command has no log, so Python prints this on stderr.
-        _LOG.warning("creating a new store in %s; to use an existing one, name it with --data or --engine", place)
+        _LOG.warning("creating a new store in %s; to use an existing one, pass --data or --engine", place)
     elif certs.are_missing(Path(settings.certs)) or certs.are_unused(Path(settings.certs)):
         _LOG.info("creating a new store in %s", place)
     else:
         _LOG.warning(
-            "creating a new, empty store in %s, although certificates exist already; if this is not the first start, "
-            "the store is missing: stop the server, and use --no-create",
+            "creating a new, empty store in %s, although certificates already exist; if you expected an existing "
+            "store, stop the server and check its location (use --no-create to prevent this)",
             place,
         )
 
@@ -116,11 +116,15 @@ def _before_creation(settings: Settings, is_server: bool) -> None:
 def _open_folder(settings: Settings, clock: SystemClock, options: dict[str, Any]) -> LockedEngine:
     folder = Path(settings.data)
     if folder.exists() and private_file.is_foreign(folder.stat()):
-        raise StartError(f"the folder {settings.data} belongs to another user, and so do its users", exits.FOLDER)
+        raise StartError(
+            f"the folder {settings.data} belongs to another user; "
+            "run the command as its owner, or choose another folder with --data",
+            exits.FOLDER,
+        )
     engine = opening.in_folder(settings.data, clock, **options)
     # change the permissions of the folder only now, because the engine has checked that it is a store
     if not private_file.close_folder(folder):
-        _LOG.warning("other users can read the folder %s; run as its owner: chmod 700 %s", folder, folder)
+        _LOG.warning("other users can read the folder %s; its owner should run: chmod 700 %s", folder, folder)
     return engine
 
 

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Final
 
 from kvql import errors
 from kvql.errors import Error
-from kvql.language.names import sql_name
+from kvql.language.names import counted, sql_name
 
 if TYPE_CHECKING:
     from kvql_server.system.settings import Settings
@@ -53,7 +53,7 @@ class Pace:
         begin_s = max(self._free_s, now_s - 1)
         if begin_s - now_s > wait_max_s:
             raise errors.busy(
-                f"user {self._user} may run {self.per_second:,} statements a second, and has run many more",
+                f"user {self._user} has exceeded the rate limit of {counted(self.per_second, 'statement')} per second",
                 wait_s=int(begin_s - now_s - wait_max_s) + 1,
             )
         self._free_s = begin_s + count / self.per_second
@@ -155,8 +155,9 @@ class Account:
     def _used_up(self) -> Error:
         return errors.error(
             errors.LIMIT,
-            f"user {self.user} uses {self.used:,} of {self.bytes_max:,} bytes of memory, and this needs more",
-            hint="SHOW SESSIONS shows what uses it; an administrator can allow more: "
+            f"this request would exceed the memory limit for user {self.user} ({self.used:,} of {self.bytes_max:,} "
+            "bytes in use)",
+            hint="run SHOW SESSIONS to see what is using the memory, or ask an administrator to raise the limit: "
             f"ALTER USER {sql_name(self.user)} SET (memory = '…')",
         )
 
@@ -207,5 +208,5 @@ def irreversible(account: Account, action: str) -> Error:
     return errors.error(
         errors.PERMISSION_DENIED,
         f"permission denied to {action}",
-        hint=f"user {account.user} has {limits}, and may only do what an administrator can undo",
+        hint=f"user {account.user} is limited by {limits}, and can only make changes that an administrator can undo",
     )

@@ -81,11 +81,11 @@ def for_writing(url: str, key_file: str | None, declines: bool, keep: str | None
     """Raises SettingsError. ``prefix`` is the beginning of the command's options."""
     address = address_of(url)
     if key_file is not None and declines:
-        raise SettingsError(f"{prefix}key-file and {prefix}no-encryption exclude each other")
+        raise SettingsError(f"{prefix}key-file and {prefix}no-encryption cannot be used together")
     if key_file is None and not declines and isinstance(address, S3Address):
         raise SettingsError(
-            f"a backup contains all data and the keys that sign tokens; to encrypt it, pass {prefix}key-file FILE, or "
-            f"decline with {prefix}no-encryption"
+            "a backup to S3 should be encrypted, because it contains all your data and the token signing keys; "
+            f"pass {prefix}key-file FILE, or opt out with {prefix}no-encryption"
         )
     key = _key_in(key_file) if key_file is not None else None
     try:
@@ -101,19 +101,19 @@ def seconds_of(duration: str | None, option: str) -> float | None:
     with suppress(SettingsError):
         if ms := history_ms(duration):
             return ms / 1000
-    raise SettingsError(f"{option} must be a duration above 0, such as 30s or 5m, not {duration!r}")
+    raise SettingsError(f"{option} must be a duration greater than 0, such as 30s or 5m, not {duration!r}")
 
 
 def address_of(url: str) -> Address:
     if url.lower().startswith(FILE):
         path = re.sub("^localhost/", "/", url[len(FILE) :])
         if not path.startswith("/") or "\0" in unquote(path):
-            raise SettingsError("a file URL needs an absolute path, as in file:///backups/kvql")
+            raise SettingsError("a file URL must have an absolute path, as in file:///backups/kvql")
         if sys.platform == "win32":  # file:///D:/backups
             return FolderAddress(os.path.abspath(re.sub("^/(?=[A-Za-z]:|//)", "", unquote(path))))
         return FolderAddress(os.path.normpath("/" + unquote(path).lstrip("/")))
     if not url.lower().startswith(S3):
-        raise SettingsError("the URL of a backup must begin with file:// or s3://")
+        raise SettingsError("a backup URL must begin with file:// or s3://")
     return _in_s3(url)
 
 
@@ -121,25 +121,30 @@ def _in_s3(url: str) -> S3Address:
     place, _, query = url[len(S3) :].partition("?")
     bucket, _, path = place.partition("/")
     if ":" in bucket or "@" in bucket:
-        raise SettingsError(f"an S3 URL contains no keys and no port; {_USE_VARIABLES}, and add ?endpoint=URL")
+        raise SettingsError(
+            "an S3 URL must not contain credentials or a port; "
+            f"{_USE_VARIABLES}, and use ?endpoint=URL for a custom endpoint"
+        )
     parts = [part for part in unquote(path).split("/") if part]
     if not re.fullmatch(r"[\w.-]+", bucket, re.ASCII) or {".", ".."} & set(parts) or not "".join(parts).isprintable():
-        raise SettingsError("an S3 URL needs a bucket and a plain prefix, as in s3://bucket/kvql")
+        raise SettingsError("invalid bucket or prefix in the S3 URL; use a URL such as s3://bucket/kvql")
     options = dict(parse_qsl(query, keep_blank_values=True))
     if options.keys() - {"endpoint", "region", "credentials"} or options.get("credentials", "instance") != "instance":
-        raise SettingsError("an S3 URL has only the options endpoint=URL, region=NAME and credentials=instance")
+        raise SettingsError(
+            "invalid option in the S3 URL; the valid options are endpoint=URL, region=NAME and credentials=instance"
+        )
     endpoint = options.get("endpoint") or _variable("AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL", "AWS_ENDPOINT")
     if endpoint and not _is_endpoint(endpoint):
-        raise SettingsError("the endpoint of S3 must be a URL without keys, such as https://s3.example.com")
+        raise SettingsError("the S3 endpoint must be a URL without credentials, such as https://s3.example.com")
     region = options.get("region") or _variable("AWS_REGION", "AWS_DEFAULT_REGION") or "us-east-1"
     if not re.fullmatch(r"[\w-]+", region, re.ASCII):
-        raise SettingsError("the region of S3 must be a name, such as eu-west-1")
+        raise SettingsError("invalid S3 region; use a name such as eu-west-1")
     if find_spec("obstore") is None:
-        raise SettingsError(f"s3:// needs obstore; {install_hint('obstore')}")
+        raise SettingsError(f"S3 backups require the obstore package; {install_hint('obstore')}")
     has_keys = _variable("AWS_ACCESS_KEY_ID") and _variable("AWS_SECRET_ACCESS_KEY")
     # without keys, obstore would ask the metadata service of a cloud, and report only that this does not answer
     if not (has_keys or _variable(*_CREDENTIALS) or "credentials" in options):
-        raise SettingsError(f"there are no credentials for S3; {_USE_VARIABLES}")
+        raise SettingsError(f"no S3 credentials found; {_USE_VARIABLES}")
     return S3Address(bucket, "/".join(parts), endpoint.rstrip("/"), region, _ca_bundle())
 
 
@@ -154,9 +159,9 @@ def _ca_bundle() -> str:
     try:
         ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT).load_verify_locations(path)
     except ssl.SSLError:
-        raise SettingsError(f"AWS_CA_BUNDLE must name a file of certificates in PEM format, not {path}") from None
+        raise SettingsError(f"the AWS_CA_BUNDLE file {path} does not contain certificates in PEM format") from None
     except OSError as e:
-        raise SettingsError(f"cannot read {path}, which AWS_CA_BUNDLE names: {e.strerror}") from None
+        raise SettingsError(f"cannot read the AWS_CA_BUNDLE file {path}: {e.strerror}") from None
     return path
 
 
@@ -184,7 +189,7 @@ def _key_in(path: str) -> bytes:
     key = content.rstrip(b"\r\n")
     if not KEY_BYTES_MIN <= len(key if content.isascii() else content) <= _KEY_BYTES_MAX:
         raise SettingsError(
-            f"the key file {path} must have {KEY_BYTES_MIN} to {_KEY_BYTES_MAX} bytes; make one with: "
-            "openssl rand -hex 32"
+            f"the key file {path} must contain {KEY_BYTES_MIN} to {_KEY_BYTES_MAX} bytes; "
+            "generate a key with: openssl rand -hex 32"
         )
     return key

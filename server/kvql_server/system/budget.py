@@ -24,7 +24,7 @@ def size_in(text: str) -> int:
     unit = text.lstrip("0123456789")
     number, factor = text[: len(text) - len(unit)], _UNITS.get(unit.strip().lower())
     if factor is None or not 0 < len(number) < 20:
-        raise ValueError(f"{text!r} is not a number of bytes, such as 1000000 or 256MB")
+        raise ValueError(f"{text!r} is not a valid size; use a value such as 1000000 or 256MB")
     return int(number) * factor
 
 

@@ -108,12 +108,12 @@ def renew(folder: Path, hosts: Sequence[str] = (), authority: Path | None = None
             (each for each in _certificates(source / CA, known) if each.public_key() == ca_key.public_key()), None
         )
         if ca is None:
-            raise CertificateError(f"{source / CA_KEY} belongs to none of the authorities in {source / CA}")
+            raise CertificateError(f"{source / CA_KEY} does not match any CA certificate in {source / CA}")
         end = ca.not_valid_after_utc
         if end <= _now() and authority is not None:
             raise CertificateError(
-                f"the authority in {source} has ended on {end:%Y-%m-%d}; replace it first: "
-                f"kvql-server certs --renew --out {source}"
+                f"the CA certificate in {source} expired on {end:%Y-%m-%d}; "
+                f"renew it first with: kvql-server certs --renew --out {source}"
             )
         names = given or _names_in(folder / CERTIFICATE)
         key = _new_key() if are_missing(folder) else _load_key(folder / KEY)
@@ -150,7 +150,7 @@ def _locked(folder: Path) -> Iterator[None]:
     """Create the folder, and wait while another process makes certificates in it."""
     folder.mkdir(mode=0o700, parents=True, exist_ok=True)
     if private_file.is_foreign(folder.stat()):
-        raise CertificateError(f"the folder {folder} belongs to another user; choose another one")
+        raise CertificateError(f"the folder {folder} belongs to another user; choose a different folder")
     opened = os.open(folder, os.O_RDONLY)
     try:
         fcntl.flock(opened, fcntl.LOCK_EX)
@@ -178,7 +178,7 @@ def _load_key(path: Path, content: bytes | None = None) -> Any:
     try:
         return load_pem_private_key(_read(path) if content is None else content, None)
     except (ValueError, TypeError):
-        raise CertificateError(f"{path} is not a private key in PEM format without a password") from None
+        raise CertificateError(f"{path} is not an unencrypted private key in PEM format") from None
 
 
 def _certificates(path: Path, content: bytes) -> list[x509.Certificate]:
@@ -281,7 +281,7 @@ def _name(host: str) -> x509.GeneralName:
         if len(name) <= 253 and _HOST.fullmatch(name):
             return x509.DNSName(name)
     raise CertificateError(
-        f"{host!r} is neither a host name nor an address; write --host once for each name, without kvql:// or a port"
+        f"{host!r} is not a valid host name or IP address; pass --host once for each name, without kvql:// or a port"
     )
 
 
@@ -338,27 +338,33 @@ def load(folder: Path) -> tuple[bytes, bytes]:
         status = key_path.stat()
     except FileNotFoundError as e:
         raise CertificateError(
-            f"{e.filename} is missing; make certificates with: kvql-server certs --host localhost --out {folder}"
+            f"{e.filename} is missing; create certificates with: kvql-server certs --host localhost --out {folder}"
         ) from None
     except OSError as e:
         raise CertificateError(f"cannot read {e.filename}: {e.strerror}") from None
     if private_file.is_foreign(status):
-        raise CertificateError(f"{key_path} belongs to another user, who could read what clients send")
+        raise CertificateError(
+            f"{key_path} belongs to another user, who could use it to intercept connections; "
+            "change its owner to the user that runs the server"
+        )
     mode = stat.S_IMODE(status.st_mode)
     is_given_by_root = status.st_uid == 0 and not mode & 0o037  # PostgreSQL accepts such a key, too
     if not is_given_by_root and private_file.is_exposed(key_path, status):
-        raise CertificateError(f"{key_path} can be read by others (mode {mode:o}); run: chmod 600 {key_path}")
+        raise CertificateError(f"{key_path} is readable by other users (mode {mode:o}); run: chmod 600 {key_path}")
     private = _load_key(key_path, key)
     try:
         leaf = x509.load_pem_x509_certificate(certificate)
     except ValueError:
         raise CertificateError(f"{certificate_path} is not a certificate in PEM format") from None
     if leaf.public_key() != private.public_key():
-        raise CertificateError(f"{key_path} does not match {certificate_path}; make new ones with: kvql-server certs")
+        raise CertificateError(
+            f"{key_path} does not match {certificate_path}; "
+            f"create a matching certificate with: kvql-server certs --renew --out {folder}"
+        )
     now = datetime.datetime.now(datetime.UTC)
     if not leaf.not_valid_before_utc <= now <= leaf.not_valid_after_utc:
         first, last = f"{leaf.not_valid_before_utc:%Y-%m-%d}", f"{leaf.not_valid_after_utc:%Y-%m-%d}"
         raise CertificateError(
-            f"{certificate_path} is valid from {first} to {last}, not now; renew it with: kvql-server certs --renew"
+            f"{certificate_path} is only valid from {first} to {last}; renew it with: kvql-server certs --renew --out {folder}"
         )
     return key, certificate

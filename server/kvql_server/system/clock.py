@@ -314,16 +314,17 @@ class SystemClock:
 
     def _log_difference(self, ahead: int) -> None:
         if not self._differs:
-            logger(__name__).warning("the store's time and the system's clock agree again")
+            logger(__name__).warning("the store's time and the system clock agree again")
         elif ahead > 0:
             logger(__name__).warning(
-                "the store's time is %s ahead of the system's clock, and continues from there; if the system's clock "
-                "is right, stop the server and run: kvql-server reset-time DIR (for etcd or MongoDB, on a backup)",
+                "the store's time is %s ahead of the system clock; if the system clock is correct, "
+                "stop the server and run kvql-server reset-time DIR (for etcd or MongoDB, run it on a backup)",
                 timedelta(seconds=round(ahead / 1_000_000)),
             )
         else:
             logger(__name__).warning(
-                "the system's clock has jumped ahead by %s; the store's time follows if that lasts for a minute",
+                "the system clock has jumped ahead by %s; "
+                "the store will adopt the new time unless the clock is corrected within a minute",
                 timedelta(seconds=round(-ahead / 1_000_000)),
             )
 

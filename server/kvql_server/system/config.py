@@ -13,6 +13,7 @@ from typing import Any, Final, TypeAlias
 
 from kvql.errors import Error
 from kvql.files.text import settings as text_of
+from kvql.language.names import nearest
 from kvql.values import parse_interval, to_interval_micros
 from kvql_server.system.settings import MONGODB, Settings
 
@@ -22,6 +23,7 @@ Sources: TypeAlias = dict[str, dict[str, Any]]
 """The values that each source gives. A later source overrides the earlier ones."""
 _MAY_BE_ZERO: Final = ("sessions_reserved", "slow_statement_s", "max_bytes")
 _HISTORY_MS_MAX: Final = 36_525 * 86_400_000
+_TYPE_NAMES: Final = {"bool": "true or false", "int": "an integer", "float": "a number", "str": "a string"}
 _CHOICES: Final = {
     "sync": ("always", "interval", "checkpoint"),
     "values": ("any", "word"),
@@ -78,7 +80,9 @@ def _from_environment(environment: Mapping[str, str]) -> dict[str, Any]:
             if name not in names:
                 if _OF_PLATFORM.search(f"{variable}={text}"):
                     continue
-                raise SettingsError(f"the environment variable {variable} does not match any setting")
+                meant = nearest(name, Settings.__struct_fields__)
+                advice = f"; did you mean {PREFIX}{meant.upper()}?" if meant else ""
+                raise SettingsError(f"the environment variable {variable} does not match any setting{advice}")
             given[name] = _parse(name, names[name], text, variable)
     return given
 
@@ -87,12 +91,14 @@ def _from_file(path: Path) -> dict[str, Any]:
     try:
         given = tomllib.loads(text_of(path.read_bytes()))
     except OSError as e:
-        raise SettingsError(f"cannot read the settings {path}: {e.strerror}") from None
+        raise SettingsError(f"cannot read the settings file {path}: {e.strerror}") from None
     except ValueError as e:
         raise SettingsError(f"{path} is not valid TOML: {e}") from None
     for name in given:
         if name not in Settings.__struct_fields__:
-            raise SettingsError(f"{path}: there is no setting {name!r}")
+            meant = nearest(name, Settings.__struct_fields__)
+            advice = f'; did you mean "{meant}"?' if meant else ""
+            raise SettingsError(f'{path}: unknown setting "{name}"{advice}')
     return given
 
 
@@ -113,7 +119,7 @@ def _checked(name: str, kind: Any, value: Any) -> Any:
     if kind == "float" and type(value) is int:
         value = float(value)
     if type(value).__name__ != kind:
-        raise SettingsError(f"setting {name}: {value!r} is not of type {kind}")
+        raise SettingsError(f"setting {name} must be {_TYPE_NAMES[kind]}, not {value!r}")
     if name == "history" and value:
         history_ms(value)
     choices = _CHOICES.get(name)
@@ -124,7 +130,7 @@ def _checked(name: str, kind: Any, value: Any) -> Any:
     if name in _MAY_BE_ZERO and value == 0:
         return value
     if kind in ("int", "float") and not value > 0:
-        raise SettingsError(f"setting {name} must be more than 0")
+        raise SettingsError(f"setting {name} must be greater than 0")
     return value
 
 
@@ -143,7 +149,7 @@ def address(listen: str, setting: str = "listen") -> tuple[str, int]:
         return listen.removeprefix("unix:"), -1
     host, colon, port = listen.rpartition(":")
     if not colon or not port.isdecimal() or int(port) > 65535 or not host:
-        raise SettingsError(f"setting {setting}: {listen!r} is not HOST:PORT")
+        raise SettingsError(f"setting {setting} must be HOST:PORT, not {listen!r}")
     return host.strip("[]"), int(port)
 
 

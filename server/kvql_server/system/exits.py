@@ -34,9 +34,11 @@ class StartError(Exception):
         self.code = code
 
 
-def fail(message: str, code: int) -> NoReturn:
-    """Print the message to standard error and exit with ``code``."""
+def fail(message: str, code: int, *, hint: str | None = None) -> NoReturn:
+    """Print the message and any hint to standard error and exit with ``code``."""
     click.echo(f"kvql-server: {message}", err=True)
+    if hint:
+        click.echo(f"HINT: {hint}", err=True)
     raise SystemExit(code)
 
 

@@ -40,7 +40,7 @@ def _handle(signals: queue.SimpleQueue[int], path: str | None) -> None:
                 _reopen(path)
             _LOG.info("received SIGHUP%s", "" if path is None else f"; reopened the log {path}")
         except OSError as e:
-            _LOG.error("cannot reopen the log %s, so the old file stays in use: %s", path, e.strerror)
+            _LOG.error("cannot reopen the log %s, so logging continues in the old file: %s", path, e.strerror)
         for reload in _reloads:
             reload()
 

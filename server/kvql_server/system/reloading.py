@@ -44,13 +44,13 @@ class Reloader:
     def reload(self) -> None:
         """Read the file again, and log what has changed. If any setting is invalid, none changes."""
         if self._file is None:
-            _LOG.info("no setting is reloaded, because the server was started without --config")
+            _LOG.info("no settings were reloaded, because the server was started without --config")
             return
         try:
             given = config.read_sources(self._flags, self._environment, self._file)
             new = config.combined(given)
         except config.SettingsError as e:
-            _LOG.error("cannot reload the settings, so the old ones stay in use: %s", e)
+            _LOG.error("cannot reload the settings, so the previous settings remain in effect: %s", e)
             return
         with self._lock:
             self._take(new, given)
@@ -72,9 +72,12 @@ class Reloader:
         shown = ", ".join([f"{name} = {value}" for name, value in changed.items()])
         _LOG.info("reloaded the settings: %s", shown or "nothing has changed")
         if self.pending:
-            _LOG.warning("these settings need a restart: %s", ", ".join(self.pending))
+            _LOG.warning("these settings will only take effect after a restart: %s", ", ".join(self.pending))
         if overridden:
-            _LOG.warning("an option or a variable overrides these settings of the file: %s", ", ".join(overridden))
+            _LOG.warning(
+                "these settings in the file are overridden by command-line options or environment variables: %s",
+                ", ".join(overridden),
+            )
         for name, value in changed.items():
             force_setattr(self.settings, name, value)
         for apply in self._followers:

@@ -46,8 +46,10 @@ class TemporaryFile:
         self._lock = threading.Lock()
         self._is_closed = quota.files >= FILES_MAX
         if self._is_closed:
-            message = f"the statements of a user may have at most {FILES_MAX} temporary files"
-            raise errors.error(errors.LIMIT, message, hint="wait until other large statements have ended")
+            message = f"too many temporary files (the limit is {FILES_MAX} per user)"
+            raise errors.error(
+                errors.LIMIT, message, hint="wait for your other large statements to finish, and then retry"
+            )
         quota.files += 1
 
     def reserve(self, size: int) -> int:
@@ -58,8 +60,9 @@ class TemporaryFile:
         if quota.bytes + size > quota.bytes_max:
             raise errors.error(
                 errors.LIMIT,
-                f"the statement needs more than the {quota.bytes_max:,} bytes of temporary files that a user may have",
-                hint="narrow it with WHERE, or select fewer columns",
+                f"the statement needs too much space for temporary files (the limit is {quota.bytes_max:,} bytes per "
+                "user)",
+                hint="filter the rows with WHERE, or select fewer columns",
             ).limited_by("temp_bytes_max")
         quota.bytes += size
         self.size += size
@@ -101,7 +104,7 @@ class TemporaryFile:
                 raise errors.error(
                     errors.DISK_FULL if is_full else errors.OTHER_SYSTEM,
                     f"could not {verb} a temporary file{where}: {e.strerror}",
-                    hint=f"{'free some space, or ' * is_full}name another folder in {whose}variable TMPDIR",
+                    hint=f"{'free some space, or ' * is_full}set {whose}TMPDIR environment variable to another folder",
                 ) from None
 
     def close(self) -> None:

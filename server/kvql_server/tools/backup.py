@@ -61,7 +61,9 @@ def copy_store(
         show("checking the copy")
         done = examine(target.reader, target.folder)
         if done.effect is not None:
-            raise NoBackup(f"the copy is damaged ({done.findings[0]}); run kvql-server verify", damaged=True)
+            raise NoBackup(
+                f"the copy is damaged ({done.findings[0]}); run kvql-server verify on the original store", damaged=True
+            )
         assert done.manifest is not None
         with closing(Loaded(target.reader, target.folder, done.manifest)) as loaded:
             violations = sum(1 for _ in loaded.broken_rows(only_expressions=True))

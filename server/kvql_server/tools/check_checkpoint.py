@@ -45,7 +45,7 @@ class CheckpointCheck:
 
     def line(self) -> FileLine:
         revision = "" if self.header is None else f", revision {self.header.revision}"
-        past = f", {counted(self.steps, 'step')} of history" if self.steps else ""
+        past = f", {counted(self.steps, 'history record')}" if self.steps else ""
         found = f"{counted(self.blocks, 'block')}, {counted(self.pairs, 'pair')}{past}{revision}"
         return FileLine(self.name, self.size, found)
 
@@ -77,7 +77,7 @@ class CheckpointCheck:
     def _why_out_of_order(self, columns: Columns) -> str | None:
         namespace, key = self._last or (columns.namespace, None)
         if columns.namespace < namespace:
-            return f"namespace {columns.namespace!r} comes after {namespace!r}"
+            return f"namespaces are out of order: {columns.namespace!r} comes after {namespace!r}"
         return why_unordered(key if columns.namespace == namespace else None, columns.keys)
 
 
@@ -85,11 +85,11 @@ def _why_wrong(columns: Columns, pairs: int, newest: int) -> str | None:
     """Return the reason why some pairs of a checkpoint are invalid although their checksum is right. Return None if
     they are valid."""
     if pairs != len(columns.keys):
-        return f"a block of {pairs} pairs contains {len(columns.keys)}"
+        return f"a block should contain {pairs} pairs, but contains {len(columns.keys)}"
     if any(not 0 < revision <= newest for revision in numbers_of("q", columns.revisions)):
         return "a pair is newer than its checkpoint"
     if any(version < 1 for _, version, _, _ in columns.extras):
         return "a pair's version is less than 1"
     if not _MARKS.issuperset(columns.types):
-        return "a value has an invalid type mark"
+        return "a value has an invalid type tag"
     return why_no_entries(decode_states(columns))

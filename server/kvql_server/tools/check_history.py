@@ -37,7 +37,7 @@ class HistoryCheck:
             try:
                 self.lines.append(self._file(path, volumes))
             except GivenUp:
-                self.lines.append(FileLine(name, len(MAGIC), "history that has made room for writes"))
+                self.lines.append(FileLine(name, len(MAGIC), "history that was discarded to free disk space"))
             except (base.Corrupted, OSError) as e:
                 cause = refusal(path, e)
                 lost = ", ".join(f"{one.namespace!r} up to revision {listed.last}" for one, listed in volumes)
@@ -48,7 +48,7 @@ class HistoryCheck:
         with closing(self._files.open(path)) as file:
             size = file.size()
             if file.read_at(len(MAGIC), 0) != MAGIC:
-                raise Damaged(path, 0, "it is not a file of history")
+                raise Damaged(path, 0, "the file is not a history file")
         for history, listed in volumes:
             steps = Volume.open(self._files, self._folder, history, listed).between()
             if not steps or (len(steps), steps[0].revision, steps[-1].revision) != (
@@ -56,11 +56,11 @@ class HistoryCheck:
                 listed.first,
                 listed.last,
             ):
-                raise Damaged(path, listed.offset, "it does not have the steps that MANIFEST lists")
+                raise Damaged(path, listed.offset, "the history records do not match those listed in MANIFEST")
             if (why := why_no_entries([step.previous for step in steps if step.previous is not None])) is not None:
                 raise Damaged(path, listed.offset, why)
         count = sum(listed.steps for _, listed in volumes)
-        return FileLine(os.path.basename(path), size, f"{counted(count, 'step')} of history")
+        return FileLine(os.path.basename(path), size, counted(count, "history record"))
 
 
 def without_files(found: Manifest, names: Iterable[str]) -> Manifest:

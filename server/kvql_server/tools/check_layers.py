@@ -63,7 +63,7 @@ class LayersCheck:
                 self.findings.append(refusal(path, e))
             else:
                 if (why := why_not_named(layer, found, at)) is not None:
-                    reason = f"it is not the layer that MANIFEST names: {why}"
+                    reason = f"the layer does not match its entry in MANIFEST: {why}"
                     self.findings.append(Finding(named.file, 0, reason, Effect.REFUSED))
                 layers.append(layer)
         stack = None if self.findings else self._stack(layers)
@@ -104,16 +104,16 @@ class LayersCheck:
                 self._part(layer, section.namespace, part, last)
                 last = part.last if layer.is_old else None  # a merge writes several levels
             for block in section.history if has_history else ():
-                with self._noted(layer, lambda _: f"a part of the history of {section.namespace!r} is lost"):  # noqa: B023 - called at once
+                with self._noted(layer, lambda _: f"part of the history of {section.namespace!r} is lost"):  # noqa: B023 - called at once
                     if len(layer.steps(block)) != block.steps:
-                        raise Damaged(layer.path, block.offset, "a block has another number of steps")
+                        raise Damaged(layer.path, block.offset, "a block has the wrong number of history records")
         with self._noted(layer):  # this also reads the pieces of older formats that nothing needs
             offset = HEADER_BYTES
             while offset < layer.size and len(self.findings) == known:
                 offset += PIECE.size + len(layer.piece(offset))
         keys = sum(part.keys for section in sections if INDEX not in section.namespace for part in section.parts)
         steps = sum(block.steps for section in sections for block in section.history)
-        past = f", {counted(steps, 'step')} of history" if steps else ""
+        past = f", {counted(steps, 'history record')}" if steps else ""
         content = f"{counted(keys, 'key')}{past}" if layer.directory.map is None else "the map"
         content += f", revision {layer.directory.revision}"
         if layer in self._with_unchecked_columns:
@@ -156,9 +156,9 @@ class LayersCheck:
                 if layer.piece(at := part.buckets_at + number * part.bucket_bytes, part.bucket_bytes) != bucket:
                     raise Damaged(layer.path, at, "the hash table does not match the blocks")
             if layer.listed(part) != (firsts, [*offsets, part.buckets_at]):
-                raise Damaged(layer.path, part.list_at, "the list of blocks does not match them")
+                raise Damaged(layer.path, part.list_at, "the block list does not match the blocks")
             if [pair for block in part.expiry for pair in layer.expiring(block)] != sorted(expiring):
-                raise Damaged(layer.path, part.list_at, "the times of expiry do not match the blocks")
+                raise Damaged(layer.path, part.list_at, "the expiry times do not match the blocks")
             if part.columns:
                 try:
                     from kvql_server.engines.hashtable.layers import columns

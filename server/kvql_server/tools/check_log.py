@@ -131,7 +131,7 @@ class LogCheck:
         if (header.store.hex(), header.number, header.epoch) == (self._store, listed.number, listed.epoch):
             return True
         where = f"segment {header.number} of store {header.store.hex()}, epoch {header.epoch}"
-        self._damage(0, f"it is not the segment that MANIFEST names: it is {where}")
+        self._damage(0, f"the segment does not match its entry in MANIFEST: found {where}")
         return False
 
     def _records(self, file: File, check: SegmentCheck) -> None:
@@ -147,7 +147,7 @@ class LogCheck:
         proof = not_a_crash(rest, offset, check.listed.epoch, self.sequence.known(check.listed.epoch))
         reason = record.why_not(rest, 0)
         if proof is not None:
-            reason += f", and the record at offset {offset + proof} after it is valid"
+            reason += f", although a later record at offset {offset + proof} is valid"
         effect = Effect.CUT if proof is None else Effect.REFUSED
         self._damage(offset, reason, effect)
         good = 0
@@ -198,7 +198,7 @@ class LogCheck:
         """Return whether a record directly follows the last valid record, so that nothing between them is damaged or
         missing."""
         if read.epoch != check.listed.epoch:
-            self._damage(offset, "the record has the epoch of another segment")
+            self._damage(offset, "the record belongs to a different segment (its epoch does not match)")
             return False
         if self._pending and offset != SEGMENT_HEADER_BYTES:
             return False
@@ -208,7 +208,7 @@ class LogCheck:
             return read.previous == self.crc
         first = self._checkpointed or read.previous == 0
         if not first:
-            reason = "the records before it are missing, and there is no checkpoint that contains them"
+            reason = "earlier records are missing, and no checkpoint contains them"
             self.findings.append(Finding(check.listed.file, offset, reason, Effect.UNSEEN))
         # the record is the first of the log, so only its revision can show whether earlier records are missing
         return not self._pending or (first and read.revision <= self.sequence.revision + 1)
@@ -224,7 +224,7 @@ class LogCheck:
             torn = finding.effect is Effect.CUT
             if torn and number < here and offset == SEGMENT_HEADER_BYTES:
                 file = self.segments[here].listed.file
-                reason = f"{finding.reason}, and {file} after it is valid"
+                reason = f"{finding.reason}, although the later segment {file} is valid"
                 finding = replace(finding, reason=reason, effect=Effect.REFUSED)
             self.findings.append(finding)
         self._pending.clear()

@@ -92,20 +92,20 @@ class RowsCheck:
         fields = self._records[name].fields
         for key, value in self._rows(name):
             if is_broken(name, fields, check, value, _UTC):
-                yield BrokenRow(name, key, f'it violates check constraint "{check.name}"')
+                yield BrokenRow(name, key, f'row violates check constraint "{check.name}"')
 
     def _duplicates(self, name: str, index: Index) -> Iterator[BrokenRow]:
         formulas = [formula for formula in map(formula_in, index.paths) if formula]
         error = compile_error(index.condition, formulas, self._records[name].fields, dialect_of(index))
         if error is not None:
-            reason = f'unique index "{index.name}" enforces nothing ({error.message}); drop it and create it again'
+            reason = f'unique index "{index.name}" is not being enforced ({error.message}); drop and recreate it'
             yield BrokenRow(name, "", reason)
             return
         for share in self._shares(name):
             firsts: dict[str, str] = {}
             for key, term in self._terms(name, index, share):
                 if (first := firsts.setdefault(term, key)) != key:
-                    yield BrokenRow(name, key, f'it equals key {short(first)} in unique index "{index.name}"')
+                    yield BrokenRow(name, key, f'row duplicates key {short(first)} in unique index "{index.name}"')
 
     def _orphans(self, name: str, key: Constraint) -> Iterator[BrokenRow]:
         parent = self._records.get(key.parent)
@@ -121,4 +121,4 @@ class RowsCheck:
                 [values] = values_of(child.rows([value]), key.columns)
                 term = None if None in values else term_of("", row_of(key.parent_columns, values))
                 if term is not None and hash(term) % len(shares) == share and term not in present:
-                    yield BrokenRow(name, row, f'it violates foreign key constraint "{key.name}"')
+                    yield BrokenRow(name, row, f'row violates foreign key constraint "{key.name}"')

@@ -55,9 +55,12 @@ def findings(system: Iterable[tuple[str, Entry]]) -> Iterator[str]:
         for name, view in sorted(queries.items()):
             error = _planning_error(executor, name)
             if error is not None and (error.sqlstate == errors.NOT_SUPPORTED or not _needs_pairs(view, records)):
-                yield f"{name}: it no longer runs ({error.message}); drop it and create it again"
+                yield f"{name}: the view's query no longer runs ({error.message}); drop and recreate the view"
             elif zone := _fixed_zone(view):
-                yield f"{name}: the zone '{zone}' has no summer time; for that, name a place such as 'Europe/Berlin'"
+                yield (
+                    f"{name}: time zone '{zone}' ignores daylight saving time; "
+                    "use a name such as 'Europe/Berlin' instead"
+                )
     finally:
         step(engine.close())
 

@@ -11,6 +11,7 @@ import contextlib
 import dataclasses
 import os
 import re
+import shlex
 import signal
 import sys
 import time
@@ -36,6 +37,7 @@ from kvql_server.tools.findings import Effect
 
 if TYPE_CHECKING:
     from kvql_server.engines.disk.files import Reader
+    from kvql_server.tools.backup import Backup
     from kvql_server.tools.continuous.restoring import Restoration
     from kvql_server.tools.examine import Examination
     from kvql_server.tools.places import Place
@@ -61,14 +63,18 @@ def _reported(target: str) -> Iterator[Place]:
 
     _refuse_backup_url(target)
     if target.startswith(MONGODB):
-        fail("this command works on the files of a store, and one in MongoDB has none; make a backup first", USAGE)
+        fail(
+            "this command is not supported on MongoDB; "
+            "back up the store to a folder, and run the command on the backup",
+            USAGE,
+        )
     with _exit_codes(target), places.opened(target) as place:
         yield place
 
 
 def _refuse_backup_url(target: str) -> None:
     if backup_options.is_url(target):
-        fail("only backup, restore and verify take the URL of a backup; restore it to a folder first", USAGE)
+        fail("a backup URL cannot be used here; use kvql-server restore to restore the backup to a folder first", USAGE)
 
 
 @contextlib.contextmanager
@@ -104,7 +110,7 @@ def _exit_codes(target: str) -> Iterator[None]:
 @click.command()
 @click.argument("target", metavar="DIR|URL")
 @click.option("--repair", is_flag=True, help="Repair the store after confirmation, keeping the original files.")
-@click.option("--discard-damaged", is_flag=True, help="With --repair, give up the pairs in damaged blocks.")
+@click.option("--discard-damaged", is_flag=True, help="With --repair, discard the pairs in damaged blocks.")
 @click.option("--hash", "hashed", is_flag=True, help="Print a hash of all the pairs, for comparing stores.")
 @click.option("--yes", is_flag=True, help="Repair without asking for confirmation.")
 @click.option("--key-file", metavar="FILE", help="Key file for an encrypted backup.")
@@ -122,10 +128,10 @@ def verify(target: str, repair: bool, discard_damaged: bool, hashed: bool, yes: 
     from kvql_server.tools.examine import examine
 
     if discard_damaged and not repair:
-        fail("--discard-damaged needs --repair", USAGE)
+        fail("--discard-damaged requires --repair", USAGE)
     if backup_options.is_url(target):
         if repair:
-            fail("a backup at a URL cannot be repaired; restore an earlier state with --as-of", USAGE)
+            fail("a continuous backup cannot be repaired; restore an earlier state with --as-of", USAGE)
         _verify_backup(target, hashed=hashed, **flags)
         return
     _need_url(flags)
@@ -139,6 +145,8 @@ def verify(target: str, repair: bool, discard_damaged: bool, hashed: bool, yes: 
             has_broken_collections = _report(place.reader, done)
             if repair:
                 done = _repair(place, done, yes=yes, discards=discard_damaged)
+            elif _code(done) == DAMAGED:
+                click.echo(f"HINT: {_next_step(done)}", err=True)
             if hashed:
                 _print_hash(place.reader, done)
             has_changed = isinstance(lock, ProgramLock) and lock.has_changed()
@@ -146,7 +154,11 @@ def verify(target: str, repair: bool, discard_damaged: bool, hashed: bool, yes: 
             if lock is not None:
                 lock.release()
         if has_changed:
-            fail(f"another process opened the store in {place.folder}; stop it, and run verify again", LOCKED)
+            fail(
+                f"another process opened the store in {place.folder} during verification; "
+                "stop it, and run verify again",
+                LOCKED,
+            )
     raise SystemExit(DAMAGED if has_broken_collections else _code(done))
 
 
@@ -174,25 +186,27 @@ def _report(reader: Reader, done: Examination, *, all_foreign_keys: bool = False
             click.echo(f"DAMAGE {finding}")
     for file, number in shown.items():
         if number > _DAMAGE_LINES:
-            click.echo(f"DAMAGE {file}: {number - _DAMAGE_LINES:,} more places")
+            click.echo(f"DAMAGE {file}: {number - _DAMAGE_LINES:,} more problems not shown")
     for name in done.leftovers:
-        click.echo(f"left over: {name}; the next start removes it")
-    has_broken_collections = _report_rows(reader, done, all_foreign_keys=all_foreign_keys)
+        click.echo(f"left over: {name} is no longer needed, and will be removed at the next startup")
+    has_broken_collections, has_warnings = _report_rows(reader, done, all_foreign_keys=all_foreign_keys)
     click.echo(
-        "inconsistent: the files are readable, but collections are not whole"
+        "inconsistent: the files are readable, but some collections do not match their metadata"
         if has_broken_collections
-        else _verdict(done)
+        else _verdict(done, has_warnings=has_warnings)
     )
     return has_broken_collections
 
 
-def _report_rows(reader: Reader, done: Examination, *, all_foreign_keys: bool) -> bool:
+def _report_rows(reader: Reader, done: Examination, *, all_foreign_keys: bool) -> tuple[bool, bool]:
+    """Print the problems in the data. Return whether there are any in collections, and any in views or rows."""
     from kvql_server.tools.stored_pairs import Loaded
 
     if done.effect not in (None, Effect.CUT) or done.manifest is None:
-        return False
+        return False, False
     with closing(Loaded(reader, done.folder, done.manifest)) as loaded:
-        for finding in loaded.doubtful_views():
+        views = list(loaded.doubtful_views())
+        for finding in views:
             click.echo(f"VIEW {finding}")
         collections = list(islice(loaded.broken_collections(), _ROW_LINES))
         for collection in collections:
@@ -206,33 +220,43 @@ def _report_rows(reader: Reader, done: Examination, *, all_foreign_keys: bool) -
         if count > _ROW_LINES:
             click.echo(f"CONSTRAINT {table}: {count - _ROW_LINES:,} more")
     if counts:
-        click.echo(f"{counted(counts.total(), 'violation')} of constraints; correct or delete these rows")
-    return bool(collections)
+        click.echo(f"found {counted(counts.total(), 'constraint violation')}; correct or delete these rows")
+    return bool(collections), bool(views or counts)
 
 
-def _verdict(done: Examination) -> str:
+def _verdict(done: Examination, *, has_warnings: bool) -> str:
     match done.effect:
+        case None if has_warnings:
+            return f"no other problems found (checked up to revision {done.revision})"
         case None:
-            return f"sound, up to revision {done.revision}"
+            return f"no problems found (checked up to revision {done.revision})"
         case Effect.CUT:
             return (
-                "torn: a crash damaged the end of the log; the next start removes it and continues after "
-                f"revision {done.revision}"
+                "torn: a crash left an incomplete write at the end of the log; "
+                f"the next startup will remove it and continue after revision {done.revision}"
             )
         case Effect.REFUSED:
-            whole = f"; it is intact up to revision {done.revision}" if done.log is not None else ""
+            whole = f" (the data is intact up to revision {done.revision})" if done.log is not None else ""
             return f"damaged: the server will not start with this store{whole}"
         case Effect.READ:
-            return "damaged: statements fail if they read the damaged part, and a server may not start"
+            return "damaged: statements that read the damaged data will fail, and the server may not start"
         case Effect.UNSEEN:
-            return "damaged: a start does not notice it, and serves the data as they are"
+            return "damaged: the server will not detect this damage at startup, and may return incorrect data"
+
+
+def _next_step(done: Examination) -> str:
+    if any(finding.is_newer for finding in done.findings):
+        return "verify the store with a newer release of KVQL"
+    if done.effect is Effect.UNSEEN:
+        return "this suggests faulty RAM or a bug in KVQL; restore a backup, and please report it with this output"
+    return "restore a backup, or add --repair to see what can be recovered (you will be asked before anything changes)"
 
 
 def _print_hash(reader: Reader, done: Examination) -> None:
     from kvql_server.tools.stored_pairs import contents
 
     if done.effect not in (None, Effect.CUT) or done.manifest is None:
-        click.echo("no hash: the store is damaged")
+        click.echo("cannot compute a hash because the store is damaged")
         return
     found = contents(reader, done.folder, done.manifest)
     click.echo(f"sha256:{found.hash} revision {done.revision} pairs {found.pairs}")
@@ -255,11 +279,12 @@ def _repair(place: Place, done: Examination, *, yes: bool, discards: bool) -> Ex
     for name in (*plan.copied, *plan.aside):
         if os.path.islink(os.path.join(plan.folder, name)):
             fail(
-                f"{os.path.join(plan.folder, name)} is a symbolic link; repair changes only files in the folder itself",
+                f"cannot repair {os.path.join(plan.folder, name)} because it is a symbolic link; "
+                "replace the link with the actual file",
                 1,
             )
     _show(plan)
-    if not yes and not _agreed("--repair", "repair?"):
+    if not yes and not _agreed("--repair", "repair the store?"):
         click.echo("nothing was changed")
         return done
     try:
@@ -275,15 +300,15 @@ def _repair(place: Place, done: Examination, *, yes: bool, discards: bool) -> Ex
 
 
 def _show(plan: Plan) -> None:
-    click.echo("a repair would do this:")
+    click.echo("the repair will make these changes:")
     for sentence in plan.said:
         click.echo(f"- {sentence}")
-    click.echo("every file that it changes or removes is first copied to ….before-repair")
+    click.echo("each file is copied to ….before-repair before it is changed or removed")
 
 
 def _agreed(command: str, question: str) -> bool:
     if not sys.stdin.isatty():
-        fail(f"{command} asks before it changes anything, but there is no terminal; use --yes", USAGE)
+        fail(f"{command} requires confirmation, but standard input is not a terminal; use --yes", USAGE)
     return click.confirm(question, default=False)
 
 
@@ -298,9 +323,17 @@ def reset_time(folder: str, yes: bool) -> None:
     from kvql_server.tools import places, reset_time
 
     if folder.startswith(MONGODB):
-        fail("reset-time works only in a folder; back the store up to one, and copy it back to a new database", USAGE)
+        fail(
+            "reset-time is not supported on MongoDB; "
+            "back up the store to a folder, reset the backup, and copy it to a new database",
+            USAGE,
+        )
     if places.is_url(folder):
-        fail("reset-time works only in a folder; copy the store there, and back to another prefix", USAGE)
+        fail(
+            "reset-time is not supported on etcd; "
+            "copy the store to a folder, reset the copy, and copy it to a new prefix",
+            USAGE,
+        )
     with _reported(folder) as place:
         files, now = place.files, time.time_ns() // 1000
         lock = files.lock(folder)
@@ -309,18 +342,23 @@ def reset_time(folder: str, yes: bool) -> None:
         finally:
             lock.release()
         if found.time <= now:
-            click.echo("the store's time is not ahead of the system's clock; nothing was changed")
+            click.echo("the store's time is not ahead of the system clock; nothing was changed")
             return
         ahead, says = timedelta(seconds=round((found.time - now) / 1_000_000)), f"{datetime.now():%Y-%m-%d %H:%M:%S}"
-        click.echo(f"the store's time is {ahead} ahead of the system's clock, which says {says}")
-        click.echo("a reset moves all future times in the store back; values do not change")
-        click.echo("if a pair was changed meanwhile and that history has ended, it may expire too early")
-        if not yes and not _agreed("reset-time", "is the system's clock right, and do you want to reset the store?"):
+        click.echo(f"the store's time is {ahead} ahead of the system clock, which reads {says}")
+        click.echo("a reset moves the store's future commit and expiry times back, without changing any values")
+        click.echo(
+            "a pair that was changed while the clock was wrong may expire too early if its history is no longer "
+            "available"
+        )
+        if not yes and not _agreed(
+            "reset-time", "is the system clock correct, and do you want to reset the store's time?"
+        ):
             click.echo("nothing was changed")
             return
         stranded = reset_time.stranded_queues(found)
         copies = reset_time.reset(files, folder, now)
-    click.echo(f"reset; the original files are kept as {', '.join(copies)}")
+    click.echo(f"the store's time has been reset; the original files are kept as {', '.join(copies)}")
     for queue in stranded:
         click.echo(f"queue {queue.name} has {counted(queue.jobs, 'job')} stranded in the future; to fix this, run:")
         click.echo(queue.statement)
@@ -356,9 +394,9 @@ def backup(target: str, to: str, as_of: str | None, partial: bool, **flags: Any)
     if as_of is not None:
         _copy_earlier(target, to, as_of, is_partial=partial)
     elif partial:
-        fail("--partial needs --as-of", USAGE)
+        fail("--partial requires --as-of", USAGE)
     else:
-        _copy(target, to)
+        _copy(target, to, "backup")
 
 
 def _moment(as_of: str) -> tuple[int | None, int | None]:
@@ -377,13 +415,16 @@ def _copy_earlier(target: str, to: str, as_of: str, *, is_partial: bool) -> None
 
     point = _moment(as_of)
     if "://" in to:
-        fail("with --as-of, TO must be a folder; kvql-server copy can then move it", USAGE)
+        fail(
+            "the destination must be a folder when you use --as-of; you can move it afterwards with kvql-server copy",
+            USAGE,
+        )
     _exit_at_sigterm()
     with _exit_codes(target), _progress() as show:
         done, empty = asyncio.run(earlier_store.copy(target, to, point, show, is_partial=is_partial))
-    click.echo(f"{to}: store {done.store}, up to revision {done.revision}, {done.size:,} bytes, verified")
+    _report_written("backup", to, done)
     if empty:
-        click.echo(f"left empty, because their history is too short: {', '.join(empty)}", err=True)
+        click.echo(f"these namespaces were left empty because their history is too short: {', '.join(empty)}", err=True)
 
 
 def _exit_at_sigterm() -> None:
@@ -400,18 +441,18 @@ def _exit_at_sigterm() -> None:
 )
 def copy(target: str, to: str) -> None:
     """Copy a store between folders, etcd and MongoDB. To move a store, stop its servers first."""
-    if _copy(target, to):
-        click.echo("the store is in use: later commits are not in the copy", err=True)
+    if _copy(target, to, "copy"):
+        click.echo("the store is in use, so commits made after the copy started are not included", err=True)
 
 
-def _copy(target: str, to: str) -> bool:
-    """Copy a store. Return whether a server uses it."""
+def _copy(target: str, to: str, noun: str) -> bool:
+    """Copy a store, calling the result ``noun`` in the output. Return whether a server uses it."""
     from kvql_server.tools import losses, places
     from kvql_server.tools.backup import copy_store
 
     _refuse_backup_url(to)
     if re.match(r"\w+://", to) and not (places.is_url(to) or to.startswith(MONGODB)):
-        fail("the URL of a backup must begin with file:// or s3://", USAGE)
+        fail("a backup URL must begin with file:// or s3://", USAGE)
     _exit_at_sigterm()
     name = to.partition("?")[0]
     if target.startswith(MONGODB) or to.startswith(MONGODB):
@@ -421,21 +462,26 @@ def _copy(target: str, to: str) -> bool:
 
         with _exit_codes(target), _progress() as show:
             line, in_use = asyncio.run(in_mongodb.copy(target, to, show, _warn))
-        click.echo(f"{name}: {line}")
+        click.echo(f'{noun} written to "{name}" ({line})')
         return in_use
     with _reported(target) as place, _progress() as show:
         in_use = place.in_use
         if places.is_url(to) and not places.is_url(target):
             _warn([*losses.period_of_folder(place.reader, place.folder), losses.LARGE_HISTORY])
         done = copy_store(place.reader, place.folder, places.target_at(to), show)
-    click.echo(f"{name}: store {done.store}, up to revision {done.revision}, {done.size:,} bytes, verified")
+    _report_written(noun, name, done)
     if done.left_out:
-        click.echo(f"left out: {done.left_out:,} bytes of an unfinished commit at the end of the log", err=True)
+        click.echo(f"skipped an unfinished commit at the end of the log ({done.left_out:,} bytes)", err=True)
     _warn(done.lacks)
     if done.violations:
-        violations = counted(done.violations, "violation")
-        click.echo(f"warning: the rows have {violations} of constraints; kvql-server verify names them", err=True)
+        violations = counted(done.violations, "constraint violation")
+        click.echo(f"warning: the data has {violations}; run kvql-server verify for details", err=True)
     return in_use
+
+
+def _report_written(noun: str, name: str, done: Backup | Restoration) -> None:
+    details = f"revision {done.revision}, {done.size:,} bytes, store ID {done.store}"
+    click.echo(f'{noun} written to "{name}" and verified ({details})')
 
 
 def _warn(sentences: Iterable[str]) -> None:
@@ -464,7 +510,7 @@ def _need_url(flags: Mapping[str, object]) -> None:
     for flag, value in flags.items():
         if value not in (None, False):
             name = "--" + flag.replace("_", "-")
-            fail(f"{name} needs the URL of a backup, such as file:///backups/kvql or s3://bucket/kvql", USAGE)
+            fail(f"{name} requires a backup URL, such as file:///backups/kvql or s3://bucket/kvql", USAGE)
 
 
 def _send(
@@ -484,11 +530,13 @@ def _send(
     from kvql_server.tools.continuous import ending, following
 
     if places.is_url(folder) or folder.startswith(MONGODB) or backup_options.is_url(folder):
-        fail("a backup at a URL needs a store in a folder; copy other stores to a new folder", USAGE)
+        fail(
+            "continuous backups are only supported for on-disk stores; back up to a new folder instead of a URL", USAGE
+        )
     if follow and sys.platform == "win32":
-        fail("--follow needs Linux or macOS; on Windows, repeat the backup with the Task Scheduler", USAGE)
+        fail("--follow is not supported on Windows; use Task Scheduler to run the backup regularly", USAGE)
     if interval is not None and not follow:
-        fail("--interval needs --follow", USAGE)
+        fail("--interval requires --follow", USAGE)
     with _exit_codes(folder):
         options = backup_options.for_writing(url, key_file, no_encryption, keep)
         interval_s = backup_options.seconds_of(interval, "--interval")
@@ -520,9 +568,9 @@ def _send_once(folder: str, options: backup_options.Options, *, take_over: bool)
             if not (options.keep_s == 0 or (take_over and options.keep_s is None)):
                 raise
             point = delegating.send(folder, options, forces=take_over)
-            sent = "sent by the running backup"
+            sent = "sent by the running backup process"
             warnings = []
-    click.echo(f"{options.address.name}: store {point.store}, up to revision {point.revision}, {sent}")
+    click.echo(f"backup at {options.address.name} updated (revision {point.revision}, {sent}, store ID {point.store})")
     _warn(filter(None, [*point.lacks, *warnings]))
 
 
@@ -539,14 +587,43 @@ def restore(url: str, to: str, key_file: str | None, as_of: str | None, partial:
     URL is file:///FOLDER or s3://BUCKET/PREFIX. To restore a one-off backup, simply copy its folder.
     """
     if partial and as_of is None:
-        fail("--partial needs --as-of", USAGE)
+        fail("--partial requires --as-of", USAGE)
     if "://" in to:
-        fail("DIR must be a folder; kvql-server copy can then move the store", USAGE)
+        fail(
+            "the destination must be a folder; you can move the restored store afterwards with kvql-server copy", USAGE
+        )
+    with _exit_codes(to):
+        _refuse_folder(url, to, as_of)
     _exit_at_sigterm()
     done = _restore(url, to, key_file, as_of, store, is_partial=partial)
-    click.echo(f"{to}: store {done.store}, up to revision {done.revision}, {done.size:,} bytes, verified")
-    click.echo(f"from the point of {timestamp_text(from_micros(done.point.time))}")
+    _report_written("restored store", to, done)
+    click.echo(f"used the restore point from {timestamp_text(from_micros(done.point.time))}")
     _warn(done.warnings)
+
+
+def _refuse_folder(source: str, to: str, as_of: str | None) -> None:
+    """Explain what to do if ``restore`` is given a one-off backup, or a path instead of a URL."""
+    from kvql_server.engines.disk import manifest
+
+    folder = source
+    code = USAGE
+    if backup_options.is_url(source):
+        address = backup_options.address_of(source)
+        if not isinstance(address, backup_options.FolderAddress):
+            return
+        folder = address.path
+        code = FOLDER  # as for any other URL without a continuous backup
+    if os.path.isfile(os.path.join(folder, manifest.NAME)):
+        command = shlex.join(["kvql-server", "backup", folder, to])
+        hint = f"start the server with --data {shlex.quote(folder)}, or first make a copy with: {command}"
+        if as_of is not None:
+            hint = f"to copy an earlier state, run: {command} --as-of {shlex.quote(as_of)}"
+        fail(f'"{folder}" is already a complete store', code, hint=hint)
+    if os.path.isdir(os.path.join(source, "points")):
+        url = backup_options.FolderAddress(os.path.abspath(source)).name
+        fail(f'"{source}" is a continuous backup, which must be given as a URL', USAGE, hint=f"use {url}")
+    if "://" not in source:
+        fail(f'there is no backup in "{source}"', USAGE, hint="check the path, or use a file:// or s3:// URL")
 
 
 def _restore(
@@ -574,11 +651,13 @@ def _verify_backup(
         limit_s = backup_options.seconds_of(max_age, "--max-age")
         done = _restore(url, folder := os.path.join(work, "store"), key_file, as_of, store)
         for name, point in (("oldest", done.oldest), ("checked", done.point)):
-            click.echo(f"{name} point: revision {point.revision}, {timestamp_text(from_micros(point.time))}")
-        click.echo(f"{counted(done.points, 'point')}; a restore writes {done.size:,} bytes")
-        click.echo(f"newest sign of life: {_age(round(done.sign_age_s))} ago")
+            click.echo(f"{name} restore point: revision {point.revision}, {timestamp_text(from_micros(point.time))}")
+        click.echo(
+            f"{counted(done.points, 'restore point')} available; the restored store will take up {done.size:,} bytes"
+        )
+        click.echo(f"last heartbeat: {_age(round(done.sign_age_s))} ago")
         _warn(done.warnings)
-        click.echo(_verdict(done.examination))
+        click.echo(_verdict(done.examination, has_warnings=bool(done.warnings)))
         if hashed:
             _print_hash(OsReader(), dataclasses.replace(done.examination, folder=folder))
     if limit_s is not None:
@@ -587,10 +666,10 @@ def _verify_backup(
 
 def _check_age(done: Restoration, limit_s: float) -> None:
     if done.sign_age_s > limit_s:
-        fail(f"the writer of the backup has been silent for {_age(round(done.sign_age_s))}; start it again", FAILED)
+        fail(f"the backup process has not sent a heartbeat for {_age(round(done.sign_age_s))}; restart it", FAILED)
     failing_s = (done.sign.time - done.sign.failing_since) / 1_000_000
     if done.sign.failing_since and failing_s > limit_s:
-        fail(f"the writer of the backup has been failing for {_age(round(failing_s))}; read its log", FAILED)
+        fail(f"the backup process has been failing for {_age(round(failing_s))}; check its log", FAILED)
 
 
 # ── status ────────────────────────────────────────────────────────────────────────────────────────────────────────
@@ -612,10 +691,10 @@ def status(target: str | None, data: str | None, engine: str | None, form: str) 
     from kvql_server.tools.status import backups, figures
 
     if target is not None and (data is not None or engine is not None):
-        fail("name the store once, as TARGET or with --data or --engine", USAGE)
+        fail("TARGET cannot be combined with --data or --engine", USAGE)
     _refuse_backup_url(target or "")
     if target is not None and "://" in target and not (is_url(target) or target.startswith(MONGODB)):
-        fail(f"status does not support servers yet; use the folder of the store instead of {target}", USAGE)
+        fail(f"status does not accept a server URL; pass the store's folder instead of {target}", USAGE)
     settings = load_settings({"data": data, "engine": engine})
     target = target or (settings.engine if settings.in_etcd or settings.in_mongodb else settings.data)
     lines: Iterable[tuple[str, str]]
@@ -642,28 +721,31 @@ def _status_lines(found: dict[str, Any]) -> Iterator[tuple[str, str]]:
         yield "state", "stopped cleanly" if found["closed"] else "stopped without a clean shutdown"
     else:
         process, url = found["process"], found["url"]
-        at = f", a server at {url}" if url is not None else ""
+        at = f", serving at {url}" if url is not None else ""
         yield "state", "running" + (f", process {process}" if process is not None else "") + at
     yield from _cluster_lines(found)
     for gateway in found.get("gateways", ()):
         yield "gateway", _gateway(gateway)
     if "disk_free_bytes" in found:
         free, writable = found["disk_free_bytes"], found["disk_writable_bytes"]
-        yield "disk", f"{free:,} bytes free, of which writes may use {writable:,}"
+        yield "disk", f"{free:,} bytes free, {writable:,} available for writes"
     for name in ("folder", "format", "store", "epoch", "revision"):
         yield name, str(found[name])
     for report in found.get("backups", ()):
         yield "backup", _backup(report)
     if found["ahead_s"] > _AHEAD_S:
         ahead = timedelta(seconds=found["ahead_s"])
-        yield "time", f"{ahead} ahead of the system's clock; to set it back, stop the server and use reset-time"
+        yield (
+            "time",
+            f"{ahead} ahead of the system clock; to correct it, stop the server and run kvql-server reset-time",
+        )
     yield (
         "log",
-        f"{counted(found['segments'], 'segment')}, {counted(found['records'], 'record')}, {found['log_bytes']:,} bytes "
-        f"({found['log_bytes_allocated']:,} on the disk)",
+        f"{counted(found['segments'], 'segment')}, {counted(found['records'], 'record')}, "
+        f"{found['log_bytes']:,} bytes ({found['log_bytes_allocated']:,} on disk)",
     )
     if found["erasure_waits"]:
-        yield "erasure", "waits for room: removed values are still in the files; free some disk space"
+        yield "erasure", "waiting for disk space, so deleted values are still on disk; free some space"
     for name, usage in found.get("namespaces", {}).items():
         sizes = "{data_bytes:,} bytes of data, {index_bytes:,} of indexes, {history_bytes:,} of history"
         yield "namespace", f"{name} {sizes.format_map(usage)}"
@@ -678,7 +760,7 @@ def _status_lines(found: dict[str, Any]) -> Iterator[tuple[str, str]]:
     )
     for namespace, kept in found["history"].items():
         changes = counted(kept["changes"], "change")
-        reach = f"from revision {kept['oldest_revision']} on"
+        reach = f"since revision {kept['oldest_revision']}"
         if kept["oldest_time"] is not None:
             reach += f" ({timestamp_text(from_micros(kept['oldest_time']))})"
         yield "history", f"{namespace} {changes}, {kept['bytes']:,} bytes, {reach}"
@@ -691,9 +773,9 @@ def _cluster_lines(found: dict[str, Any]) -> Iterator[tuple[str, str]]:
         yield "standby", f"{standby['url'] or 'a server'}, up to revision {standby['revision']}{behind}"
     for member in found.get("etcd", ()):
         if member["error"] is not None:
-            yield "etcd", f"{member['member']} does not answer: {member['error']}"
+            yield "etcd", f"{member['member']} is not responding: {member['error']}"
             continue
-        leads = ", leads etcd" if member["leads"] else ""
+        leads = ", etcd leader" if member["leads"] else ""
         quota = "" if member["quota"] is None else f" of {member['quota']:,}"
         size = f"{member['bytes_in_use']:,}{quota} bytes"
         yield "etcd", f"{member['member']}, version {member['version']}, {size}{leads}"
@@ -711,7 +793,7 @@ def _gateway(report: dict[str, Any]) -> str:
 
 def _backup(report: dict[str, Any]) -> str:
     if report["revision"] is None:
-        state = f"no point yet after {_age(report['checked_s'])}"
+        state = f"no restore point yet after {_age(report['checked_s'])}"
     elif report["lag_revisions"]:
         behind = f"{counted(report['lag_revisions'], 'revision')} and {_age(round(report['lag_s']))} behind"
         state = f"up to revision {report['revision']}, {behind}"

@@ -21,7 +21,7 @@ def copy_file(source: File, files: Files, to: str, end: int, header: bytes = b""
         while at < end:
             piece = source.read_at(min(PIECE_BYTES, end - at), at)
             if not piece:
-                raise OSError("the file became shorter while it was copied")
+                raise OSError("the file was truncated while it was being copied")
             write_all(copy, piece, at)
             at += len(piece)
         copy.sync()

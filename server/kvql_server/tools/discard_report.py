@@ -26,32 +26,43 @@ def describe(files: Reader, folder: str, found: Manifest, discard: Discard) -> I
     with suppress(base.Corrupted):
         names = {storage: one.name for storage, one in stored_catalog.namespaces(store).items()}
     for layer in discard.layers:
-        yield f"{layer}: rewritten without its damaged blocks"
+        yield f"{layer}: will be rewritten without its damaged blocks"
     for storage, salvage in discard.salvages.items():
         main = stored_catalog.main_storage(storage)
         name = names.get(main, main)
         if not salvage.lost:
-            yield f"{name!r} loses no pairs, because the damaged blocks held no current values"
+            yield f"{name!r} will lose no pairs, because the damaged blocks contain no current values"
         elif storage == base.SYSTEM_NAMESPACE:
-            yield "the stored results of some requests are lost, so a client that retries one will run it again"
+            yield "the stored results of some requests will be lost, so a request that a client retries may run twice"
         elif storage.endswith(base.READS):
-            yield f"{name!r} loses no pairs, but an undo can no longer tell which earlier commits have read it"
+            yield (
+                f"{name!r} will lose no pairs, "
+                "but an undo will no longer be able to tell which earlier commits read from it"
+            )
         else:
             yield from _describe_loss(store, storage, name, salvage)
             if storage in discard.with_history:
-                yield f"the lost pairs are erased from the history of {name!r}, so its past states lack them too"
+                yield (
+                    f"the lost pairs will also be erased from the history of {name!r}, "
+                    "so AS OF queries will not show them"
+                )
             else:
-                yield f"the history of {name!r} is discarded, so you can't read or undo its earlier changes"
-    yield "the indexes are rebuilt, and rows with dangling foreign keys are listed afterwards"
+                yield (
+                    f"the history of {name!r} will be discarded, "
+                    "so you won't be able to read or undo its earlier changes"
+                )
+    yield "the indexes will be rebuilt, and any rows with dangling foreign keys will be listed afterwards"
 
 
 def _describe_loss(store: Store, storage: str, name: str, salvage: Salvage) -> Iterator[str]:
     if storage.endswith(base.MEMBERS):
-        yield f"{name!r} loses up to {counted(salvage.lost, 'collection member')}"
+        yield f"{name!r} will lose up to {counted(salvage.lost, 'collection member')}"
         for gap in salvage.gaps:
             yield f"lost: {_member_range(gap)} in {name!r}"
     else:
-        yield f"{name!r} loses up to {counted(salvage.lost, 'pair')}; other pairs in the same key range are kept"
+        yield (
+            f"{name!r} will lose up to {counted(salvage.lost, 'pair')}; other pairs in the same key range will be kept"
+        )
         for gap in salvage.gaps:
             yield f"lost: keys of {name!r} {_key_range(gap)}"
             if keys := sorted(key for key in gap.keys if not _is_in_log(store, storage, key)):
@@ -75,7 +86,7 @@ def _member_range(gap: Gap) -> str:
     first = gap.start.partition(layout.SEPARATOR)[0]
     last = gap.end.partition(layout.SEPARATOR)[0]
     if not last:
-        return "only the expiry schedules, which are rebuilt, of collections"
+        return "only the expiry schedules (which will be rebuilt) of collections"
     if first == last:
         return f"members of the collection {first!r}"
     return f"members of the collections from {first!r} to {last!r}"

@@ -43,6 +43,18 @@ from kvql_server.tools.backup import Backup, copy_store
 from kvql_server.tools.targets import NoBackup
 
 
+class TooEarly(NoBackup):
+    """The requested revision or time is before the start of the store's history."""
+
+
+def moment_text(revision: int | None, time: int | None) -> str:
+    """Describe a moment by its revision, its time or both. The time is exact, so it can be passed to ``--as-of``."""
+    if time is None:
+        return f"revision {revision}"
+    text = timestamp_text(from_micros(time))
+    return text if revision is None else f"{text} (revision {revision})"
+
+
 def point_of(text: str) -> tuple[int | None, int | None]:
     """Return the revision or the time that a text names. Raises ValueError if it is neither."""
     number = text.strip().lower().removeprefix("revision").strip()
@@ -52,7 +64,7 @@ def point_of(text: str) -> tuple[int | None, int | None]:
         return None, to_micros(parse_past(text, from_micros(SystemClock().now())))
     except Error:
         examples = "42, 2026-01-02T03:04:05Z or '5 minutes ago'"
-        raise ValueError(f"{text!r} is neither a revision nor a time; write it like {examples}") from None
+        raise ValueError(f"{text!r} is neither a revision nor a time; use a value such as {examples}") from None
 
 
 async def copy(
@@ -97,8 +109,8 @@ async def _write(
         await earlier.find(*point)
         if earlier.lacking and not is_partial:
             raise NoBackup(
-                f"the history of {', '.join(earlier.lacking.values())} does not reach back so far; choose a later "
-                "time, or pass --partial to leave these namespaces empty"
+                f"the history of {', '.join(earlier.lacking.values())} does not go back that far; "
+                "choose a later time, or pass --partial to leave these namespaces empty"
             )
         show(f"reading revision {earlier.revision}")
         period = engine.history_defaults[0]
@@ -138,16 +150,29 @@ class _Earlier:
                     engine.keep_history(one, 1, 1)  # it can then be read back to its last change
         if (revision or 0) > newest.revision or (time or 0) > newest.time:
             now = timestamp_text(from_micros(newest.time))
-            raise NoBackup(f"--as-of is in the future: the newest revision is {newest.revision}, and the time is {now}")
+            raise NoBackup(
+                f"--as-of is in the future: the latest revision is {newest.revision}, and the store's time is {now}"
+            )
         try:
             self.revision = (revision or 0) if time is None else await self._revision_at(time)
             self.time = await self._time_of(self.revision) if time is None else time
             if not self.revision:
-                raise NoBackup("the store had no namespace at that time")
+                raise await self._too_early(revision, time)
             await self._read_system()
-        except Compacted as e:
-            raise NoBackup(f"the history does not reach back so far: it begins at revision {e.oldest}") from None
+        except Compacted:
+            raise await self._too_early(revision, time) from None
         await self._choose_namespaces()
+
+    async def _too_early(self, revision: int | None, time: int | None) -> TooEarly:
+        first, first_time = await self._engine.find_oldest(SYSTEM_NAMESPACE)
+        if not first:
+            # No history has expired, so it starts with the first definition. Commits are listed newest first.
+            async for page in self._newest.commits(SYSTEM_NAMESPACE, 0, self._newest.revision):
+                if page:
+                    first = page[-1].revision
+                    first_time = page[-1].meta.time
+        cause = f"its history begins at {moment_text(first, first_time)}" if first else "it had no namespaces yet"
+        return TooEarly(f"cannot read the store as of {moment_text(revision, time)}: {cause}")
 
     async def _revision_at(self, time: int) -> int:
         revision = await self._engine.find_revision(SYSTEM_NAMESPACE, time)

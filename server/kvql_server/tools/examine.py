@@ -123,7 +123,7 @@ def _read_manifest(files: Reader, done: Examination) -> None:
             done.manifest_size = file.size()
             done.manifest = manifest.decode(file.read_at(done.manifest_size, 0), path)
     except FileNotFoundError:
-        reason = "it is missing, though other files of a store are there"
+        reason = "the file is missing, although the folder contains other store files"
         done.findings.append(Finding(manifest.NAME, None, reason, Effect.REFUSED))
     except (base.Corrupted, OSError) as e:
         done.findings.append(refusal(path, e))
@@ -135,15 +135,15 @@ def _why_odd(found: Manifest) -> list[Finding]:
     reasons: list[str] = []
     for segment in found.segments:
         if segment.file != record.segment_name(segment.number):
-            reasons.append(f"segment {segment.number} is called {segment.file!r}")
+            reasons.append(f"segment {segment.number} has the wrong file name ({segment.file!r})")
         if segment.number >= found.next_number or segment.epoch > found.epoch:
             reasons.append(f"segment {segment.number} of epoch {segment.epoch} is newer than MANIFEST")
     for one, other in pairwise(found.segments):
         if other.number <= one.number or other.epoch < one.epoch:
-            reasons.append(f"segment {other.number} comes after segment {one.number}")
+            reasons.append(f"segments are out of order: segment {other.number} comes after segment {one.number}")
     named = found.checkpoint
     if named is not None and named.file != checkpoint_name(named.revision):
-        reasons.append(f"the checkpoint of revision {named.revision} is called {named.file!r}")
+        reasons.append(f"the checkpoint for revision {named.revision} has the wrong file name ({named.file!r})")
     return [Finding(manifest.NAME, None, reason, Effect.UNSEEN) for reason in reasons]
 
 
@@ -154,7 +154,7 @@ def _checkpoint(files: Reader, done: Examination, found: Manifest, named: manife
     header = check.header
     if header is not None and (header.store.hex(), header.revision) != (found.store, named.revision):
         other = f"revision {header.revision} of store {header.store.hex()}"
-        reason = f"it is not the checkpoint that MANIFEST names: it is that of {other}"
+        reason = f"the checkpoint does not match its entry in MANIFEST: found {other}"
         done.findings.append(Finding(named.file, 0, reason, Effect.REFUSED))
     return check
 
@@ -172,7 +172,7 @@ def _unlisted(files: Reader, done: Examination, found: Manifest) -> None:
         except base.NewerFormat as e:
             reason = str(e)
         except OSError as e:
-            reason = f"it cannot be read ({e.strerror})"
+            reason = f"the file cannot be read ({e.strerror})"
         if reason is None:
             done.leftovers.append(name)
         else:

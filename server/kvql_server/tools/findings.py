@@ -13,10 +13,10 @@ from kvql_server.engines.disk.files import SEE
 class Effect(enum.Enum):
     """The effect that damage in a store has when the server starts next."""
 
-    CUT = "the next start removes it"
+    CUT = "the damaged part will be removed at the next startup"
     REFUSED = "the server will not start"
-    READ = "the server will not start if it needs this part; a program fails when it reads it"
-    UNSEEN = "a start does not notice it"
+    READ = "reading this data will fail, and the server may not start"
+    UNSEEN = "the server will not detect this at startup"
 
 
 @dataclass(frozen=True, slots=True)
@@ -39,9 +39,9 @@ def refusal(path: str, error: base.Corrupted | OSError) -> Finding:
     """Return the finding for a file whose reading has failed with this error."""
     name = os.path.basename(path)
     if isinstance(error, FileNotFoundError):
-        return Finding(name, None, "it is missing, though MANIFEST names it", Effect.REFUSED)
+        return Finding(name, None, "the file is listed in MANIFEST but is missing", Effect.REFUSED)
     if isinstance(error, OSError):
-        return Finding(name, None, f"it cannot be read ({error.strerror})", Effect.REFUSED)
+        return Finding(name, None, f"the file cannot be read ({error.strerror})", Effect.REFUSED)
     reason = error.reason or str(error).removeprefix(f"{path} ").removesuffix(f"; {SEE}")
     return Finding(name, error.offset, reason, Effect.REFUSED, isinstance(error, base.NewerFormat))
 

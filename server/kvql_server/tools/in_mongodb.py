@@ -59,15 +59,18 @@ async def figures(url: str) -> dict[str, Any]:
 
 
 def lines(found: dict[str, Any]) -> list[tuple[str, str]]:
-    ahead = f"{timedelta(seconds=found['ahead_s'])} ahead of the system's clock; use reset-time on a backup"
+    ahead = f"{timedelta(seconds=found['ahead_s'])} ahead of the system clock; run kvql-server reset-time on a backup"
     return [
         *[(name, str(found[name])) for name in ("database", "format", "store")],
         ("revision", f"{found['revision']}, applied up to {found['applied_revision']}"),
-        ("history", f"from revision {found['oldest_revision']} on"),
+        ("history", f"since revision {found['oldest_revision']}"),
         ("sequencer", found["sequencer"] or "none yet"),
         ("pairs", f"{found['pairs']:,}, about {found['bytes']:,} bytes"),
         *[("shard", f"{name}, {count:,} documents") for name, count in found["shards"].items()],
-        *[("warning", f"{name} is not sharded; a server shards it when it starts") for name in found["unsharded"]],
+        *[
+            ("warning", f"{name} is not sharded, and will be sharded the next time a server starts")
+            for name in found["unsharded"]
+        ],
         *([("time", ahead)] if found["ahead_s"] * 1_000_000 > SKEW_US else []),
     ]
 
@@ -102,7 +105,7 @@ async def copy(source: str, to: str, show: Show, warn: Callable[[Sequence[str]],
             read = ((storage, page) async for storage, _, page in pages.read())
             await new_folder.write(folder, transaction.revision, transaction.time, pages.storages, read)
             store = copy_store(OsReader(), folder, target, show).store
-        return f"store {store}, up to revision {transaction.revision}, {pages.count:,} pairs", in_use
+        return f"revision {transaction.revision}, {pages.count:,} pairs, store ID {store}", in_use
 
 
 class _Pages:

@@ -13,7 +13,8 @@ from kvql_server.tools.source import open_all
 from kvql_server.tools.stored_pairs import Loaded
 
 ALL_HISTORY = (
-    "the copy has no history: earlier commits cannot be undone or read with AS OF, and saved positions of watches end"
+    "the copy has no history, "
+    "so you cannot undo earlier commits, read them with AS OF, or resume a watch from a saved position"
 )
 LARGE_HISTORY = f"etcd keeps only the newest {HISTORY_BYTES >> 20} MiB of the history of each namespace"
 
@@ -31,5 +32,8 @@ def period_of_folder(reader: Reader, folder: str) -> list[str]:
     after = display(timedelta(microseconds=HISTORY_US))
     days, rest_us = divmod(period_us, 24 * HISTORY_US)
     setting = f"{period_us // 1000}ms" if rest_us else f"{days}d"
-    remedy = f"to keep it, start the first server of the copy with --history {setting}"
-    return [f"the default period of history changes from {before} to {after}, and older history is lost; {remedy}"]
+    remedy = f"to keep it, pass --history {setting} when you first start a server on the copy"
+    return [
+        f"the default history retention period will change from {before} to {after}, and older history will be lost; "
+        f"{remedy}"
+    ]

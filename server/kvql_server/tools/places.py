@@ -126,7 +126,7 @@ def opened(target: str) -> Iterator[Place]:
     ``BadAddress`` if the URL is wrong."""
     if not is_url(target):
         if not os.path.isdir(target):
-            raise NoStore(f"there is no folder {target}")
+            raise NoStore(f"folder {target} does not exist")
         place = _Folder(target)
         try:
             yield place

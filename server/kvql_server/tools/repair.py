@@ -98,7 +98,11 @@ def plan(files: Reader, done: Examination, *, discards: bool = False) -> Plan:
     damaged = {name for name, _ in parts}
     handled = (*mendable, *lost, *parts.values())
     chosen = done = replace(done, findings=[one for one in done.findings if one not in handled])
-    said = [f"{name}: written again from its blocks; nothing is lost" for name in layers if name not in damaged]
+    said = [
+        f"{name}: will be rebuilt from its data blocks, without losing any data"
+        for name in layers
+        if name not in damaged
+    ]
     if damaged or done.effect not in (None, Effect.CUT):
         fits = done.manifest is not None and done.only_the_log
         accepts = partial(_replays_layers, files, done, damaged) if damaged and fits else None
@@ -109,18 +113,18 @@ def plan(files: Reader, done: Examination, *, discards: bool = False) -> Plan:
                 said.append(_describe_manifest(chosen))
             else:
                 chosen = _with_older_history(files, done, found)
-                said.append("the damaged layers are removed, because the log still has all their commits")
+                said.append("the damaged layers will be removed, because the log still contains all their commits")
             if manifest.SPARE not in done.names:
-                said.append("history is kept for an hour, unless the setting history was given")
+                said.append('history will be kept for one hour, unless the "history" setting specifies another period')
             if any(name.endswith(".kvh") for name in chosen.leftovers):
-                said.append("some files of history cannot be listed again, so the history may begin later")
+                said.append("some history files cannot be recovered, so older history may be lost")
         elif not fits:
             raise Unrepairable(_why_unrepairable(done))
     assert chosen.manifest is not None and chosen.log is not None
     if chosen.log.unreadable is not None:
         raise Unrepairable(
-            f"{os.path.join(done.folder, chosen.log.unreadable)} cannot be read because of the disk or the file's "
-            "permissions; copy the folder to another disk, or restore it from a backup"
+            f"{os.path.join(done.folder, chosen.log.unreadable)} cannot be read; "
+            "check the file's permissions, copy the folder to another disk, or restore it from a backup"
         )
     made = Plan(done.folder, chosen.manifest, rewrite=chosen is not done, said=said)
     if chosen.effect is not None:
@@ -147,12 +151,18 @@ def _shorten_history(made: Plan, done: Examination, damaged: list[str]) -> None:
     made.aside += sorted((before.history_files - made.manifest.history_files).intersection(done.names))
     for old, new in zip(before.history or (), made.manifest.history or (), strict=True):
         if new.floor > old.floor:
-            made.said.append(f"the history of {new.namespace!r} begins at revision {new.floor}; no pair is lost")
+            made.said.append(
+                f"the history of {new.namespace!r} will begin at revision {new.floor}; no current pairs will be lost"
+            )
 
 
 def _why_unrepairable(done: Examination) -> str:
     worst = next((f for f in done.findings if f.effect is not Effect.CUT), None)
-    what = "the files do not make up one store" if worst is None or done.manifest is None else str(worst.file)
+    what = (
+        "the files do not form a complete store"
+        if worst is None or done.manifest is None
+        else f"damage in {worst.file}"
+    )
     return f"{done.folder} cannot be repaired safely ({what}); restore it from a backup"
 
 
@@ -162,8 +172,8 @@ def _describe_manifest(chosen: Examination) -> str:
     on = counted(len(layers), "layer") if layers else "no checkpoint" if point is None else point.file
     log = counted(len(chosen.manifest.segments), "segment")
     return (
-        f"MANIFEST is written again from {on} and {log} of the log, up to revision {chosen.revision}; "
-        "files with newer commits may have been lost with it"
+        f"MANIFEST will be rebuilt from {on} and {log} of the log, up to revision {chosen.revision}; "
+        "KVQL cannot tell whether files with newer commits were also lost"
     )
 
 
@@ -203,7 +213,7 @@ def _with_older_history(files: Reader, done: Examination, replayed: Examination)
 def _salvage(files: Reader, made: Plan, parts: dict[PartId, Finding], *, discards: bool) -> dict[str, Salvage]:
     """Return what survives of each storage with damaged parts, or raise :class:`Unrepairable`."""
     names = ", ".join(sorted({name for name, _ in parts}))
-    unsafe = Unrepairable(f"{made.folder} cannot be repaired safely ({names}); restore it from a backup")
+    unsafe = Unrepairable(f"{made.folder} cannot be repaired safely (damage in {names}); restore it from a backup")
     if made.manifest.history is None:  # up to format 10, layers have no map and also hold the history
         raise unsafe
     stack = Stack.open(files, made.folder, made.manifest)
@@ -212,13 +222,13 @@ def _salvage(files: Reader, made: Plan, parts: dict[PartId, Finding], *, discard
     has_only_results = all(gap.start.startswith(OUTCOME) and gap.end.startswith(OUTCOME) for gap in catalog.gaps)
     if catalog.lost and not has_only_results:
         raise Unrepairable(
-            f"{made.folder} has a damaged block that may hold users, grants or definitions, which a repair never "
-            "discards; restore it from a backup"
+            f"{made.folder} cannot be repaired because a damaged block may contain users, privileges or definitions; "
+            "restore it from a backup"
         )
     if not discards:
         raise Unrepairable(
-            f"{made.folder} cannot be repaired safely ({names}); restore it from a backup, or add --discard-damaged to "
-            "give up the pairs in the damaged blocks"
+            f"{made.folder} cannot be repaired safely (damage in {names}); "
+            "restore it from a backup, or add --discard-damaged to discard the pairs in the damaged blocks"
         )
     salvages = {name: Salvage(stack, name, parts) for name in storages}
     if not all(part.ranges for salvage in salvages.values() for part in salvage.parts.values()):
@@ -269,10 +279,12 @@ def _cut(made: Plan, chosen: Examination) -> None:
         kept.append(check.listed)
         if check.header_damaged:
             made.headers.append(check.listed)
-            made.said.append(f"{name}: its header is written again from MANIFEST")
+            made.said.append(f"{name}: the header will be rebuilt from MANIFEST")
         if check.damaged:
             made.cuts.append((name, check.end))
-            made.said.append(f"{name}: cut off at offset {check.end}, which drops {check.used - check.end:,} bytes")
+            made.said.append(
+                f"{name}: will be truncated at offset {check.end}, discarding {check.used - check.end:,} bytes"
+            )
     made.manifest = msgspec.structs.replace(made.manifest, segments=tuple(kept))
     refused = any(finding.effect is Effect.REFUSED for finding in log.findings)
     if log.lost is not None:
@@ -291,23 +303,23 @@ def _revisions_in(check: SegmentCheck) -> int:
 def _describe_dropped(check: SegmentCheck, *, missed: bool) -> str:
     name, valid = check.listed.file, check.valid
     if not missed:
-        return f"{name}: removed from MANIFEST; it contains nothing that the store needs"
+        return f"{name}: will be removed from MANIFEST, because it contains nothing that the store needs"
     if not valid.records:
-        return f"{name}: removed from MANIFEST; its content is lost, and its size is not known"
-    held = f"{counted(valid.records, 'whole record')}, {revisions(valid.first, valid.last)}"
-    return f"{name}: dropped ({held})"
+        return f"{name}: will be removed from MANIFEST; an unknown amount of data has been lost"
+    held = f"{counted(valid.records, 'intact record')}, {revisions(valid.first, valid.last)}"
+    return f"{name}: will be discarded ({held})"
 
 
 def _describe_lost(log: LogCheck, *, refused: bool) -> str:
     assert log.lost is not None
-    why = "" if refused else "; they were never confirmed"
+    why = "" if refused else "; these writes were never acknowledged"
     first = log.sequence.revision + 1
     until = log.lost.last
     if until is None or until < first:
-        return f"dropped: {counted(log.lost.records, 'whole record')} without commits{why}"
+        return f"{counted(log.lost.records, 'intact record')} without any commits will be discarded{why}"
     return (
-        f"dropped: {revisions(first, until)}; {counted(log.lost.records, 'whole record')} with "
-        f"{revisions(log.lost.first, log.lost.last)} can still be read in the copies{why}"
+        f"{revisions(first, until)} will be discarded, but {counted(log.lost.records, 'intact record')} "
+        f"({revisions(log.lost.first, log.lost.last)}) will remain in the .before-repair files{why}"
     )
 
 
@@ -329,7 +341,7 @@ def _reserve(made: Plan, chosen: Examination, until: int) -> None:
         found, epoch=epoch, next_number=number + 1, segments=(*found.segments, listed)
     )
     made.rewrite = True
-    made.said.append(f"the store continues with revision {until + 1}, so that no dropped revision is used again")
+    made.said.append(f"the next commit will be revision {until + 1}, so that discarded revision numbers are not reused")
 
 
 def _tidy(made: Plan, done: Examination, chosen: Examination) -> None:
@@ -338,7 +350,7 @@ def _tidy(made: Plan, done: Examination, chosen: Examination) -> None:
     known = {*named, *made.aside, manifest.NAME}
     for name in sorted(unlisted - known):
         made.aside.append(name)
-        made.said.append(f"{name}: removed; the store does not need it")
+        made.said.append(f"{name}: will be removed, because the store does not need it")
 
 
 # ── carrying it out ───────────────────────────────────────────────────────────────────────────────────────────────

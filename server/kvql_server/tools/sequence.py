@@ -109,14 +109,14 @@ class Sequence:
                 try:
                     self.reserved = record.decode_reserve(read.payload)
                 except ValueError as e:
-                    return Wrong(f"the reservation cannot be read: {e}", True)
+                    return Wrong(f"the revision reservation record cannot be read: {e}", True)
                 return None
             case record.CLOSED:
                 if read.payload:
-                    return Wrong("the record that closes the log is not empty", False)
+                    return Wrong("the log's closing record contains unexpected data", False)
                 return None
             case kind:
-                return Wrong(f"unknown kind of record: {kind}", True)
+                return Wrong(f"unknown record type: {kind}", True)
 
     def _commit(self, read: Record) -> Wrong | None:
         try:
@@ -126,7 +126,7 @@ class Sequence:
         self.changes = len(values)
         why = why_no_values(values) or why_no_values(ends)
         if why is not None or type(user) is not str or type(comment) is not str:
-            return Wrong(why or "user or comment is not text", False)
+            return Wrong(why or "the commit's user or comment is not a string", False)
         if self._last is None:
             if read.revision > self._start + 1:
                 # the server compares only the first record of the log with the checkpoint, so it does not notice later
@@ -136,9 +136,9 @@ class Sequence:
         elif read.revision != self._last + 1:
             return Wrong(f"expected revision {self._last + 1}, found {read.revision}", False)
         if self._time is not None and read.time < self._time:
-            return Wrong("its time is earlier than that of the commit before it", False)
+            return Wrong("the commit's timestamp is earlier than that of the previous commit", False)
         if read.durable >= read.revision:
-            return Wrong("it was marked as durable before it was written", False)
+            return Wrong("the commit was marked as durable before it was written", False)
         return None
 
 

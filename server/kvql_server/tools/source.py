@@ -88,7 +88,7 @@ def open_all(reader: Reader, folder: str, skipped: Container[str] = ()) -> Sourc
             source.close()
             raise NoBackup(f"cannot read {e.filename}: {e.strerror}") from None
         time.sleep(OPEN_AGAIN_S)
-    raise NoBackup(f"{missing} is missing, though MANIFEST names it; run kvql-server verify", damaged=True)
+    raise NoBackup(f"{missing} is listed in MANIFEST but is missing; run kvql-server verify", damaged=True)
 
 
 def _manifest(reader: Reader, folder: str) -> Manifest:
@@ -128,18 +128,18 @@ def read_history(source: Source, name: str) -> bytes | None:
         cause = f"cannot be read ({e.strerror})"
     lasts = {one.namespace: volume.last for one, volume in listed}
     lost = [f"{'definitions' if one == DEFINITIONS else repr(one)} up to revision {lasts[one]}" for one in lasts]
-    raise LostHistory(f"{name} {cause}, so the backup lacks the history of {', '.join(lost)}")
+    raise LostHistory(f"{name} {cause}, so the backup does not include the history of {', '.join(lost)}")
 
 
 def _checked_history(source: Source, name: str, volumes: list[manifest.Volume]) -> bytes | None:
     file = source.opened.get(name)
     if file is None:
-        raise OSError(errno.ENOENT, "it is missing")
+        raise OSError(errno.ENOENT, "the file is missing")
     data = file.read_at(file.size(), 0)
     if file.size() == len(MAGIC):  # only now, because a writer may give the file up at any time
         return None
     if not data.startswith(MAGIC):
-        raise Damaged(name, 0, "it is not a file of history")
+        raise Damaged(name, 0, "the file is not a history file")
     for listed in volumes:
         Volume.in_memory(listed, name, data).check()
     return data

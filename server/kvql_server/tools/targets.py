@@ -75,7 +75,10 @@ class FolderTarget:
             try:
                 os.mkdir(half, 0o700)
             except FileExistsError:
-                raise NoBackup(f"{half} exists: another backup is running, or one was interrupted; remove it") from None
+                raise NoBackup(
+                    f"the temporary folder {half} already exists; "
+                    "if no other backup is running, remove it and try again"
+                ) from None
             except OSError as e:
                 raise NoBackup(f"cannot create the folder {half}: {e.strerror}") from None
             self._made = True
@@ -123,7 +126,7 @@ class EtcdTarget:
         try:
             self._lock = self.files.lock(self.name)
         except FileExistsError:
-            raise NoBackup(f"there is a store in {self.name} already; choose another prefix") from None
+            raise NoBackup(f"{self.name} already contains a store; choose another prefix") from None
 
     def finish(self) -> None:
         self._new.publish()

@@ -24,15 +24,15 @@ def why_no_value(value: Any) -> str | None:
     if kind in _PLAIN:
         return None
     if kind is int:
-        return None if INTEGER_MIN <= value <= INTEGER_MAX else "an integer has more than 64 bits"
+        return None if INTEGER_MIN <= value <= INTEGER_MAX else "an integer does not fit in 64 bits"
     if kind is Decimal:
         return None if value.is_finite() else "a decimal is not finite"
     if kind is Json:
         is_container = type(value.text) is str and value.text[:1] in ("{", "[")
-        return None if is_container else "a JSON value is neither object nor array"
+        return None if is_container else "a JSON value is neither an object nor an array"
     if kind is datetime:
         return None if value.tzinfo is not None else "a timestamp has no time zone"
-    return f"{kind.__name__} is not a type of values"
+    return f"a value has the unsupported type {kind.__name__}"
 
 
 def why_no_values(values: Iterable[Any]) -> str | None:
@@ -52,5 +52,5 @@ def why_unordered(last: str | None, keys: list[str]) -> str | None:
     """Return the reason why these keys cannot follow the key ``last`` in a file, or None if they ascend."""
     for key, following in pairwise(keys if last is None else [last, *keys]):
         if following <= key:
-            return f"key {following!r} comes after {key!r}"
+            return f"keys are out of order: {following!r} comes after {key!r}"
     return None

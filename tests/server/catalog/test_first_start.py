@@ -221,8 +221,7 @@ def test_certificates_without_a_user(tmp_path: Path) -> None:
         process.terminate()
         said = process.communicate()[1]
     assert (
-        f"there is no user yet; stop the server and run: {first_start.add_user(Settings(str(tmp_path / 'data')))}"
-        in said
+        f"no users exist yet; stop the server and run: {first_start.add_user(Settings(str(tmp_path / 'data')))}" in said
     )
 
 
@@ -232,7 +231,7 @@ def test_users_without_certificates(tmp_path: Path) -> None:
     add = [str(BIN / "kvql-server"), "users", "add", "ann"]
     preloaded.run(add, cwd=tmp_path, input="ann-word-8\n", text=True, check=True, capture_output=True)
     code, said = refused(tmp_path)
-    assert code == exits.CERTIFICATES and "server.key is missing; make certificates with: kvql-server certs" in said
+    assert code == exits.CERTIFICATES and "server.key is missing; create certificates with: kvql-server certs" in said
     assert not (tmp_path / "certs").exists()
 
 

@@ -139,7 +139,7 @@ class FakeEtcd:
             assert not any(gone.key <= put.key < (gone.range_end or gone.key + b"\0") for put in puts), "duplicate key"
         assert sum(len(put.value) for put in puts) < 1_500_000, "request is too large"
         if self._size() + sum(len(put.value) for put in puts) > self.quota:
-            raise OSError(errno.ENOSPC, "the database of etcd has reached its quota")
+            raise OSError(errno.ENOSPC, "the etcd database has reached its quota")
 
     def _put(self, put: pb.PutRequest) -> None:
         if put.lease and put.lease not in self.leases:

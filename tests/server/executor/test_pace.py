@@ -33,7 +33,7 @@ def test_a_session_is_refused_and_goes_on(slow: Wire, admin: Wire) -> None:
     session = slow.session()
     session.ask(request("mine", id=1, write=write(PUT, [(f"s{number}", 1) for number in range(2_000)], each=True)))
     refusal = session.ask(get("a", namespace="mine", id=2)).error
-    assert refusal.sqlstate == "53400" and "may run 2 statements a second" in refusal.message
+    assert refusal.sqlstate == "53400" and "limit of 2 statements per second" in refusal.message
     admin.execute(command("ALTER USER user SET (statements_per_second = NULL)"))
     ids = count(3)
     wait_until(lambda: session.ask(get("a", namespace="mine", id=next(ids))).HasField("done"))
@@ -53,7 +53,7 @@ def test_each_statement_of_a_message_counts(slow: Wire, wires: dict[str, Wire]) 
     slow.execute(request("mine", write=many))
     for refused in (get("a", namespace="mine"), command("SELECT 1"), command("COUNT", "mine")):
         error = slow.refusal(refused)
-        assert error.sqlstate == "53400" and "may run 2 statements a second" in error.message
+        assert error.sqlstate == "53400" and "limit of 2 statements per second" in error.message
     for _ in range(10):
         assert wires["other"].rows(get("a", namespace="theirs")) == [("a", 1)]
 

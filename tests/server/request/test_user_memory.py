@@ -70,7 +70,7 @@ def used(admin: Wire) -> int:
 
 
 def refusal(response: pb.Response) -> tuple[str, bool]:
-    return response.error.sqlstate, " bytes of memory" in response.error.message
+    return response.error.sqlstate, "the memory limit for user" in response.error.message
 
 
 @pytest.mark.long
@@ -146,7 +146,7 @@ def test_stored_results(admin: Wire, other: Wire, wires: dict[str, Wire]) -> Non
     outcomes = [update(user, "mine", number) for number in range(40)]
     stored = outcomes.index(next(filter(None, outcomes)))
     assert 15 < stored < 25
-    assert "of 1,048,576 bytes of memory" in outcomes[stored]
+    assert "of 1,048,576 bytes in use" in outcomes[stored]
     assert not update(user, "mine", 0), "it returns the stored result"
     user.execute(put([("plain", 1)], "mine"))
     other.execute(put([("k", "x" * 50_000)], "theirs"))

@@ -49,7 +49,7 @@ def test_a_renewal_needs_nothing_new_at_the_clients(tmp_path: Path) -> None:
     authority, old = (tmp_path / certs.CA).read_bytes(), leaf(tmp_path)
     assert (tmp_path / certs.CA_KEY).stat().st_mode & 0o777 == 0o600
     done = run("--renew", "--out", tmp_path)
-    assert done.exit_code == 0 and "clients need nothing new" in done.output
+    assert done.exit_code == 0 and "clients can keep their current ca.pem" in done.output
     assert (tmp_path / certs.CA).read_bytes() == authority
     assert leaf(tmp_path) != old and names(tmp_path) == ["db.example.com"]
     assert verifies(tmp_path, tmp_path / certs.CA)
@@ -60,7 +60,7 @@ def test_a_renewal_needs_nothing_new_at_the_clients(tmp_path: Path) -> None:
 def test_a_wrong_host_is_refused(tmp_path: Path, host: str) -> None:
     for renew in ((), ("--renew",)):
         done = run("--host", host, "--out", tmp_path / "certs", *renew)
-        assert done.exit_code == 1 and "neither a host name nor an address" in done.output
+        assert done.exit_code == 1 and "not a valid host name or IP address" in done.output
     assert not list(tmp_path.iterdir())
 
 
@@ -82,7 +82,7 @@ def with_old_authority(folder: Path, days_left: int) -> bytes:
 def test_an_ending_authority_is_replaced_in_two_steps(tmp_path: Path) -> None:
     (old := tmp_path / "old.pem").write_bytes(with_old_authority(tmp_path, 30))
     further = run("--out", tmp_path / "b", "--authority", tmp_path)
-    assert "valid for 30 days, because its authority ends" in further.output
+    assert "valid for 30 days, until the CA certificate expires" in further.output
     assert "valid for 30 days" in run("--renew", "--out", tmp_path).output
     assert verifies(tmp_path, old) and verifies(tmp_path, tmp_path / certs.CA)
     assert "valid for 365 days" in run("--renew", "--out", tmp_path).output
@@ -122,12 +122,13 @@ def test_a_lost_authority_is_replaced_in_two_steps(tmp_path: Path) -> None:
     assert done.exit_code == 0 and "all clients" in done.output
     # a client with the new ca.pem accepts the old certificate, and later the new one
     assert leaf(tmp_path) == old and verifies(tmp_path, tmp_path / certs.CA)
-    assert "clients need nothing new" in run("--renew", "--out", tmp_path).output
+    assert "clients can keep their current ca.pem" in run("--renew", "--out", tmp_path).output
     assert leaf(tmp_path) != old and verifies(tmp_path, tmp_path / certs.CA)
 
 
 @pytest.mark.parametrize(("name", "said"), [
-    (certs.CA_KEY, "is not a private key"), (certs.CA, "is not a certificate"), ("other", "belongs to none"),
+    (certs.CA_KEY, "not an unencrypted private key"), (certs.CA, "is not a certificate"),
+    ("other", "does not match any CA"),
 ])  # fmt: skip
 def test_what_cannot_be_renewed(name: str, said: str, tmp_path: Path) -> None:
     run("--out", tmp_path)

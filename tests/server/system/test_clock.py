@@ -78,8 +78,9 @@ def test_a_system_clock_that_stays_ahead_is_followed_after_a_minute(caplog: pyte
         clock.now()
     assert clock.now() == machine.true + DAY_S * SECOND
     assert [record.getMessage() for record in caplog.records] == [
-        "the system's clock has jumped ahead by 1 day, 0:00:00; the store's time follows if that lasts for a minute",
-        "the store's time and the system's clock agree again",
+        "the system clock has jumped ahead by 1 day, 0:00:00; the store will adopt the new time unless the clock is "
+        "corrected within a minute",
+        "the store's time and the system clock agree again",
     ]
 
 
@@ -92,7 +93,7 @@ def test_a_difference_is_logged_when_it_begins_and_when_it_ends(caplog: pytest.L
         clock.now()
     (logged,) = caplog.records
     assert logged.levelno == logging.WARNING
-    assert logged.getMessage().startswith("the store's time is 2:00:00 ahead of the system's clock")
+    assert logged.getMessage().startswith("the store's time is 2:00:00 ahead of the system clock")
     machine.wrong_s = 0
     for _ in range(100):
         machine.wait(1)

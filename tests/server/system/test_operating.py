@@ -88,8 +88,8 @@ def test_a_reload_takes_what_can_change_and_names_the_rest(tmp_path, caplog):
     assert reloader.sources == {"sessions_max": "file", "slow_statement_s": "option"}
     assert caplog.messages == [
         "reloaded the settings: sessions_max = 8, lanes_max = 4096",
-        "these settings need a restart: calls_max",
-        "an option or a variable overrides these settings of the file: slow_statement_s",
+        "these settings will only take effect after a restart: calls_max",
+        "these settings in the file are overridden by command-line options or environment variables: slow_statement_s",
     ]
 
 
@@ -101,7 +101,7 @@ def test_an_invalid_file_changes_nothing(tmp_path, caplog, wrong):
     file.write_text(f"sessions_max = 8\n{wrong}")
     reloader.reload()
     assert reloader.settings == Settings()
-    assert "the old ones stay in use" in caplog.text
+    assert "the previous settings remain in effect" in caplog.text
 
 
 def test_passwords_in_urls_are_hidden():
@@ -127,7 +127,7 @@ def test_sighup_changes_a_running_server(tmp_path, started):
             connection.execute("SELECT pg_sleep(20)").fetchall()
         assert raised.value.sqlstate == "57014"
     log = server.logs[-1].read_text()
-    assert "these settings need a restart: sync" in log
+    assert "these settings will only take effect after a restart: sync" in log
     assert '"message": "slow statement"' in log
 
 

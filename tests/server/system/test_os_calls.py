@@ -72,7 +72,7 @@ def test_readers_on_nfs(nfs, state, tmp_path):
         if state == "stopped":
             con.close()
         assert json.loads(tool("status", "--format=json", folder))["state"].startswith(state)
-        assert "sound" in tool("verify", folder)
+        assert "no problems found" in tool("verify", folder)
         assert "verified" in tool("backup", folder, tmp_path / "copy")
         with kvql.connect(folder, read_only=True) as reader:
             assert reader.get("a") == 1

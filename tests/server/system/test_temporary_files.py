@@ -80,7 +80,7 @@ def test_the_event_loop_neither_writes_nor_reads(monkeypatch: pytest.MonkeyPatch
 def test_the_files_of_a_user_count_together() -> None:
     quota = temporary.Quota(100)
     files = [temporary.TemporaryFile(quota) for _ in range(temporary.FILES_MAX)]
-    with pytest.raises(kvql.Error, match=r"53400.*at most 128 temporary files"):
+    with pytest.raises(kvql.Error, match=r"53400.*too many temporary files \(the limit is 128 "):
         temporary.TemporaryFile(quota)
     files[0].reserve(60)
     with pytest.raises(kvql.Error, match="53400"):

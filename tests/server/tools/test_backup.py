@@ -418,7 +418,7 @@ def test_a_damaged_store_is_not_copied(
         path.write_bytes(files[path])
     for path in (log, point):
         path.unlink()
-        with pytest.raises(NoBackup, match="is missing, though MANIFEST names it"):
+        with pytest.raises(NoBackup, match="is listed in MANIFEST but is missing"):
             back_up(store, tmp_path / "copy")
         path.write_bytes(files[path])
     assert sorted(path.name for path in tmp_path.iterdir()) == ["store"]
@@ -478,7 +478,7 @@ def test_damaged_history_is_left_out_and_named(tmp_path: Path, damage: str) -> N
     if damage == "missing":
         file.unlink()
     (lacks,) = back_up(folder, tmp_path / "copy").lacks
-    assert lacks.startswith(file.name) and f"lacks the history of 't' up to revision {lost}" in lacks
+    assert lacks.startswith(file.name) and f"does not include the history of 't' up to revision {lost}" in lacks
     with kvql.connect(tmp_path / "copy", autocommit=True) as con:
         con.execute(f"RESTORE REVISION {lost + 1}")
         assert con.execute("SELECT count(*) FROM t WHERE v = 'new'").fetchone() == (600,)

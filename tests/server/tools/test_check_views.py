@@ -47,5 +47,5 @@ def test_only_the_doubtful_views_are_named(tmp_path, monkeypatch):
         with pytest.raises(kvql.Error, match="the query of view old fails"):
             con.execute("ALTER TABLE shop.t DROP COLUMN spare")
     old, zoned = reported(tmp_path / "store")
-    assert old.startswith("VIEW old: it no longer runs (ANY is supported only after")
-    assert zoned.startswith("VIEW zoned: the zone 'CET' has no summer time")
+    assert old.startswith("VIEW old: the view's query no longer runs (ANY is supported only after")
+    assert zoned.startswith("VIEW zoned: time zone 'CET' ignores daylight saving time")

@@ -43,7 +43,7 @@ def discarded(folder):
     done = run(commands.verify, folder, "--repair", "--discard-damaged", "--yes")
     assert done.exit_code == 0, done.output
     assert run(commands.verify, folder).exit_code == 0, done.output
-    return done.output.partition("a repair would do this")[2]
+    return done.output.partition("the repair will make these changes")[2]
 
 
 def stack_of(folder):
@@ -200,7 +200,7 @@ def test_tables_indexes_history_and_backups_work_afterwards(shop, tmp_path):
 
     output = discarded(shop)
 
-    assert f"'customers' loses up to {200 - left} pairs" in output
+    assert f"'customers' will lose up to {200 - left} pairs" in output
     assert len(re.findall(r"CONSTRAINT orders.*foreign key", output)) == 1
     stack = stack_of(shop)
     assert {stack.totals(name).pairs for name in stack.indexes["people"]} == {left}
@@ -225,10 +225,10 @@ def test_tables_indexes_history_and_backups_work_afterwards(shop, tmp_path):
 @pytest.mark.parametrize(
     ("storage", "flags", "message"),
     [
-        ("$system", "--repair --discard-damaged --yes", "users, grants or definitions"),
+        ("$system", "--repair --discard-damaged --yes", "users, privileges or definitions"),
         ("people", "--repair --yes", "from a backup, or add --discard-damaged"),
-        ("people", "--repair --discard-damaged", "asks before it changes anything"),
-        ("people", "--discard-damaged --yes", "needs --repair"),
+        ("people", "--repair --discard-damaged", "requires confirmation"),
+        ("people", "--discard-damaged --yes", "requires --repair"),
     ],
 )
 def test_a_refusal_changes_nothing(shop, storage, flags, message):
@@ -247,7 +247,7 @@ def test_a_full_disk_leaves_no_unfinished_layers(shop, monkeypatch):
         done = run(commands.verify, shop, "--repair", "--discard-damaged", "--yes")
     assert "the repair failed (No space left)" in done.output
     assert not examine(OsReader(), str(shop)).leftovers
-    assert "'customers' loses" in discarded(shop)
+    assert "'customers' will lose" in discarded(shop)
 
 
 @pytest.mark.long
@@ -256,7 +256,7 @@ def test_the_log_and_the_history_can_be_damaged_too(shop):
     flip(log_of(shop), 100)
     flip(next(shop.glob("*.kvh")), 20)
     output = discarded(shop)
-    assert "dropped: revisions" in output and "'people' loses" in output
+    assert "revisions 6 to 7 will be discarded" in output and "'people' loses" in output
 
 
 @pytest.mark.long
@@ -366,7 +366,7 @@ def test_the_history_ends_if_the_log_has_overwritten_a_lost_value(shop):
         con.execute("UPDATE customers SET mail = 'new' WHERE id = 1")
     revision = examine(OsReader(), str(shop)).revision
     damage_first_block(shop, "people")
-    assert "the history of 'customers' is discarded" in discarded(shop)
+    assert "the history of 'customers' will be discarded" in discarded(shop)
     with kvql.connect(shop, autocommit=True) as con:
         with pytest.raises(kvql.Error) as caught:
             con.execute(f"SELECT * FROM customers AS OF REVISION {revision - 1}").fetchall()

@@ -60,7 +60,7 @@ def test_the_copy_is_the_store_as_it_was(by: str, upkeep: str, shop: kvql.Connec
     point = revision if by == "revision" else rows(shop, "SELECT now()")[0][0].isoformat()
     shop.executescript(ACCIDENTS + upkeep)
     done = run("backup", tmp_path / "shop", tmp_path / "copy", "--as-of", point)
-    assert f"up to revision {revision}," in done.output, done
+    assert f"verified (revision {revision}," in done.output, done
     assert sorted(path.name for path in tmp_path.iterdir()) == ["copy", "shop"]
     with kvql.connect(str(tmp_path / "copy"), autocommit=True) as copy:
         assert content(copy) == before
@@ -76,9 +76,9 @@ def test_a_history_that_is_too_short_is_named(shop: kvql.Connection, tmp_path: P
     shop.execute("UPDATE quiet SET value = 2")
     command = "backup", tmp_path / "shop", tmp_path / "copy", "--as-of", revision_of(shop)
     done = run(*command)
-    assert done.exit_code == 1 and "the history of quiet does not reach back so far" in done.output
+    assert done.exit_code == 1 and "the history of quiet does not go back that far" in done.output
     assert [path.name for path in tmp_path.iterdir()] == ["shop"]
-    assert "left empty, because their history is too short: quiet" in run(*command, "--partial").output
+    assert "left empty because their history is too short: quiet" in run(*command, "--partial").output
     with kvql.connect(str(tmp_path / "copy")) as copy:
         assert rows(copy, "SELECT * FROM quiet") == [] and len(rows(copy, "SELECT * FROM people")) == 2
 
@@ -98,7 +98,7 @@ def test_a_purged_table_does_not_come_back(shop: kvql.Connection, tmp_path: Path
         ("soon", 2, "'soon' is neither a revision nor a time"),
         ("9999", 1, "is in the future"),
         ("2999-01-01", 1, "is in the future"),
-        ("3 days ago", 1, "had no namespace at that time"),
+        ("3 days ago", 1, "its history begins at 20"),
     ],
 )
 def test_a_wrong_point_is_refused(point: str, code: int, message: str, shop: kvql.Connection, tmp_path: Path) -> None:

@@ -66,7 +66,7 @@ def test_a_copy_to_etcd_and_back(etcd: FakeEtcd, tmp_path: Path, open_folder: Op
         commit(layered, Put("a", "logged", 1))
         layered.close_now()
     done = run("copy", "--from", store, "--to", URL)
-    assert done.exit_code == 0 and f"{URL}: store " in done.output and "verified" in done.output, done.output
+    assert done.exit_code == 0 and f'copy written to "{URL}" and verified' in done.output, done.output
     back = run("copy", "--from", URL, "--to", tmp_path / "back")
     assert back.exit_code == 0, back.output
     assert hash_of(store) == hash_of(URL) == hash_of(tmp_path / "back")
@@ -84,7 +84,7 @@ def test_a_copy_replaces_nothing(etcd: FakeEtcd, tmp_path: Path) -> None:
     engine.close_now()
     before = {key: kv.value for key, kv in etcd.keys.items() if b"/names/" in key or b"/extents/" in key}
     done = run("copy", "--from", store, "--to", URL)
-    assert done.exit_code == exits.FAILED and "there is a store in etcd://" in done.output
+    assert done.exit_code == exits.FAILED and f"{URL} already contains a store" in done.output
     assert before == {key: kv.value for key, kv in etcd.keys.items() if b"/names/" in key or b"/extents/" in key}
 
 
@@ -121,7 +121,7 @@ def test_a_store_that_does_not_fit_is_refused(etcd: FakeEtcd, tmp_path: Path) ->
     etcd.quota = 20 << 20
     done = run("copy", "--from", tmp_path / "data", "--to", URL)
     assert done.exit_code == exits.FAILED
-    assert "failed and was removed: the database of etcd has nearly reached its quota" in done.output
+    assert "failed and was removed: the etcd database has nearly reached its quota" in done.output
     assert not any(b"/extents/" in key for key in etcd.keys)
 
 
@@ -140,7 +140,7 @@ def test_a_store_in_use_is_copied_as_of_one_moment(
 
     monkeypatch.setattr(backup_module, "_write", slow)
     done = run("copy", "--from", URL, "--to", tmp_path / "copy")
-    assert f"up to revision {revision}," in done.output and "later commits are not in the copy" in done.output
+    assert f"verified (revision {revision}," in done.output and "after the copy started are not included" in done.output
     assert f"revision {revision} pairs 100" in hash_of(tmp_path / "copy")
     engine.close_now()
 
@@ -161,7 +161,7 @@ def test_data_that_etcd_has_removed_is_no_damage(
     monkeypatch.setattr(files_module.EtcdFile, "read_at", late)
     for arguments in (("verify", URL), ("backup", URL, tmp_path / "copy")):
         done = run(*arguments)
-        assert done.exit_code == exits.FOLDER and "use a longer --auto-compaction-retention" in done.output
+        assert done.exit_code == exits.FOLDER and "increase etcd's --auto-compaction-retention" in done.output
     assert not list(tmp_path.iterdir())
 
 
@@ -173,14 +173,14 @@ def test_a_commit_under_way_is_no_damage(etcd: FakeEtcd, tmp_path: Path, monkeyp
     extents = sorted((kv.mod_revision, key) for key, kv in etcd.keys.items() if b"/extents/" in key)
     del etcd.keys[extents[-1][1]]
     done = run("verify", URL)
-    assert done.exit_code == 0 and "sound, up to revision 1" in done.output, done.output
+    assert done.exit_code == 0 and "no problems found (checked up to revision 1" in done.output, done.output
     assert run("backup", URL, tmp_path / "copy").exit_code == 0
     with monkeypatch.context() as patch:  # the server ends while the files are being read
         patch.setattr(examine, "examine", lambda *files: (forget_leader(etcd), examined(*files))[1])
         assert run("verify", URL).exit_code == 0
     abandon(engine)
     done = run("verify", URL)
-    assert done.exit_code == exits.TORN and "a crash damaged the end of the log" in done.output
+    assert done.exit_code == exits.TORN and "a crash left an incomplete write" in done.output
     done = run("verify", URL, "--repair", "--yes")
     assert done.exit_code == 0 and "repaired" in done.output, done.output
     assert run("verify", URL).exit_code == 0
@@ -197,10 +197,10 @@ def test_status_shows_the_servers_and_etcd(etcd: FakeEtcd) -> None:
     with files(etcd).show_standby(lambda: Standby("kvql://db2:7443", 1, 7.0)):
         wait_until(lambda: any(b"/standby/" in key for key in etcd.keys))
         shown = run("status", URL).output
-    assert "running, a server at kvql://db1:7443" in shown
+    assert "running, serving at kvql://db1:7443" in shown
     assert "gateway:    edge1:8080, 2 namespaces, 1 not served yet, 0.3 s behind" in shown
     assert "standby:    kvql://db2:7443, up to revision 1, 7 s behind" in shown
-    assert re.search(r"etcd: +127\.0\.0\.1:2379, version 3\.4\.23, [\d,]+ of 2,147,483,648 bytes, leads etcd", shown)
+    assert re.search(r"etcd: +127\.0\.0\.1:2379, version 3\.4\.23, [\d,]+ of 2,147,483,648 bytes, etcd leader", shown)
     found = json.loads(run("status", "--engine", URL, "--format", "json").output)
     assert found["url"] == "kvql://db1:7443" and found["revision"] == 1
     engine.close_now()
@@ -211,7 +211,7 @@ def test_status_shows_the_servers_and_etcd(etcd: FakeEtcd) -> None:
 def test_a_wrong_url_is_refused(etcd: FakeEtcd, command: tuple[str, ...]) -> None:
     name, *rest = command
     done = run(name, *(rest if name == "copy" else ()), "etcd://127.0.0.1", *(rest if name != "copy" else ()))
-    assert done.exit_code == exits.USAGE and "names no prefix" in done.output
+    assert done.exit_code == exits.USAGE and "has no prefix" in done.output
 
 
 @pytest.mark.parametrize("key", ["other", "setting/history"])

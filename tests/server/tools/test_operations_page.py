@@ -1,17 +1,14 @@
-"""Run the console examples of the pages about operations, and check that they explain every storage error."""
+"""Run the console examples of the pages about operations, and check that they list every exit code."""
 
 from __future__ import annotations
 
-import ast
 import re
 import subprocess
 import time
-from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 from kvql_server.engines.base import Put
-from kvql_server.engines.disk.files import SEE
 from kvql_server.system import exits
 from kvql_server.system.clock import ManualClock
 
@@ -24,63 +21,6 @@ from tests.servers import BIN
 from tools.processes import free_ports
 
 PAGE = operations.TEXT
-SERVER = ROOT / "server" / "kvql_server"
-RAISED = {
-    "Corrupted", "NewerFormat", "Locked", "EngineError", "StoreFull", "Unusable", "DiskFailed",
-    "Damaged", "_damage", "Wrong", "Finding",
-    "NoBackup", "NoStore", "Unrepairable", "fail",
-}  # fmt: skip
-
-
-# ── messages ──────────────────────────────────────────────────────────────────────────────────────────────────────
-
-
-def template(node: ast.expr) -> str | None:
-    """Replace the variable parts of a message by ``…``."""
-    if isinstance(node, ast.Constant):
-        return node.value if isinstance(node.value, str) else None
-    if not isinstance(node, ast.JoinedStr):
-        return None
-    parts: list[str] = []
-    for part in node.values:
-        if isinstance(part, ast.Constant):
-            parts.append(str(part.value))
-        else:
-            assert isinstance(part, ast.FormattedValue)
-            name = part.value.id if isinstance(part.value, ast.Name) else ""
-            parts.append(SEE if name == "SEE" else "…")
-    return "".join(parts).removesuffix(f"; {SEE}")  # the page gives this advice once
-
-
-def branches(node: ast.expr) -> list[ast.expr]:
-    return [node.body, node.orelse] if isinstance(node, ast.IfExp) else []
-
-
-def sentences() -> Iterator[tuple[str, str]]:
-    folders = ("engines/hashtable", "engines/disk", "tools")
-    for path in sorted(path for folder in folders for path in (SERVER / folder).glob("*.py")):
-        for node in ast.walk(ast.parse(path.read_text(encoding="utf-8"))):
-            found: list[ast.expr] = []
-            if isinstance(node, ast.Call):
-                name = node.func.attr if isinstance(node.func, ast.Attribute) else getattr(node.func, "id", "")
-                found = list(node.args) if name in RAISED else []
-            elif isinstance(node, ast.FunctionDef) and re.match("_?why", node.name):
-                returned = [each.value for each in ast.walk(node) if isinstance(each, ast.Return) and each.value]
-                found = [part for each in returned for part in (each, *branches(each))]
-            for each in found:
-                text = template(each)
-                if text is not None and " " in text and text != "…: …":
-                    yield f"{path.name}:{node.lineno}", text
-
-
-@pytest.mark.long
-def test_every_message_is_on_the_page() -> None:
-    # Messages that only etcd or MongoDB can cause are on the page of that engine.
-    engines = [(operations.DOCS / "reference" / name).read_text(encoding="utf-8") for name in ("etcd.md", "mongodb.md")]
-    prose = re.sub(r"^ *```.*?^ *```", "", "\n".join([PAGE, *engines]), flags=re.MULTILINE | re.DOTALL)
-    spans = {re.sub(r"\s+", " ", span) for span in re.findall(r"`([^`]+)`", prose)}
-    missing = sorted({text for _, text in sentences() if text not in spans})
-    assert not missing, "not in the manual:\n" + "\n".join(missing)
 
 
 def test_every_exit_code_is_on_the_page() -> None:

@@ -64,7 +64,7 @@ def test_a_torn_end_is_cut_off_as_by_a_start(store: Path) -> None:
     log = log_of(store)
     os.truncate(log, log.stat().st_size - 5)
     said = repaired(store)
-    assert f"{log.name}: cut off at offset" in said and "continues" not in said
+    assert f"{log.name}: will be truncated at offset" in said and "next commit" not in said
     assert reopened(store) == (expected(RECORDS - 1), RECORDS + 1)
 
 
@@ -75,11 +75,11 @@ def test_damage_before_whole_records_drops_them_and_their_revisions(store: Path)
     data[bounds[3] + 60] ^= 1
     log.write_bytes(data)
     said = repaired(store)
-    assert f"{log.name}: cut off at offset {bounds[3]}, which drops {len(data) - bounds[3]:,} bytes" in said
-    assert "dropped: revisions 6 to 9; 3 whole records with revisions 7 to 9 can still be read in the copies" in said
+    assert f"{log.name}: will be truncated at offset {bounds[3]}, discarding {len(data) - bounds[3]:,} bytes" in said
+    assert "revisions 6 to 9 will be discarded, but 3 intact records (revisions 7 to 9) will remain in the" in said
     state, revision = reopened(store)
     assert state == expected(4)
-    assert revision > RECORDS + 1 and f"continues with revision {revision}" in said
+    assert revision > RECORDS + 1 and f"next commit will be revision {revision}" in said
 
 
 def test_a_repaired_store_can_be_damaged_and_repaired_again(store: Path) -> None:
@@ -108,7 +108,7 @@ def test_a_manifest_is_built_from_the_other_files(open_folder: Opener, store: Pa
         path.write_bytes(whole.replace(b"1", b"7", 1) if content == "flipped" else content)
     said = repaired(store)
     saved = "checkpoint-0000000000000001.kvc" if open_folder is with_checkpoints else "1 layer"
-    assert f"MANIFEST is written again from {saved} and 1 segment of the log" in said
+    assert f"MANIFEST will be rebuilt from {saved} and 1 segment of the log" in said
     assert "up to revision 9" in said
     new = manifest.decode(path.read_bytes(), "MANIFEST")
     assert new == found
@@ -151,7 +151,7 @@ def test_a_segments_header_is_rewritten(store: Path) -> None:
     data[12:20] = bytes(8)
     log.write_bytes(data)
     said = repaired(store)
-    assert "its header is written again" in said and "continues" not in said
+    assert "the header will be rebuilt" in said and "next commit" not in said
     assert log.read_bytes() == whole
     assert reopened(store) == (expected(RECORDS), RECORDS + 2)
 
@@ -170,9 +170,9 @@ def test_a_missing_segment_drops_those_after_it(tmp_path: Path) -> None:
     logs = many_segments(tmp_path)
     logs[1].unlink()
     said = repaired(tmp_path)
-    assert f"{logs[1].name}: removed from MANIFEST; its content is lost" in said
-    assert f"{logs[2].name}: dropped (4 whole records, revisions 7 to 9)" in said
-    assert "dropped: revisions 4 to 12; 8 whole records with revisions 7 to 12" in said
+    assert f"{logs[1].name}: will be removed from MANIFEST; an unknown amount of data has been lost" in said
+    assert f"{logs[2].name}: will be discarded (4 intact records, revisions 7 to 9)" in said
+    assert "revisions 4 to 12 will be discarded, but 8 intact records (revisions 7 to 12)" in said
     state, revision = reopened(tmp_path)
     assert state == {"k0": 2} and revision > 12
 
@@ -180,7 +180,7 @@ def test_a_missing_segment_drops_those_after_it(tmp_path: Path) -> None:
 def test_the_last_segment_missing(tmp_path: Path) -> None:
     logs = many_segments(tmp_path)
     logs[3].unlink()
-    assert "its size is not known" in repaired(tmp_path)
+    assert "an unknown amount of data" in repaired(tmp_path)
     state, revision = reopened(tmp_path)
     assert state == {"k0": 2, "k1": 2, "k2": 2} and revision > 1_000_000
 
@@ -204,9 +204,9 @@ def test_garbage_at_the_end_of_an_earlier_segment(tmp_path: Path) -> None:
     with logs[1].open("ab") as file:
         file.write(b"garbage" * 10)
     done = examine(OsReader(), str(tmp_path))
-    assert done.effect is Effect.REFUSED and f"{logs[2].name} after it is valid" in done.findings[0].reason
+    assert done.effect is Effect.REFUSED and f"later segment {logs[2].name} is valid" in done.findings[0].reason
     said = repaired(tmp_path)
-    assert "dropped:" not in said and "continues" not in said
+    assert "will be discarded" not in said and "next commit" not in said
     assert reopened(tmp_path) == ({"k0": 2, "k1": 2, "k2": 2, "k3": 2}, 13)
 
 
@@ -238,7 +238,7 @@ def test_a_damaged_checkpoint_whose_log_is_still_whole(open_folder: Opener, tmp_
         path.write_bytes(data)
     point = saved_file(tmp_path / "s")
     point.write_bytes(point.read_bytes()[:-3])
-    assert "MANIFEST is written again from no checkpoint and 2 segments" in repaired(tmp_path / "s")
+    assert "MANIFEST will be rebuilt from no checkpoint and 2 segments" in repaired(tmp_path / "s")
     assert reopened(tmp_path / "s") == ({"k": 2}, 3)
 
 
@@ -272,8 +272,8 @@ def test_leftovers_are_set_aside_and_nothing_else(store: Path, tmp_path: Path) -
     (store / "link").symlink_to(elsewhere)
     said = repaired(store)
     assert said.splitlines() == [
-        "MANIFEST.tmp: removed; the store does not need it",
-        "log-00000001.kvl: removed; the store does not need it",
+        "MANIFEST.tmp: will be removed, because the store does not need it",
+        "log-00000001.kvl: will be removed, because the store does not need it",
     ]
     assert (store / "link").is_symlink() and elsewhere.read_text() == "mine"
     assert all((store / name).read_text() == "half" for name in ("notes.txt", "users.json", "x.broken"))

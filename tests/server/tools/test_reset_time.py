@@ -152,13 +152,14 @@ def test_the_command(tmp_path: Path) -> None:
     engine.close_now()
     before = {path.name: path.read_bytes() for path in store.iterdir()}
     assert (
-        "ahead of the system's clock; to set it back, stop the server and use reset-time" in run("status", store).output
+        "ahead of the system clock; to correct it, stop the server and run kvql-server reset-time"
+        in run("status", store).output
     )
     asked = run("reset-time", store)
-    assert asked.exit_code == exits.USAGE and "reset-time asks before it changes anything" in asked.output
+    assert asked.exit_code == exits.USAGE and "reset-time requires confirmation" in asked.output
     assert {path.name: path.read_bytes() for path in store.iterdir()} == before
     done = run("reset-time", store, "--yes")
-    assert done.exit_code == 0 and "ahead of the system's clock, which says" in done.output
+    assert done.exit_code == 0 and "ahead of the system clock, which reads" in done.output
     old = tmp_path / "old"
     old.mkdir()
     for path in store.glob("*.before-repair"):

@@ -65,9 +65,9 @@ def test_a_sound_store(open_folder: Opener, store: Path) -> None:
     assert lines[0].startswith("MANIFEST") and "format 16, store " in lines[0] and "epoch 1, 1 segment" in lines[0]
     saved = "153 bytes 2 blocks, 1 pair" if open_folder is with_checkpoints else "213 bytes 1 key"
     assert " ".join(lines[1].split()) == f"{saved_file(store).name} {saved}, revision 1"
-    assert open_folder is with_checkpoints or lines.pop(2).endswith("1 step of history")
+    assert open_folder is with_checkpoints or lines.pop(2).endswith("1 history record")
     assert lines[2].endswith("8 records, 16 changes, revisions 2 to 9")
-    assert lines[3] == "sound, up to revision 9"
+    assert lines[3] == "no problems found (checked up to revision 9)"
     assert lines[4].startswith("sha256:") and lines[4].endswith(" revision 9 pairs 10")
     assert touched(store) == before
 
@@ -105,8 +105,8 @@ def test_a_torn_end(store: Path) -> None:
     os.truncate(log, log.stat().st_size - 3)
     done = run("verify", store, "--hash")
     assert done.exit_code == exits.TORN
-    assert f"DAMAGE {log.name}, offset " in done.output and "; the next start removes it" in done.output
-    assert "torn: a crash damaged the end of the log" in done.output and "revision 8" in done.output
+    assert f"DAMAGE {log.name}, offset " in done.output and "will be removed at the next startup" in done.output
+    assert "torn: a crash left an incomplete write" in done.output and "revision 8" in done.output
     assert "sha256:" in done.output
 
 
@@ -114,8 +114,8 @@ def test_damage(store: Path) -> None:
     flip(log_of(store), 100)
     done = run("verify", store, "--hash")
     assert done.exit_code == exits.DAMAGED
-    assert "damaged: the server will not start with this store; it is intact up to revision 1" in done.output
-    assert "no hash" in done.output and "sha256" not in done.output
+    assert "damaged: the server will not start with this store (the data is intact up to revision 1)" in done.output
+    assert "cannot compute a hash" in done.output and "sha256" not in done.output
 
 
 def test_a_long_list_of_damage_is_shortened(store: Path) -> None:
@@ -124,14 +124,14 @@ def test_a_long_list_of_damage_is_shortened(store: Path) -> None:
     one = bytes(data[: ends(bytes(data))[0]])[32:]
     log.write_bytes(bytes(data) + b"".join(b"?" + one for _ in range(50)))
     done = run("verify", store)
-    assert done.output.count("DAMAGE") == 21 and "more places" in done.output
+    assert done.output.count("DAMAGE") == 21 and "more problems not shown" in done.output
 
 
 def test_folders_without_a_store(tmp_path: Path) -> None:
     for arguments in (("verify",), ("status",), ("backup", tmp_path / "to")):
         command, *rest = arguments
         done = run(command, tmp_path / "absent", *rest)
-        assert done.exit_code == exits.FOLDER and "there is no folder" in done.output
+        assert done.exit_code == exits.FOLDER and "does not exist" in done.output
         done = run(command, tmp_path, *rest)
         assert done.exit_code == exits.FOLDER and "there is no store in" in done.output
     assert list(tmp_path.iterdir()) == []
@@ -196,14 +196,17 @@ def test_repair_without_a_terminal_needs_yes(store: Path) -> None:
     before = touched(store)
     done = run("verify", store, "--repair")
     assert done.exit_code == exits.USAGE and "use --yes" in done.output
-    assert "dropped: revisions 2 to 9; 7 whole records" in done.output
+    assert "revisions 2 to 9 will be discarded, but 7 intact records" in done.output
     after = touched(store)
     assert {name: after[name] for name in before if name not in (".", "LOCK")} == {
         name: before[name] for name in before if name not in (".", "LOCK")
     }
     done = run("verify", store, "--repair", "--yes", "--hash")
     assert done.exit_code == 0
-    assert "repaired; the original files are kept as " in done.output and "sound, up to revision 1\n" in done.output
+    assert (
+        "repaired; the original files are kept as " in done.output
+        and "no problems found (checked up to revision 1)\n" in done.output
+    )
     assert done.output.endswith("revision 1 pairs 1\n")
     assert (store / f"{log_of(store).name.replace('3', '2')}.before-repair").read_bytes() == before["log-00000002.kvl"][
         0
@@ -222,10 +225,10 @@ def test_repair_asks_on_a_terminal(store: Path, answer: str) -> None:
         encoding="utf-8",
         dimensions=(24, 200),
     )
-    child.expect_exact("a repair would do this:")
-    child.expect_exact("repair? [y/N]:")
+    child.expect_exact("the repair will make these changes:")
+    child.expect_exact("repair the store? [y/N]:")
     child.sendline(answer)
-    child.expect_exact("sound, up to revision 1" if answer == "y" else "nothing was changed")
+    child.expect_exact("no problems found (checked up to revision 1)" if answer == "y" else "nothing was changed")
     child.expect(pexpect.EOF)
     child.close()
     assert child.exitstatus == (0 if answer == "y" else exits.DAMAGED)
@@ -238,7 +241,7 @@ def test_damage_that_cannot_be_repaired(open_folder: Opener, store: Path) -> Non
     flip(point, 60)
     done = run("verify", store, "--repair", "--yes")
     assert done.exit_code == exits.DAMAGED
-    assert f"cannot be repaired safely ({point.name}); restore it from a backup" in done.output
+    assert f"cannot be repaired safely (damage in {point.name}); restore it from a backup" in done.output
     assert not list(store.glob("*.before-repair"))
 
 
@@ -282,7 +285,7 @@ def test_a_running_server(tmp_path: Path) -> None:
             seen.append(dict(confirmed))
             done = preloaded.run([*command, str(tmp_path / f"b{number}")], capture_output=True, text=True, check=False)
             assert done.returncode == 0, done.stderr
-            assert "bytes, verified" in done.stdout
+            assert "and verified (revision" in done.stdout
             wait_until(lambda: all(confirmed[writer] > n for writer, n in seen[-1].items()))
         assert server.process is not None
         done = run("verify", server.data)
@@ -290,7 +293,7 @@ def test_a_running_server(tmp_path: Path) -> None:
         shown = run("status", "--data", server.data, "--format", "json").output
         assert json.loads(shown)["state"] == "running" and json.loads(shown)["process"] == server.process.pid
         assert json.loads(shown)["url"] == f"kvql://localhost:{server.port}"
-        said = f"running, process {server.process.pid}, a server at kvql://localhost:{server.port}\n"
+        said = f"running, process {server.process.pid}, serving at kvql://localhost:{server.port}\n"
         assert said in run("status", server.data).output
     finally:
         ending.set()
@@ -337,7 +340,7 @@ def test_an_interrupted_backup_leaves_no_files(store: Path, tmp_path: Path) -> N
 def test_the_messages_of_a_backup(open_folder: Opener, store: Path, tmp_path: Path) -> None:
     done = run("backup", store, tmp_path / "copy")
     assert done.exit_code == 0
-    assert done.output.startswith(f"{tmp_path / 'copy'}: store ") and "up to revision 9, " in done.output
+    assert done.output.startswith(f'backup written to "{tmp_path}/copy" and verified (revision 9, ')
     done = run("backup", store, tmp_path / "copy")
     assert done.exit_code == exits.FAILED and "choose another path" in done.output
     flip(saved_file(store), 60)
@@ -416,7 +419,7 @@ def test_status_shows_the_size_of_history(open_folder: Opener, tmp_path: Path) -
     kept = history["shop"]
     assert (kept["changes"], kept["oldest_revision"], kept["oldest_time"]) == (4, 0, None), "nothing is missing"
     assert (
-        f"history:    shop 4 changes, {kept['bytes']:,} bytes, from revision 0 on"
+        f"history:    shop 4 changes, {kept['bytes']:,} bytes, since revision 0"
         in run("status", tmp_path / "s").output.splitlines()
     )
 

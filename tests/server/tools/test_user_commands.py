@@ -50,7 +50,7 @@ def test_users_are_managed(run: Run) -> None:
     for arguments, stdin, said in (
         (("add", "ann@example.com"), "ann-1\n", "added user ann@example.com"),
         (("add", "boss", "--admin"), "boss-1\n", "added administrator boss"),
-        (("passwd", "ann@example.com"), "ann-2\n", "password of ann@example.com changed"),
+        (("passwd", "ann@example.com"), "ann-2\n", "changed the password for ann@example.com"),
         (("drop", "ann@example.com"), "", "dropped user ann@example.com"),
         (("list",), "", "admin\tADMIN\nboss\tADMIN\nother\t\nuser\t"),
     ):
@@ -196,4 +196,4 @@ def test_a_command_in_the_wrong_folder_reports_the_store_that_it_creates(tmp_pat
     add = [str(BIN / "kvql-server"), "users", "add", "ann"]
     done = subprocess.run(add, cwd=tmp_path, input="ann-1\n", capture_output=True, text=True, timeout=WAIT_S)
     assert done.stdout == "added user ann\n"
-    assert f"creating a new store in {server.data}; to use an existing one, name it with --data" in done.stderr
+    assert f"creating a new store in {server.data}; to use an existing one, pass --data" in done.stderr

@@ -134,7 +134,7 @@ def test_the_printed_lines(open_folder: Opener, store: Path) -> None:
     saved = "2 blocks, 1 pair" if open_folder is with_checkpoints else "1 key"
     assert [(line.file, line.what) for line in done.lines()[1:]] == [
         (saved_file(store).name, f"{saved}, revision 1"),
-        *([] if open_folder is with_checkpoints else [(next(store.glob("*.kvh")).name, "1 step of history")]),
+        *([] if open_folder is with_checkpoints else [(next(store.glob("*.kvh")).name, "1 history record")]),
         ("log-00000002.kvl", "8 records, 16 changes, revisions 2 to 9"),
     ]
 
@@ -228,8 +228,8 @@ def test_damage_names_file_offset_and_reason(open_folder: Opener, store: Path) -
         reason = "offset 44: a block's checksum does not match; the server will not start"
     assert [str(finding) for finding in done.findings] == [
         f"{point.name}, {reason}",
-        f"{log.name}, offset {bounds[2]}: the checksum of a record does not match, and the record at offset "
-        f"{bounds[3]} after it is valid; the server will not start",
+        f"{log.name}, offset {bounds[2]}: the checksum of a record does not match, although a later record at "
+        f"offset {bounds[3]} is valid; the server will not start",
         f"{log.name}, offset {bounds[5]}: the checksum of a record's header does not match; the server will not start",
     ]
 
@@ -260,9 +260,9 @@ def rewritten(data: bytes, change: Any) -> bytes:
     ("fields", "reason", "effect"),
     [
         ({"revision": 50, "durable": 1}, "expected revision 6, found 50", Effect.UNSEEN),
-        ({"time": 5}, "its time is earlier", Effect.UNSEEN),
+        ({"time": 5}, "timestamp is earlier", Effect.UNSEEN),
         ({"durable": 99}, "marked as durable", Effect.UNSEEN),
-        ({"kind": 7}, "unknown kind of record: 7", Effect.REFUSED),
+        ({"kind": 7}, "unknown record type: 7", Effect.REFUSED),
         ({"payload": b"\xc1"}, "cannot be read", Effect.REFUSED),
         ({"payload": record.encode_transactions([Transaction((), [Put("a", 5, 5)])])[0]}, "the wrong type",
          Effect.REFUSED),
@@ -287,7 +287,7 @@ def test_an_invalid_time_of_expiry_in_a_block(open_folder: Opener) -> None:
     engine.checkpoint()
     engine.close_now()
     (finding,) = examine(disk, FOLDER).findings
-    assert "more than 64 bits" in finding.reason
+    assert "does not fit in 64 bits" in finding.reason
 
 
 def test_invalid_blocks_with_valid_checksums(tmp_path: Path) -> None:
@@ -309,7 +309,7 @@ def test_invalid_blocks_with_valid_checksums(tmp_path: Path) -> None:
     assert check(("a", [("k", 1, 1), ("l", 2, 2)]), ("a", [("m", 1, 1)]), ("b", [("a", 1, 1)])) == ""
     assert "'k' comes after 'l'" in check(("a", [("l", 1, 1)]), ("a", [("k", 1, 1)]))
     assert "'k' comes after 'k'" in check(("a", [("k", 1, 1), ("k", 1, 1)]))
-    assert "namespace 'a' comes after 'b'" in check(("b", [("k", 1, 1)]), ("a", [("k", 1, 1)]))
+    assert "namespaces are out of order: 'a' comes after 'b'" in check(("b", [("k", 1, 1)]), ("a", [("k", 1, 1)]))
     assert "newer than its checkpoint" in check(("a", [("k", 1, 6)]))
     assert "64 bits" in check(("a", [("k", 2**63, 1)]))
 

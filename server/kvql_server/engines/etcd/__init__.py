@@ -79,7 +79,7 @@ def open_store(
             except OSError as e:
                 if not follower.revision:
                     raise
-                _log.warning("cannot follow the leader; trying again: %s", e)
+                _log.warning("cannot replicate from the leader, retrying: %s", e)
                 time.sleep(_TIDY_S)
     except BaseException:
         files.close()
@@ -117,7 +117,9 @@ def _stand_by(
                     newer = str(e)
                     _log.error("this server cannot take over: %s", newer)
             if (behind_s := time.monotonic() - began_s) > _BEHIND_S:
-                _log.info("was %.0f s behind the leader; now at revision %d", behind_s, follower.revision)
+                _log.info(
+                    "this standby was %.0f s behind the leader, and is now at revision %d", behind_s, follower.revision
+                )
             if time.monotonic() > tidied_s + _TIDY_S:
                 keep_history(follower.store)
                 for _ in follower.store.tidy(clock.now()):
@@ -125,4 +127,4 @@ def _stand_by(
                 tidied_s = time.monotonic()
             time.sleep(_LOOK_S)
     on_leader(Leader(), False)
-    _log.info("the leader has ended; taking over at revision %d", follower.revision)
+    _log.info("the leader has stopped; taking over at revision %d", follower.revision)

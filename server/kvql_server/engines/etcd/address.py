@@ -60,12 +60,12 @@ def read(url: str, environment: Mapping[str, str] = os.environ) -> Address:
     places, parts = found[1], urlsplit(f"{SCHEME}://members{found[2]}")
     if "@" in places:
         raise BadAddress(
-            "other users of this machine can see a password in the URL; write ?user=NAME, and put the password into "
-            f"{PASSWORD}"
+            "the URL must not contain a password, because other users of this machine could see it; "
+            f"use ?user=NAME, and set {PASSWORD}"
         )
     prefix = unquote(parts.path).strip("/")
     if not prefix:
-        raise BadAddress("the URL names no prefix: write etcd://HOST:PORT/PREFIX, with another prefix for each store")
+        raise BadAddress("the URL has no prefix; use etcd://HOST:PORT/PREFIX, with a different prefix for each store")
     options = dict(parse_qsl(parts.query, keep_blank_values=True))
     for name in options:
         if name not in _OPTIONS:
@@ -100,7 +100,7 @@ def _member(text: str) -> str:
     if not colon or text.endswith("]"):
         host, port = text, str(_PORT)
     if not host or not port.isdecimal() or int(port) > 65535:
-        raise BadAddress(f"{text!r} is not HOST:PORT")
+        raise BadAddress(f"expected HOST:PORT, not {text!r}")
     return f"{host}:{port}"
 
 
@@ -111,7 +111,7 @@ def _password(options: Mapping[str, str], environment: Mapping[str, str]) -> str
     try:
         return text_of(Path(path).read_bytes()).rstrip("\n")
     except (OSError, ValueError) as e:
-        raise BadAddress(f"cannot read the password in {path}: {e}") from None
+        raise BadAddress(f"cannot read the password file {path}: {e}") from None
 
 
 def _number(options: Mapping[str, str], name: str, default: int) -> int:
@@ -119,22 +119,24 @@ def _number(options: Mapping[str, str], name: str, default: int) -> int:
     if text is None:
         return default
     if not text.isdecimal() or not int(text):
-        raise BadAddress(f"option {name} must be a number above 0, not {text!r}")
+        raise BadAddress(f"option {name} must be a positive integer, not {text!r}")
     return int(text)
 
 
 def _check(address: Address) -> None:
     if (address.cert is None) != (address.key is None):
-        raise BadAddress("a certificate needs its key: give both cert and key")
+        raise BadAddress("the cert and key options must be used together")
     if address.user and not address.password:
-        raise BadAddress(f"user {address.user} has no password; put it into {PASSWORD}, or name a password_file")
+        raise BadAddress(
+            f"no password given for user {address.user}; set {PASSWORD}, or add password_file=FILE to the URL"
+        )
     if all(is_loopback(member.rpartition(":")[0].strip("[]"), 0) for member in address.members):
         return
     # the store holds the key that signs access tokens, and the hashes of passwords
     if not address.tls:
-        raise BadAddress("etcd on another machine needs TLS: name its certificate authority with ?ca=FILE")
+        raise BadAddress("a remote etcd server requires TLS; specify its CA certificate with ?ca=FILE")
     if not address.user and address.cert is None:
         raise BadAddress(
-            "etcd on another machine must not let everybody read the store: give a user, or a client certificate (cert "
-            "and key)"
+            "a remote etcd server requires authentication; "
+            "add user=NAME to the URL, or use a client certificate (cert=FILE and key=FILE)"
         )

@@ -36,7 +36,7 @@ def _look(address: Address) -> None:
         try:
             warn_about_compaction(cluster, address.prefix)
         except OSError as e:
-            _log.info("cannot find out whether etcd removes old data: %s", e)
+            _log.info("cannot determine whether etcd has auto-compaction enabled: %s", e)
         finally:
             cluster.close()
         time.sleep(KEPT_S)
@@ -47,7 +47,7 @@ def warn_about_versions(address: Address) -> None:
     for place in address.members:
         version = member_state(place, address).get("version", "")
         if has_faults(version):
-            _log.warning("etcd at %s has version %s, which may lose data; use a newer one", place, version)
+            _log.warning("etcd at %s is running version %s, which may lose data; upgrade etcd", place, version)
 
 
 def has_faults(version: str) -> bool:
@@ -67,7 +67,8 @@ def warn_about_compaction(cluster: Cluster, prefix: bytes) -> None:
         return
     if found and _is_readable(cluster, key, found[0].mod_revision - 1):
         _log.warning(
-            "etcd has removed no old data for an hour; without --auto-compaction-retention, it grows until it is full"
+            "etcd has not compacted its data for an hour; "
+            "start etcd with --auto-compaction-retention, or it will eventually fill up"
         )
     cluster.call("Txn", pb.TxnRequest(success=[put(key, b"%d" % time.time())]))
 

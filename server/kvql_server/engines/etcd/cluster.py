@@ -59,7 +59,7 @@ class Cluster:
                 now = time.monotonic()
                 self._resting[at] = now + _REST_S
                 if self._closing.is_set() or now > began + min(patience_s, self.patience_s):
-                    raise OSError(errno.ETIMEDOUT, f"no member of etcd answers; the last one was {e}") from None
+                    raise OSError(errno.ETIMEDOUT, f"no etcd member is responding (last error: {e})") from None
                 timeout_s = min(2 * timeout_s, _LAST_S)
                 if min(self._resting) > now:
                     self._closing.wait(_PAUSE_S)
@@ -75,7 +75,7 @@ class Cluster:
         if method in ("Range", "Txn"):
             revision = answer.header.revision
             if method == "Range" and revision < known:
-                raise NoAnswer(f"at revision {revision}, not {known}")
+                raise NoAnswer(f"stale read at revision {revision}, expected at least {known}")
             with self._mutex:
                 # Each Txn contains a write, so the members agree on its answer. If that is older, etcd was restored.
                 self._revision = revision if revision < known else max(self._revision, revision)

@@ -209,7 +209,7 @@ class EtcdFiles:
 
     def write(self, sequence: bytes, *operations: Any) -> None:
         if self._leadership is None:
-            raise OSError(errno.EROFS, "the store was opened only for reading")
+            raise OSError(errno.EROFS, "the store was opened read-only")
         self._leadership.write(sequence, *operations)
 
     def close(self) -> None:
@@ -224,7 +224,7 @@ class EtcdFiles:
                 raise
             # this is not an OSError, because tools would take the file for damaged
             raise base.Unusable(
-                "etcd has removed old data while the store was read; use a longer --auto-compaction-retention there"
+                "etcd compacted its data while the store was being read; increase etcd's --auto-compaction-retention"
             ) from None
 
 

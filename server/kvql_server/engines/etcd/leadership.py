@@ -54,7 +54,7 @@ then connect to the next leader."""
 _RENEW: Final = 5
 """The number of times that the lease is renewed while it lasts."""
 _REPLACED: Final = "another server has taken over the store {}"
-_RESTORED: Final = "etcd was restored, and the store {} lacks writes of this server; start the server again"
+_RESTORED: Final = "etcd was restored from a backup, so the store {} is missing recent writes; restart the server"
 
 
 class Leader(msgspec.Struct, frozen=True):
@@ -140,7 +140,8 @@ class Leadership(Lock):
                 return False
         if lease.ttl > self._lease_s and not self._lease:
             _log.warning(
-                "etcd grants a lease of %d s instead of %d s, because of its election timeout; takeovers take as long",
+                "etcd granted a lease of %d s instead of %d s because of its election timeout, "
+                "so failovers will take longer",
                 lease.ttl,
                 self._lease_s,
             )
@@ -155,7 +156,7 @@ class Leadership(Lock):
 
     def _taken(self) -> str:
         url = find_leader(self._cluster, self._leader).url
-        where = f" at {url}; connect to it" if url else "; wait until it has ended"
+        where = f" at {url}; connect to it" if url else "; wait for it to stop"
         return f"another server has opened the store {self._store}{where}"
 
     def announce(self, url: str, command: str = "") -> None:
@@ -181,12 +182,12 @@ class Leadership(Lock):
                     self._hold(began, left_s)
                     self._on_renewed()
                 elif self._lead([is_value(self._owner, self._token)], []):
-                    _log.warning("the lease on %s had ended; this server leads again", self._store)
+                    _log.warning("the lease on %s had expired, but this server is now the leader again", self._store)
                 else:
                     self._lose(_REPLACED)
             except OSError as e:
                 self._reaches_etcd = False
-                _log.warning("cannot renew the lease on %s, so no request is answered: %s", self._store, e)
+                _log.warning("cannot renew the lease on %s, so this server cannot handle requests: %s", self._store, e)
 
     def _show_life(self) -> None:
         """Change the key ``beat``, so that no other server takes over for the length of a lease."""
@@ -209,7 +210,7 @@ class Leadership(Lock):
     def check(self) -> None:
         """Raise OSError if another server has taken over, or could have done so for some seconds."""
         if self.lost is None and not self._reaches_etcd and time.monotonic() > self.held_until + _ALONE_S:
-            self.lost = "etcd does not answer, and another server may have taken over"
+            self.lost = "etcd is not responding, and another server may have taken over"
             self._cluster.close()  # end the calls that wait for an answer
         if self.lost is not None:
             raise OSError(errno.ESTALE, self.lost)
@@ -233,7 +234,7 @@ class Leadership(Lock):
         try:
             self._cluster.call("LeaseRevoke", pb.LeaseRevokeRequest(id=lease), 1.0)
         except OSError as e:
-            _log.info("the lease on %s ends by itself: %s", self._store, e)
+            _log.info("could not release the lease on %s, so it will be left to expire: %s", self._store, e)
 
     # ── writing ───────────────────────────────────────────────────────────────────────────────────────────────
 

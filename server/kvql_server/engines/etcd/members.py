@@ -153,7 +153,7 @@ class EtcdMember:
         try:
             return next(answers)
         except StopIteration:
-            raise NoAnswer(f"{self._place} ended the call") from None
+            raise NoAnswer(f"{self._place} closed the stream without responding") from None
         finally:
             answers.cancel()
 
@@ -173,7 +173,7 @@ class EtcdMember:
     def _error(self, error: Any) -> Exception:
         details = str(error.details())
         if "space exceeded" in details:
-            return OSError(errno.ENOSPC, "the database of etcd has reached its quota")
+            return OSError(errno.ENOSPC, "the etcd database has reached its quota")
         if "has been compacted" in details:
             return OSError(errno.ENODATA, details)
         if _NO_USER in details and not self._address.user:
@@ -182,7 +182,7 @@ class EtcdMember:
         if error.code() in _NO_ANSWER or _is_among(error, _ASK_AGAIN + _OLD_TOKEN):
             return NoAnswer(f"{self._place}: {details}")
         if error.code() is grpc.StatusCode.NOT_FOUND:
-            return OSError(errno.ENOENT, f"etcd at {self._place} has not found it: {details}")
+            return OSError(errno.ENOENT, f"etcd at {self._place} could not find the requested item: {details}")
         denied = error.code() in (grpc.StatusCode.PERMISSION_DENIED, grpc.StatusCode.UNAUTHENTICATED)
         return OSError(
             errno.EACCES if denied else errno.EINVAL, f"etcd at {self._place} refused the request: {details}"

@@ -37,7 +37,7 @@ def read_status(place: str, address: Address, timeout_s: float) -> pb.StatusResp
         raise OSError(errno.EIO, f"{url} cannot be read: {e!r}") from None
     found = {name: version or value for name, version, value in _VALUE.findall(text)}
     if _SIZE not in found:
-        raise OSError(errno.ENODATA, f"{url} does not contain the size of the database")
+        raise OSError(errno.ENODATA, f"{url} does not report the database size")
     return pb.StatusResponse(
         version=found.get("etcd_server_version", ""),
         header=pb.Header(member_id=1),

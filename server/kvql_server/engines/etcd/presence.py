@@ -54,12 +54,12 @@ class Presence:
                 value = msgspec.json.encode(self._state())
                 self._cluster.call("Txn", pb.TxnRequest(success=[put(self._key, value, lease)]))
             except OSError as e:
-                _log.debug("cannot publish that this server stands by: %s", e)
+                _log.debug("cannot register this server as a standby: %s", e)
             self._ended.wait(_EVERY_S)
         try:
             self._cluster.call("LeaseRevoke", pb.LeaseRevokeRequest(id=lease))
         except OSError as e:
-            _log.debug("the lease of this server ends by itself: %s", e)
+            _log.debug("could not release this server's lease, so it will be left to expire: %s", e)
 
 
 def find_standbys(cluster: Cluster, prefix: bytes) -> list[Standby]:

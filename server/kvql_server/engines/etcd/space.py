@@ -63,7 +63,7 @@ class Space:
         except OSError as e:
             if not self._is_known:
                 raise
-            _log.warning("cannot find out how much space is left in etcd: %s", e)
+            _log.warning("cannot determine how much space is left in etcd: %s", e)
             return
         self._is_known = True
         quota = quota_of(self._status.db_size_quota, self._quota_bytes)
@@ -74,7 +74,8 @@ class Space:
         if not self._is_hidden:
             self._is_hidden = True
             _log.warning(
-                "the size of etcd is unknown, so only this store's files count, and etcd may become full: %s",
+                "cannot determine the size of the etcd database, "
+                "so only this store's data is counted and etcd may fill up: %s",
                 refusal.strerror,
             )
         return max(self._status.db_size, sum(size - self.saved.get(file, 0) for file, size in list(self.sizes.items())))
@@ -102,5 +103,5 @@ class Space:
 
 def _full() -> OSError:
     return OSError(
-        errno.ENOSPC, "the database of etcd has nearly reached its quota: raise it, or compact and defragment etcd"
+        errno.ENOSPC, "the etcd database has nearly reached its quota; raise the quota, or compact and defragment etcd"
     )

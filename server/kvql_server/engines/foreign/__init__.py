@@ -43,7 +43,7 @@ def _missing(name: str) -> Any:
 
 def without(name: str) -> Error:
     """Return the error 0A000 for metadata that a foreign store does not keep."""
-    return errors.error(errors.NOT_SUPPORTED, f"key.{name} is not supported here: the store does not keep it")
+    return errors.error(errors.NOT_SUPPORTED, f"key.{name} is not supported, because this store does not record it")
 
 
 class ForeignEntry(PartialEntry, gc=False):

@@ -154,7 +154,9 @@ class ForeignEngine(HashTableEngine):
             write for write in transaction.writes if write.namespace == namespace and not isinstance(write, Clear)
         ]
         if len(writes) < len(transaction.writes):
-            raise errors.error(errors.NOT_SUPPORTED, f"{self.store.name} can only change pairs of one namespace")
+            raise errors.error(
+                errors.NOT_SUPPORTED, f"{self.store.name} only supports changing pairs in one namespace at a time"
+            )
         # the records of namespaces never change, and a store cannot compare ranges of keys
         guards = [
             (guard, index)
@@ -175,6 +177,6 @@ class ForeignEngine(HashTableEngine):
 def _too_many(store: ForeignStore) -> Error:
     return errors.error(
         errors.LIMIT,
-        f"{store.name} can change at most {WRITES_MAX:,} pairs at once",
-        hint=f"write BATCHES OF {WRITES_MAX} at the end of the statement, to change the pairs in many commits",
+        f"cannot change more than {WRITES_MAX:,} pairs at once in {store.name}",
+        hint=f"add BATCHES OF {WRITES_MAX} to the end of the statement to split it into several commits",
     )

@@ -25,7 +25,7 @@ def connected(url: str) -> Database:
     """Return the database that a URL names. Raises BadAddress if the URL is wrong, or PyMongo is missing."""
     found = address.read(url)
     if find_spec("pymongo") is None:
-        raise BadAddress(f"a store in MongoDB needs the package pymongo; {install_hint('pymongo')}")
+        raise BadAddress(f"the MongoDB engine requires the pymongo package; {install_hint('pymongo')}")
     from kvql_server.engines.mongodb.driver import Driver
 
     return Driver(found)

@@ -39,29 +39,35 @@ def read(url: str, environment: Mapping[str, str] = os.environ) -> Address:
     """Read the URL of a store. Raises BadAddress if it is wrong, or if others could read the store."""
     found = _URL.fullmatch(url)
     if found is None:
-        raise BadAddress("write the URL as mongodb://HOST:PORT,HOST:PORT/DATABASE")
+        raise BadAddress("the URL must have the form mongodb://HOST:PORT,HOST:PORT/DATABASE")
     by_dns, user, hosts, database, query = found.groups("")
     if ":" in user:
-        raise BadAddress(f"other programs can read a password in the URL; use password_file=FILE, or set {PASSWORD}")
+        raise BadAddress(
+            "the URL must not contain a password, because other processes could see it; "
+            f"use password_file=FILE, or set {PASSWORD}"
+        )
     if not re.fullmatch(r"[A-Za-z0-9_-]{1,38}", database) or database in _RESERVED:
-        raise BadAddress(f"the database needs a name of 1 to 38 letters, digits, _ or -, not {', '.join(_RESERVED)}")
+        raise BadAddress(
+            "the database name must consist of 1 to 38 letters, "
+            f"digits, underscores or hyphens, and must not be one of {', '.join(_RESERVED)}"
+        )
     given = dict(parse_qsl(query, keep_blank_values=True)) | ({"user": unquote(user)} if user else {})
     options = _options(given, environment)
     is_local = set(map(_is_loopback, hosts.split(","))) == {True} and not by_dns
     options["tls"] = given.get("tls", "true" if by_dns or given.keys() & _FILES else "false") == "true"
     if not is_local and not (options["tls"] and ("username" in options or "cert" in given)):
         raise BadAddress(
-            "MongoDB on another machine needs TLS and a login, because it holds all data and the key that signs tokens;"
-            " add ?user=NAME&password_file=FILE and ca=FILE or tls=true"
+            "a remote MongoDB server requires TLS and authentication; "
+            "add ?user=NAME&password_file=FILE to the URL, along with ca=FILE or tls=true"
         )
     return Address(f"mongodb{by_dns}://{hosts}", database, options)
 
 
 def _options(given: dict[str, str], environment: Mapping[str, str]) -> dict[str, Any]:
     if unknown := given.keys() - _OPTIONS:
-        raise BadAddress(f"there is no option {min(unknown)!r}; there are {', '.join(_OPTIONS)}")
+        raise BadAddress(f"unknown option {min(unknown)!r}; the options are {', '.join(_OPTIONS)}")
     if given.get("tls", "true") not in ("true", "false"):
-        raise BadAddress("the option tls must be true or false")
+        raise BadAddress("the tls option must be true or false")
     options: dict[str, Any] = {name: given[short] for short, name in (_FILES | _NAMES).items() if short in given}
     try:
         for name in given.keys() & _FILES:
@@ -76,10 +82,12 @@ def _options(given: dict[str, str], environment: Mapping[str, str]) -> dict[str,
         raise BadAddress(f"cannot read the password: {e}") from None
     if "user" in given:
         if not password:
-            raise BadAddress(f"user {given['user']} needs a password; add password_file=FILE, or set {PASSWORD}")
+            raise BadAddress(
+                f"no password given for user {given['user']}; add password_file=FILE to the URL, or set {PASSWORD}"
+            )
         return {"authSource": "admin", **options, "password": password}
     if "password_file" in given:
-        raise BadAddress("a password needs a user; add user=NAME")
+        raise BadAddress("password_file requires a user; add user=NAME to the URL")
     return options | ({"authMechanism": "MONGODB-X509"} if "cert" in given else {})
 
 
@@ -90,5 +98,5 @@ def _is_loopback(place: str) -> bool:
     except ValueError:
         host = ""
     if not host:
-        raise BadAddress(f"{place!r} is not HOST:PORT")
+        raise BadAddress(f"expected HOST:PORT, not {place!r}")
     return is_loopback(host, 0)

@@ -25,7 +25,8 @@ _LOG: Final = logging.getLogger("kvql.server")
 PATIENCE_S: Final = 30.0
 """For how many seconds a call is repeated. MongoDB elects a new primary in about twelve."""
 RESTORED: Final = (
-    "the database was restored or dropped while this server ran; start it again when the restore has ended"
+    "the database was restored or dropped while this server was running; "
+    "restart the server once the restore has finished"
 )
 
 
@@ -280,13 +281,13 @@ async def patiently(call: Callable[P, Awaitable[T]], *arguments: P.args, **named
         except Silent as e:
             is_repeat = True
             if time.monotonic() > ends_s and e.cause:
-                _LOG.warning("MongoDB keeps answering with an error: %s: %s", e.cause, e)
-                refusal = base.Refused(f"MongoDB keeps answering with an error: {e}", f"MongoDB answers {e.cause}")
+                _LOG.warning("MongoDB keeps returning an error: %s: %s", e.cause, e)
+                refusal = base.Refused(f"MongoDB keeps returning an error: {e}", f"MongoDB returned {e.cause}")
                 refusal.is_repeat = True
                 raise refusal from e
             if time.monotonic() > ends_s:
-                _LOG.warning("MongoDB does not answer: %s", e)
-                raise base.Unreachable(f"MongoDB does not answer: {e}") from e
+                _LOG.warning("MongoDB is not responding: %s", e)
+                raise base.Unreachable(f"MongoDB is not responding: {e}") from e
         await asyncio.sleep(pause_s)
         pause_s = min(4 * pause_s, 0.25)
 

@@ -109,7 +109,7 @@ class Driver:
             raise base.Unreachable(RESTORED)
         if code not in _DENIED and code not in _FULL:
             return
-        what = "MongoDB has no space left" if code in _FULL else "MongoDB refuses the user"
+        what = "MongoDB has no space left" if code in _FULL else "MongoDB denied access"
         cause = f"{what} ({(_DENIED | _FULL)[code]})"
         if time.monotonic() >= self._warn_at_s:
             self._warn_at_s = time.monotonic() + _WARN_S
@@ -161,7 +161,7 @@ class Driver:
     async def _write(self, command: Document) -> Document:
         if self._uuids and not self._client.topology_description.has_writable_server():
             # PyMongo would wait for one. It may come back with older data, so the caller must check the log first.
-            raise Silent("no primary is known")
+            raise Silent("no primary is available")
         reply = await self._command({**command, "ordered": command.get("ordered", False), "writeConcern": _MAJORITY})
         failures = reply.get("writeErrors", ())
         wrong = [one for one in failures if one["code"] not in (_DUPLICATE, _INVALID, _CHANGED_ID)]
@@ -180,7 +180,10 @@ class Driver:
     async def header(self) -> Header | None:
         hello = await self._command({"hello": 1})
         if "setName" not in hello and hello.get("msg") != "isdbgrid":
-            raise base.Unusable(f"{self._name} is a single mongod; start it with --replSet, and run rs.initiate()")
+            raise base.Unusable(
+                f"{self._name} is a standalone mongod, but KVQL requires a replica set; "
+                "start it with --replSet, and run rs.initiate()"
+            )
         reply = await self._linearizable.find("store", "kvql")
         self._saw("log", reply)
         self._saw("pairs", reply)
@@ -193,7 +196,7 @@ class Driver:
                 if await self._database[name].find_one({"_id": {"$ne": 0}} if name == "log" else {}, {"_id": 1}):
                     if await self.header() is not None:
                         return
-                    raise base.Unusable(f"{self._name} contains other data ({name}); name a new database")
+                    raise base.Unusable(f"{self._name} contains other data ({name}); use a new database")
             for name, indexes in _INDEXES.items():
                 listed = [{"key": key, "name": _named(key), "sparse": name == "pairs"} for key in indexes]
                 await self._command({"createIndexes": name, "indexes": listed, "writeConcern": _MAJORITY})
@@ -210,8 +213,8 @@ class Driver:
                 # mongorestore creates the indexes after it has inserted all documents
                 if missing := {*map(_named, indexes)} - {*await self._database[name].index_information()}:
                     raise base.Unusable(
-                        f"{self._name} lacks the index {min(missing)} of {name}; if a restore is running, wait until"
-                        " it has ended, otherwise restore all collections with their indexes"
+                        f"index {min(missing)} on collection {name} is missing from {self._name}; "
+                        "wait for any running restore to finish, or restore all collections with their indexes"
                     )
         self._uuids = uuids
 
@@ -282,7 +285,7 @@ class Driver:
     def _record_of(self, document: Document) -> Record:
         record = as_record(document["b"])
         if (format := record.slot - _CONVERSION) > FORMAT:
-            self.failed = f"the store has format {format}, and this release reads {FORMAT}; upgrade"
+            self.failed = f"the store has format {format}, but this release only supports up to {FORMAT}; upgrade KVQL"
             raise base.Unreachable(self.failed)
         record.slot = int(document["_id"])
         return record
@@ -365,7 +368,7 @@ class Driver:
         for some in _portions(list(map(_history_document, history))):
             updates = [{"q": {"_id": one["_id"]}, "u": one, "upsert": True} for one in some]
             if await self._change({"update": "history", "updates": updates}):
-                raise Silent("another server has inserted the same history meanwhile")
+                raise Silent("another server inserted the same history records concurrently")
 
     async def rewrite_record(self, record: Record) -> None:
         update = {"q": {"_id": record.slot, "t": record.time}, "u": {"$set": {"b": encode(record)}}}

@@ -91,7 +91,7 @@ async def _shard(to: Database) -> None:
         try:
             await to.shard(name)
         except (database.Silent, base.Unreachable) as e:
-            _LOG.warning("cannot shard the collection %s, so one shard has all of it: %s", name, e)
+            _LOG.warning("cannot shard the collection %s, so all its data remains on one shard: %s", name, e)
 
 
 class _DraftSnapshot(Snapshot):
@@ -159,13 +159,16 @@ class MongoEngine:
                 await patiently(to.create, new_header(0), Record(0, 0, 0, "", 0, 0, []))
                 header = await patiently(to.header)
             if header is None:
-                raise base.Unusable("the database contains no store")
+                raise base.Unusable("the database does not contain a KVQL store")
             if header.format not in range(1, FORMAT + 1):
                 raise base.NewerFormat(
-                    f"the store has format {header.format}, and this release reads {FORMAT}; upgrade"
+                    f"the store has format {header.format}, but this release only supports up to {FORMAT}; upgrade KVQL"
                 )
             if header.slot < 0:
-                raise base.Unusable("a copy into this database is running or has failed; wait, or drop the database")
+                raise base.Unusable(
+                    "a copy into this database is still running or has failed; "
+                    "wait for it to finish, or drop the database"
+                )
             if creates:
                 await _shard(to)
             await patiently(to.attach)
@@ -174,7 +177,7 @@ class MongoEngine:
             found, _ = await patiently(to.records, header.slot)
             if not found or found[0].slot != header.slot:
                 raise base.Corrupted(
-                    f"the log of the store lacks record {header.slot}; stop all servers and restore a backup"
+                    f"record {header.slot} is missing from the store's log; stop all servers and restore a backup"
                 )
             log = Log(to, Window(found[0], records.as_checkpoint(header.checkpoint), _cache_bytes()), clock)
             clock.advance_to(found[0].time)
@@ -350,8 +353,10 @@ class MongoEngine:
             if claimant and not self._is_closed:
                 ended = sequencer.sending.ask(Proposal(window.head.slot, claimant=claimant))
                 ended.add_done_callback(lambda _: ended.exception())
-        hint = "nothing was applied; run the transaction again"
-        raise errors.error(errors.CONFLICT, "could not serialize access: other commits kept coming first", hint=hint)
+        hint = "nothing was applied; retry the transaction"
+        raise errors.error(
+            errors.CONFLICT, "could not serialize access due to repeated conflicts with concurrent commits", hint=hint
+        )
 
     async def _wait_for_applying(self) -> float:
         """Wait while applying lags, and return the seconds. Raises ``Unreachable`` only if it makes no progress."""
@@ -359,7 +364,7 @@ class MongoEngine:
         begun_s = time.monotonic()
         while self.window.lag_bytes > LAG_BYTES:
             if time.monotonic() > max(begun_s, self.applier.active_s) + database.PATIENCE_S:
-                raise base.Unreachable("MongoDB has not taken the earlier writes yet")
+                raise base.Unreachable("timed out waiting for MongoDB to apply earlier writes")
             await asyncio.sleep(0.02)
             self._check()
         return time.monotonic() - begun_s
@@ -525,7 +530,7 @@ class MongoEngine:
         found = await patiently(self.log.database.record_at, max(time, 0))
         oldest, _ = await self.find_oldest(namespace)
         if found is None or found[1] < min(oldest, self.window.changed(namespace)):
-            raise base.Compacted("the history does not reach back so far", oldest)
+            raise base.Compacted("the history does not go back that far", oldest)
         return min(max(found[1], oldest), self.window.head.last)
 
     @property

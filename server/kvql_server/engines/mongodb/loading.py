@@ -33,7 +33,7 @@ async def fill(
     header, checkpoint = new_header(slot=-1), Checkpoint()
     await patiently(database.create, header, None)
     if await patiently(database.header) != header:
-        raise base.Unusable("the database contains a store already; name a new one")
+        raise base.Unusable("the database already contains a store; use a new database")
     await _spread(database, read, warn)
     async for storage, definitions, page in read():
         states = _states(storage, definitions, page, time)
@@ -74,7 +74,7 @@ async def _spread(database: Database, read: Callable[[], Pages], warn: Callable[
             place, _ = sample[bisect_left(totals, number * share)]
             await database.move(place, shard)
     except (Silent, base.Refused) as e:
-        warn([f"cannot spread the copy over the shards, which needs the role clusterManager: {e.cause or e}"])
+        warn([f"cannot distribute the copy across the shards (this requires the clusterManager role): {e.cause or e}"])
 
 
 async def _sample(pages: Pages) -> list[tuple[str, int]]:

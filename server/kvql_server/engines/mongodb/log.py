@@ -39,7 +39,7 @@ def _system_us() -> int:
 
 def _wrong_clock(ahead_us: int) -> str:
     by, side = timedelta(seconds=round(abs(ahead_us) / 1_000_000)), "ahead of" if ahead_us > 0 else "behind"
-    return f"the system's clock is {by} {side} MongoDB's, so pairs could expire early; correct the wrong clock"
+    return f"the system clock is {by} {side} MongoDB's, so pairs could expire early; synchronize the clocks"
 
 
 async def check_clock(database: Database) -> None:
@@ -123,7 +123,7 @@ class Log:
         except TimeoutError:
             self._lost_probes += 1
             if self._lost_probes == PROBES_MAX:
-                _LOG.warning("MongoDB does not answer; waiting clients look for another server")
+                _LOG.warning("MongoDB is not responding; waiting clients will try another server")
         else:
             self._lost_probes = 0
 
@@ -191,8 +191,9 @@ class Log:
         for record in found:
             if record.slot > self.window.head.slot + 1:
                 self._fail(
-                    f"the log of the store lacks record {self.window.head.slot + 1}; if this server was away for longer"
-                    " than MongoDB keeps the log, start it again, otherwise stop all servers and restore a backup"
+                    f"record {self.window.head.slot + 1} is missing from the store's log; restart this server if it "
+                    "was disconnected for longer than the log is kept, or otherwise stop all servers and restore a "
+                    "backup"
                 )
             if record.slot > self.window.head.slot:
                 self.clock.advance_to(record.time)

@@ -124,7 +124,7 @@ class Sequencer:
                     return None
                 proposal = msgspec.structs.replace(proposal, is_doubtful=True)
                 if time.monotonic() > ends_s:
-                    raise base.Unreachable("no server can append to the log")
+                    raise base.Unreachable("no server is currently able to write to the commit log")
         except (base.Unreachable, base.Closed) as e:
             if (landed := self._landed[name]) is not None:
                 return landed if landed.group.body else None
@@ -149,10 +149,10 @@ class Sequencer:
             async with asyncio.timeout(ANSWER_S):
                 answer = _as_answer(await self.send(by.partition(" ")[2], encode(_Message(by, slot, proposals))))
             if answer is None:
-                raise ConnectionError("another server has its address")
+                raise ConnectionError("a different server is now using that address")
         except OSError as e:
             if by != self._avoided[0]:
-                _LOG.warning("the sequencer at %s is silent: %s", by.partition(" ")[2], str(e) or "no answer in time")
+                _LOG.warning("the sequencer at %s is not responding: %s", by.partition(" ")[2], str(e) or "timed out")
             self._avoided = by, time.monotonic() + _AVOIDED_S
             return False
         self._log.clock.advance_to(answer.time)

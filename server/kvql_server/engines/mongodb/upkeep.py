@@ -62,7 +62,7 @@ class Upkeep:
                         while await step():
                             pass
                 except Exception:  # noqa: BLE001 - the exception is logged, and the step soon runs again
-                    _LOG.exception("the engine's maintenance failed; trying again")
+                    _LOG.exception("background maintenance failed and will be retried")
 
         self._tasks.append(started(run()))
 

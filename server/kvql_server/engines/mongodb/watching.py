@@ -109,5 +109,7 @@ class Watches:
             pairs = {place: one for place, one in states.items() if type(one) is WholeEntry and one.revision >= since}
             found |= pairs
             if (size := size + sum([pair_bytes(place, one.value) for place, one in pairs.items()])) > CLEARED_BYTES:
-                raise base.Compacted(f"revision {revision} removed too many pairs of {storage} to list them", revision)
+                raise base.Compacted(
+                    f"revision {revision} deleted too many pairs from {storage} to list them individually", revision
+                )
         return found

@@ -30,18 +30,24 @@ class Login(NamedTuple):
     certificates: Path | None
 
 
+class _Endpoint(NamedTuple):
+    url: str
+    certificates: Path | None
+
+
 class Remote:
     """A connection to a running server. Close it with ``with``."""
 
-    def __init__(self, stub: Any, tokens: pb.Tokens) -> None:
+    def __init__(self, stub: Any, tokens: pb.Tokens, endpoint: _Endpoint) -> None:
         self._stub = stub
         self._tokens = tokens
+        self._endpoint = endpoint
 
     def run(self, text: str, *parameters: Any) -> list[tuple[Any, ...]]:
         """Carry out the statements of a text, and return all their rows. Raises the server's error."""
         request = pb.Request(text=pb.TextCommand(text=text, parameters=encode_values(parameters)))
         metadata = (("authorization", f"Bearer {self._tokens.access_token}"),)
-        reply = _called(lambda: self._stub.Execute(request, metadata=metadata, timeout=_TIMEOUT_S))
+        reply = _called(lambda: self._stub.Execute(request, metadata=metadata, timeout=_TIMEOUT_S), self._endpoint)
         rows: list[tuple[Any, ...]] = []
         for response in reply.responses:
             if response.HasField("error"):  # from a server of an earlier version
@@ -54,28 +60,30 @@ class Remote:
 @contextmanager
 def connected(url: str, login: Login) -> Iterator[Remote]:
     """Connect to the server at ``url`` and log in. Raises error 28P01 if no password is right."""
-    with _channel(url, login.certificates) as channel:
+    endpoint = _Endpoint(url, login.certificates)
+    with _channel(*endpoint) as channel:
         stub: Any = kvql_pb2_grpc.KvqlStub(channel)
         failure = errors.error(errors.LOGIN_FAILED, f"no password given for user {login.user}")
         for password in login.passwords:
             request = pb.LoginRequest(user=login.user, password=password)
             try:
-                tokens = _called(lambda asked=request: stub.Login(asked, timeout=_TIMEOUT_S))
+                tokens = _called(lambda asked=request: stub.Login(asked, timeout=_TIMEOUT_S), endpoint)
             except Error as e:
                 if e.sqlstate != errors.LOGIN_FAILED:
                     raise
                 failure = e
                 continue
-            yield Remote(stub, tokens)
+            yield Remote(stub, tokens, endpoint)
             return
         raise failure
 
 
 def health(url: str, certificates: Path | None, timeout_s: float) -> str:
     """Return the status that gRPC's health service reports, such as ``SERVING``. This needs no login."""
-    with _channel(url, certificates) as channel:
+    endpoint = _Endpoint(url, certificates)
+    with _channel(*endpoint) as channel:
         stub = health_pb2_grpc.HealthStub(channel)
-        answer = _called(lambda: stub.Check(health_pb2.HealthCheckRequest(), timeout=timeout_s))
+        answer = _called(lambda: stub.Check(health_pb2.HealthCheckRequest(), timeout=timeout_s), endpoint)
     return str(health_pb2.HealthCheckResponse.ServingStatus.Name(answer.status))
 
 
@@ -94,11 +102,44 @@ def _channel(url: str, certificates: Path | None) -> grpc.Channel:
     return grpc.secure_channel(parts.netloc, grpc.ssl_channel_credentials(roots), options)
 
 
-def _called(call: Any) -> Any:
+def _called(call: Any, endpoint: _Endpoint) -> Any:
     """Return the result of a gRPC call. If it fails, raise the error that the server has put into the status."""
     try:
         return call()
     except grpc.RpcError as e:
         status: Any = e
-        unreached = errors.error(errors.CANNOT_CONNECT, f"cannot reach the server: {status.details()}")
-        raise error_in_status(status.trailing_metadata()) or unreached from None
+        raise error_in_status(status.trailing_metadata()) or _connection_error(status, endpoint) from None
+
+
+def _connection_error(status: grpc.Call, endpoint: _Endpoint) -> Error:
+    """Explain why a call got no response from the server."""
+    # gRPC gives all connection failures the same status code, so only its text tells them apart
+    cause = status.details() or status.code().name
+    hint = None
+    if endpoint.certificates is not None and "CERTIFICATE_VERIFY_FAILED" in cause:
+        return _certificate_error(cause, endpoint.certificates)
+    if status.code() is grpc.StatusCode.DEADLINE_EXCEEDED:
+        cause = "timed out waiting for a response"
+        hint = "check the server's log"
+    elif "Connection refused" in cause or "No such file" in cause:
+        cause = "connection refused"
+        hint = "check that the server is running, and listening on this address"
+    elif "WRONG_VERSION_NUMBER" in cause:
+        cause = "the server is not using TLS"
+        hint = "if the server was started with --plain-text, pass that option here too"
+    elif endpoint.certificates is None:
+        hint = "if the server uses TLS, remove --plain-text"
+    return errors.error(errors.CANNOT_CONNECT, f"cannot reach the server at {endpoint.url}: {cause}", hint=hint)
+
+
+def _certificate_error(details: str, certificates: Path) -> Error:
+    authority = certificates / certs.CA
+    hint = f"pass --certs FOLDER, with the folder that contains the server's {certs.CA}"
+    if not authority.exists():
+        cause = f'"{authority}" does not exist'
+    elif "has expired" in details or "not yet valid" in details:
+        cause = "it has expired or is not valid yet"
+        hint = "check the system clock, or renew the certificate with kvql-server certs --renew"
+    else:
+        cause = f'it was not signed by the CA in "{authority}"'
+    return errors.error(errors.CANNOT_CONNECT, f"could not verify the server's certificate: {cause}", hint=hint)

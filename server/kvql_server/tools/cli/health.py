@@ -33,10 +33,12 @@ def health(file: str | None, timeout_s: float, **flags: Any) -> None:
         settings = config.load(flags, os.environ, file)
         url = _configured_url(settings) if flags["listen"] else _running_url(settings)
         status = remote.health(url, None if settings.plain_text else Path(settings.certs), timeout_s)
-    except (Error, config.SettingsError, OSError) as e:
+    except Error as e:
+        fail(e.message, FAILED, hint=e.hint)
+    except (config.SettingsError, OSError) as e:
         fail(str(e), FAILED)  # also for a wrong setting, because Docker reserves the exit code 2
     if status != "SERVING":
-        fail(f"the server at {url} answers {status}", FAILED)
+        fail(f"the server at {url} is not ready (status {status})", FAILED)
     click.echo(status)
 
 

@@ -85,8 +85,8 @@ def _opened(user: str, login_password_file: str | None, **flags: Any) -> Iterato
     except Error as e:
         hint = e.hint
         if e.sqlstate == errors.LOGIN_FAILED:
-            hint = "name an administrator with --login and --login-password-file, or stop the server"
-        fail(e.message + (f" ({hint})" if hint else ""), FAILED)
+            hint = "log in as an administrator with --login and --login-password-file, or stop the server first"
+        fail(e.message, FAILED, hint=hint)
 
 
 # ── passwords ─────────────────────────────────────────────────────────────────────────────────────────────────────
@@ -106,7 +106,7 @@ def _login_passwords(settings: Settings, user: str, file: str | None) -> Iterato
     if user == ADMINISTRATOR and made.exists():
         yield _password_in(str(made))
     if sys.stdin.isatty():
-        yield getpass.getpass(f"password of {user}: ")
+        yield getpass.getpass(f"password for {user}: ")
 
 
 def _new_password(file: str | None) -> str:
@@ -127,8 +127,8 @@ def _ask_password(file: str | None) -> str:
     if not sys.stdin.isatty():
         return sys.stdin.readline().rstrip("\r\n")
     password = getpass.getpass("password: ")
-    if getpass.getpass("again: ") != password:
-        fail("the two passwords differ", FAILED)
+    if getpass.getpass("enter it again: ") != password:
+        fail("the passwords do not match", FAILED)
     return password
 
 
@@ -138,7 +138,7 @@ def _password_in(file: str) -> str:
         with open(file, "rb") as opened:
             status = os.fstat(opened.fileno())
             if stat.S_ISREG(status.st_mode) and private_file.is_exposed(Path(file), status):
-                fail(f"{file} may be read by others; run: chmod 600 {file}", FAILED)
+                fail(f"{file} is readable by other users; run: chmod 600 {file}", FAILED)
             return first_line(opened)
     except OSError as e:
         fail(f"cannot read {file}: {e.strerror}", FAILED)
@@ -161,7 +161,7 @@ def _add(name: str, admin: bool, password_file: str | None, **store: Any) -> Non
     from kvql_server.tools.cli import administration
 
     if name == ADMINISTRATOR and not admin:
-        fail(f"{name} would be a user without administrator rights; add --admin, or choose another name", FAILED)
+        fail(f"user {name} would not have administrator privileges; add --admin, or choose another name", FAILED)
     password = _new_password(password_file)
     with _opened(**store) as run:
         administration.add(run, name, password, admin=admin)
@@ -177,7 +177,7 @@ def _passwd(name: str, password_file: str | None, **store: Any) -> None:
     password = _new_password(password_file)
     with _opened(**store) as run:
         run(f"ALTER USER {quoted(name)} PASSWORD ?", password)
-    click.echo(f"password of {name} changed")
+    click.echo(f"changed the password for {name}")
 
 
 @users.command("drop")
@@ -219,4 +219,4 @@ def _rotate(**store: Any) -> None:
     """Replace the key that signs access tokens. Clients fetch new tokens automatically."""
     with _opened(**store) as run:
         run("ALTER SYSTEM ROTATE KEY")
-    click.echo("replaced the key; access tokens of the old key end within a second")
+    click.echo("rotated the signing key; access tokens signed with the old key will expire within a second")

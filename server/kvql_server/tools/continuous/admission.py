@@ -20,20 +20,25 @@ def admit(
     is_same_folder = newest.lock_id == own.lock_id
     has_returned = any(one.store == store for one in newest.replaced)
     if not is_same_folder and not (forces and has_returned) and marks.is_held(newest.lock, newest.lock_id):
-        advice = "choose another URL, and stop that process only if this store is to replace its store"
-        raise Refused(f"another process already writes to {url}; {advice}")
+        advice = "choose another URL, or stop that process if this store is meant to replace the original"
+        raise Refused(f"another process is already writing to {url}; {advice}")
     if origin is not None and origin.backup != newest.backup:
         origin = None
     has_written = has_returned or (own.report is not None and own.report.backup == newest.backup)
     if newest.store != store and origin is None and not has_written:
-        raise Refused(f"{url} has the backup of another store, {newest.store}; restore that, or choose another URL")
+        raise Refused(
+            f"{url} contains the backup of another store ({newest.store}); restore that backup, or choose another URL"
+        )
     if forces:
         return
     if newest.store != store:
         if origin is None or (origin.newest_store, origin.newest_revision) != (newest.store, newest.revision):
-            raise Refused(f"another store, {newest.store}, has written to {url} meanwhile; {TAKE_OVER}")
+            raise Refused(f"another store ({newest.store}) has written to {url} in the meantime; {TAKE_OVER}")
     elif reach < newest.revision:
         own.change_identity()  # otherwise it would be admitted as soon as it has enough commits of its own
-        raise Refused(f"{url} has revision {newest.revision}, which this store lacks; restore it, or {TAKE_OVER}")
+        raise Refused(
+            f"the backup at {url} (revision {newest.revision}) is newer than this store; "
+            f"restore the backup, {TAKE_OVER}"
+        )
     elif not is_same_folder and (own.report is None or own.report.point != newest.number):
-        raise Refused(f"another copy of this store has written to {url} meanwhile; {TAKE_OVER}")
+        raise Refused(f"another copy of this store has written to {url} in the meantime; {TAKE_OVER}")

@@ -122,13 +122,13 @@ class Chooser:
         if moment.revision is not None:
             return self._by_revision(moment.revision)
         if moment.time is not None and moment.time > now:
-            raise NoBackup(f"--as-of is in the future: the time is {timestamp_text(from_micros(now))}")
+            raise NoBackup(f"--as-of is in the future: the current time is {timestamp_text(from_micros(now))}")
         if moment.time is not None and moment.time < self.newest.until:
             return self._by_time(moment.time)
         try:
             return Choice(self._at(len(self) - 1), Moment())
         except Broken as e:
-            raise Broken(f"{e}; for the state before it, pass --as-of {self.newest.revision}") from None
+            raise Broken(f"{e}; to use the last intact restore point, pass --as-of {self.newest.revision}") from None
 
     def _first(self, low: int, last: Point, is_enough: Callable[[Point], bool]) -> tuple[Point, Point | None]:
         """Return the first point from the index ``low`` on that is late enough, and the point directly before it."""

@@ -35,7 +35,7 @@ def send(folder: str, options: Options, *, forces: bool) -> Point | None:
         points = points.side_line(entry)
         newest = Chooser(points).newest
     if newest.store != store:
-        raise Refused(f"another store, {newest.store}, has written to {points.url} meanwhile")
+        raise Refused(f"another store ({newest.store}) has written to {points.url} in the meantime")
     if options.keep_s == 0:
         retention.prune(points, 0, time.time())
         lines.remove_closed(points, newest, 0, time.time())
@@ -52,12 +52,12 @@ def _ask(stem: str, kind: str) -> bool:
             if not marks.is_locked(f"{stem}.lock"):
                 return False
             if time.monotonic() > ends_s:
-                raise base.Locked("the process that writes this backup does not answer; stop it, and try again")
+                raise base.Locked("the running backup process is not responding; stop it, and try again")
             time.sleep(_POLL_S)
     finally:
         request.unlink(missing_ok=True)
     report = backup_reports.read(f"{stem}.json")
     if report is None or report.current_at < asked_at:
         cause = "try again" if report is None or not report.error else report.error
-        raise Refused(f"the process that writes this backup has failed: {cause}")
+        raise Refused(f"the running backup process could not update the backup: {cause}")
     return True

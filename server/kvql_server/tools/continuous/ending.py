@@ -24,7 +24,9 @@ def ending(url: str, *, with_input: bool) -> Iterator[Callable[[float], bool]]:
     try:
         yield signals.wait
     except _TooLate:
-        raise Away(f"stopped before {url} had the last commits; run kvql-server backup again") from None
+        raise Away(
+            f"the backup stopped before the latest commits were sent to {url}; run kvql-server backup again"
+        ) from None
     finally:
         signals.close()
 

@@ -94,7 +94,7 @@ class FarEnd:
         return far
 
     def _silent(self) -> Away:
-        return Away(f"{self.name} has not answered for {objects.LIMIT_S:g} seconds")
+        return Away(f"{self.name} did not respond within {objects.LIMIT_S:g} seconds")
 
     def _start(self, call: Callable[[], T]) -> _Task[T]:
         def run() -> T:
@@ -156,7 +156,7 @@ class FarEnd:
     def _warn(self, error: Away) -> None:
         if self._manner.warn is not None and not self._has_warned:
             self._has_warned = True
-            self._manner.warn(f"{error}; trying again for up to {self._manner.patience_s:g} seconds")
+            self._manner.warn(f"{error}; retrying for up to {self._manner.patience_s:g} seconds")
 
     def prepare(self, device: int | None) -> int | None:
         return self._call(self._place.prepare, device)

@@ -50,8 +50,8 @@ class Writer:
         if self.sender.replaced is None:
             return ""
         return (
-            f"a restored store has taken {self._points.url} while this one was silent, and the backup keeps both; run "
-            "kvql-server backup once with --take-over for the right store"
+            f"a restored store took over {self._points.url} while this store was offline, so the backup now contains "
+            "both; run kvql-server backup once with --take-over on the store that you want to keep"
         )
 
     def send(self) -> Point:
@@ -93,7 +93,7 @@ class Writer:
             if (newest := sender.newest) is not None:
                 ends.append(lines.remove_closed(self._points, newest.point, sender.keep_s, now_s))
         except _FAILURES as e:
-            self.upkeep_error = f"old points could not be removed: {e}"
+            self.upkeep_error = f"old restore points could not be removed: {e}"
             return now_s
         self.upkeep_error = ""
         return min(filter(None, ends), default=None)
@@ -132,7 +132,7 @@ class Writer:
             self.sender.follows = False
             with suppress(*_FAILURES):  # without this sign, a moved folder only waits a minute
                 self.sender.show_life()
-            _LOG.info("stopped; %s has all commits up to revision %d", self._points.url, point.revision)
+            _LOG.info("backup stopped; %s has all commits up to revision %d", self._points.url, point.revision)
         finally:
             ended.set()
 
@@ -153,13 +153,13 @@ class Writer:
                 if self._is_final(e):
                     raise
                 if failure != str(e):
-                    _LOG.error("the backup to %s has failed, and will try again: %s", url, e)
+                    _LOG.error("the backup to %s failed and will be retried: %s", url, e)
                 failure = str(e)
                 if isinstance(e, base.Corrupted) or (isinstance(e, NoBackup) and e.damaged):
                     due_s += DAMAGED_S
             else:
                 if failure != "":
-                    _LOG.info("%s has all commits up to revision %d, and follows the store", url, point.revision)
+                    _LOG.info("continuous backup is running; %s has all commits up to revision %d", url, point.revision)
                 failure = ""
                 due_s = began_s + interval_s
                 warnings = (*point.lacks, self.rivalry)
@@ -199,7 +199,7 @@ class Writer:
                 has_failed = False
             except _FAILURES as e:
                 if not has_failed:
-                    _LOG.warning("the sign of life could not be written: %s", e)
+                    _LOG.warning("could not write the backup heartbeat: %s", e)
                 has_failed = True
 
     def _is_final(self, error: Exception) -> bool:
@@ -234,11 +234,11 @@ class Writer:
         try:
             lost = self.sender.find_lost()
         except _FAILURES as e:
-            self.upkeep_error = f"old points could not be removed: {e}"
+            self.upkeep_error = f"old restore points could not be removed: {e}"
             due_s: float | None = time.time()
         else:
             for name in lost:
-                _LOG.warning("%s/%s is missing or cut short, and is sent again", self.sender.points.url, name)
+                _LOG.warning("%s/%s is missing or truncated, and will be uploaded again", self.sender.points.url, name)
             due_s = self._prune()
         if self.upkeep_error not in ("", before):
             _LOG.error("%s", self.upkeep_error)

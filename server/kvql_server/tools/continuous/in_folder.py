@@ -45,7 +45,9 @@ class InFolder:
         try:
             yield
         except FileNotFoundError:
-            raise NoPlace(f"there is no backup at {self._name}") from None
+            raise NoPlace(
+                f"there is no backup at {self._name}; check the URL, and make sure that the disk is mounted"
+            ) from None
         except OSError as e:
             kind = Denied if e.errno in _LASTING else Away
             raise kind(f"cannot use {self._name}: {e.strerror or e}") from None
@@ -56,11 +58,13 @@ class InFolder:
             try:
                 refuse_nested(self._path(POINTS))
             except Nested:
-                raise Refused(f"{self._name} is a store or lies inside one; choose another URL") from None
+                raise Refused(
+                    f"cannot back up to {self._name} because it is a store or is inside one; choose another URL"
+                ) from None
             self._files.make_folder(self._root)
             names = set(os.listdir(self._root))
             if POINTS not in names and names - {*_FOLDERS, "lost+found"}:
-                raise Refused(f"{self._name} is neither empty nor a backup; choose another URL")
+                raise Refused(f"{self._name} is not empty and does not contain a backup; choose another URL")
             if not names.issuperset(_FOLDERS):
                 for name in _FOLDERS:
                     self._files.make_folder(self._path(name))
@@ -77,8 +81,8 @@ class InFolder:
         has_vanished = self._device is not None and nearest != self._root
         if has_vanished or device not in (None, os.stat(nearest).st_dev):
             raise Away(
-                f"the backup at {self._name} is gone; mount its disk, or create the folder {self._path(POINTS)} to "
-                "begin a new backup"
+                f"the backup at {self._name} is missing; "
+                f"mount its disk, or create the folder {self._path(POINTS)} to start a new backup"
             )
 
     @contextmanager

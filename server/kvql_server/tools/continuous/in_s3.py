@@ -42,7 +42,7 @@ def _read_bundle(path: str) -> bytes:
     try:
         return Path(path).read_bytes()
     except OSError as e:  # callers would take a FileNotFoundError for a missing object
-        raise Away(f"cannot read {path}, which AWS_CA_BUNDLE names: {e.strerror}") from None
+        raise Away(f"cannot read the AWS_CA_BUNDLE file {path}: {e.strerror}") from None
 
 
 class InS3:
@@ -105,7 +105,7 @@ class InS3:
         if code is not None and code[1] == "NoSuchBucket":
             return NoPlace(f"cannot use {self._where}: the bucket does not exist")
         if status is None and "TimedOut" in text:
-            return Away(f"{self._where} has not answered for {objects.LIMIT_S:g} seconds")
+            return Away(f"{self._where} did not respond within {objects.LIMIT_S:g} seconds")
         if status is None:
             causes = re.findall(r'message: "([^"]+)"|(InvalidCertificate|IncompleteMessage)', text)
             cause = "".join(causes[-1]) if causes else re.sub(r" in [\d.]+\w?s\b", "", text.partition("\n")[0])
@@ -113,8 +113,8 @@ class InS3:
             return Away(f"cannot reach {self._where}: {cause[:_CAUSE_LENGTH_MAX]}{hint}")
         answer = status[0].removeprefix("status code: ") + (f" ({code[1]})" if code else "")
         if isinstance(error, PermissionDeniedError | UnauthenticatedError) or status[1] in ("401", "403"):
-            return Denied(f"access to {self._where} is denied: {answer}; check the credentials and their rights")
-        message = f"cannot use {self._where}: it answers {answer}"
+            return Denied(f"access to {self._where} is denied: {answer}; check the credentials and their permissions")
+        message = f"cannot use {self._where}: the server returned {answer}"
         if not _LASTING.fullmatch(status[1]) or (code is not None and code[1] in _PASSING):
             return Busy(message)
         if status[1] in ("400", "501"):
@@ -133,7 +133,9 @@ class InS3:
         except _Unsupported as e:
             if not e.is_unimplemented:
                 raise
-            raise Denied(f"{e}; a backup needs conditional writes (If-None-Match), so use another provider") from None
+            raise Denied(
+                f"{e}; use a provider that supports conditional writes (If-None-Match), which backups require"
+            ) from None
 
     def _write(self, name: str, data: bytes, mode: Literal["create", "overwrite"]) -> bool:
         """Send a checksum if the provider accepts it. A bucket with Object Lock demands one."""

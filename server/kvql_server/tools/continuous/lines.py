@@ -73,7 +73,9 @@ def select(main: Points, store: str | None, moment: Moment) -> Chooser:
             return side
         chosen = whole.until(entry.number) or side
     if chosen is None:
-        raise Refused(f"{main.url} has no point of the store {store}; its newest point is of {whole.newest.store}")
+        raise Refused(
+            f"{main.url} has no restore point for store {store}; the latest one belongs to store {whole.newest.store}"
+        )
     return chosen
 
 
@@ -87,14 +89,14 @@ def _refuse_rivals(main: Points, newest: Point) -> None:
     rivals = []
     for entry in [one for one in newest.replaced if not one.closed_at]:
         if (side := _side(main, entry)) is not None:
-            rivals.append(_choice(side.newest, "the earlier store, which has returned"))
+            rivals.append(_choice(side.newest, "the original store, which is back online"))
         elif main.side_line(entry).far.exists(signs.NAME):
-            rivals.append(_choice(entry, "the earlier store, which has returned, but has no new point yet"))
+            rivals.append(_choice(entry, "the original store, which is back online but has no new restore point yet"))
     if rivals:
         choices = "".join([*rivals, _choice(newest, "the restored store")])
         raise Refused(
-            f"more than one store writes to {main.url}; choose one:\n{choices}"
-            "to end this, run kvql-server backup once with --take-over for the right store"
+            f"more than one store writes to {main.url}; choose one:\n{choices}to resolve this, "
+            "run kvql-server backup once with --take-over on the store that you want to keep"
         )
 
 

@@ -79,7 +79,7 @@ def _end(source: Source, listed: Segment, known: LogEnd | None) -> LogEnd:
 
 
 def _gap(path: str, offset: int) -> NoBackup:
-    return NoBackup(f"{path} lacks records before offset {offset}; run kvql-server verify", damaged=True)
+    return NoBackup(f"{path} is missing records before offset {offset}; run kvql-server verify", damaged=True)
 
 
 def _is_empty(file: File, offset: int) -> bool:

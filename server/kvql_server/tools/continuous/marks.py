@@ -91,7 +91,7 @@ class Marks:
             self.lock_id = _identity(os.stat(self.lock))
             if not wait_for(partial(_try_lock, self._file), LOCK_WAIT_S):
                 self.close()
-                raise base.Locked(f"another process already writes the backup of {folder} to {address.name}")
+                raise base.Locked(f"another process is already backing up {folder} to {address.name}")
         self.report = backup_reports.read(self._report_path)
         self.remove_requests(self.requests())  # those of a killed command, or of the original of this folder
 

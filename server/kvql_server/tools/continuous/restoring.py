@@ -67,13 +67,13 @@ def restore(
             destination.finish()
             return done
     except OSError as e:
-        raise NoBackup(f"the restore to {to} failed and was removed: {e.strerror or e}") from None
+        raise NoBackup(f"the restore to {to} failed, and its partial output was removed: {e.strerror or e}") from None
 
 
 def _restore(
     points: Points, folder: str, store: str | None, moment: Moment, show: Callable[[str], None], *, is_partial: bool
 ) -> Restoration:
-    show("looking for the point")
+    show("looking for the restore point")
     began = time.time_ns() // 1000
     chooser, choice = _download(points, folder, store, moment, show)
     points = chooser.points
@@ -83,14 +83,14 @@ def _restore(
     sign = signs.newest(points, newest)
     sign_age_s = max(0, time.time() - sign.time / 1_000_000)
     warnings = list(point.lacks)
-    warnings += [f"{error}; this state does not need it" for error in chooser.damage.values()]
+    warnings += [f"{error}, but is not needed for this restore point" for error in chooser.damage.values()]
     if choice.moment != Moment():
-        warnings += rewind(folder, choice, show, is_partial=is_partial)
+        warnings += rewind(folder, choice, oldest, show, is_partial=is_partial)
     done = examine(_Watched(show), folder)
     if done.effect is not None:
         raise Broken(f"the store in {points.url}/{point_name(point.number)} is damaged: {done.findings[0]}")
     if choice.moment == Moment() and done.revision < point.revision:
-        raise Broken(f"the store in {points.url}/{point_name(point.number)} is damaged: it lacks its last commits")
+        raise Broken(f"the store in {points.url}/{point_name(point.number)} is damaged: its latest commits are missing")
     found = done.manifest
     assert found is not None
     if found.history is not None:
@@ -122,7 +122,9 @@ def _download(
                 raise
         for name in os.listdir(folder):
             os.unlink(os.path.join(folder, name))
-    raise Away(f"the points of {main.url} end faster than they can be read; keep them for longer")
+    raise Away(
+        f"the restore points at {main.url} expired before they could be read; increase the backup's --keep period"
+    )
 
 
 class _Download:

@@ -26,10 +26,11 @@ from kvql_server.engines.hashtable.archive.volume import Volume, read_bytes
 from kvql_server.engines.hashtable.layers.file import Layer
 from kvql_server.system.os_calls import native
 from kvql_server.tools.continuous.choosing import Choice
+from kvql_server.tools.continuous.points import Point
 from kvql_server.tools.targets import NoBackup
 
 
-def rewind(folder: str, choice: Choice, show: Callable[[str], None], *, is_partial: bool) -> list[str]:
+def rewind(folder: str, choice: Choice, oldest: Point, show: Callable[[str], None], *, is_partial: bool) -> list[str]:
     """Replace the store in a folder by its earlier state. Return warnings. Other files are written beside it."""
     found = manifest.read(OsReader(), folder)
     revision = choice.moment.revision
@@ -42,8 +43,17 @@ def rewind(folder: str, choice: Choice, show: Callable[[str], None], *, is_parti
     try:
         return _compute(folder, found, choice, show, is_partial=is_partial)
     except NoBackup as e:
-        points = [str(one.revision) for one in (choice.before, choice.point) if one is not None]
-        raise NoBackup(f"{e}. The nearest point is at revision {' or '.join(points)}") from None
+        raise _with_alternatives(e, choice, oldest) from None
+
+
+def _with_alternatives(error: NoBackup, choice: Choice, oldest: Point) -> NoBackup:
+    """Tell the user which restore points they can use instead."""
+    from kvql_server.tools.earlier_store import TooEarly, moment_text  # imported late, as in ``_compute``
+
+    nearest = " or ".join(moment_text(one.revision, one.time) for one in (choice.before, choice.point) if one)
+    if isinstance(error, TooEarly) and choice.point.number == oldest.number:
+        return NoBackup(f"cannot restore to {moment_text(*choice.moment)}: the earliest restore point is {nearest}")
+    return NoBackup(f"{error}. The nearest restore point is {nearest}")
 
 
 # ── by the log ────────────────────────────────────────────────────────────────────────────────────────────────────
@@ -130,11 +140,11 @@ def _compute(
     manifest.write(OsFiles(), folder, replace(new, history=tuple(histories), copied_at=found.copied_at))
     shutil.rmtree(later)
     warnings = [
-        f"no point has revision {revision} itself, so it was computed from the history of revision "
-        f"{found.revision}: data that was purged until then is missing, and users are as they were then"
+        f"there is no restore point for revision {revision}, so it was rebuilt from the history at revision "
+        f"{found.revision}: data purged in between is missing, and user accounts reflect the later revision"
     ]
     if empty:
-        warnings.append(f"left empty, because their history is too short: {', '.join(empty)}")
+        warnings.append(f"these namespaces were left empty because their history is too short: {', '.join(empty)}")
     return warnings
 
 

@@ -95,10 +95,14 @@ class Sealer:
         if key_id == self._key_id:
             return
         if self._cipher is None:
-            raise Refused(f"the backup at {self._url} is encrypted; give its key file")
+            raise Refused(
+                f"the backup at {self._url} is encrypted; pass --key-file (or --backup-key-file when starting a server)"
+            )
         if key_id == _NO_KEY:
-            raise Refused(f"the backup at {self._url} is not encrypted; leave out the key file, or use another URL")
-        raise Refused(f"the backup at {self._url} is encrypted with another key; give its key file")
+            raise Refused(f"the backup at {self._url} is not encrypted; omit the key file, or use another URL")
+        raise Refused(
+            f"the backup at {self._url} is encrypted with another key; use the key file that it was created with"
+        )
 
     def _content(self, name: str, header: bytes, body: memoryview) -> bytes | None:
         if self._cipher is None:

@@ -155,7 +155,7 @@ class Sender:
                 return is_new
             except _Overtaken:
                 self._next = 0
-        raise Away(f"the newest point of {self.points.url} keeps changing")
+        raise Away(f"cannot read the latest restore point at {self.points.url} because it keeps changing")
 
     def show_life(self) -> None:
         """Write a sign of life, unless another store has taken the line."""
@@ -189,7 +189,7 @@ class Sender:
         numbers, last = self._find_line()
         if self._has_written and last is not None and last.run != self._run and last.number >= self._last_number:
             self._own.change_identity()
-            raise Refused(f"another process has written to {self.points.url}; only one may")
+            raise Refused(f"another process has written to {self.points.url}, but a backup can only have one writer")
         number = numbers[-1] + 1 if numbers else 1
         pieces: list[Piece] = []
         self._unnamed = {}
@@ -238,7 +238,7 @@ class Sender:
             with suppress(Broken):
                 return points.point(number)
         if numbers and not (self._own.report is not None and self._own.report.point in numbers):
-            raise Refused(f"all points of {points.url} are damaged; remove them, or choose another URL")
+            raise Refused(f"all restore points at {points.url} are damaged; remove them, or choose another URL")
         return None
 
     def _check_newest(self) -> None:
@@ -271,7 +271,7 @@ class Sender:
         began = time.time_ns() // 1000
         with closing(open_all(self._reader, self._folder, self._files.keys() | self._left_out.keys())) as source:
             if source.manifest.store != self._store:
-                raise Refused(f"another store has replaced the one in {self._folder}; start the backup again")
+                raise Refused(f"the store in {self._folder} has been replaced by another store; restart the backup")
             ends = self._find_ends(source)
             until = time.time_ns() // 1000
             revision = max([source.manifest.revision, *(end.revision for end in ends)])
@@ -310,7 +310,8 @@ class Sender:
         last = self._last
         if self.replaced is not None and reach < self.replaced.revision:
             raise Refused(
-                f"{self._main.url} has revision {self.replaced.revision}, which this store lacks; {TAKE_OVER}"
+                f"the backup at {self._main.url} (revision {self.replaced.revision}) is newer than this store; "
+                f"{TAKE_OVER}"
             )
         if last is not None and last.run != self._run:
             admit(self.points.url, last, self._own, self._store, reach, self._origin, forces=self.forces)
@@ -381,7 +382,7 @@ class Sender:
             size = min(PIECE_BYTES, end - offset)
             content = file.read_at(size, offset)
             if len(content) < size:
-                raise NoBackup(f"a file in {self._folder} became shorter while it was sent")
+                raise NoBackup(f"a file in {self._folder} was truncated while it was being uploaded")
             pieces.append(self._send_piece(content))
         return tuple(pieces)
 

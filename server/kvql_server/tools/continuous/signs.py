@@ -85,9 +85,9 @@ class Silence:
             return
         url = self._points.url
         if read(self._points) != self._sign:
-            raise Refused(f"the store {self._store} is alive, and writes to {url}; {TAKE_OVER}")
+            raise Refused(f"store {self._store} is still being backed up to {url}; {TAKE_OVER}")
         if time.monotonic() < max(self._began_s, outage_s) + SILENCE_S:
             raise Waiting(
-                f"waiting until the last writer of {url} has been silent for {SILENCE_S:g} seconds; if its store is "
-                "lost, run kvql-server backup once with --take-over"
+                f"waiting until the previous backup process for {url} has sent no heartbeat for {SILENCE_S:g} "
+                "seconds; if the original store is lost, run kvql-server backup once with --take-over"
             )

@@ -310,7 +310,7 @@ async def test_the_lease_is_renewed_even_if_the_size_of_etcd_is_unknown(
     monkeypatch.setattr(etcd, "status", lost)
     until = cluster.time.monotonic() + 4
     wait_until(lambda: engine.lock.held_until > until)
-    assert "cannot find out" in caplog.text and "had ended" not in caplog.text
+    assert "cannot determine" in caplog.text and "had expired" not in caplog.text
     await engine.close()
 
 
@@ -433,7 +433,7 @@ def test_closing_does_not_wait_long_for_etcd(monkeypatch: pytest.MonkeyPatch) ->
     commit(engine, Put("a", "k", 1))
     etcd.down = True
     commit(engine, Put("a", "k", 2), sync=False)
-    with pytest.raises(base.OutcomeUnknown, match="no member of etcd answers"):
+    with pytest.raises(base.OutcomeUnknown, match="no etcd member is responding"):
         engine.close_now()  # without the limit, this takes a minute
     assert not engine.lock._thread.is_alive()  # type: ignore[attr-defined]  # the lock of a folder has no such field
 
@@ -467,21 +467,21 @@ def test_missing_compaction_is_noticed(monkeypatch: pytest.MonkeyPatch, caplog: 
         if hours == 3:
             etcd.past.clear()  # etcd has removed old data now
         advice.warn_about_compaction(cluster, b"store/")
-        assert caplog.text.count("removed no old data") == warnings
+        assert caplog.text.count("has not compacted its data") == warnings
         cluster.get(b"x")
 
 
 @pytest.mark.parametrize(("url", "said"), [
-    ("etcd://127.0.0.1:2379", "names no prefix"),
+    ("etcd://127.0.0.1:2379", "has no prefix"),
     ("etcd://root:secret@127.0.0.1/shop", "KVQL_ETCD_PASSWORD"),
-    ("etcd://10.0.0.1:2379/shop", "needs TLS"),
-    ("etcd://10.0.0.1:2379/shop?ca=ca.pem", "must not let everybody read"),
-    ("etcd://127.0.0.1:2379,db2:2379/shop", "needs TLS"),
-    ("etcd://127.0.0.1/shop?user=ann", "has no password"),
-    ("etcd://127.0.0.1/shop?cert=a.pem", "both cert and key"),
-    ("etcd://127.0.0.1/shop?lease=soon", "must be a number"),
+    ("etcd://10.0.0.1:2379/shop", "requires TLS"),
+    ("etcd://10.0.0.1:2379/shop?ca=ca.pem", "requires authentication"),
+    ("etcd://127.0.0.1:2379,db2:2379/shop", "requires TLS"),
+    ("etcd://127.0.0.1/shop?user=ann", "no password given"),
+    ("etcd://127.0.0.1/shop?cert=a.pem", "cert and key options must be used together"),
+    ("etcd://127.0.0.1/shop?lease=soon", "must be a positive integer"),
     ("etcd://127.0.0.1/shop?tls=no", "unknown option"),
-    ("etcd://127.0.0.1:x/shop", "is not HOST:PORT"),
+    ("etcd://127.0.0.1:x/shop", "expected HOST:PORT"),
 ])  # fmt: skip
 def test_urls_that_are_refused(url: str, said: str) -> None:
     with pytest.raises(base.BadAddress, match=said):

@@ -144,5 +144,5 @@ def test_an_etcd_that_hides_its_size(member: Served, caplog: pytest.LogCaptureFi
             commit(engine, Put("a", f"k{written}", random.Random(written).randbytes(900_000)))
             files.space.refresh()
     assert written > 2
-    assert caplog.text.count("the size of etcd is unknown") == 1
+    assert caplog.text.count("cannot determine the size of the etcd database") == 1
     engine.close_now()

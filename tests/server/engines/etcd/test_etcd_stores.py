@@ -81,7 +81,7 @@ def test_an_old_store_opens_and_can_be_written(made: Path, etcd: FakeEtcd) -> No
     pairs = restored(made, etcd)
     follower = Follower(files(etcd), "store")
     assert follower.follow()
-    assert "sound" in run("verify", URL).output
+    assert "no problems found" in run("verify", URL).output
     for again in range(3):
         engine = opened(etcd)
         assert state_of(engine) == pairs

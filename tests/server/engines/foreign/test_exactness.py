@@ -51,7 +51,7 @@ def test_a_copy_has_the_same_bytes_or_rejects_the_pair(store: Redis, tmp_path: P
     done = run(store.url(0, options), "./new")
     assert done.returncode == exits.FAILED and "verified" not in done.stderr and "has changed" not in done.stderr
     assert reasons().keys() == {r"a\x09b", r"\xff", "list", "late", *([] if options else ["twice"])}
-    assert "not UTF-8" in reasons()["list"] and "UTF-8" in reasons()[r"\xff"]
+    assert "not valid UTF-8" in reasons()["list"] and "UTF-8" in reasons()[r"\xff"]
     assert copied(tmp_path / "new") == {
         r"App\x41\Model": 3, "binary": PICKLE, "text": r"\x80", "lines": {"a\nb": "c\td", r"\x41": r"\x80"},
         "value": {"f": {"$base64": "gARLAS4="}}, **({"twice": '{"a":1,"a":2}'} if options else {}),
@@ -68,7 +68,7 @@ def test_a_copy_names_each_change_of_a_type(store: Redis, tmp_path: Path) -> Non
     client.mset({"object": '{"a":1e2}', "array": "[1,2]"})
     done = run(store.url(), "./typed")
     assert done.returncode == exits.FINE, done.stderr
-    for change in ("a list", "a set", "a sorted set", "a JSON text becomes a document", "a JSON text is written"):
+    for change in ("a list", "a set", "a sorted set", "JSON becomes a document", "JSON is reformatted"):
         assert f"1 pair was converted: {change}" in done.stderr
     assert "2 pairs were converted: a stream becomes a JSON array" in done.stderr
     assert copied(tmp_path / "typed")["empty"] == []
@@ -155,10 +155,10 @@ def test_times_to_live_of_fields_are_not_dropped(start: Callable[..., Redis], tm
     client.hset("expiring", mapping={"a": 1, "otp": 2})
     client.hexpire("expiring", 300, "otp")
     assert run(server.url(), "./new").returncode == exits.FAILED
-    assert "times to live" in reasons()["expiring"] and copied(tmp_path / "new") == {"plain": {"a": 1}}
+    assert "per-field TTLs" in reasons()["expiring"] and copied(tmp_path / "new") == {"plain": {"a": 1}}
     assert "1 pair skipped (expiring)" in in_process([server.url(), "--format", "table"], "EXPORT TO 'all.kvql'")
     said = in_process([server.url(), "--format", "table"], "EXPORT TO 'all.csv'")
-    assert "2 pairs written" in said and "1 pair converted (expiring): fields of the hash have times to live" in said
+    assert "2 pairs written" in said and "1 pair converted (expiring): the hash has per-field TTLs" in said
 
 
 def test_a_hash_with_many_fields(start: Callable[..., Redis], tmp_path: Path) -> None:
@@ -226,7 +226,7 @@ def test_no_statement_writes_an_escape_back(store: Redis, statement: str) -> Non
     clients[1].set("exists", 1)
     before = list(map(dumps, clients))
     said = in_process([store.url(DATABASE, "?write=yes")], statement.format(db=f"db{DATABASE}", other=f"db{OTHER}"))
-    assert "22023" in said and "would get an escape" in said
+    assert "22023" in said and "would store an escape" in said
     assert list(map(dumps, clients)) == before
 
 

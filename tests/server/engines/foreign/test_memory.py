@@ -86,7 +86,7 @@ def test_writing_evicts_nothing(start: Start, program: str) -> None:
     client.mset({f"k{n}": text(50_000, n) for n in range(120)})
     nearly_full(client)
     with server.connect(0, "?write=yes") as connection:
-        with pytest.raises(kvql.Error, match="too little free memory") as failed:
+        with pytest.raises(kvql.Error, match="not have enough free memory") as failed:
             connection.execute("UPDATE db0 SET value = upper(value)")
         batches = str(failed.value.hint).partition(": ")[2]
         assert connection.execute(f"UPDATE db0 SET value = upper(value) {batches}").rowcount == 120
@@ -107,7 +107,10 @@ def test_an_item_that_does_not_fit_is_skipped(start: Start, program: str) -> Non
         nearly_full(client)
         cursor = connection.execute("SELECT key, value")
         assert cursor.fetchall() == []
-        assert "3 pairs skipped" in cursor.notices[0].message and "too little free memory" in cursor.notices[0].message
+        assert (
+            "3 pairs skipped" in cursor.notices[0].message
+            and "not have enough free memory" in cursor.notices[0].message
+        )
     assert client.info("stats")["evicted_keys"] == 0
 
 
@@ -127,7 +130,7 @@ def test_the_pieces_of_a_value_belong_together(start: Start) -> None:
             for _ in range(40):
                 cursor = connection.execute("SELECT value WHERE key = 'k'")
                 rows = cursor.fetchall()
-                assert {*rows[0][0]} in ({"a"}, {"b"}) if rows else "keep changing" in cursor.notices[0].message
+                assert {*rows[0][0]} in ({"a"}, {"b"}) if rows else "kept changing" in cursor.notices[0].message
     finally:
         ended.set()
         writer.join()

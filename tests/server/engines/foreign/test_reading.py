@@ -114,7 +114,7 @@ def test_values_that_are_too_large_are_left_out_with_a_notice(store: Redis, monk
         cursor = connection.execute("SELECT * FROM db0")
         assert cursor.fetchall() == [("small", 1)]
         assert [notice.message for notice in cursor.notices] == [
-            "1 pair skipped (large): values with more than 10,000 items are not read"
+            "1 pair skipped (large): the value is too large to read (more than 10,000 items)"
         ]
         assert rows(connection, "SHOW KEYS") == [("large",), ("small",)]
         with pytest.raises(kvql.NotSupportedError, match="more than 10,000 items"):
@@ -172,7 +172,7 @@ def test_the_password_is_missing_or_changes(store: Redis, monkeypatch: pytest.Mo
             [own] = [one["addr"] for one in client.client_list() if one["cmd"] == "info"]
             client.client_kill(own)
             for attempt in (store.connect, lambda: connection.execute("COUNT")):
-                with pytest.raises(kvql.Error, match="needs a password") as failed:
+                with pytest.raises(kvql.Error, match="requires a password") as failed:
                     attempt()
                 assert failed.value.sqlstate == "28P01" and "REDISCLI_AUTH" in str(failed.value.hint)
             monkeypatch.setenv("REDISCLI_AUTH", "secret")

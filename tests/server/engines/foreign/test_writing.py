@@ -110,7 +110,7 @@ def test_each_statement_of_a_script_has_its_own_error(store: Redis, client: Any,
 
 def test_more_pairs_than_a_commit_can_change_need_batches(client: Any, connection: Any) -> None:
     client.mset({f"k{number}": number for number in range(5_000)})
-    with pytest.raises(kvql.Error, match="can change at most 1,000 pairs at once") as failed:
+    with pytest.raises(kvql.Error, match="cannot change more than 1,000 pairs at once") as failed:
         connection.execute(f"DELETE FROM {NAMESPACE} WHERE value % 2 = 0")
     assert "BATCHES" in str(failed.value.hint) and client.dbsize() == 5_000
     assert connection.execute(f"DELETE FROM {NAMESPACE} WHERE value % 2 = 0 BATCHES").rowcount == 2_500

@@ -353,7 +353,7 @@ def test_a_new_manifest_has_the_history_if_its_spare_copy_is_there(lost: list[st
     engine.close_now()
     for name in lost:
         (tmp_path / name).unlink()
-    assert ("the history may begin later" in repaired(tmp_path)) == ("HISTORY" in lost)
+    assert ("older history may be lost" in repaired(tmp_path)) == ("HISTORY" in lost)
     engine = opened(as_program, tmp_path, clock)
     assert oldest(engine) == (last if "HISTORY" in lost else 0)
     engine.close_now()

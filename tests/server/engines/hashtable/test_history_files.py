@@ -297,7 +297,7 @@ async def test_verify_reads_history_too(open_folder: Opener, tmp_path: Path) -> 
     engine.close_now()
     done = examine(OsFiles(), str(tmp_path))
     line, steps = (1, 45) if open_folder is with_checkpoints else (2, 50)  # a checkpoint leaves the creations out
-    assert not done.findings and f"{steps} steps of history" in done.lines()[line].what
+    assert not done.findings and f"{steps} history records" in done.lines()[line].what
 
 
 @only_checkpoints

@@ -10,20 +10,20 @@ from kvql_server.engines.mongodb import address
 @pytest.mark.parametrize(
     ("url", "message"),
     [
-        ("mongodb://localhost", "write the URL as"),
-        ("mongodb://localhost/", "the database needs a name"),
-        ("mongodb://localhost/admin", "the database needs a name"),
-        ("mongodb://localhost/a.b", "the database needs a name"),
-        ("mongodb://localhost:x/shop", "is not HOST:PORT"),
-        ("mongodb://localhost,/shop", "is not HOST:PORT"),
-        ("mongodb://ann:secret@localhost/shop", "password in the URL"),
-        ("mongodb://localhost/shop?w=1", "no option 'w'"),
+        ("mongodb://localhost", "the URL must have the form"),
+        ("mongodb://localhost/", "the database name must"),
+        ("mongodb://localhost/admin", "the database name must"),
+        ("mongodb://localhost/a.b", "the database name must"),
+        ("mongodb://localhost:x/shop", "expected HOST:PORT"),
+        ("mongodb://localhost,/shop", "expected HOST:PORT"),
+        ("mongodb://ann:secret@localhost/shop", "must not contain a password"),
+        ("mongodb://localhost/shop?w=1", "unknown option 'w'"),
         ("mongodb://localhost/shop?tls=yes", "true or false"),
-        ("mongodb://ann@localhost/shop", "needs a password"),
+        ("mongodb://ann@localhost/shop", "no password given"),
         ("mongodb://localhost/shop?ca=/missing", "cannot read /missing"),
-        ("mongodb://localhost,db.example/shop", "needs TLS and a login"),
-        ("mongodb://db.example/shop?tls=true", "needs TLS and a login"),
-        ("mongodb+srv://db.example/shop", "needs TLS and a login"),
+        ("mongodb://localhost,db.example/shop", "requires TLS and authentication"),
+        ("mongodb://db.example/shop?tls=true", "requires TLS and authentication"),
+        ("mongodb+srv://db.example/shop", "requires TLS and authentication"),
     ],
 )
 def test_a_wrong_url(url, message):
@@ -34,7 +34,7 @@ def test_a_wrong_url(url, message):
 
 def test_another_machine_needs_both(tmp_path):
     environment = {address.PASSWORD: "secret"}
-    with pytest.raises(BadAddress, match="needs TLS and a login"):
+    with pytest.raises(BadAddress, match="requires TLS and authentication"):
         address.read("mongodb://ann@db.example/shop", environment)
     found = address.read("mongodb://ann@db.example,[::1]:1/shop?tls=true", environment)
     assert (found.name, found.options["password"]) == ("mongodb://db.example,[::1]:1/shop", "secret")

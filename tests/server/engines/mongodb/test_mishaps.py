@@ -183,7 +183,7 @@ async def check_a_restore(opened, url, database, name):
         await one.chores.save()
     assert "was restored" in one.failed and dump(database)[name] == before
     restore(database, backup, with_indexes=False)
-    with pytest.raises(base.Unusable, match="if a restore is running"):
+    with pytest.raises(base.Unusable, match="wait for any running restore"):
         await opened(url)
     restore(database, backup)
 

@@ -134,7 +134,7 @@ def test_tls_and_a_login(tmp_path, monkeypatch):
             client.admin.command("createUser", "kvql", pwd="right", roles=roles)
         url = f"mongodb://kvql@localhost:{port}/shop?ca={ca}"
         monkeypatch.setenv("KVQL_MONGODB_PASSWORD", "wrong")
-        assert "MongoDB refuses the user" in tool("status", url, code=exits.FOLDER)
+        assert "MongoDB denied access" in tool("status", url, code=exits.FOLDER)
         monkeypatch.setenv("KVQL_MONGODB_PASSWORD", "right")
         server = Server(tmp_path / "server", arguments=("--engine", url)).start()
         with server.connect("main") as connection:

@@ -244,7 +244,7 @@ async def test_writers_give_up_if_applying_stands_still(three, monkeypatch):
     monkeypatch.setattr(mongo, "write", refuse)
     await commit(one, Put("a", "k", 1))
     monkeypatch.setattr(database, "PATIENCE_S", 0.05)
-    with pytest.raises(base.Unreachable, match="has not taken the earlier writes"):
+    with pytest.raises(base.Unreachable, match="waiting for MongoDB to apply earlier writes"):
         await commit(one, Put("a", "j", 1))
     assert [*await pairs(one)] == ["k"]
 

@@ -15,8 +15,8 @@ from tools import shards
 
 CASES = [
     (14031, "53100", "the store is full: MongoDB has no space left (OutOfDiskSpace)"),
-    (13, "57P03", "the server cannot use the store: MongoDB refuses the user (Unauthorized)"),
-    (2, "40003", "MongoDB answers BadValue; the write may or may not have been committed"),
+    (13, "57P03", "the server cannot use the store: MongoDB denied access (Unauthorized)"),
+    (2, "40003", "MongoDB returned BadValue; the write may or may not have been committed"),
 ]
 
 

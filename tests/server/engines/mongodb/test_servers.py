@@ -282,7 +282,7 @@ def test_a_store_moves_there_and_back(mongodb, tmp_path):
         )
     told = tool("copy", "--from", folder, "--to", url)
     assert "5 pairs" in told and "the copy has no history" in told and "--history 7d" in told
-    assert "contains a store already" in tool("copy", "--from", folder, "--to", url, code=exits.FOLDER)
+    assert "already contains a store" in tool("copy", "--from", folder, "--to", url, code=exits.FOLDER)
     tool("backup", url, tmp_path / "back")
     hashes = [tool("verify", "--hash", one).splitlines()[-1] for one in (folder, tmp_path / "back")]
     assert hashes[0] == hashes[1] and hashes[0].startswith("sha256:")
@@ -308,8 +308,8 @@ def test_a_store_moves_there_and_back(mongodb, tmp_path):
 def test_what_does_not_map_is_refused_by_name(mongodb, tmp_path):
     url, start = mongodb.url("refused"), ("start", "--data", tmp_path, "--certs", tmp_path, "--engine")
     assert "setting sync does not apply" in tool(*start, url, "--sync", "interval", code=exits.USAGE)
-    assert "MongoDB has none" in tool("verify", url, code=exits.USAGE)
-    assert "contains no store" in tool("status", url, code=exits.FOLDER)
+    assert "not supported on MongoDB" in tool("verify", url, code=exits.USAGE)
+    assert "does not contain a KVQL store" in tool("status", url, code=exits.FOLDER)
     with pymongo.MongoClient(url) as client:
         client.refused.orders.insert_one({"total": 1})
         assert "contains other data (orders)" in tool(*start, url, code=exits.FOLDER)

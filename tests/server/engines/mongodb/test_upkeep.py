@@ -123,7 +123,7 @@ async def test_a_server_that_has_missed_deleted_records_stops(store, monkeypatch
     await store.delete_after(2 * HOUR_S)
     with pytest.raises(base.Unreachable):
         await sleeper.current()
-    assert "start it again" in sleeper.failed
+    assert "restart this server" in sleeper.failed
 
 
 async def test_the_entries_of_a_dropped_index_are_deleted(store):

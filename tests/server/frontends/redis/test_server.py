@@ -56,5 +56,5 @@ def test_both_protocols_show_the_same_pairs(server: Server) -> None:
 
 @pytest.mark.parametrize("place", ["6380", "localhost", "unix:redis.sock"])
 def test_an_invalid_address(place: str) -> None:
-    with pytest.raises(SettingsError, match=r"setting redis: .* is not HOST:PORT"):
+    with pytest.raises(SettingsError, match=r"setting redis must be HOST:PORT, not "):
         address(place, "redis")

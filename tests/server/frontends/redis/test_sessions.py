@@ -87,7 +87,7 @@ async def test_limits(door: Door) -> None:
     await more("MSET", *(str(n) for n in range(200)))
     for command in ("MULTI", *["INCR a"] * 100, "EXEC"):
         await more(command)
-    assert "may run 1 statements a second" in await more("GET a")
+    assert "limit of 1 statement per second" in await more("GET a")
 
 
 async def test_rights(door: Door) -> None:

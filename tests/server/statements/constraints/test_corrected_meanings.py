@@ -172,12 +172,13 @@ def test_verify_names_the_rows(folder, monkeypatch, terms):
     done = run("verify", folder)
     assert done.exit_code == 0
     assert done.output.splitlines()[-6:-1] == [
-        'CONSTRAINT t, key 000000000001: it violates check constraint "positive"',
-        'CONSTRAINT t, key 000000000002: it violates check constraint "positive"',
-        'CONSTRAINT t, key 000000000002: it equals key 000000000001 in unique index "by_name"',
-        'CONSTRAINT t, key 000000000003: it equals key 000000000001 in unique index "by_name"',
-        "4 violations of constraints; correct or delete these rows",
+        'CONSTRAINT t, key 000000000001: row violates check constraint "positive"',
+        'CONSTRAINT t, key 000000000002: row violates check constraint "positive"',
+        'CONSTRAINT t, key 000000000002: row duplicates key 000000000001 in unique index "by_name"',
+        'CONSTRAINT t, key 000000000003: row duplicates key 000000000001 in unique index "by_name"',
+        "found 4 constraint violations; correct or delete these rows",
     ]
+    assert done.output.splitlines()[-1].startswith("no other problems found")
     with kvql.connect(folder, autocommit=True) as con:
         con.execute("UPDATE t SET q = 1, name = name || id")
     assert "CONSTRAINT" not in run("verify", folder).output
@@ -191,7 +192,7 @@ def test_verify_names_a_row_without_its_parent(folder, monkeypatch):
     with kvql.connect(folder, autocommit=True) as con:
         con.execute("UPDATE t SET owner = 9 WHERE id = 7")
     found = [line for line in run("verify", folder).output.splitlines() if "foreign" in line]
-    assert found == ['CONSTRAINT t, key 000000000007: it violates foreign key constraint "t_owner_fkey"']
+    assert found == ['CONSTRAINT t, key 000000000007: row violates foreign key constraint "t_owner_fkey"']
 
 
 def test_a_backup_has_the_rows_and_warns(folder, tmp_path):

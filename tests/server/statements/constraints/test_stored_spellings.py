@@ -34,7 +34,7 @@ def earlier(request, tmp_path):
 def test_the_rows_are_found_written_restored_and_named(earlier):
     folder, spellings = earlier
     [named] = [line for line in run("verify", folder).output.splitlines() if line.startswith("CONSTRAINT")]
-    assert "it equals key" in named
+    assert "row duplicates key" in named
     with kvql.connect(folder, autocommit=True) as con:
         for text in spellings:
             con.executescript(f"PRAGMA rules = postgres; UPDATE t SET n = n + 1 WHERE v = '{text}'")

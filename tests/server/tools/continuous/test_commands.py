@@ -17,31 +17,31 @@ from tests.servers import BIN, WAIT_S, Server, wait_until
 
 S3 = "s3://bucket/kvql?endpoint=http://127.0.0.1:9"
 MISUSES = [
-    ("backup data copy --follow", "--follow needs the URL of a backup"),
-    ("backup data copy --key-file key", "--key-file needs the URL"),
-    ("backup data file://far", "needs an absolute path"),
+    ("backup data copy --follow", "--follow requires a backup URL"),
+    ("backup data copy --key-file key", "--key-file requires a backup URL"),
+    ("backup data file://far", "must have an absolute path"),
     ("backup data gs://bucket/far", "must begin with file:// or s3://"),
-    ("backup data FAR --as-of 1", "TO must be a folder"),
+    ("backup data FAR --as-of 1", "destination must be a folder"),
     ("backup data FAR --keep soon", "--keep must be a duration"),
-    ("backup data FAR --interval 5s", "--interval needs --follow"),
-    ("backup data FAR --follow --interval 0s", "--interval must be a duration above 0"),
+    ("backup data FAR --interval 5s", "--interval requires --follow"),
+    ("backup data FAR --follow --interval 0s", "--interval must be a duration greater than 0"),
     ("verify FAR --max-age soon", "--max-age must be a duration"),
-    ("verify data --max-age 1h", "--max-age needs the URL"),
+    ("verify data --max-age 1h", "--max-age requires a backup URL"),
     ("backup data FAR --key-file none", "cannot read the key file none"),
-    ("backup data FAR --key-file short", "must have 32 to 4096 bytes"),
-    ("backup data FAR --key-file key --no-encryption", "exclude each other"),
-    ("backup etcd://127.0.0.1:9/a FAR", "needs a store in a folder"),
-    (f"backup data {S3}", "pass --key-file FILE, or decline with --no-encryption"),
-    ("backup data s3://id:hush/hush@bucket/kvql", "contains no keys"),
-    (f"backup data {S3}&secret=hush", "has only the options"),
-    ("backup data s3://bucket?endpoint=http://id:hush@127.0.0.1:9", "a URL without keys"),
-    ("restore data back", "must begin with file:// or s3://"),
+    ("backup data FAR --key-file short", "must contain 32 to 4096 bytes"),
+    ("backup data FAR --key-file key --no-encryption", "cannot be used together"),
+    ("backup etcd://127.0.0.1:9/a FAR", "only supported for on-disk stores"),
+    (f"backup data {S3}", "pass --key-file FILE, or opt out with --no-encryption"),
+    ("backup data s3://id:hush/hush@bucket/kvql", "must not contain credentials"),
+    (f"backup data {S3}&secret=hush", "invalid option in the S3 URL"),
+    ("backup data s3://bucket?endpoint=http://id:hush@127.0.0.1:9", "a URL without credentials"),
+    ("restore gs://bucket/far back", "must begin with file:// or s3://"),
     ("restore FAR back --as-of soon", "neither a revision nor a time"),
-    ("restore FAR back --partial", "--partial needs --as-of"),
+    ("restore FAR back --partial", "--partial requires --as-of"),
     ("verify FAR --repair", "cannot be repaired"),
-    ("verify data --key-file key", "--key-file needs the URL"),
-    ("status FAR", "only backup, restore and verify"),
-    ("copy --from data --to FAR", "only backup, restore and verify"),
+    ("verify data --key-file key", "--key-file requires a backup URL"),
+    ("status FAR", "a backup URL cannot be used here"),
+    ("copy --from data --to FAR", "a backup URL cannot be used here"),
 ]
 
 
@@ -58,9 +58,9 @@ def test_misuse_is_named_without_secrets_and_writes_nothing(con, tmp_path, monke
     for command, code, message in (
         ("restore file://HERE/far back", 15, "there is no backup at"),
         ("verify file://HERE", 15, "there is no backup at"),
-        ("backup none file://HERE/far", 15, "there is no folder none"),
-        ("backup data file://HERE", 1, "neither empty nor a backup"),
-        ("backup data file://HERE/data/far", 1, "lies inside one"),
+        ("backup none file://HERE/far", 15, "folder none does not exist"),
+        ("backup data file://HERE", 1, "is not empty and does not contain a backup"),
+        ("backup data file://HERE/data/far", 1, "is inside one"),
         ("backup data file://HERE/key/far", 15, "Not a directory"),
     ):
         done = run(*command.replace("HERE", str(tmp_path)).split())
@@ -72,7 +72,9 @@ def test_a_key_file_may_gain_or_lose_its_line_feed(con, data, backup, tmp_path):
     (tmp_path / "key").write_bytes(KEY + b"\n")
     assert run("backup", data, backup.url, "--key-file", tmp_path / "key").exit_code == 0
     (tmp_path / "key").write_bytes(KEY)
-    assert "sound, up to revision" in run("verify", backup.url, "--key-file", tmp_path / "key").output
+    assert (
+        "no problems found (checked up to revision" in run("verify", backup.url, "--key-file", tmp_path / "key").output
+    )
 
 
 def test_the_path_of_a_backup_is_not_taken_for_an_empty_folder(con, data, backup):
@@ -98,7 +100,7 @@ def test_sighup_reopens_the_log_of_a_follower(con, data, backup, tmp_path):
     with log.open("w") as file:
         follower = subprocess.Popen([BIN / "kvql-server", "backup", data, backup.url, "--follow"], stderr=file)
     try:
-        wait_until(lambda: "follows the store" in log.read_text())
+        wait_until(lambda: "continuous backup is running" in log.read_text())
         log.rename(tmp_path / "follower.log.1")
         follower.send_signal(signal.SIGHUP)
         wait_until(lambda: follower.poll() is not None or log.exists())
@@ -141,7 +143,7 @@ def figures(con):
 
 
 def followers(server):
-    return [int(pid) for pid in re.findall(r"process (\d+) writes the backup", server.logs[-1].read_text())]
+    return [int(pid) for pid in re.findall(r"started backup process (\d+)", server.logs[-1].read_text())]
 
 
 @pytest.mark.long
@@ -155,7 +157,7 @@ def test_a_server_starts_and_watches_its_follower(backup, tmp_path):
             os.kill(followers(server)[0], signal.SIGKILL)
             con.execute("INSERT INTO t VALUES (1)")
             wait_until(lambda: figures(con) == current | {"backup_revision": con.last_revision})
-            assert len(followers(server)) == 2 and "ended by signal 9" in server.logs[0].read_text()
+            assert len(followers(server)) == 2 and "terminated by signal 9" in server.logs[0].read_text()
 
             backup.folder.rename(tmp_path / "away")
             con.execute("INSERT INTO t VALUES (2)")
@@ -188,7 +190,7 @@ def test_a_new_store_does_not_replace_the_backup_of_a_lost_one(backup, tmp_path)
     before = backup.objects()
     server = Server(tmp_path, arguments=("--backup-to", backup.url)).start()
     try:
-        wait_until(lambda: "has the backup of another store" in server.logs[0].read_text())
+        wait_until(lambda: "contains the backup of another store" in server.logs[0].read_text())
         with server.connect() as con:
             assert figures(con)["backup_failed"] == 1
     finally:
@@ -201,7 +203,7 @@ def test_a_new_store_does_not_replace_the_backup_of_a_lost_one(backup, tmp_path)
     ("options", "message"),
     [
         (["--backup-to", "backups"], "must begin with file:// or s3://"),
-        (["--backup-to", S3], "decline with --backup-no-encryption"),
+        (["--backup-to", S3], "opt out with --backup-no-encryption"),
     ],
 )
 def test_wrong_settings_stop_the_start(tmp_path, options, message):

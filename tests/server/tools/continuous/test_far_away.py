@@ -56,7 +56,7 @@ def test_a_restore_reads_in_parallel_and_outlasts_errors(s3, con, data, tmp_path
         return later_errors.pop() if later_errors and request.path == max(wanted) else None
 
     s3.before = before
-    assert "(SlowDown); trying again for up to 600 seconds" in succeeds("restore", s3.url, tmp_path / "back")
+    assert "(SlowDown); retrying for up to 600 seconds" in succeeds("restore", s3.url, tmp_path / "back")
     assert rows(tmp_path / "back") == rows(data) and later_errors == []
     monkeypatch.setattr(far_end, "PATIENCE_S", 0.05)
     s3.before = lambda request: (503, "SlowDown")
@@ -103,7 +103,7 @@ def test_providers_differ_in_checksums_and_conditional_writes(s3, con, data):
         s3.objects.clear()
     s3.before = without("If-None-Match")
     done = run("backup", data, s3.url, "--no-encryption")
-    assert done.exit_code == 15 and "needs conditional writes (If-None-Match)" in done.output
+    assert done.exit_code == 15 and "supports conditional writes (If-None-Match)" in done.output
 
 
 def test_the_newest_point_is_found_without_listing_all(backup, monkeypatch):
@@ -154,7 +154,7 @@ def test_a_private_ca_is_trusted_through_aws_ca_bundle(s3, con, data, tmp_path, 
         backup = ("backup", data, private.url, "--no-encryption")
         assert "set AWS_CA_BUNDLE" in run(*backup).output
         monkeypatch.setenv("AWS_CA_BUNDLE", str(bundle))
-        assert f"cannot read {bundle}" in run(*backup).output
+        assert f"cannot read the AWS_CA_BUNDLE file {bundle}" in run(*backup).output
         bundle.write_text("not a certificate")
         assert "in PEM format" in run(*backup).output
         bundle.write_text((tmp_path / "other/ca.pem").read_text())

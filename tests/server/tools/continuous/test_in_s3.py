@@ -56,7 +56,7 @@ def test_a_store_goes_to_s3_and_back_although_answers_are_lost(port, con, data, 
             con.execute("DELETE FROM t WHERE id = ?", [n])
             succeeds("backup", data, url, *key)
         assert ", 0 bytes sent" in succeeds("backup", data, url, *key)
-        assert "4 points" in succeeds("verify", url, *key)
+        assert "4 restore points" in succeeds("verify", url, *key)
         succeeds("restore", url, tmp_path / "earlier", "--as-of", con.last_revision - 2, *key)
         con.execute("VACUUM")
         succeeds("backup", data, url, "--keep", "0s", *key)
@@ -78,13 +78,13 @@ def test_errors_name_the_cause_without_secrets(port, con, data, tmp_path, monkey
     with closing(seaweed.Proxy(port)) as proxy, monkeypatch.context() as patch:
         patch.setattr(objects, "LIMIT_S", 0.2)
         proxy.fate = lambda request: "freeze"
-        assert "has not answered" in failure("backup", data, url_at(proxy.port, "a"), "--no-encryption")
+        assert "did not respond" in failure("backup", data, url_at(proxy.port, "a"), "--no-encryption")
     for name, cause in zip(seaweed.KEYS, ("InvalidAccessKeyId", "SignatureDoesNotMatch"), strict=True):
         with monkeypatch.context() as patch:
             patch.setenv(name, "wrong-hush")
             assert f"is denied: 403 Forbidden ({cause})" in failure("verify", url_at(port, "a"))
     monkeypatch.delenv("AWS_SECRET_ACCESS_KEY")
-    assert "there are no credentials" in run("verify", url_at(port, "a")).output
+    assert "no S3 credentials found" in run("verify", url_at(port, "a")).output
 
 
 def test_kills_at_random_steps(port, tmp_path):

@@ -72,7 +72,7 @@ def test_an_idle_writer_keeps_its_backup(second, data, backup, tmp_path):
         wait_until(lambda: sender.current_at)
         for folder in (second, shutil.copytree(data, tmp_path / "copied")):
             done = run("backup", folder, backup.url)
-            assert done.exit_code == 1 and "is alive" in done.output, done.output
+            assert done.exit_code == 1 and "is still being backed up" in done.output, done.output
         cut(data, 150)
     assert restored_count(backup) == 150
 
@@ -112,14 +112,14 @@ def test_a_store_that_returns_has_a_line_of_its_own(second, data, backup, tmp_pa
         assert done.exit_code == 1 and f"--store {shared.store}" in done.output and taken.store in done.output
     cut(data, 150)
     cut(second, 5)
-    assert "keeps both" in succeeds("backup", data, backup.url)
+    assert "now contains both" in succeeds("backup", data, backup.url)
     backup.send(second)
     moment = time.time_ns() // 1000
     succeeds("restore", backup.url, tmp_path / "chosen", "--store", shared.store)
     assert len(rows(tmp_path / "chosen")) == 150
     assert restored_count(backup, store=shared.store, revision=shared.revision) == 200
     assert restored_count(backup, store=taken.store) == 5
-    assert "has no point of the store" in run("verify", backup.url, "--store", "other").output
+    assert "has no restore point for store" in run("verify", backup.url, "--store", "other").output
 
     winner, loser = (data, second) if first_wins else (second, data)
     with backup.writer(loser) as writer:
@@ -152,7 +152,7 @@ def test_a_store_that_takes_its_backup_back_has_its_own_past(second, data, backu
 
 def test_a_follower_takes_over_and_erases_without_a_stop(second, data, backup):
     with followed(backup, second, HOUR_S):
-        wait_until(lambda: "waiting until the last writer" in run("status", second).output)
+        wait_until(lambda: "waiting until the previous backup process" in run("status", second).output)
         assert "sent by the running backup" in succeeds("backup", second, backup.url, "--take-over")
         assert run("backup", data, backup.url).exit_code == 1
         cut(second, 5)
@@ -166,9 +166,9 @@ def test_verify_fails_if_the_writer_is_silent_or_keeps_failing(con, data, backup
     with monkeypatch.context() as patch:
         patch.setattr(time, "time_ns", lambda: earlier)
         point = backup.send(data)
-    assert "newest sign of life: 5 h ago" in succeeds("verify", backup.url)
+    assert "last heartbeat: 5 h ago" in succeeds("verify", backup.url)
     done = run("verify", backup.url, "--max-age", "1h")
-    assert done.exit_code == 1 and "silent for 5 h" in done.output
+    assert done.exit_code == 1 and "not sent a heartbeat for 5 h" in done.output
     assert backup.send(data) == point
     succeeds("verify", backup.url, "--max-age", "1h")
     signs.write(backup.points, signs.Sign(point.store, "", time.time_ns() // 1000, failing_since=point.time))

@@ -108,7 +108,7 @@ def test_a_computed_state_ignores_the_log_and_says_what_it_may_lack(con, data, b
     con.execute("DROP NAMESPACE t")
     backup.send(data)
     (warning,) = backup.restore(tmp_path / "back", revision).warnings
-    assert f"computed from the history of revision {revision + 1}:" in warning and len(rows(tmp_path / "back")) == 200
+    assert f"rebuilt from the history at revision {revision + 1}:" in warning and len(rows(tmp_path / "back")) == 200
 
 
 def test_a_state_that_the_backup_lacks_is_refused(con, data, backup, tmp_path):
@@ -121,8 +121,8 @@ def test_a_state_that_the_backup_lacks_is_refused(con, data, backup, tmp_path):
     for moment, message in (
         ((last + 1, None), "in the future"),
         ((None, now() + 10**9), "in the future"),
-        ((None, 1), "no namespace at that time"),
-        ((first + 1, None), f"does not reach back.*nearest point is at revision {first} or {last}"),
+        ((None, 1), rf"cannot restore to 1970-.*: the earliest restore point is 20.*\(revision {first}\)"),
+        ((first + 1, None), rf"does not go back.*nearest restore point is .*revision {first}\) or .*revision {last}\)"),
     ):
         with pytest.raises(NoBackup, match=message):
             backup.restore(tmp_path / "back", *moment)

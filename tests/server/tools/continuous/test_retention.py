@@ -145,4 +145,4 @@ def test_a_failed_removal_is_reported(con, data, backup):
     os.utime(backup.objects("points")[1], (0, 0))
     backup.far.around = around
     backup.send(data)
-    assert "FAILED: old points could not be removed: no right to delete" in run("status", data).output
+    assert "FAILED: old restore points could not be removed: no right to delete" in run("status", data).output

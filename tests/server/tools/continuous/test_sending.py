@@ -86,7 +86,7 @@ def test_a_frozen_far_end_holds_no_file_and_is_reported(con, data, backup, tmp_p
         monkeypatch.setattr(objects, "LIMIT_S", 0.01)
         backup.far.around = lambda name, arguments, call: thawed.wait() and call()
         for _ in range(12):
-            with pytest.raises(Away, match="has not answered"):
+            with pytest.raises(Away, match="did not respond"):
                 writer.send()
         assert len(os.listdir("/proc/self/fd")) <= opened and os.listdir(data) == names
         assert sum(one.name == "kvql-far-end" for one in threading.enumerate()) <= 8
@@ -107,7 +107,7 @@ def test_a_folder_that_is_gone_is_not_created_again(con, data, backup, tmp_path)
         for _ in range(3):
             with pytest.raises(Away):
                 writer.send()
-        assert not backup.folder.exists() and "is gone; mount its disk" in backup_reports.read_all(data)[0].error
+        assert not backup.folder.exists() and "is missing; mount its disk" in backup_reports.read_all(data)[0].error
         (tmp_path / "away").rename(backup.folder)
         assert writer.send().number == 2
         shutil.rmtree(backup.folder)
@@ -162,7 +162,7 @@ def test_with_a_key_every_object_is_encrypted(con, data, tmp_path):
         assert not [word for word in (b"secret", b"KVQLl", b"KVQr", point.store.encode()) if word in path.read_bytes()]
         with pytest.raises(zlib.error):  # compression alone would hide the words, too
             zlib.decompress(path.read_bytes()[24:])
-    for key, message in ((None, "is encrypted; give its key"), (KEY + b"2", "with another key")):
+    for key, message in ((None, "is encrypted; pass --key-file"), (KEY + b"2", "with another key")):
         with pytest.raises(Refused, match=message):
             Backup(backup.folder, key).restore(tmp_path / "back")
         with pytest.raises(Refused, match=message):
@@ -216,17 +216,17 @@ def test_a_second_writer_and_another_store_are_refused(con, data, backup, tmp_pa
     with backup.writer(data) as writer:
         writer.send()
         before = backup.objects()
-        with pytest.raises(base.Locked, match="another process already writes"):
+        with pytest.raises(base.Locked, match="another process is already backing up"):
             backup.send(data)
         (tmp_path / "link").symlink_to(backup.folder)
         backup.restore(tmp_path / "restored")
         shutil.copytree(data, tmp_path / "copied")
         for url, store in (("link", "data"), ("far", "restored"), ("far", "copied")):
-            with pytest.raises(Refused, match=r"another process already writes.*stop that process only if"):
+            with pytest.raises(Refused, match=r"another process is already writing.*stop that process if"):
                 Backup(tmp_path / url).send(tmp_path / store)
     for flags in ([], ["--take-over"]):
         done = run("backup", tmp_path / "other", backup.url, *flags)
-        assert done.exit_code == 1 and "has the backup of another store" in done.output
+        assert done.exit_code == 1 and "contains the backup of another store" in done.output
     assert backup.objects() == before
 
 

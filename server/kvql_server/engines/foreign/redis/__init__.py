@@ -68,14 +68,16 @@ class RedisStore:
         if isinstance(hello, ResponseError):
             if link.error(hello).sqlstate != errors.NOT_SUPPORTED:
                 raise link.error(hello)
-            raise errors.error(errors.NOT_SUPPORTED, f"{self.name} is not a Redis 6 or newer, or a Valkey")
+            raise errors.error(
+                errors.NOT_SUPPORTED, f"{self.name} is not supported: KVQL requires Redis 6 or later, or Valkey"
+            )
         mode = dict(zip(hello[::2], hello[1::2], strict=True)).get(b"mode")
         if mode == b"cluster":
             raise errors.error(errors.NOT_SUPPORTED, "Redis Cluster is not supported")
         if mode == b"sentinel":
             raise errors.error(
                 errors.NOT_SUPPORTED,
-                f"{self.name} is a Sentinel, which has no pairs",
+                f"{self.name} is a Sentinel, which does not store data",
                 hint="connect to the address that SENTINEL GET-MASTER-ADDR-BY-NAME returns",
             )
         if not isinstance(keyspace, ResponseError):
@@ -113,7 +115,7 @@ class RedisStore:
         kept = []
         for key, entry in entries.items():
             if (text := text_of(key)).encode() != key:
-                reader.on_skip(key, "the key has bytes that KVQL shows as escapes")
+                reader.on_skip(key, "the key contains bytes that KVQL can only represent as escape sequences")
                 continue
             if entry.state is not None and type(entry.state) is not bytes:
                 change = originals.changes(entry.state, entry.value)
@@ -166,7 +168,7 @@ class RedisStore:
                 raise errors.error(
                     errors.LIMIT,
                     f"the scan was stopped after {address.scan_max:,} keys",
-                    hint="a larger limit is set with ?scan_max=… in the address",
+                    hint="to raise the limit, add ?scan_max=… to the URL",
                 )
             looked_at += count
             if address.pace_s:
@@ -202,7 +204,7 @@ class RedisStore:
         link = self._link(namespace)
         reply, kind = link.ask([("XINFO", "STREAM", key), ("TYPE", key)])
         if kind != b"stream":
-            raise errors.error(errors.NOT_SUPPORTED, "the stream was deleted while it was read")
+            raise errors.error(errors.NOT_SUPPORTED, "the stream was deleted while it was being read")
         link.checked([reply])
         figures = dict(zip(reply[::2], reply[1::2], strict=True))
         return figures[b"last-generated-id"].decode(), figures[b"groups"] > 0
@@ -235,7 +237,7 @@ class _Copied(Values):
         try:
             return super().of(kind, reply)
         except Unreadable as e:
-            raise Unreadable(f"{e}; ?collections=native keeps them") from None
+            raise Unreadable(f"{e}; add ?collections=native to the URL to preserve binary data") from None
 
     def _document(self, items: Sequence[bytes]) -> Json | None:
         fields: dict[str, Any] = {}
@@ -253,7 +255,7 @@ def _exact_text(data: bytes) -> str:
     try:
         return data.decode()
     except UnicodeDecodeError:
-        raise Unreadable("a field or member is not UTF-8, and JSON cannot hold its bytes") from None
+        raise Unreadable("a field or member is not valid UTF-8, so it cannot be converted to JSON") from None
 
 
 def _touching(link: Link) -> list[Notice]:
@@ -263,7 +265,7 @@ def _touching(link: Link) -> list[Notice]:
         return []
     return [
         Notice(
-            "Redis counts the pairs whose values were read as recently used, which changes what it evicts next",
-            "use Redis 7.2 or newer, with a user who may run CLIENT NO-TOUCH",
+            "reading these values marks them as recently used in Redis, which affects what it evicts next",
+            "use Redis 7.2 or later, with a user that is allowed to run CLIENT NO-TOUCH",
         )
     ]

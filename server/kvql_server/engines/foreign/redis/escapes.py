@@ -73,8 +73,10 @@ class Escapes:
         ):
             raise errors.error(
                 errors.INVALID,
-                f"key {short(key)} would get an escape such as {min(added).decode()} in place of a byte",
-                hint="copy binary fields and keys with a Redis client; to store these characters, use a new connection",
+                f"writing key {short(key)} would store an escape sequence such as {min(added).decode()} instead of "
+                "the original byte",
+                hint="use a Redis client to copy binary fields and keys, or open a new connection to store these "
+                "characters literally",
             )
         return new
 

@@ -93,7 +93,7 @@ def read(link: Link, value: Measured) -> Any:
     if is_queue and value.size is not None and value.size <= min(_EXAMINED_MAX, (link.room() or 0) / 2):
         command, arguments = READS[value.kind]
         return link.typed([(command, value.key, *arguments)])[0]
-    raise Unreadable("large values that keep changing are not read")
+    raise Unreadable("the value is large and kept changing while it was being read")
 
 
 def _pieces(link: Link, value: Measured) -> Any:
@@ -126,7 +126,7 @@ def _check_item(link: Link, size: int) -> None:
     """Raise Unreadable if Redis would evict pairs to send one item of this size. No command reads a part of an item."""
     room = link.room() if size > BYTES_MAX else None
     if room is not None and 2 * size > room:
-        raise Unreadable("Redis has too little free memory to send an item of the value without evicting pairs")
+        raise Unreadable("Redis does not have enough free memory to send this value without evicting pairs")
 
 
 def _step(link: Link, value: Measured) -> int:

@@ -68,15 +68,15 @@ class Address:
             arguments |= {name: os.path.abspath(options[name]) for name in _PATHS if options.get(name)}
             port = parts.port or PORT
         except (ValueError, KeyError, Error):
-            raise _invalid("it is written redis://user@host:6379/0?write=yes") from None
+            raise _invalid("use a URL such as redis://user@host:6379/0?write=yes") from None
         if unknown := options.keys() - arguments.keys():
             raise _invalid(
-                f'"{min(unknown)}" is not known; the options are write, scan_max, pace, values and collections'
+                f'unknown option "{min(unknown)}"; the options are write, scan_max, pace, values and collections'
             )
         if parts.scheme == "rediss":  # before version 6, redis-py does not check the name by default
             arguments.setdefault("ssl_check_hostname", arguments.get("ssl_cert_reqs") != "none")
         elif arguments:
-            raise _invalid(f'"{min(arguments)}" needs an address that begins with rediss://')
+            raise _invalid(f'option "{min(arguments)}" requires a URL that begins with rediss://')
         password = parts.password and unquote(parts.password)
         arguments |= {
             "username": parts.username and unquote(parts.username),
@@ -95,7 +95,7 @@ class Address:
 
 
 def _invalid(hint: str) -> Error:
-    return errors.error(errors.CANNOT_CONNECT, "invalid address of a Redis", hint=hint)
+    return errors.error(errors.CANNOT_CONNECT, "invalid Redis URL", hint=hint)
 
 
 class Link:
@@ -158,8 +158,8 @@ class Link:
                 if writes and is_sent:
                     raise errors.error(
                         errors.OUTCOME_UNKNOWN,
-                        f"the connection to {self._name} was lost; whether the pairs were written is unknown",
-                        hint="read the pairs before you run the statement again",
+                        f"the connection to {self._name} was lost, so the pairs may or may not have been written",
+                        hint="check the current values before you retry the statement",
                     ) from None
         raise errors.error(errors.CONNECTION_LOST, f"the connection to {self._name} was lost")
 
@@ -240,8 +240,8 @@ class Link:
         if isinstance(e, AuthenticationError):
             return errors.error(
                 errors.LOGIN_FAILED,
-                f"{self._name} {'refused the login' if self._has_password else 'needs a password'}",
-                hint="set the variable REDISCLI_AUTH, or write redis://USER:PASSWORD@HOST",
+                f"{self._name} {'refused the login' if self._has_password else 'requires a password'}",
+                hint="set the REDISCLI_AUTH environment variable, or use redis://USER:PASSWORD@HOST",
             )
         if (
             isinstance(e, BusyLoadingError | ResponseError)

@@ -13,7 +13,7 @@ from typing import Any, Final, NamedTuple
 from kvql.values import Json, Value
 from kvql_server.model.redis_texts import bytes_of, bytes_of_field
 
-LOSES: Final = "a name occurs twice in the value, or it has other content that KVQL's JSON would lose"
+LOSES: Final = "the value has duplicate field names or other content that would be lost in the conversion to JSON"
 
 
 class Original(NamedTuple):
@@ -129,8 +129,15 @@ def changes(state: Any, copy: Value) -> str | None:
     if kind not in (b"string", b"hash"):
         return f"a {_name_of(kind)} becomes a JSON {'object' if kind == b'zset' else 'array'}"
     if kind == b"string" and type(copy) is Json and copy.text.startswith("{"):
-        return "a JSON text becomes a document, which Redis clients see as a hash; ?values=text keeps the string"
-    return "" if comparison.is_exact else "a JSON text is written in KVQL's own form; ?values=text keeps its bytes"
+        return (
+            "a string containing JSON becomes a document, which Redis clients see as a hash; "
+            "use ?values=text to keep it as a string"
+        )
+    return (
+        ""
+        if comparison.is_exact
+        else "a string containing JSON is reformatted; use ?values=text to keep its exact bytes"
+    )
 
 
 def _in_order(names: list[bytes], members: Any) -> list[Any] | None:

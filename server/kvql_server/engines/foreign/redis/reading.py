@@ -186,7 +186,7 @@ class Reader:
                 self.on_skip(one.key, e.message)  # a JSON text in it exceeds a limit of KVQL
         if self._exact and EXPIRES_AT in self._parts:
             for key in self._with_expiring_fields({key: state for key, (state, _) in found.items()}):
-                why = "fields of the hash have times to live, which KVQL does not keep"
+                why = "the hash has per-field TTLs, which KVQL does not preserve"
                 if self.skips_expiring_fields:
                     self.on_skip(key, why)
                     del found[key]
@@ -230,7 +230,9 @@ class Reader:
                 notes.append(WarningNotice(f"{pairs} {what} ({keys}): {why}"))
             elif what == "skipped":
                 raise errors.error(
-                    errors.NOT_SUPPORTED, why, hint="SHOW KEYS lists the key, and DELETE FROM can delete it"
+                    errors.NOT_SUPPORTED,
+                    why,
+                    hint="you can still list the key with SHOW KEYS, or delete it with DELETE FROM",
                 )
         self._counts.clear()
         self._first.clear()
@@ -239,8 +241,8 @@ class Reader:
 def _unread(value: Measured, items_max: float) -> str:
     """Return why a value is not read at all, or an empty text."""
     if value.kind not in READS:
-        return f"values of the type {value.kind.decode()} cannot be read"
-    return f"values with more than {items_max:,} items are not read" if value.items > items_max else ""
+        return f"values of type {value.kind.decode()} cannot be read"
+    return f"the value is too large to read (more than {items_max:,} items)" if value.items > items_max else ""
 
 
 def _places(wanted: Any, replies: list[Any]) -> set[int]:

@@ -18,11 +18,11 @@ _CODES: Final[dict[type[Exception], str]] = {
 }  # fmt: skip
 """The first words that redis-py removes from an error when it chooses the class."""
 _MEANINGS: Final = (
-    (r"NOPERM|ACL failure|The user executing the script", errors.PERMISSION_DENIED, "ACL SETUSER gives more rights"),
+    (r"NOPERM|ACL failure|The user executing the script", errors.PERMISSION_DENIED, "grant access with ACL SETUSER"),
     (r"READONLY", errors.READ_ONLY, "connect to the primary to write"),
-    (r"OOM", errors.DISK_FULL, "delete pairs, or raise the setting maxmemory of Redis"),
-    (r"MISCONF", errors.DISK_FULL, "Redis cannot save its data; read its log"),
-    (r"LOADING|BUSY|MASTERDOWN|NOREPLICAS|TRYAGAIN", errors.UNAVAILABLE, "run the statement again later"),
+    (r"OOM", errors.DISK_FULL, "delete some pairs, or raise Redis's maxmemory setting"),
+    (r"MISCONF", errors.DISK_FULL, "Redis cannot save its data; check its log"),
+    (r"LOADING|BUSY|MASTERDOWN|NOREPLICAS|TRYAGAIN", errors.UNAVAILABLE, "retry the statement later"),
     (r"MOVED|ASK|CROSSSLOT|CLUSTERDOWN", errors.NOT_SUPPORTED, "Redis Cluster is not supported"),
     (
         r"(?i:unknown (redis |valkey |sub)?command)",

@@ -70,7 +70,7 @@ def value_of(data: bytes) -> Value:
 def bytes_of(value: Any) -> bytes:
     """Return the bytes that Redis stores for a value. Raise 0A000 for NULL and times, which would be read as texts."""
     if value is None or isinstance(value, datetime):
-        hint = "delete the pair instead" if value is None else "convert it to a text: value::text"
+        hint = "delete the pair instead" if value is None else "cast it to a string with value::text"
         raise errors.error(errors.NOT_SUPPORTED, f"Redis cannot store {type_of(value).name}", hint=hint)
     return redis_texts.bytes_of(value)
 

@@ -115,8 +115,8 @@ def commit(
     ):
         raise errors.error(
             errors.LIMIT,
-            f"the values of the changed pairs have more than {_COMPARED_MAX:,} bytes together",
-            hint="change fewer pairs at once: BATCHES OF 10",
+            f"the values to be changed are too large (the limit is {_COMPARED_MAX:,} bytes in total)",
+            hint="change fewer pairs at once by adding BATCHES OF 10",
         )
     states = [word for guard in guards for word in _state(before[guard.key], now)]
     commands: list[Any] = []
@@ -135,8 +135,8 @@ def commit(
     if done:  # Redis 6 cannot check the rights beforehand
         raise errors.error(
             errors.OUTCOME_UNKNOWN,
-            f"{error.message}; {done:,} earlier commands of the statement have changed pairs",
-            hint="read the pairs before you run the statement again",
+            f"{error.message}; the statement was partly applied ({done:,} Redis commands had already run)",
+            hint="check the current values before you retry the statement",
         )
     raise error
 
@@ -147,15 +147,17 @@ def _check_room(link: Link, size: int, count: int) -> None:
     if room is not None and 3 * size > room:
         raise errors.error(
             errors.LIMIT,
-            f"Redis has too little free memory to receive {size:,} bytes at once without evicting pairs",
-            hint=f"change fewer pairs at once: BATCHES OF {max(1, count * BYTES_MAX // size)}",
+            f"Redis does not have enough free memory to receive {size:,} bytes at once without evicting pairs",
+            hint=f"change fewer pairs at once by adding BATCHES OF {max(1, count * BYTES_MAX // size)}",
         )
 
 
 def _key(text: str) -> bytes:
     key = bytes_of_text(text)
     if key is None:
-        raise errors.error(errors.INVALID, f"invalid key {text}", hint=r"a backslash before x is written \x5c")
+        raise errors.error(
+            errors.INVALID, f"invalid key {text}", hint=r"use \x5c for a literal backslash that is followed by x"
+        )
     return key
 
 
@@ -220,8 +222,8 @@ def _commands(key: bytes, entry: Any, write: Put | Delete, now: int, escapes: Es
         else:
             raise errors.error(
                 errors.NOT_SUPPORTED,
-                f"the value of key {write.key} is a {kind} of Redis and cannot be updated",
-                hint="it can be deleted, and its time to live can be set",
+                f"the value of key {write.key} is a Redis {kind} and cannot be updated",
+                hint="you can only delete the key or change its TTL",
             )
     if not keeps:
         yield ("PERSIST", key) if ttl is None else ("PEXPIRE", key, ttl)
@@ -232,7 +234,7 @@ def _fields(key: bytes, name: str, entry: Any, new: Any, escapes: Escapes) -> It
     if type(new) is not Json or not new.text.startswith("{") or not (fields := new.load()):
         raise errors.error(
             errors.TYPE_MISMATCH,
-            f"the value of key {name} is a hash of Redis, and the new value is not an object with fields",
+            f"the value of key {name} is a Redis hash, so the new value must be a non-empty object",
             hint=f"to change a field: UPDATE … SET field = … WHERE key = {quote(name)}",
         )
     before = entry.value.load()

@@ -210,7 +210,7 @@ def test_a_damaged_index_is_reported_and_repaired(folder: Path) -> None:
                 con.execute(statement).fetchall()
         con.execute("UPDATE main SET n = -1 WHERE key = 'k4999'")
     done = CliRunner().invoke(verify, [str(folder), "--repair", "--yes"])
-    assert not done.exit_code and "nothing is lost" in done.output and not stack_of(folder).indexes, done.output
+    assert not done.exit_code and "without losing any data" in done.output and not stack_of(folder).indexes, done.output
     with kvql.connect(folder, autocommit=True) as con:
         assert len(keys(con, "n <= 0")) == 11
     assert len(stack_of(folder).indexes["main"]) >= 1

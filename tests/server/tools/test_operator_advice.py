@@ -1,0 +1,136 @@
+"""When an operator makes an ordinary mistake, the message explains it, and its advice works as printed."""
+
+import re
+import shlex
+import signal
+import socket
+from pathlib import Path
+
+import pytest
+from kvql_server.system import certs, config, exits
+
+import kvql
+from tests.server.tools.continuous.rig import run
+from tests.servers import Server
+
+
+@pytest.fixture(autouse=True)
+def working_folder(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr(signal, "signal", lambda number, handler: None)
+
+
+@pytest.fixture
+def revision():
+    """Create the store ``shop``, and return the revision at which it had 5 apples instead of 6."""
+    with kvql.connect("./shop", autocommit=True) as connection:
+        connection.execute("PUT apples 5")
+        first = connection.last_revision
+        connection.execute("UPDATE apples 6")
+    return first
+
+
+def output(*arguments, code=0):
+    done = run(*arguments)
+    assert done.exit_code == code, done.output
+    return done.output
+
+
+def follow(advice):
+    output(*shlex.split(advice.rpartition(": kvql-server ")[2]))
+
+
+def apples(folder):
+    with kvql.connect(Path(folder), read_only=True) as connection:
+        return connection.execute("SELECT value FROM main").fetchone()[0]
+
+
+@pytest.mark.parametrize(("source", "code"), [("last monday", exits.USAGE), ("file://{}/last%20monday", exits.FOLDER)])
+def test_restore_explains_how_to_use_a_backup_folder(revision, tmp_path, source, code):
+    source = source.format(tmp_path)
+    assert 'backup written to "last monday" and verified' in output("backup", "shop", "last monday")
+    advice = output("restore", source, "new", code=code)
+    assert 'last monday" is already a complete store\nHINT: start the server with --data' in advice
+    follow(advice)
+    follow(output("restore", source, "old", "--as-of", revision, code=code))
+    assert (apples("new"), apples("old")) == (6, 5)
+
+
+def test_restore_gives_the_url_for_the_path_of_a_continuous_backup(revision, tmp_path):
+    assert 'there is no backup in "far"' in output("restore", "far", "new", code=exits.USAGE)
+    output("backup", "shop", f"file://{tmp_path}/far")
+    url = output("restore", "far", "new", code=exits.USAGE).split()[-1]
+    output("restore", url, "new")
+    assert apples("new") == 6
+
+
+@pytest.mark.parametrize("too_early", ["2020-01-01", "0"])
+@pytest.mark.parametrize("command", ["restore", "backup"])
+def test_too_early_a_moment_gives_the_earliest_one(revision, tmp_path, command, too_early):
+    url = f"file://{tmp_path}/far"
+    output("backup", "shop", url)
+    source = url if command == "restore" else "shop"
+    advice = output(command, source, "new", "--as-of", too_early, code=exits.FAILED)
+    time, earliest = re.search(r"(?:earliest restore point is|history begins at) (.*) \((.*)\)", advice).groups()
+    assert f"({earliest}," in output(command, source, "by-time", "--as-of", time)
+    assert f"({earliest}," in output(command, source, "by-revision", "--as-of", earliest)
+
+
+def test_verify_gives_the_next_step_only_for_a_damaged_store(revision):
+    assert "HINT" not in output("verify", "shop")
+    Path("shop/MANIFEST").unlink()
+    assert "HINT: restore a backup, or add --repair" in output("verify", "shop", code=exits.DAMAGED)
+
+
+@pytest.mark.parametrize(
+    ("text", "environment", "ending"),
+    [
+        ('histroy = "1d"', {}, 'unknown setting "histroy"; did you mean "history"?'),
+        ("plain-text = true", {}, 'did you mean "plain_text"?'),
+        ("zzz = 1", {}, 'unknown setting "zzz"'),
+        ("history = 7", {}, "setting history must be a string, not 7"),
+        ("", {"KVQL_SERVER_HISTROY": "1d"}, "did you mean KVQL_SERVER_HISTORY?"),
+        ("", {"KVQL_SERVER_ZZZ": "1"}, "does not match any setting"),
+    ],
+)
+def test_a_wrong_setting_is_explained(text, environment, ending):
+    Path("server.toml").write_text(text)
+    with pytest.raises(config.SettingsError) as caught:
+        config.load({}, environment, "server.toml")
+    assert str(caught.value).endswith(ending)
+
+
+def test_the_advice_about_certificates():
+    output("certs", "--out", "one")
+    assert "already contains certificates\nHINT: use --renew" in output("certs", "--out", "one", code=exits.FAILED)
+    output("certs", "--out", "other")
+    Path("other/server.key").replace("one/server.key")
+    with pytest.raises(certs.CertificateError, match="does not match") as caught:
+        certs.load(Path("one"))
+    follow(str(caught.value))
+    certs.load(Path("one"))
+
+
+@pytest.mark.long
+def test_the_log_says_when_the_server_is_ready_and_health_explains_tls_errors(tmp_path):
+    output("certs", "--out", "other")
+    server = Server(tmp_path).start()
+    try:
+        address = f"localhost:{server.port}"
+        assert f"KVQL {kvql.__version__} is ready to accept connections on {address}" in server.logs[0].read_text()
+        command = ("health", "--listen", address, "--timeout", 60)
+        for options, advice in (
+            ("--certs=none", 'certificate: "none/ca.pem" does not exist\nHINT: pass --certs FOLDER'),
+            ("--certs=other", 'not signed by the CA in "other/ca.pem"\nHINT: pass --certs FOLDER'),
+            ("--plain-text", "HINT: if the server uses TLS, remove --plain-text"),
+        ):
+            assert advice in output(*command, options, code=exits.FAILED)
+    finally:
+        server.stop()
+
+
+def test_health_explains_that_no_server_is_running():
+    with socket.socket() as unused:
+        unused.bind(("127.0.0.1", 0))  # reserve the port without listening on it
+        advice = output("health", "--listen", f"127.0.0.1:{unused.getsockname()[1]}", code=exits.FAILED)
+    assert "connection refused\nHINT: check that the server is running" in advice
