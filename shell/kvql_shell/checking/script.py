@@ -133,7 +133,7 @@ class Checker:
             if os.path.realpath(path) in readers:
                 raise errors.error(errors.TOO_COMPLEX, f"{path} includes itself through SOURCE")
             if len(readers) > DEPTH_MAX:
-                raise errors.error(errors.TOO_COMPLEX, f"SOURCE is nested more than {DEPTH_MAX} levels deep")
+                raise errors.error(errors.TOO_COMPLEX, f"scripts are nested too deeply (the limit is {DEPTH_MAX} levels)")
             opener = open_file(path)
         except Error as e:
             self._rehearsal.forget()
