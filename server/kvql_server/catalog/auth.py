@@ -119,19 +119,19 @@ def check_login(principal: Principal, user: User | None, *, begins: bool = False
     new password. A session in which users have changed their own password goes on; but if ``begins`` is true, for a new
     call, they need a new access token."""
     if user is None:
-        raise errors.error(errors.TOKEN_INVALID, f"user {principal.name} does not exist any more", hint="log in again")
+        raise errors.error(errors.TOKEN_INVALID, f"user {principal.name} no longer exists", hint="log in again")
     if user.generation == principal.generation or (user.login and user.login == principal.login and not begins):
         return user
     if not user.can_login:
         raise login_forbidden(principal.name, errors.TOKEN_INVALID)
     if user.suspensions:  # the cause may be NOLOGIN or a new password
-        raise errors.error(errors.TOKEN_INVALID, f"the login of user {principal.name} has ended", hint="log in again")
-    raise errors.error(errors.TOKEN_INVALID, f"the password of user {principal.name} has changed", hint="log in again")
+        raise errors.error(errors.TOKEN_INVALID, f"user {principal.name} has been logged out", hint="log in again")
+    raise errors.error(errors.TOKEN_INVALID, f"the password for user {principal.name} has changed", hint="log in again")
 
 
 def login_forbidden(name: str, sqlstate: str) -> Error:
     """Return the error for a user with NOLOGIN. Clients log in again after 28000, and give up after 28P01."""
-    hint = f"an administrator can allow it: ALTER USER {sql_name(name)} LOGIN"
+    hint = f"ask an administrator to run ALTER USER {sql_name(name)} LOGIN"
     return errors.error(sqlstate, f"user {name} is not permitted to log in", hint=hint)
 
 
@@ -242,7 +242,7 @@ class Access:
         """Raise error 42501 unless the user is an administrator. ``what`` says what only administrators may do."""
         if not await self.is_admin(transaction, principal):
             raise errors.error(
-                errors.PERMISSION_DENIED, f"permission denied to {what}", hint="only administrators may do that"
+                errors.PERMISSION_DENIED, f"permission denied to {what}", hint="only administrators can do this"
             )
 
     def may_create(self, subject: Subject) -> bool:
@@ -461,14 +461,14 @@ class Access:
             if not (is_plain or await self._has_schema(transaction, principal, name) or (near and "." not in name)):
                 error = rules.namespace_error(name)
                 if "." in name and rules.is_table_name(name) and not is_data_file(name):
-                    error.hint = f"schema {schema_of(name)} does not exist, and other names have no dot"
+                    error.hint = f"schema {schema_of(name)} does not exist; a dot can only follow a schema name"
                 return error.about(specific_sqlstate=errors.UNKNOWN_TABLE)
             is_table = is_table or await self._means_table(transaction, principal, near)
-            creates = CREATES if name.isalnum() and not is_table else "CREATE TABLE creates it"
+            creates = CREATES if name.isalnum() and not is_table else "create it with CREATE TABLE"
             if is_queue:
-                creates = "CREATE QUEUE creates it"
+                creates = "create it with CREATE QUEUE"
             advice = f"did you mean {near}?" if near else f"{creates};"
-            hint = f"{advice} SHOW {'TABLES' if is_table else 'NAMESPACES'} lists yours"
+            hint = f"{advice} SHOW {'TABLES' if is_table else 'NAMESPACES'} lists the existing ones"
         message = f"{'table' if is_table else 'namespace'} {name} does not exist"
         error = errors.error(errors.NO_SUCH_NAMESPACE, message, hint=hint, part=pb.PART_NAMESPACE)
         return error.about(reason=None if dropped is None else Reason.NAMESPACE_DROPPED, subject=name)
@@ -598,7 +598,7 @@ class Access:
 
             await schemas.check_creation(transaction, subject, schema_of(name))
         elif not self.may_create(subject):
-            who = "users with the role gateway cannot" if subject.is_gateway else "on this server only administrators"
+            who = "users with the gateway role cannot" if subject.is_gateway else "on this server, only administrators can"
             raise refused(name, f"{who} create namespaces")
         if is_taken:
             hint = "the name is taken; ask its owner for a GRANT, or choose another name"
@@ -616,7 +616,7 @@ def _refuse_helper_to_prefix_writer(name: str, on_cache: Rights) -> None:
 
 
 def _rights_changed(name: str) -> Error:
-    message = f"your rights on namespace {name} have changed"
+    message = f"your privileges on namespace {name} have changed"
     return errors.error(
         errors.PERMISSION_DENIED, message, hint="run the statement again", part=pb.PART_NAMESPACE
     ).about(subject=name)
@@ -625,7 +625,7 @@ def _rights_changed(name: str) -> Error:
 def lacking(name: str, record: Namespace, user: str, right: int) -> Error:
     """Return the error 42501 for a user who has rights on the namespace, but not the one that is needed."""
     grant = f"GRANT {NAMES[right]} ON NAMESPACE {sql_table(name)} TO {sql_name(user)}"
-    hint = f"ask {record.owner} for the right: {grant}"
+    hint = f"ask {record.owner} to run {grant}"
     # The privilege covers more than the statement that was refused, and whoever grants it should know that.
     if right == WRITE:
         hint = f"WRITE allows all reads, inserts, updates and deletes; {hint}"
@@ -642,13 +642,13 @@ def is_of_catalog(name: str) -> bool:
 
 def of_view(name: str) -> Error:
     """Return the error 0A000 for a statement that needs the pairs of a view."""
-    message = f"{name} is a view, and stores no rows"
-    hint = f"read it with SELECT * FROM {sql_table(name)}; for this statement, name one of its tables"
+    message = f"{name} is a view, but this statement requires a table"
+    hint = f"use one of the underlying tables, or read the view with SELECT * FROM {sql_table(name)}"
     return errors.error(errors.NOT_SUPPORTED, message, hint=hint, part=pb.PART_NAMESPACE)
 
 
 def of_materialized(name: str) -> Error:
-    hint = f"write to its tables, and then run REFRESH MATERIALIZED VIEW {sql_table(name)}"
+    hint = f"write to the underlying tables, and then run REFRESH MATERIALIZED VIEW {sql_table(name)}"
     return errors.error(
         errors.WRONG_OBJECT, f'cannot change materialized view "{name}"', hint=hint, part=pb.PART_NAMESPACE
     )
@@ -659,8 +659,8 @@ def _check_view_write(principal: Principal, name: str, record: Namespace) -> Non
     if record.view is not None:
         message = f'cannot write to view "{name}" with this statement'
         hint = (
-            "only INSERT, UPDATE and DELETE without BATCHES write through a simple view; in MERGE, COPY and other "
-            f"writes, name its table, which SHOW CREATE VIEW {sql_table(name)} shows"
+            "simple views support only INSERT, UPDATE and DELETE without BATCHES; for MERGE, COPY and other "
+            f"writes, use the underlying table (see SHOW CREATE VIEW {sql_table(name)})"
         )
         raise errors.error(errors.NOT_SUPPORTED, message, hint=hint, part=pb.PART_NAMESPACE).about(written_view=name)
     if principal.writes_into != name:

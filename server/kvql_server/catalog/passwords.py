@@ -46,10 +46,10 @@ def hash_password(password: str) -> str:
     if is_hash(password):
         # refuse a hash with other parameters, because it could need too much memory at each login
         if _HASHER.check_needs_rehash(_split(password)[1]):
-            raise errors.error(errors.INVALID, "the hash of the password was made with other parameters of Argon2id")
+            raise errors.error(errors.INVALID, "the password hash uses unsupported Argon2id parameters")
         return password
     if not password or len(password.encode()) > PASSWORD_BYTES_MAX:
-        raise errors.error(errors.INVALID, f"a password must have 1 to {PASSWORD_BYTES_MAX:,} bytes")
+        raise errors.error(errors.INVALID, f"password must be between 1 and {PASSWORD_BYTES_MAX:,} bytes long")
     if scram.is_verifier(password):
         salt, keys = scram.parse(password)
         return f"$scram${salt.hex()}{_HASHER.hash(keys)}"

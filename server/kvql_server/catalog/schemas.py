@@ -179,7 +179,7 @@ async def check_creation(transaction: Transaction, subject: Subject, name: str) 
     record = await schema(transaction, name)
     if record is None or not record.gives(subject, CREATE):
         grant = f"GRANT CREATE ON SCHEMA {sql_name(name)} TO {sql_name(subject.name)}"
-        hint = None if record is None else f"ask {record.owner} for the right: {grant}"
+        hint = None if record is None else f"ask {record.owner} to run {grant}"
         raise errors.error(errors.PERMISSION_DENIED, f"permission denied for schema {name}", hint=hint)
 
 

@@ -21,7 +21,7 @@ _ANY_VERIFIER: Final = re.compile(r"SCRAM-SHA-[\w-]+\$-?\d+:.*|md5[0-9a-f]{32}",
 _SALT: Final = r"(?:[A-Za-z0-9+/]{4}){0,63}[A-Za-z0-9+/]{2}(?:[A-Za-z0-9+/][A-Za-z0-9+/=]|==)"
 _KEY: Final = r"[A-Za-z0-9+/]{43}="
 _VERIFIER: Final = re.compile(rf"SCRAM-SHA-256\$([0-9]{{1,10}}):({_SALT})\$({_KEY}):({_KEY})")
-_HINT: Final = f"give the password itself, or its SCRAM-SHA-256 verifier with {ITERATIONS} iterations"
+_HINT: Final = f"supply the plaintext password, or its SCRAM-SHA-256 verifier with {ITERATIONS} iterations"
 
 
 def is_verifier(text: str) -> bool:
@@ -33,7 +33,7 @@ def parse(text: str) -> tuple[bytes, bytes]:
     """Return the salt and the keys of a verifier. Raise 22023 if it cannot be used for logins."""
     text = text.strip()
     if text.startswith("md5"):
-        raise errors.error(errors.INVALID, "a password cannot be given as an MD5 verifier", hint=_HINT)
+        raise errors.error(errors.INVALID, "MD5-hashed passwords are not supported", hint=_HINT)
     found = _VERIFIER.fullmatch(text)
     if found is None:
         raise errors.error(errors.INVALID, "the password is not a valid SCRAM-SHA-256 verifier", hint=_HINT)
@@ -43,7 +43,7 @@ def parse(text: str) -> tuple[bytes, bytes]:
     salt = base64.b64decode(found[2])
     keys = base64.b64decode(found[3]) + base64.b64decode(found[4])
     if keys == keys_of("", salt):
-        raise errors.error(errors.INVALID, "the SCRAM verifier is that of an empty password")
+        raise errors.error(errors.INVALID, "the SCRAM verifier was generated from an empty password")
     return salt, keys
 
 

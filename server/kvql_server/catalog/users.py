@@ -71,10 +71,10 @@ def read(path: Path) -> list[Listed]:
     except ValueError as e:
         raise UsersFileError(f"{path} is not valid JSON: {e}") from None
     if not isinstance(rows, list):
-        raise UsersFileError(f"{path} must hold a list of users")
+        raise UsersFileError(f"{path} must contain a list of users")
     users = [_listed(path, place, row) for place, row in enumerate(rows, 1)]
     if len({user.name for user in users}) != len(users):
-        raise UsersFileError(f"{path} names a user twice")
+        raise UsersFileError(f"{path} contains a duplicate username")
     return users
 
 
@@ -83,7 +83,7 @@ def _listed(path: Path, place: int, row: Any) -> Listed:
         raise UsersFileError(f'user {place} in {path} must have "username", "password" and "perms", and nothing else')
     name, password, perms = row["username"], row["password"], row.get("perms", [])
     if not isinstance(name, str) or not isinstance(password, str) or not password:
-        raise UsersFileError(f"user {place} in {path} needs a name and a password that is not empty")
+        raise UsersFileError(f"user {place} in {path} must have a username and a non-empty password")
     try:
         rules.check_user_name(name)
         if scram.is_verifier(password):
@@ -91,7 +91,7 @@ def _listed(path: Path, place: int, row: Any) -> Listed:
     except errors.Error as e:
         raise UsersFileError(f"user {place} in {path}: {e.message}") from None
     if not isinstance(perms, list) or not all(isinstance(p, str) for p in perms) or not set(perms) <= {ADMIN}:
-        raise UsersFileError(f'the perms of user {place} in {path} may be [] or ["{ADMIN}"]')
+        raise UsersFileError(f'"perms" for user {place} in {path} must be [] or ["{ADMIN}"]')
     return Listed(name, password, tuple(perms))
 
 

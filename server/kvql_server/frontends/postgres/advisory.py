@@ -38,7 +38,7 @@ class _Lock(NamedTuple):
 
 
 def _too_many() -> errors.Error:
-    return errors.error(errors.LIMIT, f"a session has at most {LOCKS_MAX:,} advisory locks")
+    return errors.error(errors.LIMIT, f"too many advisory locks (the limit is {LOCKS_MAX:,} per session)")
 
 
 class Locks:
@@ -72,7 +72,7 @@ class Locks:
         """Compute the function with this name, such as ``pg_try_advisory_xact_lock_shared``."""
         if not call.engine.abilities.is_only_server and call.lane.asked_rows is None:
             message = f"{name} is not supported inside a view if several servers use the store"
-            raise errors.error(errors.NOT_SUPPORTED, message, hint="call it in the query itself")
+            raise errors.error(errors.NOT_SUPPORTED, message, hint="call the function directly in your query")
         call.work.check()
         lock = _Lock((lock_modes.ADVISORY, "", key), "shared" in name, "xact" not in name)
         if "unlock" in name:

@@ -53,12 +53,12 @@ class Channels:
         """Note an action. UNLISTEN without a channel ends all subscriptions."""
         action = _Action(verb, self.session.lane.namespace, channel.encode(), payload.encode())
         if verb != "UNLISTEN" and not self.session.backend.engine.abilities.is_only_server:
-            message = f"{verb} is not supported on this store, because a message would miss the other servers"
+            message = f"{verb} is not supported on this store, because notifications cannot reach other servers"
             raise errors.error(errors.NOT_SUPPORTED, message, hint="use a cursor on WATCH")
         if len(action.channel) > _NAME_BYTES or not (channel or verb == "UNLISTEN"):
-            raise errors.error(errors.INVALID, f"the name of a channel has 1 to {_NAME_BYTES} bytes")
+            raise errors.error(errors.INVALID, f"channel name must be between 1 and {_NAME_BYTES} bytes long")
         if len(action.payload) > _PAYLOAD_BYTES:
-            raise errors.error(errors.INVALID, f"a payload has at most {_PAYLOAD_BYTES:,} bytes")
+            raise errors.error(errors.INVALID, f"payload string too long (the limit is {_PAYLOAD_BYTES:,} bytes)")
         if action not in self.pending:  # equal notifications of a transaction are sent once
             self.session.held.take(_ENTRY_BYTES + len(action.payload))
             self.pending[action if verb == "NOTIFY" else len(self.pending)] = action
@@ -119,7 +119,7 @@ class Channels:
         session, connection = self.session, self.session.connection
         session.revision = max(session.revision, revision)
         if (size := len(self.waiting) + len(connection.out)) > WAITING_BYTES or len(message) > session.held.left:
-            connection.cut_off(f"it has not read {size:,} bytes of notifications")
+            connection.cut_off(f"the client has not read {size:,} bytes of notifications")
             return
         session.held.take(len(message))
         self.waiting += message

@@ -47,7 +47,7 @@ async def execute(portal: Portal, most: int) -> None:
     session.last = portal.statement
     portal.statement.check_allowed(session)
     if portal.is_complete and not portal.columns:
-        raise errors.error("55000", "the portal has run already")
+        raise errors.error("55000", "the portal has already been executed")
     if node is None:
         portal.describe()
         session.connection.out += wire.EMPTY
@@ -66,8 +66,8 @@ async def execute(portal: Portal, most: int) -> None:
 
 async def _rows(portal: Portal, most: int) -> str | None:
     if portal.is_endless and most == ALL:
-        hint = "write DECLARE c CURSOR FOR WATCH …, and then FETCH ALL FROM c for the next changes"
-        raise errors.error(errors.NOT_SUPPORTED, "WATCH without a cursor is not supported: it never ends", hint=hint)
+        hint = "use DECLARE c CURSOR FOR WATCH …, and then FETCH ALL FROM c for the next changes"
+        raise errors.error(errors.NOT_SUPPORTED, "WATCH without a cursor is not supported, because it would never finish", hint=hint)
     if portal.result is not None:
         await portal.check_rights()
     result = portal.result or await portal.start(is_cursor=most != ALL)
@@ -255,7 +255,7 @@ async def _execute(portal: Portal, node: ast.Execute) -> str:
     if len(node.arguments) != len(statement.parameters):
         raise errors.error(errors.SYNTAX, f'wrong number of parameters for prepared statement "{node.name}"')
     if type(statement.node) in _COMMANDS or statement.node is None:
-        raise errors.error(errors.NOT_SUPPORTED, "EXECUTE of a statement about the session is not supported")
+        raise errors.error(errors.NOT_SUPPORTED, "EXECUTE is not supported for session or transaction control statements")
     await statement.check_columns(session)
     if node.arguments:
         pairs = zip(node.arguments, statement.parameters, strict=True)
@@ -320,7 +320,7 @@ async def _fetch(portal: Portal, node: ast.Fetch) -> str:
     await cursor.check_rights()
     columns = () if node.move else cursor.columns or ()
     if portal.columns not in (None, columns):
-        raise wire.changed_type("the cursor has other columns")
+        raise wire.changed_type("the cursor's columns have changed")
     portal.columns, portal.formats = columns, cursor.formats if portal.is_simple else portal.formats
     if cursor.is_scrollable:
         rows = cursor.scroll(direction, count)

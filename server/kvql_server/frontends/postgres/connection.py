@@ -104,7 +104,7 @@ class Connection(Stream):
         return self._transport.get_extra_info("cipher") or ()
 
     def cut_off(self, why: str) -> None:
-        _LOG.warning("the PostgreSQL client at %s was cut off: %s", self.peer, why)
+        _LOG.warning("the PostgreSQL client at %s was disconnected: %s", self.peer, why)
         self.close(errors.error(errors.CONNECTION_LOST, f"terminating connection: {why}"))
 
     def _stop(self) -> None:
@@ -268,6 +268,6 @@ def _options(text: str) -> dict[str, str]:
     while at < len(text):
         if (option := _OPTION.match(text, at)) is None:
             message = f"the option {text[at:].split()[0]} is not supported"
-            raise errors.error(errors.NOT_SUPPORTED, message, hint="write -c name=value")
+            raise errors.error(errors.NOT_SUPPORTED, message, hint="pass settings as -c name=value")
         found[option[1].replace("-", "_")], at = re.sub(r"\\(.)", r"\1", option[2]), option.end()
     return found

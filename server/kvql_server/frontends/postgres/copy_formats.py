@@ -40,7 +40,7 @@ class Format:
         if other := options.keys() - _OPTIONS[name]:
             raise errors.error(errors.NOT_SUPPORTED, f"COPY option {min(other)} is not supported in {name} format")
         if str(options.get("encoding", "utf8")).lower() not in ("utf8", "utf-8", "unicode"):
-            raise errors.error(errors.NOT_SUPPORTED, "COPY with another ENCODING than UTF8 is not supported")
+            raise errors.error(errors.NOT_SUPPORTED, "COPY with an ENCODING other than UTF8 is not supported")
         header = str(options.get("header", False)).lower()
         if header not in (*TRUTHS, "match"):
             raise errors.error(errors.SYNTAX, 'header requires a Boolean value or "match"')
@@ -51,7 +51,7 @@ class Format:
         self._quote = _character(options, "quote", '"' if self.is_csv else "\\")
         self._escape = _character(options, "escape", self._quote.decode())
         if self._delimiter in self._null + self._quote or (not self.is_csv and self._delimiter.isalnum()):
-            raise errors.error(errors.INVALID, f'COPY delimiter cannot be "{self._delimiter.decode()}" here')
+            raise errors.error(errors.INVALID, f'COPY delimiter cannot be "{self._delimiter.decode()}" with these options')
         self._quoted, self._nullable, self._not_null = [
             _places(options.get(f"force_{what}", ()), names) for what in ("quote", "null", "not_null")
         ]
@@ -201,7 +201,7 @@ class Rows:
             if self._needs_head:
                 self._needs_head = False
                 if form.checks_header and list(cells) != [name.encode() for name in form.names]:
-                    raise bad_data(f"the header line does not name the columns {', '.join(form.names)}")
+                    raise bad_data(f"the header line does not match the columns {', '.join(form.names)}")
             elif len(cells) < len(form.names):
                 raise bad_data(f'missing data for column "{form.names[len(cells)]}"')
             elif len(cells) > len(form.names):

@@ -40,7 +40,7 @@ class Dialogue:
             await self._connection.send()
             self._connection.close()
         elif kind == "p":
-            raise wire.violation("a password was not asked for")
+            raise wire.violation("unexpected password message")
         elif kind == "S" or not (self._skips or kind in "dcf"):  # the last are the rest of a COPY that has failed
             session.is_ready = False
             if kind != "S":

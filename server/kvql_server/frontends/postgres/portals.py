@@ -224,7 +224,7 @@ class Portal:
                     await connection.send()
                     work.renew(math.inf if left_s is None else left_s)  # a slow reader does not use up the time
         except errors.Error:
-            work.cancel(errors.error("55000", "the cursor has failed, and cannot go on"))
+            work.cancel(errors.error("55000", "the cursor cannot be used after an error"))
             raise
         self.tell_notices()
         return count

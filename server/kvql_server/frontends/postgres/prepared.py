@@ -68,7 +68,7 @@ async def parsed(session: Session, text: str) -> list[ast.Statement]:
     found = islice(parser.statements(text, work.check, postgres=True), STATEMENTS_MAX + 1)
     statements = await computed(work, len(text), lambda: list(found))
     if len(statements) > STATEMENTS_MAX:
-        raise errors.error(errors.TOO_COMPLEX, f"a text has at most {STATEMENTS_MAX:,} statements")
+        raise errors.error(errors.TOO_COMPLEX, f"too many statements in one request (the limit is {STATEMENTS_MAX:,})")
     return statements
 
 
@@ -392,8 +392,8 @@ def _check_stored_dates(definition: ast.Statement) -> None:
     """Refuse a date that other sessions would read differently. The catalog stores the literals of a definition."""
     for literal in nodes_in(definition, ast.Literal):
         if isinstance(literal.value, str) and _YEAR_LAST.match(literal.value):
-            message = "with DateStyle DMY, a definition supports only dates that begin with the year"
-            raise errors.error(errors.NOT_SUPPORTED, message, hint="write it like '2026-02-01'", span=literal.span)
+            message = "with DateStyle DMY, dates in table, index and view definitions must begin with the year"
+            raise errors.error(errors.NOT_SUPPORTED, message, hint="use ISO format, as in '2026-02-01'", span=literal.span)
 
 
 def _names_objects(column: Column) -> bool:

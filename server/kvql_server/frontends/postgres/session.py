@@ -157,13 +157,13 @@ class Session(LaneSession):
         own = IDLE_TIMEOUT if self.block else "idle_session_timeout"
         idle_max_s = self._patience_s(IDLE_TIMEOUT)
         if connection.is_clogged and idle_s > (unread_s := self._patience_s(STATEMENT_TIMEOUT)):
-            connection.cut_off(f"it has not read its answers for {unread_s:g} s")
+            connection.cut_off(f"the client has not read its results for {unread_s:g} s")
         elif not connection.is_idle:
             return
         elif connection.messages.is_partial and self.is_ready and idle_s > limits.handshake_timeout_s:
-            connection.cut_off(f"the rest of its message has not arrived for {limits.handshake_timeout_s:g} s")
+            connection.cut_off(f"the client did not complete its message within {limits.handshake_timeout_s:g} s")
         elif not self.is_ready and idle_s > idle_max_s:
-            connection.cut_off(f"it has not finished its statement for {idle_max_s:g} s")
+            connection.cut_off(f"the client did not finish its statement within {idle_max_s:g} s")
         elif self.is_ready and idle_s > self.settings.asked_s(own):
             connection.close(errors.error("25P03" if self.block else "57P05", f"terminating connection due to {own}"))
         else:
@@ -320,7 +320,7 @@ class Session(LaneSession):
         """Give a statement its name, or remove the one with this name."""
         if statement is not None:
             if name and name not in self.statements and len(self.statements) >= STATEMENTS_MAX:
-                message = f"a session has at most {STATEMENTS_MAX:,} prepared statements"
+                message = f"too many prepared statements (the limit is {STATEMENTS_MAX:,} per session)"
                 raise errors.error(errors.LIMIT, message, hint="remove some with DEALLOCATE")
             self.held.take(statement.size + len(name))
         if (old := self.statements.pop(name, None)) is not None:
@@ -341,7 +341,7 @@ class Session(LaneSession):
         if name and name in self.portals:
             raise errors.error("42P03", f'cursor "{name[:64]}" already exists')
         if name and len(self.portals) >= PORTALS_MAX:
-            raise errors.error(errors.LIMIT, f"a session has at most {PORTALS_MAX:,} cursors", hint="CLOSE some")
+            raise errors.error(errors.LIMIT, f"too many open cursors (the limit is {PORTALS_MAX:,} per session)", hint="close the cursors that you no longer need")
         self.close_portal(name)
         self.held.take(portal.size)
         self.portals[name], portal.number = portal, self.opened
@@ -424,7 +424,7 @@ class Session(LaneSession):
         if (transaction := self.lane.transaction) is not None and transaction.failed:
             raise control.aborted(transaction)
         if self._has_failed:
-            message = "current transaction is aborted, commands ignored until ROLLBACK"
+            message = "current transaction is aborted, commands ignored until end of transaction block"
             raise errors.error(errors.TRANSACTION_ABORTED, message)
 
     def check_block(self, what: str) -> None:

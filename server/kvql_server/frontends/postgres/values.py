@@ -58,6 +58,6 @@ def encoder(sql: SqlType, is_binary: int, rules: Rules) -> Encoder:
         except OverflowError:
             raise errors.error(errors.OVERFLOW, f"{sql.title} out of range") from None
         except (struct.error, ValueError):
-            raise changed_type(f"a value has no binary form of type {sql.title}") from None
+            raise changed_type(f"a value cannot be sent in binary format as type {sql.title}") from None
 
     return encode

@@ -75,8 +75,8 @@ class Messages:
             del data[:5]
             return kind, b""
         if size > self.bytes_max:
-            hint = "send less at a time, or use COPY (message_bytes_max is the setting)" if start else None
-            raise errors.error(TOO_LARGE, f"a message has at most {self.bytes_max:,} bytes, not {size:,}", hint=hint)
+            hint = "send less data at a time, use COPY, or increase the message_bytes_max setting" if start else None
+            raise errors.error(TOO_LARGE, f"message is too large ({size:,} bytes; the limit is {self.bytes_max:,})", hint=hint)
         if len(data) < start + size:
             return None
         body, self._has_begun = bytes(data[start + 4 : start + size]), True
@@ -182,7 +182,7 @@ def read_bind(data: bytes) -> Bind:
 def read_target(data: bytes) -> tuple[bool, str]:
     """Return whether Describe or Close is about a portal, and the name."""
     if data[:1] not in (b"S", b"P"):
-        raise violation("the message names neither a statement nor a portal")
+        raise violation("invalid DESCRIBE or CLOSE message subtype")
     return data[:1] == b"P", read_text(data[1:])
 
 

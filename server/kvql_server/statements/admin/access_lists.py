@@ -50,7 +50,7 @@ async def show(transaction: Transaction, call: Call) -> Result:
         return await _roles(transaction, call, subject)
     if command.what == pb.AccessListCommand.GRANTS:
         return await _grants(transaction, call, subject)
-    raise errors.error(errors.INVALID, "unknown list")
+    raise errors.error(errors.INVALID, "unrecognized kind of SHOW statement")
 
 
 async def _listed(transaction: Transaction, subject: Subject, read: Callable[[Transaction], Awaitable[T]]) -> T:
@@ -74,7 +74,7 @@ async def _users(transaction: Transaction, call: Call, subject: Subject) -> Resu
                 hint = "to see how much is used, run SELECT * FROM pg_user_budgets" if has_budget else None
                 notices.append(Notice(limits, hint))
             if not user.can_login:
-                notices.append(Notice(f"user {name} has NOLOGIN"))
+                notices.append(Notice(f"user {name} is not permitted to log in (NOLOGIN)"))
     return Result(USERS, rows, len(rows), notices=notices)
 
 

@@ -77,18 +77,18 @@ async def show_create(transaction: Transaction, call: Call) -> Result:
     printer = Printer(name, record, call.dialect)
     creation = Creation(printer, counters, tables)
     rows = [(f"{one.text};",) for one in creation.statements(options, taken)]
-    hint = "it was declared under other rules; kvql copy and EXPORT keep these"
+    hint = "the definition uses different SQL rules from this session; use kvql copy or EXPORT to preserve them"
     notices: list[Notice] = [
-        WarningNotice(f"the meaning may change: {doubt}", hint) for doubt in dict.fromkeys(printer.doubts)
+        WarningNotice(f"the printed definition may behave differently: {doubt}", hint) for doubt in dict.fromkeys(printer.doubts)
     ]
     if len({call.dialect.name_key(field.name) for field in record.fields}) < len(record.fields):
-        message = f"{name} has columns that differ only in case, so only PostgreSQL's rules can create it"
+        message = f"{name} has columns that differ only in case, so creating it requires PRAGMA rules = postgres"
         notices.append(WarningNotice(message, "use kvql copy, or SHOW CREATE TABLE on the PostgreSQL port"))
     return Result(_STATEMENTS, rows, len(rows), notices + _left_out(creation))
 
 
 def _left_out(creation: Creation) -> list[Notice]:
-    return [Notice(f"the statements leave out the name and options of sequence {name}") for name in creation.left_out]
+    return [Notice(f"these statements omit the name and options of sequence {name}") for name in creation.left_out]
 
 
 async def describe(transaction: Transaction, call: Call) -> Result:

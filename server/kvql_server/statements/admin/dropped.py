@@ -132,7 +132,7 @@ async def put_away(
     else:
         storages.append(storage)
     if gives_way:
-        return [WarningNotice(f"the disk is full, so {found.noun} {name} is removed at once, and cannot be restored")]
+        return [WarningNotice(f"the disk is full, so {found.noun} {name} was removed permanently and cannot be restored")]
     if not keep_us or not call.dialect.suggests_undo:
         return []
     time = display(timedelta(microseconds=keep_us))
@@ -166,7 +166,7 @@ async def restore(transaction: Transaction, call: Call) -> Result:
         raise errors.error(
             errors.NO_SUCH_NAMESPACE,
             f"there is no dropped namespace {name}",
-            hint="SHOW NAMESPACES lists those that can be restored",
+            hint="SHOW NAMESPACES lists the namespaces that can be restored",
             part=pb.PART_NAMESPACE,
         )
     try:
@@ -190,7 +190,7 @@ async def restore(transaction: Transaction, call: Call) -> Result:
     notices = []
     if PUBLIC in record.options:
         hint = f"ALTER NAMESPACE {sql_table(new)} SET (public = TRUE)"
-        notices = [Notice(f"{record.noun} {new} is not public any more", hint)]
+        notices = [Notice(f"{record.noun} {new} is no longer public", hint)]
     notices += read_lag_notices(new, record)
     options = {name: value for name, value in record.options.items() if name not in NEVER_RESTORED}
     record = msgspec.structs.replace(record, options=options)
@@ -252,8 +252,8 @@ async def finish_purge(call: Call) -> None:
         if (files := management.rewriting(call.engine)) is not None:
             await files.finish_purge(call.work.pause)
     except base.StoreFull as e:
-        message = f"the namespace was dropped, but its values are still in the files: {e}"
-        raise errors.error(errors.DISK_FULL, message, hint="free some space; the server then removes them") from e
+        message = f"the namespace was dropped, but its data is still on disk: {e}"
+        raise errors.error(errors.DISK_FULL, message, hint="free some disk space so that the data can be erased") from e
 
 
 async def remove_due(engine: ManagedEngine, catalog: Catalog, pause: base.Pause = base.at_once) -> bool:
@@ -282,7 +282,7 @@ async def remove_due(engine: ManagedEngine, catalog: Catalog, pause: base.Pause 
         done = await _remove(transaction, engine, catalog, [key for _, key in due], pause)
         return True  # after a conflict, the same ones are due again
     except base.StoreFull as e:
-        _LOG.warning("a dropped namespace cannot be removed yet: %s", e)
+        _LOG.warning("could not remove a dropped namespace yet: %s", e)
         return False
     finally:
         transaction.close()

@@ -37,11 +37,11 @@ async def grant(transaction: Transaction, call: Call) -> Result:
         return await roles.grant(transaction, call)
     rights = sorted(set(command.rights))
     if not rights or not set(rights) <= NAMES.keys():
-        raise errors.error(errors.INVALID, "the rights are READ, WRITE and ADMIN")
+        raise errors.error(errors.INVALID, "privilege must be READ, WRITE or ADMIN")
     prefix = prefix_of(command.pattern) if command.HasField("pattern") else ""
     if prefix and ADMIN in rights:
         raise errors.error(
-            errors.INVALID, "ADMIN cannot be limited to some keys", hint="grant READ or WRITE with WHERE KEY LIKE"
+            errors.INVALID, "ADMIN cannot be restricted to a key prefix", hint="grant READ or WRITE with WHERE KEY LIKE"
         )
     if not command.namespace:
         return await _everywhere(transaction, call, rights, prefix)
@@ -50,8 +50,8 @@ async def grant(transaction: Transaction, call: Call) -> Result:
     if prefix and record.view is not None and not command.revoke:
         raise errors.error(
             errors.NOT_SUPPORTED,
-            f"a right on view {name} cannot be limited to some keys",
-            hint="grant it without WHERE KEY, and limit the rights on the view's tables",
+            f"privileges on view {name} cannot be restricted to a key prefix",
+            hint="omit WHERE KEY, and restrict the privileges on the view's tables instead",
             part=pb.PART_PATTERN,
         )
     holder = await roles.existing(transaction, call, command.grantee)
@@ -59,8 +59,8 @@ async def grant(transaction: Transaction, call: Call) -> Result:
     if len(changed) > max(GRANTS_MAX, len(record.grants)):
         raise errors.error(
             errors.LIMIT,
-            f"namespace {name} has {GRANTS_MAX:,} rights, which is the limit",
-            hint="create a role, and grant the rights to it",
+            f"namespace {name} has too many grants (the limit is {GRANTS_MAX:,})",
+            hint="grant the privileges to a role instead of to individual users",
         )
     record = msgspec.structs.replace(record, grants=changed)
     transaction.put(SYSTEM_NAMESPACE, NAMESPACE + name, encode(record), None)
@@ -71,7 +71,7 @@ async def grant(transaction: Transaction, call: Call) -> Result:
 async def _everywhere(transaction: Transaction, call: Call, rights: Sequence[int], prefix: str) -> Result:
     """Carry out GRANT and REVOKE with ``ON NAMESPACE *``."""
     command = call.request.grant
-    await call.access.check_admin(transaction, call.principal, "grant or revoke rights on all namespaces")
+    await call.access.check_admin(transaction, call.principal, "grant or revoke privileges on all namespaces")
     holder = await roles.existing(transaction, call, command.grantee)
     perms = holder.perms
     if ADMIN in rights:
@@ -113,11 +113,11 @@ async def _left(transaction: Transaction, call: Call, record: Namespace, rights:
         return []
     why = "an administrator" if subject.is_admin else "the owner" if subject.owns(record) else ""
     if why:
-        return [Notice(f"{grantee} still has all rights on {record.noun} {name}, as {why}")]
+        return [Notice(f"{grantee} still has all privileges on {record.noun} {name} as {why}")]
     grants = [one for one in subject.grants_on(record) if one.right >= min(rights)]
     text = "; ".join(written(one, name, record, grantee) for one in grants[:3])
-    message = f"{grantee} still has the right {NAMES[min(rights)]} on {record.noun} {name}"
-    return [Notice(message, f"it follows from {text}")]
+    message = f"{grantee} still has the {NAMES[min(rights)]} privilege on {record.noun} {name}"
+    return [Notice(message, f"the privilege comes from {text}")]
 
 
 def written(grant: Grant, name: str, record: Namespace, holder: str) -> str:
@@ -139,12 +139,12 @@ def prefix_of(pattern: str) -> str:
     if _PREFIX.fullmatch(pattern) is None:
         raise errors.error(
             errors.INVALID,
-            "a right can cover only the keys with one prefix",
-            hint=f"write KEY LIKE {quote(pattern_of(prefix))}",
+            "the key pattern of a grant must be a prefix followed by %",
+            hint=f"use KEY LIKE {quote(pattern_of(prefix))}",
             part=pb.PART_PATTERN,
         )
     if len(prefix.encode()) > KEY_BYTES_MAX:
-        raise errors.error(errors.INVALID, "the prefix is longer than a key can be", part=pb.PART_PATTERN)
+        raise errors.error(errors.INVALID, f"key prefix is too long (the limit is {KEY_BYTES_MAX:,} bytes)", part=pb.PART_PATTERN)
     return prefix
 
 

@@ -95,7 +95,7 @@ async def _new_index(schema: Schema, record: Namespace) -> Index | None:
         schema.skip(taken(command.name), allowed=command.if_not_exists)
         return None
     if sum([not index.constraint for index in record.indexes]) >= INDEXES_MAX:
-        raise errors.error(errors.LIMIT, f"a namespace has at most {INDEXES_MAX} indexes")
+        raise errors.error(errors.LIMIT, f"too many indexes (the limit is {INDEXES_MAX} per namespace)")
     needs_id = record.fields or index.method or not schema.transaction.abilities.has_local_indexes
     return msgspec.structs.replace(
         index,
@@ -121,9 +121,9 @@ async def _add(schema: Schema, record: Namespace, index: Index) -> Result:
     notices = []
     lists_members = bool(member_terms.listed(index, record.fields))
     if command.method not in ("", "hash") and not lists_members:
-        notices.append(f"an ordinary index was created in place of USING {short(command.method)}")
+        notices.append(f"USING {short(command.method)} was ignored, and an ordinary index was created")
     if any(map(formula_in, index.paths)) and not (index.unique or lists_members):
-        notices.append("queries use only the texts, integers and jsonb among the expressions of an index")
+        notices.append("queries can use an indexed expression only if its type is text, integer or jsonb")
     return Result(notices=list(map(Notice, notices)))
 
 
@@ -138,7 +138,7 @@ def _with_clauses(index: Index, command: pb.CreateIndexCommand, scope: Scope) ->
     for name in filter(None, (command.method, *operators, *command.included)):
         check_name(name, "clause")
     if len(command.included) > COLUMNS_MAX:
-        raise errors.error(errors.INVALID, f"an index includes at most {COLUMNS_MAX} fields")
+        raise errors.error(errors.INVALID, f"too many fields in INCLUDE (the limit is {COLUMNS_MAX})")
     return msgspec.structs.replace(
         index,
         descending=tuple([at for at, one in enumerate(command.columns) if one.descending]),
@@ -206,7 +206,7 @@ async def _paths(schema: Schema, record: Namespace) -> tuple[tuple[str, ...], ..
     """Return the paths of the fields that a CREATE INDEX names. Raise 42703 for a column that cannot be indexed."""
     command = schema.call.request.create_index
     if not 0 < len(command.columns) <= COLUMNS_MAX:
-        raise errors.error(errors.INVALID, f"an index has 1 to {COLUMNS_MAX} fields")
+        raise errors.error(errors.INVALID, f"an index must have between 1 and {COLUMNS_MAX} fields")
     scope = Scope.of(command.namespace, record, schema.dialect)
     out: list[tuple[str, ...]] = []
     for item, column in enumerate(command.columns, 1):
@@ -216,7 +216,7 @@ async def _paths(schema: Schema, record: Namespace) -> tuple[tuple[str, ...], ..
                 out.append((FORMULA, await formulas.for_index(schema, scope, column.expression)))
             continue
         if not column.path or FORMULA in map(exact, column.path):
-            raise errors.error(errors.INVALID, "an indexed field needs a name")
+            raise errors.error(errors.INVALID, "missing or invalid field name in index definition")
         with about(item, pb.PART_COLUMN):
             found = scope.find(list(column.path))
             if found.column != "value":
@@ -257,5 +257,5 @@ async def _duplicated(transaction: Transaction, namespace: str, built: BuiltInde
     return errors.error(
         errors.KEY_EXISTS,
         f'could not create unique index "{title}"',
-        hint=next((f"{shown(entry.value)} occurs twice" for entry in entries if entry is not None), None),
+        hint=next((f"{shown(entry.value)} is duplicated" for entry in entries if entry is not None), None),
     ).about(table=namespace, constraint=title)

@@ -58,7 +58,7 @@ async def create(transaction: Transaction, call: Call) -> Result:
         raise errors.error(
             errors.DUPLICATE_NAMESPACE,
             f"{record.noun} {name} already exists",
-            hint="to keep it, write IF NOT EXISTS before the name",
+            hint="use IF NOT EXISTS to keep the existing one, or choose another name",
             part=pb.PART_NAMESPACE,
         )
     await _check_options(transaction, call, given)
@@ -104,7 +104,7 @@ async def _check_options(transaction: Transaction, call: Call, given: dict[str, 
     if given.get(PUBLIC):
         await call.access.check_publishing(transaction, call.principal, "make a namespace public")
     if content_types.allows_scripts(given.get("types")):
-        await call.access.check_publishing(transaction, call.principal, "let a namespace serve scripts")
+        await call.access.check_publishing(transaction, call.principal, "allow a namespace to serve scripts")
 
 
 async def alter(transaction: Transaction, call: Call) -> Result:
@@ -134,14 +134,14 @@ async def alter(transaction: Transaction, call: Call) -> Result:
     notices: list[Notice] = []
     if had_history and EVICT in kept and retention.HISTORY not in kept:
         hint = f"to keep history from now on: ALTER NAMESPACE {sql_table(name)} SET (history = '1h')"
-        notices.append(WarningNotice(f"the history of {record.noun} {name} ends, because it evicts", hint))
+        notices.append(WarningNotice(f"{record.noun} {name} no longer keeps history, because eviction is enabled", hint))
     return _with_doubt(Result(notices=notices), call, record, given)
 
 
 def _check_eviction(kept: dict[str, Any]) -> None:
     if EVICT in kept and MAX_BYTES not in kept and MAX_KEYS not in kept:
         hint = "set them together: (max_bytes = '1GB', evict = TRUE), or (max_bytes = NULL, evict = FALSE)"
-        raise errors.error(errors.INVALID, "option evict needs max_bytes or max_keys", hint=hint)
+        raise errors.error(errors.INVALID, "option evict requires max_bytes or max_keys", hint=hint)
 
 
 async def _alter_table(transaction: Transaction, call: Call, command: pb.AlterNamespaceCommand) -> Result:
@@ -166,11 +166,11 @@ def _check_for_table(name: str, record: Namespace, given: dict[str, Any]) -> Non
     if record.materialized and expires:
         raise errors.error(errors.NOT_SUPPORTED, f"rows of materialized view {name} cannot expire")
     if is_temporary(name) and given.keys() & {retention.HISTORY, PUBLIC}:
-        raise errors.error(errors.NOT_SUPPORTED, "a temporary table has no history, and cannot be public")
+        raise errors.error(errors.NOT_SUPPORTED, "a temporary table cannot keep history or be made public")
     if record.children and expires:
-        raise errors.error(errors.NOT_SUPPORTED, f"rows of table {name} cannot expire: a foreign key references it")
+        raise errors.error(errors.NOT_SUPPORTED, f"rows of table {name} cannot expire, because a foreign key references the table")
     if record.keyed and given.get(KEYS, TEXT) != TEXT:
-        raise errors.error(errors.NOT_SUPPORTED, f"table {name} needs keys = 'text' for its primary key")
+        raise errors.error(errors.NOT_SUPPORTED, f"table {name} has a primary key, so option keys must be 'text'")
 
 
 async def use(transaction: Transaction, call: Call) -> Result:

@@ -33,7 +33,7 @@ def read(
     names = list(command.option_names)
     values = decode_values(command.option_values, intervals=True)
     if len(names) != len(values):
-        raise errors.error(errors.INVALID, "every option needs one value")
+        raise errors.error(errors.INVALID, "each option must have exactly one value")
     out: dict[str, Any] = {}
     for item, (name, value) in enumerate(zip(names, values, strict=True), 1):
         reader = readers.get(name.lower())
@@ -59,12 +59,12 @@ def read_lag_notices(name: str, record: Namespace) -> list[Notice]:
         return []
     lag = quote(display_option(MAX_READ_LAG, record.options[MAX_READ_LAG]))
     hint = f"ALTER NAMESPACE {sql_table(name)} SET ({MAX_READ_LAG} = {lag})"
-    return [Notice(f"{record.noun} {name} no longer has the option {MAX_READ_LAG}", hint)]
+    return [Notice(f"option {MAX_READ_LAG} was removed from {record.noun} {name}", hint)]
 
 
 def _unknown(name: str, item: int, readers: Mapping[str, Reader]) -> Error:
     near = nearest(name, list(readers))
-    shown = name if name.isidentifier() and len(name) <= 64 else "of that name"
+    shown = name if name.isidentifier() and len(name) <= 64 else "with that name"
     hint = f"did you mean {near}?" if near else f"the options are {', '.join(readers)}"
     return _refused(f"option {shown} does not exist", item, hint=hint)
 
@@ -102,10 +102,10 @@ def duration_ms(name: str, least_ms: int, most_ms: int | None = None) -> Reader:
             value = parse_interval(value)
         if type(value) is not timedelta:
             example = "1h" if most_ms is None else "1s"
-            raise errors.error(errors.INVALID, f"option {name} must be a duration", hint=f"write {name} = '{example}'")
+            raise errors.error(errors.INVALID, f"option {name} must be a duration", hint=f"for example, {name} = '{example}'")
         ms = to_interval_micros(value) // 1000
         if most_ms is not None and value > timedelta(milliseconds=most_ms):
-            raise errors.error(errors.INVALID, f"option {name} can be at most {display_option(name, most_ms)}")
+            raise errors.error(errors.INVALID, f"option {name} must not exceed {display_option(name, most_ms)}")
         if not least_ms <= ms <= rules.TTL_MS_MAX:
             raise errors.error(errors.INVALID, f"option {name} is out of range")
         return ms
@@ -129,7 +129,7 @@ def time_limit(name: str) -> Reader:
 def count(name: str, least: int = 0) -> Reader:
     def read(value: Any) -> int:
         if type(value) is not int or value < least:
-            raise errors.error(errors.INVALID, f"option {name} must be an integer, {least} or more")
+            raise errors.error(errors.INVALID, f"option {name} must be an integer of at least {least}")
         return value
 
     return read
@@ -142,9 +142,9 @@ def size(name: str, least: int = 0, most: int | None = None) -> Reader:
         if type(value) is str:
             value = parse_size(value)
         if type(value) is not int:
-            raise errors.error(errors.INVALID, f"option {name} must be a size", hint=f"write {name} = '256MB'")
+            raise errors.error(errors.INVALID, f"option {name} must be a size", hint=f"for example, {name} = '256MB'")
         if most is not None and value > most:
-            raise errors.error(errors.INVALID, f"option {name} can be at most {most:,}")
+            raise errors.error(errors.INVALID, f"option {name} must not exceed {most:,}")
         if not least <= value < 2**63:
             raise errors.error(errors.INVALID, f"option {name} is out of range")
         return value

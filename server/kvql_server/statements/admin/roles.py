@@ -119,7 +119,7 @@ async def unknown(transaction: Transaction, call: Call, name: str, kind: str, it
         return errors.error(
             errors.PERMISSION_DENIED,
             f"role {name} is built in and cannot be changed",
-            hint="create another role for other rights: CREATE ROLE …",
+            hint="use CREATE ROLE to define a role with different privileges",
             item=item,
             part=pb.PART_NAME,
         )
@@ -136,7 +136,7 @@ async def unknown(transaction: Transaction, call: Call, name: str, kind: str, it
     return errors.error(errors.NO_SUCH_OBJECT, f"{kind} {name} does not exist", hint=hint, item=item, part=pb.PART_NAME)
 
 
-async def keep_administrator(transaction: Transaction, call: Call, action: str = "lose this right") -> None:
+async def keep_administrator(transaction: Transaction, call: Call, action: str = "lose the ADMIN privilege") -> None:
     """Raise error 2BP01 if the transaction leaves the store without an administrator. Raise no error if there was none
     before, as in a store that only programs without a server have used."""
     if await _has_administrator(transaction, call):
@@ -147,7 +147,7 @@ async def keep_administrator(transaction: Transaction, call: Call, action: str =
     raise errors.error(
         errors.STILL_NEEDED,
         f"the last administrator cannot {action}",
-        hint="make another one first: GRANT ADMIN ON NAMESPACE * TO …",
+        hint="make another user an administrator first: GRANT ADMIN ON NAMESPACE * TO …",
     )
 
 

@@ -29,7 +29,7 @@ _IN_QUERY: Final = re.compile(r"([?&;][^=&]*(?:password|secret|token|properties)
 
 async def show(transaction: Transaction, call: Call) -> Result:
     with transaction.looking():
-        await call.access.check_admin(transaction, call.principal, "see the settings")
+        await call.access.check_admin(transaction, call.principal, "view the server settings")
     reloader = call.sessions.reloader
     rows: list[Any] = []
     for name, value in asdict(call.settings).items():

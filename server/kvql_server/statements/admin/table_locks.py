@@ -17,7 +17,7 @@ from kvql_server.transaction import Transaction
 
 
 def _not_locked(name: str) -> Notice:
-    return Notice(f"table {name} is not locked, because you may not write all its rows", sqlstate=errors.WARNING)
+    return Notice(f"table {name} was not locked, because you do not have the WRITE privilege on all its rows", sqlstate=errors.WARNING)
 
 
 async def _may_write(transaction: Transaction, call: Call, name: str, record: Namespace) -> tuple[bool, bool]:
@@ -38,7 +38,7 @@ async def lock_tables(transaction: Transaction, call: Call) -> Result:
         locks, notices = await _named(transaction, call, through_views=not is_dump)
     if not transaction.is_block:
         message = "LOCK TABLE can only be used in transaction blocks"
-        raise errors.error(errors.NO_TRANSACTION, message, hint="start one with BEGIN")
+        raise errors.error(errors.NO_TRANSACTION, message, hint="start a transaction with BEGIN")
     block = call.lane.open_block
     if (locker := block.locker) is None or is_dump:  # in process, the session has taken the write turn
         return Result()
@@ -87,7 +87,7 @@ async def lock_writable(call: Call, locker: Locker) -> list[Notice]:
         if await locker.confirm(call.work):
             break
     if not (locks or notices):
-        notices.append(Notice("no table is locked, because there is none that you may write", sqlstate=errors.WARNING))
+        notices.append(Notice("no tables were locked, because you do not have the WRITE privilege on any table", sqlstate=errors.WARNING))
     return notices
 
 

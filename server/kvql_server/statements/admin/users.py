@@ -45,8 +45,8 @@ async def create(transaction: Transaction, call: Call) -> Result:
     if id and hashed == command.password:
         raise errors.error(
             errors.DUPLICATE_USER,
-            f"user {command.user} existed before, and needs a new password instead of an old hash",
-            hint=f"write CREATE USER {sql_name(command.user)} PASSWORD '…'",
+            f"cannot recreate dropped user {command.user} from a password hash",
+            hint=f"set a new password: CREATE USER {sql_name(command.user)} PASSWORD '…'",
         )
     roles.put_user(transaction, command.user, User(hashed, id=id, generation=_generation()))
     return Result()
@@ -123,8 +123,8 @@ async def _check_owns_nothing(transaction: Transaction, user: str, number: int) 
     for what, record in owned.items():
         if (record.owner, record.owner_id) == (user, number):
             kind, _, name = what.partition(" ")
-            message = f"user {user} cannot be dropped because {kind.lower()} {name} belongs to it"
-            hint = f"drop it, or write ALTER {kind} {sql_table(name)} OWNER TO …"
+            message = f"user {user} cannot be dropped because it owns {kind.lower()} {name}"
+            hint = f"drop the {kind.lower()}, or transfer it with ALTER {kind} {sql_table(name)} OWNER TO …"
             raise errors.error(errors.STILL_NEEDED, message, hint=hint)
 
 
@@ -146,8 +146,8 @@ async def drop(transaction: Transaction, call: Call) -> Result:
         listed = ", ".join(owned[:_LISTED_MAX]) + (", …" if len(owned) > _LISTED_MAX else "")
         raise errors.error(
             errors.STILL_NEEDED,
-            f"user {name} cannot be dropped because some namespaces belong to it: {listed}",
-            hint=f"give them to another user, or drop them: ALTER NAMESPACE {sql_table(owned[0])} OWNER TO …",
+            f"user {name} cannot be dropped because it owns these namespaces: {listed}",
+            hint=f"drop the namespaces, or transfer them with ALTER NAMESPACE {sql_table(owned[0])} OWNER TO …",
             item=1,
             part=pb.PART_NAME,
         )

@@ -16,11 +16,11 @@ async def vacuum(transaction: Transaction, call: Call) -> Result:
     if transaction.is_block:
         raise errors.error(errors.ACTIVE_TRANSACTION, "VACUUM cannot run inside a transaction block")
     if (files := management.rewriting(call.engine)) is None:
-        raise errors.error(errors.NOT_SUPPORTED, "VACUUM is not supported: another database has the files")
+        raise errors.error(errors.NOT_SUPPORTED, "VACUUM is not supported by this storage engine")
     while await dropped.remove_due(call.engine, call.access.catalog):
         await call.work.turn()
     try:
         await files.vacuum(call.work.turn)
     except base.DiskFailed as e:
-        raise errors.error(errors.DISK_FULL, f"VACUUM has not removed any value: {e}") from e
+        raise errors.error(errors.DISK_FULL, f"VACUUM failed, and no data was erased: {e}") from e
     return Result()

@@ -225,7 +225,7 @@ class _Checker:
         puts: list[Any] = [None if type(write) is Delete else write for write in writes]
         if table.record.children and any(put and put.expires_at is not None for put in puts):
             message = f'a row of table "{table.name}" cannot expire, because a foreign key references the table'
-            raise errors.error(errors.NOT_SUPPORTED, message, hint="write it without a time to live")
+            raise errors.error(errors.NOT_SUPPORTED, message, hint="write the row without a TTL")
         self._transaction.writing.widen_guards()
         olds = table.rows(await self._transaction.reading.earlier_values(table.storage, keys, earlier))
         news = table.rows([put and put.value for put in puts])
@@ -236,7 +236,7 @@ class _Checker:
         if command not in COMMANDS or not COMMANDS[command].moves_keys:
             raise violations.wrong_key(table.name, *next(iter(moves.items())))
         if in_batches:
-            raise errors.error(errors.NOT_SUPPORTED, "BATCHES cannot change a primary key", hint="leave out BATCHES")
+            raise errors.error(errors.NOT_SUPPORTED, "cannot change a primary key with BATCHES", hint="omit BATCHES")
         if (reach := self._reaches.get(table.storage)) is not None:
             for key in moves.values():
                 if not reach.may_write(key):
@@ -319,7 +319,7 @@ class _Checker:
             except Error as e:
                 if self._shows(child, name):
                     raise
-                message = e.message if e.sqlstate.startswith("23") else f'foreign key "{key.name}" cannot change a row'
+                message = e.message if e.sqlstate.startswith("23") else f'action of foreign key "{key.name}" failed'
                 raise errors.error(e.sqlstate, message).about(**e.facts).about(detail="") from None
 
     async def _assign(self, child: Table, key: Constraint, name: str, action: str, values: Values) -> None:

@@ -53,8 +53,8 @@ def conform(
         what = "a JSON array" if type(value) is Json else type_of(value).name
         raise errors.error(
             errors.TYPE_MISMATCH,
-            f"a value of this namespace must be a JSON object, not {what}",
-            hint=f"its fields are {listed([f.name for f in fields])}",
+            f"a value in this namespace must be a JSON object, not {what}",
+            hint=f"the declared fields are {listed([f.name for f in fields])}",
             part=pb.PART_VALUE,
         )
     try:

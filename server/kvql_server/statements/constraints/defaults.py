@@ -40,7 +40,7 @@ def encoded(expression: pb.Expression, now: int, field: Field, zone: str, *, has
         text = sql.text(expression)
         if len(text) <= sql.TEXT_MAX:  # DESCRIBE and EXPORT need the whole text
             return "" if text == "NULL" else b64encode(expression.SerializeToString(deterministic=True)).decode()
-    message = f"a default has at most {_STEPS_MAX} operators and operands, and {sql.TEXT_MAX:,} characters"
+    message = f"default is too large (the limits are {_STEPS_MAX} operators and operands, and {sql.TEXT_MAX:,} characters)"
     raise errors.error(errors.TOO_COMPLEX, message)
 
 
@@ -52,8 +52,8 @@ def value_of(field: Field, now: int, zone: str) -> Any:
     """Compute the default of a field for one pair, or None if it has no default. ``now`` is the time of the statement,
     in microseconds since 1970."""
     if field.sequence:
-        hint = f"give it a value, or use INSERT, which takes one from sequence {field.sequence}"
-        raise errors.error(errors.NOT_NULL, f"column {field.name} needs a value", hint=hint).about(column=field.name)
+        hint = f"supply a value, or use INSERT to generate one from sequence {field.sequence}"
+        raise errors.error(errors.NOT_NULL, f"column {field.name} requires a value", hint=hint).about(column=field.name)
     if not field.default:
         return None
     return _function(field, now if _may_read_time(field.default) else 0, zone)(None, None)
@@ -79,7 +79,7 @@ def translated(
 
 
 def _builder(now: int, field: Field, zone: str, constants: Constants | None = None) -> Builder:
-    scope = Scope(hint="a default cannot refer to columns; write text in single quotes")
+    scope = Scope(hint="a default cannot refer to columns; put strings in single quotes")
     builder = Builder(scope, now, _STEPS_MAX, shared=constants, rules=declared_rules(field, zone))
     builder.clause = "DEFAULT expressions"
     return builder

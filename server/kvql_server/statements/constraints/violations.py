@@ -56,10 +56,10 @@ def referenced(table: str, key: Constraint, values: Values) -> Error:
 
 def wrong_key(table: str, key: str, right: str) -> Error:
     message = f'key {short(key)} does not match the primary key of its row in table "{table}"'
-    hint = f"use the key {right}, or INSERT and UPDATE … SET"
+    hint = f"use the key {right}, or write the row with INSERT or UPDATE … SET"
     return errors.error(errors.CHECK_VIOLATION, message, hint=hint).about(table=table)
 
 
 def only_default(column: str, *, is_identity: bool) -> Error:
-    hint = "leave it out" + ", or use INSERT … OVERRIDING SYSTEM VALUE" * is_identity
-    return errors.error(errors.GENERATED_ALWAYS, f'column "{column}" is generated, and takes only DEFAULT', hint=hint)
+    hint = "omit the column" + ", or use INSERT … OVERRIDING SYSTEM VALUE" * is_identity
+    return errors.error(errors.GENERATED_ALWAYS, f'column "{column}" is generated and can only be set to DEFAULT', hint=hint)

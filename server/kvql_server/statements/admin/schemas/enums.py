@@ -81,11 +81,11 @@ async def _check_new(changes: Schema, name: str) -> None:
 
 def _checked(own: Sequence[str]) -> tuple[str, ...]:
     if len(own) > LABELS_MAX:
-        raise errors.error(errors.LIMIT, f"an enum has at most {LABELS_MAX:,} labels")
+        raise errors.error(errors.LIMIT, f"too many enum labels (the limit is {LABELS_MAX:,})")
     seen = set[str]()
     for label in own:
         if len(label.encode()) > LABEL_BYTES_MAX or "\0" in label:
-            hint = f"a label has at most {LABEL_BYTES_MAX} bytes, and none of them is 0"
+            hint = f"labels must be {LABEL_BYTES_MAX} bytes or less, and cannot contain NUL characters"
             raise errors.error(errors.INVALID, f'invalid enum label "{short(label)}"', hint=hint).about(
                 specific_sqlstate="42602"
             )
@@ -125,7 +125,7 @@ async def alter(changes: Schema, name: str, action: pb.Alteration) -> None:
             own[at] = own[at][0], new
             await _store(changes, name, record.with_labels(own), labels.Renaming(record.oid, {old: new}))
         case _:
-            raise errors.error(errors.INVALID, "unknown action of ALTER TYPE")
+            raise errors.error(errors.INVALID, "unrecognized ALTER TYPE action")
 
 
 async def rename(changes: Schema, name: str, new: str) -> None:
@@ -175,7 +175,7 @@ async def replace_copy(changes: Schema, table: str, old: EnumType, new: EnumType
 async def _check_own(changes: Schema, table: str, name: str) -> None:
     call = changes.call
     if await call.access.find(changes.transaction, call.principal, table) is None:
-        raise errors.error(errors.STILL_NEEDED, f"a table of another user or session depends on type {name}")
+        raise errors.error(errors.STILL_NEEDED, f"another user's or session's table depends on type {name}")
     await changes.own(table)
 
 

@@ -34,9 +34,9 @@ async def grant(transaction: Transaction, call: Call) -> Result:
         await _on_tables(changes, command)
     elif command.name == PUBLIC and not command.revoke:
         if CREATE in _rights(command.privileges, _OF_SCHEMA) and call.settings.create_namespaces != "everyone":
-            hint = "the setting create_namespaces decides this; grant the right on another schema"
+            hint = "change the create_namespaces setting, or grant CREATE on another schema"
             raise errors.error(errors.NOT_SUPPORTED, "GRANT CREATE ON SCHEMA public is not supported", hint=hint)
-        changes.notices.append(Notice("everybody has these rights on schema public already"))
+        changes.notices.append(Notice("all users already have these privileges on schema public"))
     else:
         await _on_schema(changes, command)
     return changes.result()
@@ -62,7 +62,7 @@ async def _on_schema(changes: Schema, command: pb.GrantSchemaCommand) -> None:
             old = (await changes.get(table)).grants
             if any(one.to == grantee for one in old):
                 await changes.change(table, grants=tuple([one for one in old if one.to != grantee]))
-                changes.notices[:] = [Notice(f"{grantee} also loses the rights on the tables of this schema")]
+                changes.notices[:] = [Notice(f"{grantee} also loses all privileges on the tables in this schema")]
     kept = [one for one in record.grants if one.to != grantee or one.right not in rights]
     added = [] if command.revoke else [Grant(grantee, right, id=number) for right in sorted(rights)]
     schemas.put(transaction, command.name, replace(record, grants=(*kept, *added)))
@@ -74,8 +74,8 @@ async def _on_tables(changes: Schema, command: pb.GrantSchemaCommand) -> None:
     if words >= _WRITES:
         words = words - _WRITES | {"WRITE"}
     elif words & _WRITES:
-        message = "separate rights for INSERT, UPDATE and DELETE are not supported"
-        raise errors.error(errors.NOT_SUPPORTED, message, hint="name all three, or WRITE")
+        message = "separate privileges for INSERT, UPDATE and DELETE are not supported"
+        raise errors.error(errors.NOT_SUPPORTED, message, hint="specify all three, or use WRITE")
     rights = _rights(words | {"ADMIN"} if command.revoke and "ALL" in words else words, _OF_TABLES)
     if not await schemas.may_use(changes.transaction, await changes.subject(), command.name):
         raise schemas.no_schema(command.name)

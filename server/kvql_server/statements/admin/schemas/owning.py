@@ -56,7 +56,7 @@ async def given(changes: Schema, record: _Record, owner: str) -> _Record:
         return record
     await call.access.check_admin(changes.transaction, call.principal, "change the owner of a schema or type")
     if call.principal.local and await changes.catalog.user(changes.transaction, owner) is None:
-        changes.notices.append(Notice(f"user {short(owner)} does not exist, so the owner stays {record.owner}"))
+        changes.notices.append(Notice(f"user {short(owner)} does not exist, so the owner is still {record.owner}"))
         return record
     user = await roles.user_named(changes.transaction, call, owner)
     return replace(record, owner=owner, owner_id=user.id)

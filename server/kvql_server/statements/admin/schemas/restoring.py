@@ -41,5 +41,5 @@ async def ensure_enums(changes: Schema, table: str) -> None:
         if not set(copy.labels) <= set(record.labels):
             await changes.own(table)
             if (label := await labels.lacking(changes, table, record.named(name))) is not None:
-                message = f'table {table} needs the label "{label}" of type {name}'
+                message = f'table {table} uses the label "{label}", which is missing from type {name}'
                 raise errors.error(errors.NOT_READY, message, hint="add it with ALTER TYPE … ADD VALUE")

@@ -49,7 +49,7 @@ async def add(changes: Schema, name: str, record: SchemaRecord) -> None:
         raise _taken(name)
     if name.lower().startswith("pg_") or name.lower() in (PUBLIC, *schemas.OF_CATALOG):
         raise errors.error(
-            errors.RESERVED_NAME, f'unacceptable schema name "{name}"', hint="it is reserved for built-in schemas"
+            errors.RESERVED_NAME, f'unacceptable schema name "{name}"', hint="this name is reserved for built-in schemas"
         )
     if not call.access.may_create(subject):
         raise errors.error(
@@ -75,7 +75,7 @@ async def alter(changes: Schema, name: str, action: pb.Alteration) -> None:
         schemas.put(transaction, name, await owning.given(changes, record, action.new_name))
         return
     if action.action != pb.Alteration.RENAME:
-        raise errors.error(errors.INVALID, "unknown action of ALTER SCHEMA")
+        raise errors.error(errors.INVALID, "unrecognized ALTER SCHEMA action")
     await _check_visible(changes, name, "rename")
     await add(changes, action.new_name, record)
     for prefix, rename in ((TYPE, enums.rename), (NAMESPACE, altering.rename), (SEQUENCES, sequences.rename)):
@@ -112,12 +112,12 @@ async def _check_visible(changes: Schema, name: str, verb: str) -> None:
     for table in await schemas.names_in(transaction, name, NAMESPACE):
         await call.work.turn()
         if await call.access.find(transaction, call.principal, table) is None:
-            raise errors.error(errors.PERMISSION_DENIED, f"schema {name} contains tables of other users", hint=hint)
+            raise errors.error(errors.PERMISSION_DENIED, f"schema {name} contains tables owned by other users", hint=hint)
     for own in () if subject.is_admin else await schemas.names_in(transaction, name, SEQUENCES):
         await call.work.turn()
         sequence = await changes.catalog.sequence(transaction, own)
         if sequence and not sequence.table and (sequence.owner, sequence.owner_id) != (subject.name, subject.id):
-            raise errors.error(errors.PERMISSION_DENIED, f"schema {name} contains sequences of other users", hint=hint)
+            raise errors.error(errors.PERMISSION_DENIED, f"schema {name} contains sequences owned by other users", hint=hint)
 
 
 async def empty(changes: Schema, name: str, *, cascade: bool, purge: bool) -> None:

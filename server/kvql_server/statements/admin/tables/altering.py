@@ -126,7 +126,7 @@ async def _move(schema: Schema, kind: str, name: str, action: pb.Alteration) -> 
     """Carry out RENAME TO or SET SCHEMA. Indexes and owned sequences are always in the schema of their table."""
     if action.action == _DO.SET_SCHEMA:
         if kind == INDEX or (kind == SEQUENCE and (await sequences.own(schema, name)).table):
-            raise errors.error(errors.NOT_SUPPORTED, f'cannot move "{name}" without its table')
+            raise errors.error(errors.NOT_SUPPORTED, f'cannot move "{name}" to another schema separately from its table')
         if action.new_name == schema_of(name):
             return
     if kind == INDEX:
@@ -209,7 +209,7 @@ async def _of_column(schema: Schema, table: str, field: Field, action: pb.Altera
         case _DO.ADD_IDENTITY | _DO.SET_IDENTITY | _DO.DROP_IDENTITY:
             await _of_identity(schema, table, field, action)
         case _:
-            raise errors.error(errors.INVALID, "unknown action of ALTER")
+            raise errors.error(errors.INVALID, "unrecognized ALTER action")
 
 
 def _check_plain(table: str, field: Field) -> None:
@@ -256,7 +256,7 @@ async def _check_renumbering(schema: Schema, name: str) -> None:
     is_written = sequence.counter in transaction.writes.of(SYSTEM_NAMESPACE)
     is_new = is_written and await transaction.snapshot.get(SYSTEM_NAMESPACE, sequence.counter) is None
     if not is_new:
-        raise irreversible(account, "change the numbers of a sequence")
+        raise irreversible(account, "change the value or options of a sequence")
 
 
 async def rename(schema: Schema, name: str, new: str) -> None:
@@ -306,7 +306,7 @@ async def give(schema: Schema, name: str, owner: str) -> None:
     await call.access.check_admin(transaction, call.principal, "change the owner of a namespace")
     if call.principal.local and await schema.catalog.user(transaction, owner) is None:
         # dumps name the users of another system, and a folder needs none
-        schema.notices.append(Notice(f"user {short(owner)} does not exist, so the owner stays {old.owner}"))
+        schema.notices.append(Notice(f"user {short(owner)} does not exist, so the owner is still {old.owner}"))
         return
     user = await roles.user_named(transaction, call, owner)
     given = {name: await sequences.own(schema, name)} if is_sequence else await sequences.owned(schema, name)
@@ -323,7 +323,7 @@ async def comment(transaction: Transaction, call: Call) -> Result:
     schema.check_format()
     name, text = command.name, command.text
     if len(text.encode()) > _COMMENT_BYTES_MAX:
-        raise errors.error(errors.INVALID, f"a comment has at most {_COMMENT_BYTES_MAX:,} bytes")
+        raise errors.error(errors.INVALID, f"comment is too long (the limit is {_COMMENT_BYTES_MAX:,} bytes)")
     if command.kind in (SCHEMA, TYPE):
         from kvql_server.statements.admin.schemas import owning
 

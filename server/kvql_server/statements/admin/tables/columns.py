@@ -52,8 +52,8 @@ def check_table(name: str, record: Namespace) -> None:
         raise errors.error(
             errors.INVALID,
             f"namespace {name} {phrases.NO_DECLARED_FIELDS}",
-            hint=f"documents need no declaration; to give all of them a field, "
-            f"write UPDATE {sql_table(name)} SET field = …",
+            hint=f"fields of documents don't have to be declared; to add one to every document, "
+            f"use UPDATE {sql_table(name)} SET field = …",
             part=pb.PART_NAMESPACE,
         ).about(reason=Reason.NO_DECLARED_FIELDS, subject=name)
 

@@ -66,9 +66,9 @@ async def add_all(schema: Schema, table: str, given: Sequence[pb.ConstraintDefin
         return
     schema.check_format()
     if len(given) + len((await schema.get(table)).constraints) > CONSTRAINTS_MAX:
-        raise errors.error(errors.LIMIT, f"a table has at most {CONSTRAINTS_MAX} constraints")
+        raise errors.error(errors.LIMIT, f"too many constraints (the limit is {CONSTRAINTS_MAX} per table)")
     if any(one.kind not in _ENDINGS or not {one.on_delete, one.on_update} <= _ACTIONS for one in given):
-        raise errors.error(errors.INVALID, "unknown kind of constraint or action")
+        raise errors.error(errors.INVALID, "unrecognized constraint type or referential action")
     used = {one.name for one in given}
     keys = set[tuple[str, ...]]()
     for one in sorted(given, key=lambda one: list(_ENDINGS).index(one.kind)):
@@ -129,7 +129,7 @@ async def _read(schema: Schema, table: str, given: pb.ConstraintDefinition) -> C
 
 def _columns(table: str, record: Namespace, names: Sequence[str]) -> tuple[str, ...]:
     if not 0 < len(names) <= _COLUMNS_MAX:
-        raise errors.error(errors.INVALID, f"a key has 1 to {_COLUMNS_MAX} columns")
+        raise errors.error(errors.INVALID, f"a key must have between 1 and {_COLUMNS_MAX} columns")
     columns = tuple([field_of(table, record, name).name for name in names])
     for name in columns:
         if columns.count(name) > 1:
@@ -163,7 +163,7 @@ async def _add_of_index(schema: Schema, table: str, given: pb.ConstraintDefiniti
     if index.constraint:
         raise errors.error(WRONG_STATE, f'index "{index.name}" is already associated with a constraint')
     if given.kind not in (PRIMARY_KEY, UNIQUE):
-        raise errors.error(errors.INVALID, "unknown kind of constraint or action")
+        raise errors.error(errors.INVALID, "unrecognized constraint type or referential action")
     if reason := _why_no_key(index):
         hint = "cannot create a primary key or unique constraint using such an index"
         raise errors.error(WRONG_KIND, f'index "{index.name}" {reason}', hint=hint)
@@ -268,7 +268,7 @@ async def link(schema: Schema, table: str, key: Constraint) -> None:
     if not parent.children and (EXPIRING & parent.options.keys() or await rows.expire(schema, key.parent)):
         message = f'a foreign key cannot reference table "{key.parent}", because its rows expire'
         option = EVICT if EVICT in parent.options else "default_ttl"
-        raise errors.error(errors.NOT_SUPPORTED, message, hint=f"remove {option}, and SET key.ttl = NULL in all rows")
+        raise errors.error(errors.NOT_SUPPORTED, message, hint=f"remove the {option} option, and SET key.ttl = NULL in all rows")
     await schema.change(key.parent, children=tuple(dict.fromkeys([*parent.children, table])))
     own = (await schema.get(table)).constraints
     await schema.change(table, constraints=changed(own, key.name, parent_columns=key.parent_columns))
@@ -314,11 +314,11 @@ async def _check_casts(schema: Schema, table: str, name: str) -> None:
         subject = f'foreign key "{name}" from {first.title} to {second.title}'
         hint = f'give the columns "{own}" and "{other}" the same type'
         if both == {"float4", "float8"}:
-            schema.notices.append(Notice(f"{subject} compares the stored numbers, without a cast", hint))
+            schema.notices.append(Notice(f"{subject} compares the numbers as stored, without converting their precision", hint))
         elif is_zoned:
-            schema.notices.append(Notice(f"{subject} compares in UTC, whatever zone a session has", hint))
+            schema.notices.append(Notice(f"{subject} compares values in UTC, regardless of the session's time zone", hint))
         elif second.name == "bpchar" and len(both) > 1:
-            schema.notices.append(Notice(f"{subject} refuses values that end with a space", hint))
+            schema.notices.append(Notice(f"{subject} rejects values with trailing spaces", hint))
 
 
 async def referencing(schema: Schema, table: str) -> list[tuple[str, Constraint]]:
@@ -373,7 +373,7 @@ async def drop_index(schema: Schema, table: str, index: Index, *, cascade: bool)
     record = await schema.get(table)
     if index.constraint and named(record.constraints, index.name):
         message = f"cannot drop index {index.name} because constraint {index.name} on table {table} requires it"
-        hint = f"write ALTER TABLE {sql_table(table)} DROP CONSTRAINT {sql_name(index.name)}"
+        hint = f"use ALTER TABLE {sql_table(table)} DROP CONSTRAINT {sql_name(index.name)}"
         raise errors.error(errors.STILL_NEEDED, message, hint=hint)
     schema.put(table, replace(record, indexes=tuple([one for one in record.indexes if one != index])))
     for child, key in await referencing(schema, table) if index.unique else ():

@@ -21,7 +21,7 @@ async def table(transaction: Transaction, call: Call) -> Result:
     if command.HasField("select"):
         return await _from_query(schema, command)
     if command.constraints and not command.fields:
-        raise errors.error(INVALID_DEFINITION, "a table with constraints needs columns")
+        raise errors.error(INVALID_DEFINITION, "a table with constraints must have at least one column")
     if any(field.like for field in command.fields):
         from kvql_server.statements.admin.tables import likeness
 

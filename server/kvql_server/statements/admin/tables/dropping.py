@@ -159,7 +159,7 @@ async def restored(schema: Schema, old: str, name: str, kept: records.Dropped) -
         elif field.sequence and await schema.catalog.sequence(transaction, field.sequence):
             sequences.put(schema, field.sequence, await sequences.own(schema, field.sequence))
         elif field.sequence:
-            schema.notices.append(Notice(f"column {field.name} has no default: sequence {field.sequence} was dropped"))
+            schema.notices.append(Notice(f"column {field.name} no longer has a default, because sequence {field.sequence} was dropped"))
             await schema.change_field(name, field.name, sequence="")
     living = {one.identity(table): table for table, one in await schema.visible()} if kept.parents else {}
     parents = {was: living[identity] for was, identity in kept.parents.items() if identity in living} | {old: name}
@@ -177,8 +177,8 @@ async def restored(schema: Schema, old: str, name: str, kept: records.Dropped) -
             await schema.change(
                 name, constraints=changed((await schema.get(name)).constraints, key.name, not_valid=True)
             )
-            message = f"constraint {key.name} is NOT VALID: table {key.parent} is a new one, and lacks some parents"
-            schema.notices.append(Notice(message, "to keep the old parent, restore it before its children"))
+            message = f"constraint {key.name} is NOT VALID: table {key.parent} was recreated and lacks referenced rows"
+            schema.notices.append(Notice(message, "to use the original table, restore it before the tables that reference it"))
 
 
 async def _adopt(schema: Schema, table: str, key: records.Constraint) -> None:
@@ -193,7 +193,7 @@ async def _adopt(schema: Schema, table: str, key: records.Constraint) -> None:
             if not e.sqlstate.startswith("42") or e.sqlstate == errors.PERMISSION_DENIED or not exists:
                 raise  # for a dropped table, the error says how to restore it
             reason = e.message
-    schema.notices.append(Notice(f"constraint {key.name} is dropped: {reason}"))
+    schema.notices.append(Notice(f"constraint {key.name} was dropped: {reason}"))
     return await constraints.drop(schema, table, key.name)
 
 

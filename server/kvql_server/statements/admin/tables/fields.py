@@ -33,19 +33,19 @@ async def add(
         schema.check_format()
     existing = (await schema.get(table)).fields
     if len(existing) + len(given) > FIELDS_MAX:
-        raise errors.error(errors.TOO_COMPLEX, f"a namespace has at most {FIELDS_MAX:,} fields")
+        raise errors.error(errors.TOO_COMPLEX, f"too many columns (the limit is {FIELDS_MAX:,})")
     name_key = schema.dialect.name_key
     old, new = {name_key(field.name) for field in existing}, dict[str, tuple[int, Field]]()
     for item, one in enumerate(given, 1):
         with about(item, pb.PART_COLUMN):
             check_name(name := one.name)
             if name.lower() in RESERVED and not hides:
-                hint = "every pair has this column; choose another name"
+                hint = "this is a built-in column of every namespace; choose another name"
                 raise errors.error(errors.DUPLICATE_COLUMN, f"column {name} already exists", hint=hint)
             if name_key(name) in new:
                 raise errors.error(errors.DUPLICATE_COLUMN, f"column {name} specified more than once")
             if name_key(name) in old:
-                message, hint = f"column {name} already exists", "to keep it, write IF NOT EXISTS before the name"
+                message, hint = f"column {name} already exists", "use IF NOT EXISTS to keep the existing column"
                 schema.skip(errors.error(errors.DUPLICATE_COLUMN, message, hint=hint), allowed=if_not_exists)
             else:
                 new[name_key(name)] = item, await _read(schema, one)
@@ -67,7 +67,7 @@ async def add(
 
 def check_name(name: str) -> None:
     if not 0 < len(name) <= NAME_LENGTH_MAX or not name.isprintable() or "." in name:
-        raise errors.error(errors.INVALID, "invalid field name", hint=f"1 to {NAME_LENGTH_MAX} characters, no dots")
+        raise errors.error(errors.INVALID, "invalid field name", hint=f"use 1 to {NAME_LENGTH_MAX} printable characters, without dots")
 
 
 async def _read(schema: Schema, given: pb.FieldDefinition) -> Field:

@@ -31,7 +31,7 @@ _BYTES_MAX: Final = 50_000
 _INDEX_STEPS_MAX: Final = 30
 _INDEX_GROWTH_MAX: Final = 32
 _OF_INDEX: Final = "index expression"
-_GENERATE: Final = "index a column that is GENERATED ALWAYS AS (…) STORED"
+_GENERATE: Final = "index a generated column instead: GENERATED ALWAYS AS (…) STORED"
 
 
 async def stored(
@@ -46,7 +46,7 @@ async def stored(
     """Check an expression, and return it as the catalog stores it. Its result must depend only on the row. It is
     assigned to a ``field``, or it is a condition, or neither."""
     if count_steps(expression) > STEPS_MAX or expression.ByteSize() > _BYTES_MAX:
-        message = f"a {what} has at most {STEPS_MAX:,} operators and operands, and {_BYTES_MAX:,} bytes"
+        message = f"{what} is too large (the limits are {STEPS_MAX:,} operators and operands, and {_BYTES_MAX:,} bytes)"
         raise errors.error(errors.TOO_COMPLEX, message)
     for node in nodes_of(expression, with_values=False):
         used = "subquery" if node.op in QUERIES else ""
@@ -87,10 +87,10 @@ async def for_index(schema: Schema, scope: Scope, expression: pb.Expression, *, 
     """Check an expression of an index. The engine computes it inside each commit, so it must never take long."""
     if not scope.fields:
         raise errors.error(
-            errors.NOT_SUPPORTED, "an index on an expression needs a table", hint="index the field itself"
+            errors.NOT_SUPPORTED, "expression indexes require a table with declared columns", hint="index the field itself"
         )
     if count_steps(expression) > _INDEX_STEPS_MAX:
-        message = f"an index expression has at most {_INDEX_STEPS_MAX} operators and operands"
+        message = f"index expression is too complex (the limit is {_INDEX_STEPS_MAX} operators and operands)"
         raise errors.error(errors.TOO_COMPLEX, message, hint=_GENERATE)
     formula = await stored(schema, scope, expression, _OF_INDEX, is_truth=is_truth)
     reduced(tree_of(expression), _growth)
@@ -102,13 +102,13 @@ def _growth(node: Node, operands: list[float]) -> float:
     growth = max(operands, default=1)
     function = functions.find(node.name) if node.op == pb.OP_CALL else None
     if node.op in (pb.OP_MATCH, pb.OP_ANY, pb.OP_LIKE) and not _is_quick_search(node):
-        raise _refused("a search", "it can be slow")
+        raise _refused("this search condition", "it could slow down every write")
     if isinstance(function, Scalar):
         # a field of unknown type could be a pattern
         types = [exactly(type_of(one.value)) if one.op == pb.OP_CONSTANT else ANY_TYPE for one in node.children]
         has_pattern = any(one.is_pattern for own in function.fitting(types) for one in own.parameters)
         if function.is_slow or has_pattern:
-            raise _refused(node.name, "it can be slow")
+            raise _refused(node.name, "it could slow down every write")
         constants = [one.value for one in node.children]
         growth *= max(1, function.growth(constants) if callable(function.growth) else function.growth)
         if growth > _INDEX_GROWTH_MAX:

@@ -11,8 +11,8 @@ _NEW_TYPE: Final = (
 )
 _NEW_VALUES: Final = "ADD the column without a default, SET DEFAULT, and fill it with UPDATE … SET … BATCHES"
 _OPTIONS: Final = (
-    "DROP and RENAME COLUMN write no rows if the table keeps history, and has no option public or max_bytes and no"
-    " index on its whole value; change that first"
+    "DROP and RENAME COLUMN avoid rewriting rows only if the table keeps history, has neither the public nor the"
+    " max_bytes option, and has no index on its whole value, so adjust the table first"
 )
 _NEW_TABLE: Final = "create a new table, fill it with INSERT … SELECT for one range of rows at a time, and RENAME it"
 _UNDO: Final = (
@@ -25,8 +25,8 @@ def hint_for(request: pb.Request) -> str | None:
     """Return the hint for a request whose commit was too large, or None if the general one fits."""
     if request.HasField("transaction"):
         return (
-            "nothing was written; run the large statement outside BEGIN: UPDATE … SET, DELETE FROM and RESTORE FROM"
-            " accept BATCHES there, and ALTER TABLE names a way"
+            "nothing was written; run the large statement outside a transaction, where UPDATE … SET, DELETE FROM and"
+            " RESTORE FROM accept BATCHES, and ALTER TABLE suggests an alternative if it fails"
         )
     if request.HasField("restore_revision"):
         return f"nothing was written; {_UNDO}"

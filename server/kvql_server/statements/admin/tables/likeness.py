@@ -39,7 +39,7 @@ async def create(schema: Schema, command: pb.CreateNamespaceCommand) -> None:
         copied += [index for index in source.indexes if not index.constraint and "INDEXES" in parts]
     await constraints.add_all(schema, name, added)
     if len(copied) > indexes.INDEXES_MAX:
-        raise errors.error(errors.LIMIT, f"a namespace has at most {indexes.INDEXES_MAX} indexes")
+        raise errors.error(errors.LIMIT, f"too many indexes (the limit is {indexes.INDEXES_MAX} per namespace)")
     for index in copied:
         record = await schema.get(name)
         built = await schema.built(
@@ -54,7 +54,7 @@ def _parts(words: Iterable[str]) -> frozenset[str]:
     for word in words:
         some = _PARTS if word.lstrip("-") == "ALL" else {word.lstrip("-")}
         if not some <= _PARTS:
-            raise errors.error(errors.SYNTAX, f"LIKE has no option {short(word.lstrip('-'))}")
+            raise errors.error(errors.SYNTAX, f"unrecognized LIKE option {short(word.lstrip('-'))}")
         parts = parts - some if word.startswith("-") else parts | some
     return parts
 

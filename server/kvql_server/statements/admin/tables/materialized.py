@@ -86,7 +86,7 @@ def _identifying(command: pb.RefreshViewCommand, record: Namespace) -> list[str]
     """Return the columns by which CONCURRENTLY finds the old version of a row."""
     if not record.refresh:
         message = "CONCURRENTLY cannot be used when the materialized view is not populated"
-        raise errors.error(errors.NOT_SUPPORTED, message, hint="leave out CONCURRENTLY for the first REFRESH")
+        raise errors.error(errors.NOT_SUPPORTED, message, hint="omit CONCURRENTLY for the first REFRESH")
     if command.no_data:
         raise errors.error(errors.SYNTAX, "CONCURRENTLY and WITH NO DATA options cannot be used together")
     for index in record.indexes:
@@ -112,8 +112,8 @@ async def _fill(schema: Schema, name: str, identifying: Sequence[str]) -> Result
         e.item, e.part = 0, pb.PART_UNSPECIFIED  # they count within the stored query
         if e.sqlstate != errors.NO_SUCH_NAMESPACE:
             raise
-        message = f'permission denied: the owner of materialized view "{name}" may not read all its tables'
-        raise errors.error(errors.PERMISSION_DENIED, message, hint=f"grant READ on them to {record.owner}") from None
+        message = f'permission denied: the owner of materialized view "{name}" cannot read all of its source tables'
+        raise errors.error(errors.PERMISSION_DENIED, message, hint=f"grant READ on those tables to {record.owner}") from None
 
 
 async def _as_owner(schema: Schema, name: str, record: Namespace) -> Call:

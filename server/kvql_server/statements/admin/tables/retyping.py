@@ -150,10 +150,10 @@ def _with_converted_default(schema: Schema, old: Field, new: Field) -> Field:
         else:
             return new
     if is_assignable(source, target):
-        failure.hint = "the default does not fit the new type; DROP DEFAULT first"
+        failure.hint = "the default is not valid for the new type; remove it first with DROP DEFAULT"
         raise failure
     message = f'default for column "{new.name}" cannot be cast automatically to type {target.title}'
-    raise errors.error(errors.TYPE_MISMATCH, message, hint="DROP DEFAULT first")
+    raise errors.error(errors.TYPE_MISMATCH, message, hint="remove the default first with DROP DEFAULT")
 
 
 async def _check_again(schema: Schema, table: str, names: set[str]) -> None:

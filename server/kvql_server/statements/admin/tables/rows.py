@@ -51,7 +51,7 @@ async def expire(schema: Schema, table: str) -> bool:
 
 def has_nulls(table: str, column: str) -> Error:
     message = f"column {column} of table {table} contains null values"
-    hint = "add a DEFAULT for the existing rows, or leave out NOT NULL"
+    hint = "add a DEFAULT for the existing rows, or omit NOT NULL"
     return errors.error(errors.NOT_NULL, message, hint=hint).about(table=table, column=column)
 
 
@@ -63,7 +63,7 @@ async def require(schema: Schema, table: str, column: str) -> None:
         if bytes(members_of(entry.value.text).get(column, b"null")) == b"null":
             error = has_nulls(table, column)
             name = sql_name(column)
-            error.hint = f"give them a value first: UPDATE {sql_table(table)} SET {name} = … WHERE {name} IS NULL"
+            error.hint = f"fill in the missing values first: UPDATE {sql_table(table)} SET {name} = … WHERE {name} IS NULL"
             raise error
     await schema.change_field(table, column, not_null=True)
 

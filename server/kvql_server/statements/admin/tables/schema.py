@@ -70,7 +70,7 @@ class Schema:
         """Raise 2BP01 unless the statement has CASCADE. Otherwise the caller must drop the dependent object."""
         if not allowed:
             message = f"cannot drop {dropped} because {dependent} depends on it"
-            raise errors.error(errors.STILL_NEEDED, message, hint="to drop that too, add CASCADE")
+            raise errors.error(errors.STILL_NEEDED, message, hint="add CASCADE to drop the dependent objects too")
         self.notices.append(Notice(f"drop cascades to {dependent}"))
 
     def check_format(self) -> None:
@@ -122,7 +122,7 @@ class Schema:
         record = await self.get(name)
         noun = record.noun if record.query else "table"
         if not await self.may_see(name):
-            return f"a {noun} of another user"
+            return f"another user's {noun}"
         return f"{part} {noun} {name}".lstrip()
 
     async def visible(self, right: int = READ) -> list[tuple[str, Namespace]]:
@@ -182,7 +182,7 @@ class Schema:
         tables, own = await self.with_index(name), await self.with_index(name, ADMIN)
         table, *others = [table for table in tables if table in own] or tables[:1]
         if others:
-            hint = f"{listed([table, *others])} have such an index; drop one with DROP INDEX … ON {sql_table(table)}"
+            hint = f"{listed([table, *others])} each have an index with this name; use DROP INDEX … ON {sql_table(table)}"
             raise errors.error(errors.AMBIGUOUS_COLUMN, f'index name "{name}" is ambiguous', hint=hint)
         await self.own(table)
         return table
@@ -207,7 +207,7 @@ def check_unreserved(name: str) -> None:
         from kvql_server.sql.schemas.layouts import LAYOUTS, RESERVED
 
         if name.lower() in RESERVED or ("." in name and name.lower() in LAYOUTS):
-            raise errors.error(_RESERVED, f'the name "{name}" belongs to the catalog', part=pb.PART_NAMESPACE)
+            raise errors.error(_RESERVED, f'the name "{name}" is reserved for a system catalog', part=pb.PART_NAMESPACE)
 
 
 def beside(table: str, name: str) -> str:
@@ -224,7 +224,7 @@ def new_name(name: str, action: pb.Alteration) -> str:
     """Return the full name that RENAME TO or SET SCHEMA gives an object."""
     if action.action == pb.Alteration.RENAME:
         if "." in action.new_name:
-            raise errors.error(errors.INVALID, f"invalid name {short(action.new_name)}", hint="use SET SCHEMA")
+            raise errors.error(errors.INVALID, f"invalid name {short(action.new_name)}", hint="use SET SCHEMA to move an object to another schema")
         return beside(name, action.new_name)
     if is_temporary(name) or action.new_name.startswith("pg_temp"):
         raise errors.error(errors.NOT_SUPPORTED, "cannot move objects into or out of temporary schemas")
@@ -262,12 +262,12 @@ def field_of(table: str, record: Namespace, name: str, *, is_exact: bool = False
     known = [field.name for field in record.fields]
     hint = f"did you mean {near}?" if (near := nearest(name, known)) else f"the columns are {listed(known)}"
     message = f'column "{short(name)}" of relation "{table}" does not exist'
-    raise errors.error(errors.UNKNOWN_COLUMN, message, hint=hint if known else "it has no declared fields")
+    raise errors.error(errors.UNKNOWN_COLUMN, message, hint=hint if known else "the namespace has no declared fields")
 
 
 def check_name(name: str, what: str) -> None:
     if not 0 < len(name) <= NAME_LENGTH_MAX or not name.isprintable():
-        raise errors.error(errors.INVALID, f"invalid {what} name", hint=f"1 to {NAME_LENGTH_MAX} printable characters")
+        raise errors.error(errors.INVALID, f"invalid {what} name", hint=f"use 1 to {NAME_LENGTH_MAX} printable characters")
 
 
 def taken(name: str) -> Error:

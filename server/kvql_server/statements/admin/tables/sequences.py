@@ -76,7 +76,7 @@ async def for_column(schema: Schema, table: str, field: Field, given: pb.Sequenc
     if options.type not in BITS:
         raise errors.error(errors.INVALID, "identity column type must be smallint, integer, or bigint")
     if identity not in ("", records.ALWAYS, records.BY_DEFAULT, records.ON_NULL):
-        raise errors.error(errors.INVALID, "unknown kind of identity")
+        raise errors.error(errors.INVALID, "unrecognized kind of identity column")
     if identity == records.ON_NULL:
         options.type = "bigint"  # as in SQLite
     name = beside(table, own_name(given.name)) if given.name else await free_name(schema, table, field.name)
@@ -156,7 +156,7 @@ def _limited(old: Sequence, options: pb.SequenceOptions, dialect: Dialect, *, is
 
 def _check_within(sequence: Sequence, number: int, word: str) -> None:
     if not sequence.minimum <= number <= sequence.maximum:
-        message = f"{word} value ({number}) must be from MINVALUE ({sequence.minimum}) to MAXVALUE ({sequence.maximum})"
+        message = f"{word} value ({number}) is outside the sequence's range ({sequence.minimum} to {sequence.maximum})"
         raise errors.error(errors.INVALID, message)
 
 
@@ -190,7 +190,7 @@ async def drop(schema: Schema, name: str, *, cascade: bool, with_table: str = ""
             continue
         if field.identity:
             message = f"cannot drop sequence {name} because column {field.name} of table {table} requires it"
-            raise errors.error(errors.STILL_NEEDED, message, hint="write ALTER TABLE … ALTER COLUMN … DROP IDENTITY")
+            raise errors.error(errors.STILL_NEEDED, message, hint="use ALTER TABLE … ALTER COLUMN … DROP IDENTITY")
         dependent = await schema.title(table, f"default value for column {field.name} of")
         schema.cascade(f"sequence {name}", dependent, allowed=cascade)
         await schema.change_field(table, field.name, sequence="")

@@ -65,7 +65,7 @@ async def fields_of(schema: Schema, request: pb.Request, names: Sequence[str], u
     for at, one in enumerate(columns):
         name = names[at] if at < len(names) else one.name
         if (key := schema.dialect.name_key(name)) in out:
-            message, hint = f'column "{name}" specified more than once', "give each column a name of its own with AS"
+            message, hint = f'column "{name}" specified more than once', "use AS to give each column a unique name"
             raise errors.error(errors.DUPLICATE_COLUMN, message, hint=hint)
         out[key] = Field(name, one.type.key, one.type.arguments) if one.is_known else Field(name, "any")
     return list(out.values())
@@ -136,7 +136,7 @@ async def stored(schema: Schema, name: str, *, replaces: bool = False) -> View:
     request, named = query_of(schema.call)
     reads = tuple([one for one in named if await schema.catalog.namespace(schema.transaction, one) is not None])
     if name in named or (replaces and not (await _above(schema, name)).isdisjoint(reads)):
-        raise errors.error(_RECURSION, f'view "{name}" would read itself')
+        raise errors.error(_RECURSION, f'view "{name}" cannot refer to itself')
     await add_reader(schema, reads, name)
     widths = tuple([len((await schema.get(table)).fields) for table in reads])
     text = await _pin_times(schema, request) if schema.has_zone else schema.call.request.create_view.text
@@ -146,7 +146,7 @@ async def stored(schema: Schema, name: str, *, replaces: bool = False) -> View:
 async def add_reader(schema: Schema, tables: Iterable[str], name: str) -> None:
     for table in tables:
         if len(readers := (await schema.get(table)).readers) >= _READERS_MAX:
-            raise errors.error(errors.LIMIT, f"at most {_READERS_MAX:,} views can read one table")
+            raise errors.error(errors.LIMIT, f"too many views depend on one table (the limit is {_READERS_MAX:,})")
         await schema.change(table, readers=(*readers, name))
 
 
@@ -166,8 +166,8 @@ def query_of(call: Call) -> tuple[pb.Request, list[str]]:
     if call.request.inputs or any(query.HasField("write") for query in queries_of(call.request)):
         raise errors.error(errors.NOT_SUPPORTED, "a view cannot read a file or change data")
     if call.request.ByteSize() > _BYTES_MAX:
-        hint = "its text and its compiled form both count"
-        raise errors.error(errors.TOO_COMPLEX, f"a view has at most {_BYTES_MAX:,} bytes", hint=hint)
+        hint = "the limit includes both the query text and its compiled form"
+        raise errors.error(errors.TOO_COMPLEX, f"view definition is too large (the limit is {_BYTES_MAX:,} bytes)", hint=hint)
     request, names = request_for(call, call.request.create_view.select), set[str]()
     request.namespace = request.time_zone = ""
     request.day_first = request.iso_intervals = request.escapes_bytes = False
@@ -253,7 +253,7 @@ async def check_row_types(schema: Schema, table: str) -> None:
         except Error as e:
             if not e.sqlstate.startswith(("42", errors.NO_SUCH_NAMESPACE)):
                 raise
-            await check_none(schema, [name], "rename it")
+            await check_none(schema, [name], "rename this object")
 
 
 async def remove_field(schema: Schema, table: str, *columns: str) -> None:
@@ -299,7 +299,7 @@ async def meanings(schema: Schema, table: str) -> Meanings:
 
 async def _not_running(schema: Schema, name: str, cause: Error) -> Error:
     """Return the error for a change of a table, one of whose views cannot be planned."""
-    message = f"the query of {await schema.title(name)} fails"
+    message = f"{await schema.title(name)} has an invalid query"
     if await schema.may_see(name):
         message += f": {cause.message}"
     return errors.error(cause.sqlstate, message, hint="drop the view first")
