@@ -185,6 +185,8 @@ class Facts(SentFacts, total=False):
     """The line of the data file that has the offending row."""
     specific_sqlstate: str
     """The SQLSTATE on the PostgreSQL port, if PostgreSQL has a more specific one than KVQL."""
+    postgres_message: str
+    """The message on the PostgreSQL port, if it differs. Clear it when you change the message for all ports."""
     table: str
     column: str
     constraint: str
@@ -513,12 +515,23 @@ def time_overflow(message: str, span: Span | None = None) -> Error:
 def invalid_input(type_name: str, shown: str, hint: str | None = None) -> Error:
     """Create the error for a string that isn't a valid value of a type (22P02). ``shown`` is the string in quotes."""
     made = error(BAD_CAST, f"invalid input syntax {phrases.FOR_TYPE}{type_name}: {shown}", hint=hint)
+    suffix = "" if type_name == "json" else f": {_double_quoted(shown)}"
+    made.about(postgres_message=f"invalid input syntax for type {type_name}{suffix}")
     return made.about(reason=Reason.INVALID_TIME) if type_name.startswith(("date", "timestamp")) else made
 
 
 def time_field_out_of_range(sqlstate: str, shown: str) -> Error:
     """Create the error for a date or time with an impossible part, such as month 13."""
-    return error(sqlstate, f"{phrases.TIME_FIELD} value out of range: {shown}").about(reason=Reason.INVALID_TIME)
+    problem = f"{phrases.TIME_FIELD} value out of range"
+    made = error(sqlstate, f"{problem}: {shown}")
+    return made.about(reason=Reason.INVALID_TIME, postgres_message=f"{problem}: {_double_quoted(shown)}")
+
+
+def _double_quoted(literal: str) -> str:
+    """Quote a plain string literal the way PostgreSQL's messages do. Leave other values and E'…' strings unchanged."""
+    if not literal.startswith("'"):
+        return literal
+    return '"' + literal[1:-1].replace("''", "'") + '"'
 
 
 def join_lines(*texts: str) -> str:

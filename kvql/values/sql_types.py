@@ -182,5 +182,6 @@ def named(name: str, arguments: Iterable[int] = ()) -> SqlType:
         check_not_text_search(spelling(name))
         short = name if len(name) <= 64 else name[:63] + "…"
         hint = "use a type such as TEXT, INTEGER, DECIMAL or FLOAT"
-        raise errors.error(errors.INVALID, f"type {short} does not exist", hint=hint).about(specific_sqlstate="42704")
+        error = errors.error(errors.INVALID, f"type {short} does not exist", hint=hint)
+        raise error.about(specific_sqlstate="42704", postgres_message=f'type "{short}" does not exist')
     return found.sized(arguments)

@@ -110,5 +110,5 @@ def test_a_query_ends_without_its_right_on_a_view(
     request = compile_statement(parse("SELECT * FROM of_free, generate_series(1, 100000)")[0])
     result = step(store.executor.execute(request, ann.lane, ann.principal, store.executor.work()))
     store("REVOKE WRITE ON NAMESPACE of_free FROM ann")
-    with pytest.raises(Error, match="your rights on namespace of_free have changed"):
+    with pytest.raises(Error, match="your privileges on namespace of_free have changed"):
         list(result.rows)

@@ -31,7 +31,7 @@ def test_a_drop(ann, statement, dependent):
     assert error.sqlstate == "2BP01"
     assert "secret" not in str(error)
     notices = str(ann.result(f"{statement} CASCADE").notices)
-    assert "of another user" in notices
+    assert "another user's" in notices
     assert "secret" not in notices
 
 

@@ -45,5 +45,5 @@ def test_a_pattern_that_is_accepted_means_the_same_as_in_a_query(pattern: str, k
 
 @pytest.mark.parametrize("pattern", ["ann", "a%b%", "ann_%", "%%", "", "a\\%"])
 def test_other_patterns_are_refused(pattern: str) -> None:
-    with pytest.raises(Error, match="only the keys with one prefix"):
+    with pytest.raises(Error, match="must be a prefix followed by %"):
         prefix_of(pattern)

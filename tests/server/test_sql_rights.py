@@ -124,7 +124,7 @@ def test_suggestions_contain_only_visible_names(people: dict[str, Wire]) -> None
             name: people[name].refusal(pb.Request(text=pb.TextCommand(text=statement))).hint or ""
             for name in ("user", "admin", "other")
         }
-        assert hints["user"] == hints["admin"] == "did you mean owned? SHOW NAMESPACES lists yours"
+        assert hints["user"] == hints["admin"] == "did you mean owned? SHOW NAMESPACES lists the existing ones"
         assert "owned" not in hints["other"], statement
     notices = {name: people[name].execute(pb.Request(lane=9, text=pb.TextCommand(text="USE owmed"))) for name in people}
     assert "did you mean owned?" in str(notices["user"]) and "owned" not in str(notices["other"])

@@ -41,7 +41,7 @@ from kvql_server.catalog.records import (
     encode,
 )
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Pause, at_once
-from kvql_server.model import rules
+from kvql_server.model import common_errors, rules
 from kvql_server.model.key_ranges import Keys, Reach
 from kvql_server.system.settings import Settings
 from kvql_server.transaction import Transaction
@@ -462,15 +462,14 @@ class Access:
                 error = rules.namespace_error(name)
                 if "." in name and rules.is_table_name(name) and not is_data_file(name):
                     error.hint = f"schema {schema_of(name)} does not exist; a dot can only follow a schema name"
-                return error.about(specific_sqlstate=errors.UNKNOWN_TABLE)
+                return common_errors.as_missing(error, "relation", name).about(specific_sqlstate=errors.UNKNOWN_TABLE)
             is_table = is_table or await self._means_table(transaction, principal, near)
             creates = CREATES if name.isalnum() and not is_table else "create it with CREATE TABLE"
             if is_queue:
                 creates = "create it with CREATE QUEUE"
             advice = f"did you mean {near}?" if near else f"{creates};"
             hint = f"{advice} SHOW {'TABLES' if is_table else 'NAMESPACES'} lists the existing ones"
-        message = f"{'table' if is_table else 'namespace'} {name} does not exist"
-        error = errors.error(errors.NO_SUCH_NAMESPACE, message, hint=hint, part=pb.PART_NAMESPACE)
+        error = common_errors.missing_namespace("table" if is_table else "namespace", name, hint)
         return error.about(reason=None if dropped is None else Reason.NAMESPACE_DROPPED, subject=name)
 
     async def _means_table(self, transaction: Transaction, principal: Principal, near: str | None) -> bool:
@@ -598,7 +597,11 @@ class Access:
 
             await schemas.check_creation(transaction, subject, schema_of(name))
         elif not self.may_create(subject):
-            who = "users with the gateway role cannot" if subject.is_gateway else "on this server, only administrators can"
+            who = (
+                "users with the gateway role cannot"
+                if subject.is_gateway
+                else "on this server, only administrators can"
+            )
             raise refused(name, f"{who} create namespaces")
         if is_taken:
             hint = "the name is taken; ask its owner for a GRANT, or choose another name"

@@ -183,7 +183,7 @@ def test_a_new_rule_for_values_reaches_each_way_of_writing_rows(con, way, monkey
     if way == "cascade":  # only the child's row may break the rule
         check = rules.ValueRule.check
         monkeypatch.setattr(rules.ValueRule, "check", lambda rule, *rest: len(rule.fields) > 1 and check(rule, *rest))
-    with pytest.raises(kvql.Error, match="cannot change a row" if way == "cascade" else "a bad value"):
+    with pytest.raises(kvql.Error, match="action of foreign key .* failed" if way == "cascade" else "a bad value"):
         row_writes.WAYS[way](con, 666)
 
 

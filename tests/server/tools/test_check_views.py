@@ -44,7 +44,7 @@ def test_only_the_doubtful_views_are_named(tmp_path, monkeypatch):
             con.executescript(
                 "PRAGMA rules = postgres; CREATE VIEW old AS SELECT id FROM shop.t WHERE j @> ANY (ARRAY[j])"
             )
-        with pytest.raises(kvql.Error, match="the query of view old fails"):
+        with pytest.raises(kvql.Error, match="view old has an invalid query"):
             con.execute("ALTER TABLE shop.t DROP COLUMN spare")
     old, zoned = reported(tmp_path / "store")
     assert old.startswith("VIEW old: the view's query no longer runs (ANY is supported only after")

@@ -103,10 +103,15 @@ def _interrupted(error: Error, batches: Batches, command: str) -> Error:
         after = batches.after.replace("'", "''")
         changed, rest = "updated", f"to update only the rest, add to the condition: key > '{after}'"
     hints = [error.hint] if command == "restore" and error.sqlstate == errors.COMPACTED else [error.hint, rest]
-    return errors.error(
-        error.sqlstate,
-        f"{error.message}; before that, {pairs} {changed} in {commits}",
-        hint="; ".join(filter(None, hints)) or None,
-        item=error.item,
-        part=error.part,
-    ).about(**error.facts)
+    return (
+        errors.error(
+            error.sqlstate,
+            f"{error.message}; before that, {pairs} {changed} in {commits}",
+            hint="; ".join(filter(None, hints)) or None,
+            item=error.item,
+            part=error.part,
+        )
+        .about(**error.facts)
+        .about(postgres_message="")
+        .about(postgres_message="")
+    )

@@ -15,7 +15,7 @@ from kvql_server.engines.base import SYSTEM_NAMESPACE, Absent, Conflict, Guard, 
 from kvql_server.executor import on_demand
 from kvql_server.executor.locking.write_block import Hold
 from kvql_server.executor.transactions.blocks import ReadCommitted, Serializable
-from kvql_server.model import rules
+from kvql_server.model import common_errors, rules
 from kvql_server.request import time_slices
 from kvql_server.request.context import Call
 from kvql_server.request.errors import about
@@ -300,7 +300,7 @@ def aborted(transaction: Transaction) -> errors.Error:
         hint = "an earlier statement failed; ROLLBACK TO goes back to a savepoint, ROLLBACK ends the transaction"
     return errors.error(
         errors.TRANSACTION_ABORTED, "current transaction is aborted, commands ignored until ROLLBACK", hint=hint
-    )
+    ).about(postgres_message=common_errors.TRANSACTION_ABORTED)
 
 
 def _row_title(record: Namespace, key: str) -> str:

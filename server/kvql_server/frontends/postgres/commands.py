@@ -67,7 +67,9 @@ async def execute(portal: Portal, most: int) -> None:
 async def _rows(portal: Portal, most: int) -> str | None:
     if portal.is_endless and most == ALL:
         hint = "use DECLARE c CURSOR FOR WATCH …, and then FETCH ALL FROM c for the next changes"
-        raise errors.error(errors.NOT_SUPPORTED, "WATCH without a cursor is not supported, because it would never finish", hint=hint)
+        raise errors.error(
+            errors.NOT_SUPPORTED, "WATCH without a cursor is not supported, because it would never finish", hint=hint
+        )
     if portal.result is not None:
         await portal.check_rights()
     result = portal.result or await portal.start(is_cursor=most != ALL)
@@ -255,7 +257,9 @@ async def _execute(portal: Portal, node: ast.Execute) -> str:
     if len(node.arguments) != len(statement.parameters):
         raise errors.error(errors.SYNTAX, f'wrong number of parameters for prepared statement "{node.name}"')
     if type(statement.node) in _COMMANDS or statement.node is None:
-        raise errors.error(errors.NOT_SUPPORTED, "EXECUTE is not supported for session or transaction control statements")
+        raise errors.error(
+            errors.NOT_SUPPORTED, "EXECUTE is not supported for session or transaction control statements"
+        )
     await statement.check_columns(session)
     if node.arguments:
         pairs = zip(node.arguments, statement.parameters, strict=True)

@@ -51,7 +51,9 @@ class Format:
         self._quote = _character(options, "quote", '"' if self.is_csv else "\\")
         self._escape = _character(options, "escape", self._quote.decode())
         if self._delimiter in self._null + self._quote or (not self.is_csv and self._delimiter.isalnum()):
-            raise errors.error(errors.INVALID, f'COPY delimiter cannot be "{self._delimiter.decode()}" with these options')
+            raise errors.error(
+                errors.INVALID, f'COPY delimiter cannot be "{self._delimiter.decode()}" with these options'
+            )
         self._quoted, self._nullable, self._not_null = [
             _places(options.get(f"force_{what}", ()), names) for what in ("quote", "null", "not_null")
         ]

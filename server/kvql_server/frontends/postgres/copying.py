@@ -130,7 +130,9 @@ class _Load:
                 self._keep(await computed(work, len(rows.data), self._converted, kind == "c", is_large))
                 due = _PIECE_BYTES + 2 * len(rows.data)
                 if len(rows.data) > limits.message_bytes_max:
-                    raise errors.error(wire.TOO_LARGE, f"COPY row is too large (the limit is {limits.message_bytes_max:,} bytes)")
+                    raise errors.error(
+                        wire.TOO_LARGE, f"COPY row is too large (the limit is {limits.message_bytes_max:,} bytes)"
+                    )
 
     def _keep(self, piece: Piece | bytes) -> None:
         size = len(piece.text if isinstance(piece, Piece) else piece)

@@ -393,7 +393,9 @@ def _check_stored_dates(definition: ast.Statement) -> None:
     for literal in nodes_in(definition, ast.Literal):
         if isinstance(literal.value, str) and _YEAR_LAST.match(literal.value):
             message = "with DateStyle DMY, dates in table, index and view definitions must begin with the year"
-            raise errors.error(errors.NOT_SUPPORTED, message, hint="use ISO format, as in '2026-02-01'", span=literal.span)
+            raise errors.error(
+                errors.NOT_SUPPORTED, message, hint="use ISO format, as in '2026-02-01'", span=literal.span
+            )
 
 
 def _names_objects(column: Column) -> bool:

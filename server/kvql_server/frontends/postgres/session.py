@@ -30,6 +30,7 @@ from kvql_server.frontends.postgres.channels import Channels
 from kvql_server.frontends.redis.session import START_NAMESPACE
 from kvql_server.frontends.shared import text
 from kvql_server.frontends.shared.session import LaneSession
+from kvql_server.model import common_errors
 from kvql_server.request.context import Call
 from kvql_server.request.origin import Origin
 from kvql_server.request.scheduler import TURN_S
@@ -341,7 +342,11 @@ class Session(LaneSession):
         if name and name in self.portals:
             raise errors.error("42P03", f'cursor "{name[:64]}" already exists')
         if name and len(self.portals) >= PORTALS_MAX:
-            raise errors.error(errors.LIMIT, f"too many open cursors (the limit is {PORTALS_MAX:,} per session)", hint="close the cursors that you no longer need")
+            raise errors.error(
+                errors.LIMIT,
+                f"too many open cursors (the limit is {PORTALS_MAX:,} per session)",
+                hint="close the cursors that you no longer need",
+            )
         self.close_portal(name)
         self.held.take(portal.size)
         self.portals[name], portal.number = portal, self.opened
@@ -424,8 +429,7 @@ class Session(LaneSession):
         if (transaction := self.lane.transaction) is not None and transaction.failed:
             raise control.aborted(transaction)
         if self._has_failed:
-            message = "current transaction is aborted, commands ignored until end of transaction block"
-            raise errors.error(errors.TRANSACTION_ABORTED, message)
+            raise errors.error(errors.TRANSACTION_ABORTED, common_errors.TRANSACTION_ABORTED)
 
     def check_block(self, what: str) -> None:
         if self.block != "explicit":
@@ -476,7 +480,8 @@ class Session(LaneSession):
 
     async def savepoint(self, action: pb.TransactionCommand.Action.ValueType, name: str) -> None:
         """Carry out SAVEPOINT, RELEASE or ROLLBACK TO."""
-        self.check_block("a savepoint")
+        statements = {_ACTIONS.SAVEPOINT: "SAVEPOINT", _ACTIONS.RELEASE: "RELEASE SAVEPOINT"}
+        self.check_block(statements.get(action, "ROLLBACK TO SAVEPOINT"))
         await self.enter(work := await self.new_work())
         await self._act(work, action, name=name)
         if action == _ACTIONS.SAVEPOINT:

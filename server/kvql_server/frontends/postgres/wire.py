@@ -10,6 +10,7 @@ from kvql import errors
 from kvql.errors import Error
 from kvql.language.full_names import own_name, schema_of
 from kvql.result import Notice
+from kvql_server.model import common_errors
 from kvql_server.sql.describing import Column
 from kvql_server.sql.expressions.library.types.base import decoded
 
@@ -76,7 +77,9 @@ class Messages:
             return kind, b""
         if size > self.bytes_max:
             hint = "send less data at a time, use COPY, or increase the message_bytes_max setting" if start else None
-            raise errors.error(TOO_LARGE, f"message is too large ({size:,} bytes; the limit is {self.bytes_max:,})", hint=hint)
+            raise errors.error(
+                TOO_LARGE, f"message is too large ({size:,} bytes; the limit is {self.bytes_max:,})", hint=hint
+            )
         if len(data) < start + size:
             return None
         body, self._has_begun = bytes(data[start + 4 : start + size]), True
@@ -244,7 +247,7 @@ def failure(error: Error, severity: str = "ERROR") -> bytes:
     table = facts.get("table")
     fields = {
         "C": facts.get("specific_sqlstate") or _CODES.get(error.sqlstate, error.sqlstate),
-        "M": error.message,
+        "M": common_errors.postgres_message(error),
         "D": detail and f"{detail[0].upper()}{detail[1:]}.",
         "H": None if error.hint == detail else error.hint,
         "W": "\n".join(getattr(error, "__notes__", ())),

@@ -79,7 +79,8 @@ async def show_create(transaction: Transaction, call: Call) -> Result:
     rows = [(f"{one.text};",) for one in creation.statements(options, taken)]
     hint = "the definition uses different SQL rules from this session; use kvql copy or EXPORT to preserve them"
     notices: list[Notice] = [
-        WarningNotice(f"the printed definition may behave differently: {doubt}", hint) for doubt in dict.fromkeys(printer.doubts)
+        WarningNotice(f"the printed definition may behave differently: {doubt}", hint)
+        for doubt in dict.fromkeys(printer.doubts)
     ]
     if len({call.dialect.name_key(field.name) for field in record.fields}) < len(record.fields):
         message = f"{name} has columns that differ only in case, so creating it requires PRAGMA rules = postgres"

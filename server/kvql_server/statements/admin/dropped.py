@@ -20,9 +20,9 @@ import msgspec
 
 from kvql import errors
 from kvql.errors import Error
-from kvql.language.full_names import is_temporary
+from kvql.language.full_names import is_temporary, own_name
 from kvql.language.names import sql_table
-from kvql.result import Notice, Result, WarningNotice, skip_notice
+from kvql.result import Notice, Result, WarningNotice
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import NAMESPACE_LENGTH_MAX, Json, display
 from kvql_server.catalog import view_names
@@ -46,7 +46,7 @@ from kvql_server.engines import base, management
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Conflict
 from kvql_server.engines.definitions import ERASED_KEY
 from kvql_server.engines.management import ManagedEngine
-from kvql_server.model import rules, statement_lines
+from kvql_server.model import common_errors, rules, statement_lines
 from kvql_server.model.key_ranges import prefix_end
 from kvql_server.request.context import Call
 from kvql_server.sql.history import retention
@@ -72,10 +72,12 @@ async def drop(transaction: Transaction, call: Call) -> Result:
     if found is None or entry is None:
         if command.purge and await _purge(transaction, call, name):
             return Result()
+        noun = "table" if command.table else "namespace"
         if command.if_exists:
-            noun = "table" if command.table else "namespace"
-            return Result(notices=[skip_notice(f"{noun} {name} does not exist")])
-        raise await call.access.no_such(transaction, call.principal, name, is_table=command.table)
+            error = common_errors.as_missing(common_errors.missing_namespace(noun, name), noun, own_name(name))
+            return Result(notices=[common_errors.skipped(error, call.dialect)])
+        error = await call.access.no_such(transaction, call.principal, name, is_table=command.table)
+        raise common_errors.as_missing(error, noun, own_name(name))
     if not found.fields and not found.readers:
         return Result(notices=await put_away(transaction, call, name, {}, purge=command.purge))
     from kvql_server.statements.admin.tables import dropping, schema
@@ -132,7 +134,9 @@ async def put_away(
     else:
         storages.append(storage)
     if gives_way:
-        return [WarningNotice(f"the disk is full, so {found.noun} {name} was removed permanently and cannot be restored")]
+        return [
+            WarningNotice(f"the disk is full, so {found.noun} {name} was removed permanently and cannot be restored")
+        ]
     if not keep_us or not call.dialect.suggests_undo:
         return []
     time = display(timedelta(microseconds=keep_us))
@@ -218,8 +222,7 @@ async def _check_free(transaction: Transaction, call: Call, name: str, new: str)
     hint = restoring(name, _another(new))
     if await call.access.find(transaction, call.principal, new) is None:
         raise refused(new, hint)
-    message = f"{taken.noun} {new} already exists"
-    raise errors.error(errors.DUPLICATE_NAMESPACE, message, hint=hint, part=pb.PART_NAMESPACE)
+    raise common_errors.duplicate_namespace(taken.noun, new, hint)
 
 
 def _another(name: str) -> str:

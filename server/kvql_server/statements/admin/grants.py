@@ -144,7 +144,9 @@ def prefix_of(pattern: str) -> str:
             part=pb.PART_PATTERN,
         )
     if len(prefix.encode()) > KEY_BYTES_MAX:
-        raise errors.error(errors.INVALID, f"key prefix is too long (the limit is {KEY_BYTES_MAX:,} bytes)", part=pb.PART_PATTERN)
+        raise errors.error(
+            errors.INVALID, f"key prefix is too long (the limit is {KEY_BYTES_MAX:,} bytes)", part=pb.PART_PATTERN
+        )
     return prefix
 
 

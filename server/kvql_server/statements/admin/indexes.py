@@ -21,6 +21,7 @@ from kvql_server.catalog.records import FORMULA, NAMESPACE, Field, Index, Namesp
 from kvql_server.engines.base import SYSTEM_NAMESPACE
 from kvql_server.engines.index_builds import BuildRequest
 from kvql_server.engines.index_entries import Index as BuiltIndex
+from kvql_server.model import common_errors
 from kvql_server.request import time_slices
 from kvql_server.request.context import Call
 from kvql_server.request.errors import about
@@ -81,7 +82,7 @@ async def _new_index(schema: Schema, record: Namespace) -> Index | None:
     with about(len(command.columns) + 1, pb.PART_NAME):
         if known is not None and (command.name or command.if_not_exists):
             error = errors.error(errors.DUPLICATE_INDEX, f"index {known.name} {phrases.ALREADY_EXISTS}")
-            schema.skip(error, allowed=command.if_not_exists)
+            schema.skip(common_errors.as_duplicate(error, "relation", known.name), allowed=command.if_not_exists)
             return None
         if command.name:
             check_name(command.name, "index")
@@ -225,7 +226,7 @@ async def _paths(schema: Schema, record: Namespace) -> tuple[tuple[str, ...], ..
                 raise errors.error(errors.NOT_SUPPORTED, f"cannot create an index on {found.column}", hint=hint)
             if found.path in out:
                 name = short(".".join(map(exact, column.path)))
-                raise errors.error(errors.DUPLICATE_COLUMN, f"column {name} specified more than once")
+                raise common_errors.repeated_column(name)
         out.append(found.path)
     return tuple(out)
 

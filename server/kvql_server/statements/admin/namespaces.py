@@ -11,7 +11,7 @@ from kvql import errors
 from kvql.errors import Error
 from kvql.language.full_names import is_temporary
 from kvql.language.names import sql_table
-from kvql.result import Notice, Result, WarningNotice, skip_notice
+from kvql.result import Notice, Result, WarningNotice
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog.auth import CREATES, READ, of_view
 from kvql_server.catalog.records import (
@@ -27,7 +27,7 @@ from kvql_server.catalog.records import (
     encode,
 )
 from kvql_server.engines.base import SYSTEM_NAMESPACE
-from kvql_server.model import content_types, rules
+from kvql_server.model import common_errors, content_types, rules
 from kvql_server.request.context import Call
 from kvql_server.request.key_rule import KEYS, TEXT, change_rule
 from kvql_server.sql.history import retention
@@ -53,14 +53,11 @@ async def create(transaction: Transaction, call: Call) -> Result:
         hint = "use CREATE TABLE, or a name without a dot"
         raise errors.error(e.sqlstate, message, hint=hint, part=pb.PART_NAMESPACE) from None
     if not new:
+        hint = "use IF NOT EXISTS to keep the existing one, or choose another name"
+        duplicate = common_errors.duplicate_namespace(record.noun, name, hint)
         if command.if_not_exists:
-            return Result(notices=[skip_notice(f"{record.noun} {name} already exists")])
-        raise errors.error(
-            errors.DUPLICATE_NAMESPACE,
-            f"{record.noun} {name} already exists",
-            hint="use IF NOT EXISTS to keep the existing one, or choose another name",
-            part=pb.PART_NAMESPACE,
-        )
+            return Result(notices=[common_errors.skipped(duplicate, call.dialect)])
+        raise duplicate
     await _check_options(transaction, call, given)
     _check_eviction(given)
     if is_temporary(name):
@@ -134,7 +131,9 @@ async def alter(transaction: Transaction, call: Call) -> Result:
     notices: list[Notice] = []
     if had_history and EVICT in kept and retention.HISTORY not in kept:
         hint = f"to keep history from now on: ALTER NAMESPACE {sql_table(name)} SET (history = '1h')"
-        notices.append(WarningNotice(f"{record.noun} {name} no longer keeps history, because eviction is enabled", hint))
+        notices.append(
+            WarningNotice(f"{record.noun} {name} no longer keeps history, because eviction is enabled", hint)
+        )
     return _with_doubt(Result(notices=notices), call, record, given)
 
 
@@ -168,7 +167,9 @@ def _check_for_table(name: str, record: Namespace, given: dict[str, Any]) -> Non
     if is_temporary(name) and given.keys() & {retention.HISTORY, PUBLIC}:
         raise errors.error(errors.NOT_SUPPORTED, "a temporary table cannot keep history or be made public")
     if record.children and expires:
-        raise errors.error(errors.NOT_SUPPORTED, f"rows of table {name} cannot expire, because a foreign key references the table")
+        raise errors.error(
+            errors.NOT_SUPPORTED, f"rows of table {name} cannot expire, because a foreign key references the table"
+        )
     if record.keyed and given.get(KEYS, TEXT) != TEXT:
         raise errors.error(errors.NOT_SUPPORTED, f"table {name} has a primary key, so option keys must be 'text'")
 

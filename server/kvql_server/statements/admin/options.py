@@ -102,7 +102,9 @@ def duration_ms(name: str, least_ms: int, most_ms: int | None = None) -> Reader:
             value = parse_interval(value)
         if type(value) is not timedelta:
             example = "1h" if most_ms is None else "1s"
-            raise errors.error(errors.INVALID, f"option {name} must be a duration", hint=f"for example, {name} = '{example}'")
+            raise errors.error(
+                errors.INVALID, f"option {name} must be a duration", hint=f"for example, {name} = '{example}'"
+            )
         ms = to_interval_micros(value) // 1000
         if most_ms is not None and value > timedelta(milliseconds=most_ms):
             raise errors.error(errors.INVALID, f"option {name} must not exceed {display_option(name, most_ms)}")

@@ -9,11 +9,12 @@ import msgspec
 from kvql import errors
 from kvql.errors import Error
 from kvql.language.names import nearest, quoted, short
-from kvql.result import Notice, Result, skip_notice
+from kvql.result import Notice, Result
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json
 from kvql_server.catalog.records import ADMIN, BUILT_IN, KNOWN, ROLE, USER, Role, User, encode
 from kvql_server.engines.base import SYSTEM_NAMESPACE
+from kvql_server.model import common_errors
 from kvql_server.model.rules import check_user_name
 from kvql_server.request.context import Call
 from kvql_server.system.accounts import row_limits
@@ -33,7 +34,7 @@ async def drop(transaction: Transaction, call: Call) -> Result:
     await call.access.check_admin(transaction, call.principal, "drop role")
     name = call.request.drop_role.role
     if call.request.drop_role.if_exists and await is_unused(transaction, call, name):
-        return Result(notices=[skip_notice(f"role {short(name)} does not exist")])
+        return Result(notices=[common_errors.skipped(common_errors.missing_role("role", short(name)), call.dialect)])
     role = await call.access.catalog.role(transaction, name)
     if role is None:
         raise await unknown(transaction, call, name, "role")
@@ -89,7 +90,8 @@ async def new_id(transaction: Transaction, call: Call, name: str) -> int:
         ("role", await catalog.role(transaction, name)),
     ):
         if found is not None:
-            raise errors.error(errors.DUPLICATE_USER, f"{kind} {name} already exists", item=1, part=pb.PART_NAME)
+            error = errors.error(errors.DUPLICATE_USER, f"{kind} {name} already exists", item=1, part=pb.PART_NAME)
+            raise common_errors.as_duplicate(error, "role", name)
     is_first = await transaction.get(SYSTEM_NAMESPACE, KNOWN + name) is None
     transaction.put(SYSTEM_NAMESPACE, KNOWN + name, Json.dump({}), None)
     return 0 if is_first else transaction.revision
@@ -133,7 +135,7 @@ async def unknown(transaction: Transaction, call: Call, name: str, kind: str, it
             hint = f"{name} is a {'user' if name in users else 'role'}"
         elif near is not None:
             hint = f"did you mean {quoted(near)}?"
-    return errors.error(errors.NO_SUCH_OBJECT, f"{kind} {name} does not exist", hint=hint, item=item, part=pb.PART_NAME)
+    return common_errors.missing_role(kind, name, hint, item)
 
 
 async def keep_administrator(transaction: Transaction, call: Call, action: str = "lose the ADMIN privilege") -> None:

@@ -26,7 +26,9 @@ STATUS: Final = (*[ResultColumn(name, Type.TEXT) for name in ("name", "kind", "o
 async def show(transaction: Transaction, call: Call) -> Result:
     with transaction.looking():
         if not await call.access.is_admin(transaction, call.principal):
-            raise errors.error(errors.PERMISSION_DENIED, "permission denied: only administrators can view the server status")
+            raise errors.error(
+                errors.PERMISSION_DENIED, "permission denied: only administrators can view the server status"
+            )
     figures = call.sessions.figures
     numbers = gauges(call.engine, call.sessions, call.watches, call.access.catalog)
     rows: list[Any] = [(name, None, None, value) for name, value in numbers]

@@ -17,7 +17,10 @@ from kvql_server.transaction import Transaction
 
 
 def _not_locked(name: str) -> Notice:
-    return Notice(f"table {name} was not locked, because you do not have the WRITE privilege on all its rows", sqlstate=errors.WARNING)
+    return Notice(
+        f"table {name} was not locked, because you do not have the WRITE privilege on all its rows",
+        sqlstate=errors.WARNING,
+    )
 
 
 async def _may_write(transaction: Transaction, call: Call, name: str, record: Namespace) -> tuple[bool, bool]:
@@ -87,7 +90,12 @@ async def lock_writable(call: Call, locker: Locker) -> list[Notice]:
         if await locker.confirm(call.work):
             break
     if not (locks or notices):
-        notices.append(Notice("no tables were locked, because you do not have the WRITE privilege on any table", sqlstate=errors.WARNING))
+        notices.append(
+            Notice(
+                "no tables were locked, because you do not have the WRITE privilege on any table",
+                sqlstate=errors.WARNING,
+            )
+        )
     return notices
 
 

@@ -10,12 +10,13 @@ import msgspec
 from kvql import errors
 from kvql.language.full_names import is_temporary
 from kvql.language.names import counted, short, sql_name, sql_table
-from kvql.result import Notice, Result, skip_notice
+from kvql.result import Notice, Result
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog import schemas
 from kvql_server.catalog.records import NAMESPACE, USER, User
 from kvql_server.catalog.review_ledger import Ledger
 from kvql_server.engines.base import SYSTEM_NAMESPACE
+from kvql_server.model import common_errors
 from kvql_server.model.key_ranges import prefix_end
 from kvql_server.request.context import Call
 from kvql_server.statements import formats
@@ -133,7 +134,7 @@ async def drop(transaction: Transaction, call: Call) -> Result:
     await call.access.check_admin(transaction, call.principal, "drop user")
     name, catalog = call.request.drop_user.user, call.access.catalog
     if call.request.drop_user.if_exists and await roles.is_unused(transaction, call, name):
-        return Result(notices=[skip_notice(f"user {short(name)} does not exist")])
+        return Result(notices=[common_errors.skipped(common_errors.missing_role("user", short(name)), call.dialect)])
     user = await roles.user_named(transaction, call, name)
     transaction.guard(SYSTEM_NAMESPACE, NAMESPACE, prefix_end(NAMESPACE))
     owned = await catalog.names(

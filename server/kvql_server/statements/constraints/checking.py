@@ -22,6 +22,7 @@ from kvql.values import Json
 from kvql_server.catalog import records
 from kvql_server.catalog.records import CASCADE, NAMESPACE, NO_ACTION, RESTRICT, SET_DEFAULT, Constraint, Index
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Delete, Put
+from kvql_server.model import common_errors
 from kvql_server.model.facts import Kind, of_fields
 from kvql_server.model.key_ranges import denied
 from kvql_server.model.statement_lines import FILTERS
@@ -318,9 +319,10 @@ class _Checker:
                 await self._assign(child, key, name, action, values or ())
             except Error as e:
                 if self._shows(child, name):
+                    common_errors.add_table(e, child.name)
                     raise
                 message = e.message if e.sqlstate.startswith("23") else f'action of foreign key "{key.name}" failed'
-                raise errors.error(e.sqlstate, message).about(**e.facts).about(detail="") from None
+                raise errors.error(e.sqlstate, message).about(**e.facts).about(detail="", postgres_message="") from None
 
     async def _assign(self, child: Table, key: Constraint, name: str, action: str, values: Values) -> None:
         transaction, fields = self._transaction, child.record.fields

@@ -11,11 +11,12 @@ from typing import Any
 
 from kvql import errors
 from kvql.errors import Error
-from kvql.language.names import listed, nearest, short
+from kvql.language.names import listed, nearest
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json, Type, sql_types, type_of
 from kvql.values.json_text import is_read_as_json
 from kvql_server.catalog.records import Field
+from kvql_server.model import common_errors
 from kvql_server.sql.expressions.fields import kvql, plain
 from kvql_server.sql.expressions.library import types
 from kvql_server.sql.expressions.library.assigning import assigned, assigned_all, of_member
@@ -116,12 +117,8 @@ def _check_names(fields: Sequence[Field], given: Iterable[str]) -> None:
     for name in given:
         if name not in names:
             near = nearest(name, names)
-            raise errors.error(
-                errors.UNKNOWN_COLUMN,
-                f"column {short(name)} does not exist",
-                hint=f"did you mean {near}?" if near else f"the fields are {listed(names)}",
-                part=pb.PART_VALUE,
-            )
+            hint = f"did you mean {near}?" if near else f"the fields are {listed(names)}"
+            raise common_errors.missing_column([name], hint, part=pb.PART_VALUE)
 
 
 def unchanged(old: Any, new: Any) -> set[str]:

@@ -40,7 +40,9 @@ def encoded(expression: pb.Expression, now: int, field: Field, zone: str, *, has
         text = sql.text(expression)
         if len(text) <= sql.TEXT_MAX:  # DESCRIBE and EXPORT need the whole text
             return "" if text == "NULL" else b64encode(expression.SerializeToString(deterministic=True)).decode()
-    message = f"default is too large (the limits are {_STEPS_MAX} operators and operands, and {sql.TEXT_MAX:,} characters)"
+    message = (
+        f"default is too large (the limits are {_STEPS_MAX} operators and operands, and {sql.TEXT_MAX:,} characters)"
+    )
     raise errors.error(errors.TOO_COMPLEX, message)
 
 

@@ -7,6 +7,7 @@ from typing import Any
 
 from kvql import errors
 from kvql.errors import Error
+from kvql.language.full_names import own_name
 from kvql.language.names import short
 from kvql.values import display
 from kvql_server.catalog.records import Constraint
@@ -34,13 +35,13 @@ def duplicate(table: str, name: str, columns: Sequence[str], values: Values) -> 
 
 
 def failed_check(table: str, check: Constraint, values: Values) -> Error:
-    message = f'new row for relation "{table}" violates check constraint "{check.name}"'
+    message = f'new row for relation "{own_name(table)}" violates check constraint "{check.name}"'
     hint = f"failing row contains {_shown(check.columns, values)}" if values else None
     return _broken(errors.CHECK_VIOLATION, message, table, check.name, hint)
 
 
 def no_parent(table: str, key: Constraint, values: Values) -> Error:
-    message = f'insert or update on table "{table}" violates foreign key constraint "{key.name}"'
+    message = f'insert or update on table "{own_name(table)}" violates foreign key constraint "{key.name}"'
     is_mixed = values is not None and None in values
     rest = "is partly NULL, which MATCH FULL forbids" if is_mixed else f'is not present in table "{key.parent}"'
     return _broken(errors.FOREIGN_KEY_VIOLATION, message, table, key.name, _key(key.columns, values, rest))
@@ -48,7 +49,8 @@ def no_parent(table: str, key: Constraint, values: Values) -> Error:
 
 def referenced(table: str, key: Constraint, values: Values) -> Error:
     message = (
-        f'update or delete on table "{key.parent}" violates foreign key constraint "{key.name}" on table "{table}"'
+        f'update or delete on table "{own_name(key.parent)}" violates foreign key constraint "{key.name}"'
+        f' on table "{own_name(table)}"'
     )
     hint = _key(key.parent_columns, values, f'is still referenced from table "{table}"')
     return _broken(errors.FOREIGN_KEY_VIOLATION, message, table, key.name, hint)
@@ -60,6 +62,10 @@ def wrong_key(table: str, key: str, right: str) -> Error:
     return errors.error(errors.CHECK_VIOLATION, message, hint=hint).about(table=table)
 
 
-def only_default(column: str, *, is_identity: bool) -> Error:
-    hint = "omit the column" + ", or use INSERT … OVERRIDING SYSTEM VALUE" * is_identity
-    return errors.error(errors.GENERATED_ALWAYS, f'column "{column}" is generated and can only be set to DEFAULT', hint=hint)
+def only_default(column: str, *, is_identity: bool, is_update: bool = False) -> Error:
+    hint = "omit this generated column" + ", or use INSERT … OVERRIDING SYSTEM VALUE" * is_identity
+    if is_update:
+        message = f'column "{column}" can only be updated to DEFAULT'
+    else:
+        message = f'cannot insert a non-DEFAULT value into column "{column}"'
+    return errors.error(errors.GENERATED_ALWAYS, message, hint=hint)

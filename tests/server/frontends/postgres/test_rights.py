@@ -29,7 +29,7 @@ def test_a_cursor_ends_with_its_right(con, user, declare, revoked):
     user.execute(f"{declare} FOR SELECT k FROM seen ORDER BY k")
     assert user.execute("FETCH 1 FROM c").fetchall() == [("ann",)]
     con.execute(f'REVOKE READ ON NAMESPACE {revoked} FROM "user"')
-    with pytest.raises(InsufficientPrivilege, match=f"rights on namespace {revoked} have changed"):
+    with pytest.raises(InsufficientPrivilege, match=f"privileges on namespace {revoked} have changed"):
         user.execute("FETCH 1 FROM c")
 
 

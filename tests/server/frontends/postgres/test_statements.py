@@ -334,7 +334,7 @@ def test_copy_into_a_view_names_the_way_out(con):
     with fails("0A000", "cannot write to view") as raised, con.cursor().copy("COPY seen FROM STDIN") as copy:
         copy.write_row((7, "g"))
     con.execute("DROP VIEW seen")
-    assert "name its table" in raised.value.diag.message_hint
+    assert "use the underlying table" in raised.value.diag.message_hint
 
 
 def test_a_repeated_update_checks_a_partly_null_key_again(con):

@@ -106,7 +106,7 @@ def test_an_expression_without_a_translation_is_reported() -> None:
         run(client, "CREATE TABLE t (at timestamp, CHECK (at::text LIKE '% 00:00:00'))", POSTGRES)
         result = client.run("SHOW CREATE TABLE t")
         assert "/* changed meaning: at is spelt differently as text" in next(iter(result.rows))[0]
-        assert [one.message[:26] for one in result.notices] == ["the meaning may change: at"]
+        assert [one.message[:49] for one in result.notices] == ["the printed definition may behave differently: at"]
         assert COMMENT not in run(client, "SHOW CREATE TABLE t", POSTGRES)[0][0]
 
 

@@ -238,5 +238,5 @@ def test_a_schema_names_a_sequence_that_it_cannot_rename(source, tmp_path, capsy
     with kvql.connect(source, autocommit=True) as connection:
         table = "CREATE TABLE t (id integer PRIMARY KEY)"
         connection.executescript(f"{table}; ALTER TABLE t RENAME TO was_t; {table}")
-    assert "leave out the name and options of sequence t_id_seq1" in check_schema(source, tmp_path / "copy", capsys)
+    assert "omit the name and options of sequence t_id_seq1" in check_schema(source, tmp_path / "copy", capsys)
     assert shown(tmp_path / "copy") == shown(source)

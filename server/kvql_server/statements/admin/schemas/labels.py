@@ -159,7 +159,9 @@ class Renaming(NamedTuple):
         for node in [one for one in nodes if one.op == pb.OP_CONSTANT]:
             if self._has_label(node.value) and not wanted[id(node)]:
                 message = f"cannot {self._title} because an expression in table {scope.namespace} uses it"
-                raise errors.error(errors.STILL_NEEDED, message, hint="redefine the expression, casting the label to the enum type")
+                raise errors.error(
+                    errors.STILL_NEEDED, message, hint="redefine the expression, casting the label to the enum type"
+                )
             is_label = self.oid in enum_uses.of_types([wanted[id(node)]])
             values.append(self._constant(node.value) if is_label else node.value)
         return formulas.encoded(encoding.with_constants(expression, values))

@@ -49,7 +49,9 @@ async def add(changes: Schema, name: str, record: SchemaRecord) -> None:
         raise _taken(name)
     if name.lower().startswith("pg_") or name.lower() in (PUBLIC, *schemas.OF_CATALOG):
         raise errors.error(
-            errors.RESERVED_NAME, f'unacceptable schema name "{name}"', hint="this name is reserved for built-in schemas"
+            errors.RESERVED_NAME,
+            f'unacceptable schema name "{name}"',
+            hint="this name is reserved for built-in schemas",
         )
     if not call.access.may_create(subject):
         raise errors.error(
@@ -112,12 +114,16 @@ async def _check_visible(changes: Schema, name: str, verb: str) -> None:
     for table in await schemas.names_in(transaction, name, NAMESPACE):
         await call.work.turn()
         if await call.access.find(transaction, call.principal, table) is None:
-            raise errors.error(errors.PERMISSION_DENIED, f"schema {name} contains tables owned by other users", hint=hint)
+            raise errors.error(
+                errors.PERMISSION_DENIED, f"schema {name} contains tables owned by other users", hint=hint
+            )
     for own in () if subject.is_admin else await schemas.names_in(transaction, name, SEQUENCES):
         await call.work.turn()
         sequence = await changes.catalog.sequence(transaction, own)
         if sequence and not sequence.table and (sequence.owner, sequence.owner_id) != (subject.name, subject.id):
-            raise errors.error(errors.PERMISSION_DENIED, f"schema {name} contains sequences owned by other users", hint=hint)
+            raise errors.error(
+                errors.PERMISSION_DENIED, f"schema {name} contains sequences owned by other users", hint=hint
+            )
 
 
 async def empty(changes: Schema, name: str, *, cascade: bool, purge: bool) -> None:

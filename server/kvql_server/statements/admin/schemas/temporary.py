@@ -34,7 +34,11 @@ async def prepare(transaction: Transaction, call: Call) -> None:
     if subject.is_gateway:
         raise errors.error(errors.PERMISSION_DENIED, "permission denied to create temporary tables")
     if len(await schemas.names_in(transaction, name, NAMESPACE)) >= OBJECTS_MAX:
-        raise errors.error(errors.LIMIT, f"too many temporary tables (the limit is {OBJECTS_MAX:,} per session)", hint="drop the ones that you no longer need")
+        raise errors.error(
+            errors.LIMIT,
+            f"too many temporary tables (the limit is {OBJECTS_MAX:,} per session)",
+            hint="drop the ones that you no longer need",
+        )
     with transaction.looking():
         exists = await schemas.schema(transaction, name) is not None
     if not exists:
@@ -53,7 +57,9 @@ def check_size(call: Call, more: int) -> None:
     most = call.settings.temp_bytes_max
     if more + sum([call.engine.size(one)[1] for one in storages]) > most:
         message = f"the temporary tables of user {user} would exceed the limit of {most:,} bytes"
-        raise errors.error(errors.LIMIT, message, hint="drop some temporary tables, or increase the temp_bytes_max setting")
+        raise errors.error(
+            errors.LIMIT, message, hint="drop some temporary tables, or increase the temp_bytes_max setting"
+        )
 
 
 async def act_on_commit(transaction: Transaction, call: Call) -> Result:

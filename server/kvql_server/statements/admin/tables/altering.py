@@ -126,7 +126,9 @@ async def _move(schema: Schema, kind: str, name: str, action: pb.Alteration) -> 
     """Carry out RENAME TO or SET SCHEMA. Indexes and owned sequences are always in the schema of their table."""
     if action.action == _DO.SET_SCHEMA:
         if kind == INDEX or (kind == SEQUENCE and (await sequences.own(schema, name)).table):
-            raise errors.error(errors.NOT_SUPPORTED, f'cannot move "{name}" to another schema separately from its table')
+            raise errors.error(
+                errors.NOT_SUPPORTED, f'cannot move "{name}" to another schema separately from its table'
+            )
         if action.new_name == schema_of(name):
             return
     if kind == INDEX:

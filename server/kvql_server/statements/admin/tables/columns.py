@@ -20,6 +20,7 @@ from kvql.values import Json
 from kvql_server.catalog import layouts
 from kvql_server.catalog.records import Field, Index, Namespace, formula_in
 from kvql_server.engines.base import Entry
+from kvql_server.model import common_errors
 from kvql_server.request.time_slices import aside
 from kvql_server.sql.costing import costs
 from kvql_server.sql.expressions import Scope
@@ -195,7 +196,7 @@ async def rename(schema: Schema, table: str, old: str, new: str) -> None:
     fields.check_name(new)
     name_key = schema.dialect.name_key
     if new == old or any(name_key(field.name) == name_key(new) for field in without(record.fields, old)):
-        raise errors.error(errors.DUPLICATE_COLUMN, f'column "{new}" of relation "{table}" already exists')
+        raise common_errors.duplicate_column(table, new)
     scope = Scope(table, record.fields)
 
     def names(columns: Sequence[str]) -> tuple[str, ...]:

@@ -268,7 +268,9 @@ async def link(schema: Schema, table: str, key: Constraint) -> None:
     if not parent.children and (EXPIRING & parent.options.keys() or await rows.expire(schema, key.parent)):
         message = f'a foreign key cannot reference table "{key.parent}", because its rows expire'
         option = EVICT if EVICT in parent.options else "default_ttl"
-        raise errors.error(errors.NOT_SUPPORTED, message, hint=f"remove the {option} option, and SET key.ttl = NULL in all rows")
+        raise errors.error(
+            errors.NOT_SUPPORTED, message, hint=f"remove the {option} option, and SET key.ttl = NULL in all rows"
+        )
     await schema.change(key.parent, children=tuple(dict.fromkeys([*parent.children, table])))
     own = (await schema.get(table)).constraints
     await schema.change(table, constraints=changed(own, key.name, parent_columns=key.parent_columns))
@@ -314,9 +316,13 @@ async def _check_casts(schema: Schema, table: str, name: str) -> None:
         subject = f'foreign key "{name}" from {first.title} to {second.title}'
         hint = f'give the columns "{own}" and "{other}" the same type'
         if both == {"float4", "float8"}:
-            schema.notices.append(Notice(f"{subject} compares the numbers as stored, without converting their precision", hint))
+            schema.notices.append(
+                Notice(f"{subject} compares the numbers as stored, without converting their precision", hint)
+            )
         elif is_zoned:
-            schema.notices.append(Notice(f"{subject} compares values in UTC, regardless of the session's time zone", hint))
+            schema.notices.append(
+                Notice(f"{subject} compares values in UTC, regardless of the session's time zone", hint)
+            )
         elif second.name == "bpchar" and len(both) > 1:
             schema.notices.append(Notice(f"{subject} rejects values with trailing spaces", hint))
 

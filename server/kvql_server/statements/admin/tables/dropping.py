@@ -159,7 +159,9 @@ async def restored(schema: Schema, old: str, name: str, kept: records.Dropped) -
         elif field.sequence and await schema.catalog.sequence(transaction, field.sequence):
             sequences.put(schema, field.sequence, await sequences.own(schema, field.sequence))
         elif field.sequence:
-            schema.notices.append(Notice(f"column {field.name} no longer has a default, because sequence {field.sequence} was dropped"))
+            schema.notices.append(
+                Notice(f"column {field.name} no longer has a default, because sequence {field.sequence} was dropped")
+            )
             await schema.change_field(name, field.name, sequence="")
     living = {one.identity(table): table for table, one in await schema.visible()} if kept.parents else {}
     parents = {was: living[identity] for was, identity in kept.parents.items() if identity in living} | {old: name}
@@ -178,7 +180,9 @@ async def restored(schema: Schema, old: str, name: str, kept: records.Dropped) -
                 name, constraints=changed((await schema.get(name)).constraints, key.name, not_valid=True)
             )
             message = f"constraint {key.name} is NOT VALID: table {key.parent} was recreated and lacks referenced rows"
-            schema.notices.append(Notice(message, "to use the original table, restore it before the tables that reference it"))
+            schema.notices.append(
+                Notice(message, "to use the original table, restore it before the tables that reference it")
+            )
 
 
 async def _adopt(schema: Schema, table: str, key: records.Constraint) -> None:

@@ -12,6 +12,7 @@ from kvql.language.names import NAME_LENGTH_MAX, RESERVED, short
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type, sql_types
 from kvql_server.catalog.records import COLLATIONS, Field
+from kvql_server.model import common_errors
 from kvql_server.request.errors import about
 from kvql_server.request.time_slices import aside
 from kvql_server.sql.costing import costs
@@ -41,12 +42,12 @@ async def add(
             check_name(name := one.name)
             if name.lower() in RESERVED and not hides:
                 hint = "this is a built-in column of every namespace; choose another name"
-                raise errors.error(errors.DUPLICATE_COLUMN, f"column {name} already exists", hint=hint)
+                raise common_errors.duplicate_column(table, name, hint)
             if name_key(name) in new:
-                raise errors.error(errors.DUPLICATE_COLUMN, f"column {name} specified more than once")
+                raise common_errors.repeated_column(name)
             if name_key(name) in old:
-                message, hint = f"column {name} already exists", "use IF NOT EXISTS to keep the existing column"
-                schema.skip(errors.error(errors.DUPLICATE_COLUMN, message, hint=hint), allowed=if_not_exists)
+                hint = "use IF NOT EXISTS to keep the existing column"
+                schema.skip(common_errors.duplicate_column(table, name, hint), allowed=if_not_exists)
             else:
                 new[name_key(name)] = item, await _read(schema, one)
     if new:
@@ -67,7 +68,9 @@ async def add(
 
 def check_name(name: str) -> None:
     if not 0 < len(name) <= NAME_LENGTH_MAX or not name.isprintable() or "." in name:
-        raise errors.error(errors.INVALID, "invalid field name", hint=f"use 1 to {NAME_LENGTH_MAX} printable characters, without dots")
+        raise errors.error(
+            errors.INVALID, "invalid field name", hint=f"use 1 to {NAME_LENGTH_MAX} printable characters, without dots"
+        )
 
 
 async def _read(schema: Schema, given: pb.FieldDefinition) -> Field:

@@ -87,7 +87,9 @@ async def for_index(schema: Schema, scope: Scope, expression: pb.Expression, *, 
     """Check an expression of an index. The engine computes it inside each commit, so it must never take long."""
     if not scope.fields:
         raise errors.error(
-            errors.NOT_SUPPORTED, "expression indexes require a table with declared columns", hint="index the field itself"
+            errors.NOT_SUPPORTED,
+            "expression indexes require a table with declared columns",
+            hint="index the field itself",
         )
     if count_steps(expression) > _INDEX_STEPS_MAX:
         message = f"index expression is too complex (the limit is {_INDEX_STEPS_MAX} operators and operands)"

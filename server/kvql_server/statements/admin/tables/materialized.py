@@ -113,7 +113,9 @@ async def _fill(schema: Schema, name: str, identifying: Sequence[str]) -> Result
         if e.sqlstate != errors.NO_SUCH_NAMESPACE:
             raise
         message = f'permission denied: the owner of materialized view "{name}" cannot read all of its source tables'
-        raise errors.error(errors.PERMISSION_DENIED, message, hint=f"grant READ on those tables to {record.owner}") from None
+        raise errors.error(
+            errors.PERMISSION_DENIED, message, hint=f"grant READ on those tables to {record.owner}"
+        ) from None
 
 
 async def _as_owner(schema: Schema, name: str, record: Namespace) -> Call:

@@ -15,6 +15,7 @@ from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json
 from kvql_server.catalog.records import Namespace
 from kvql_server.engines.base import Entry
+from kvql_server.model import common_errors
 from kvql_server.request.key_rule import rule_of
 from kvql_server.request.time_slices import aside
 from kvql_server.sql.expressions.library.ordering import json_python
@@ -52,7 +53,8 @@ async def expire(schema: Schema, table: str) -> bool:
 def has_nulls(table: str, column: str) -> Error:
     message = f"column {column} of table {table} contains null values"
     hint = "add a DEFAULT for the existing rows, or omit NOT NULL"
-    return errors.error(errors.NOT_NULL, message, hint=hint).about(table=table, column=column)
+    error = errors.error(errors.NOT_NULL, message, hint=hint).about(table=table, column=column)
+    return error.about(postgres_message=f"{common_errors.column_of(table, column)} contains null values")
 
 
 async def require(schema: Schema, table: str, column: str) -> None:
@@ -63,7 +65,9 @@ async def require(schema: Schema, table: str, column: str) -> None:
         if bytes(members_of(entry.value.text).get(column, b"null")) == b"null":
             error = has_nulls(table, column)
             name = sql_name(column)
-            error.hint = f"fill in the missing values first: UPDATE {sql_table(table)} SET {name} = … WHERE {name} IS NULL"
+            error.hint = (
+                f"fill in the missing values first: UPDATE {sql_table(table)} SET {name} = … WHERE {name} IS NULL"
+            )
             raise error
     await schema.change_field(table, column, not_null=True)
 
@@ -172,6 +176,7 @@ def _new_values(
             admission.check_values((value,), kept=kept)
             values.append(value)
     except Error as e:
+        e.about(postgres_message=common_errors.postgres_message(e), detail=f"the failing row has key {key}")
         e.message, e.item, e.part = f"key {key}: {e.message}", 0, pb.PART_UNSPECIFIED
         raise
     return values

@@ -16,11 +16,12 @@ from kvql.errors import Error
 from kvql.language.full_names import full_name, is_temporary, own_name, schema_of
 from kvql.language.names import NAME_LENGTH_MAX, exact, listed, nearest, short, sql_table
 from kvql.protocol import phrases
-from kvql.result import Notice, Result, skip_notice
+from kvql.result import Notice, Result
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog.auth import ADMIN, READ, Subject, is_of_catalog, rights_on
 from kvql_server.catalog.records import BY_MEMBERS, NAMESPACE, Constraint, Field, Index, Namespace, decode, encode
 from kvql_server.engines.base import SYSTEM_NAMESPACE
+from kvql_server.model import common_errors
 from kvql_server.request.context import Call
 from kvql_server.sql.expressions.library.environment import rules_of
 from kvql_server.statements import formats
@@ -64,13 +65,17 @@ class Schema:
         """Raise an error, or make it a notice if the statement has IF EXISTS or IF NOT EXISTS."""
         if not allowed:
             raise error
-        self.notices.append(skip_notice(error.message))
+        self.notices.append(common_errors.skipped(error, self.dialect))
 
     def cascade(self, dropped: str, dependent: str, *, allowed: bool) -> None:
         """Raise 2BP01 unless the statement has CASCADE. Otherwise the caller must drop the dependent object."""
         if not allowed:
             message = f"cannot drop {dropped} because {dependent} depends on it"
-            raise errors.error(errors.STILL_NEEDED, message, hint="add CASCADE to drop the dependent objects too")
+            error = errors.error(errors.STILL_NEEDED, message, hint="add CASCADE to drop the dependent objects too")
+            raise error.about(
+                postgres_message=f"cannot drop {dropped} because other objects depend on it",
+                detail=f"{dependent} depends on {dropped}",
+            )
         self.notices.append(Notice(f"drop cascades to {dependent}"))
 
     def check_format(self) -> None:
@@ -158,11 +163,18 @@ class Schema:
             kind = INDEX
         if kind and kind != written and not (is_loose and written == TABLE):
             raise wrong_kind(name, written, kind)
-        if not kind and written == TABLE:
-            self.skip(await call.access.no_such(transaction, call.principal, short(name)), allowed=if_exists)
-        elif not kind:
-            self.skip(missing(written, name), allowed=if_exists)
-        return kind
+        if kind:
+            return kind
+        if written == TABLE:
+            error = await call.access.no_such(transaction, call.principal, short(name))
+        else:
+            error = missing(written, name)
+        if call.request.HasField("drop"):
+            common_errors.as_missing(error, short(written.lower()), own_name(name))
+        else:
+            common_errors.as_missing(error, "relation", name).about(specific_sqlstate=errors.UNKNOWN_TABLE)
+        self.skip(error, allowed=if_exists)
+        return ""
 
     async def _with_name(self, name: str, right: int) -> list[tuple[str, Namespace]]:
         subject = await self.subject()
@@ -182,7 +194,9 @@ class Schema:
         tables, own = await self.with_index(name), await self.with_index(name, ADMIN)
         table, *others = [table for table in tables if table in own] or tables[:1]
         if others:
-            hint = f"{listed([table, *others])} each have an index with this name; use DROP INDEX … ON {sql_table(table)}"
+            hint = (
+                f"{listed([table, *others])} each have an index with this name; use DROP INDEX … ON {sql_table(table)}"
+            )
             raise errors.error(errors.AMBIGUOUS_COLUMN, f'index name "{name}" is ambiguous', hint=hint)
         await self.own(table)
         return table
@@ -224,7 +238,11 @@ def new_name(name: str, action: pb.Alteration) -> str:
     """Return the full name that RENAME TO or SET SCHEMA gives an object."""
     if action.action == pb.Alteration.RENAME:
         if "." in action.new_name:
-            raise errors.error(errors.INVALID, f"invalid name {short(action.new_name)}", hint="use SET SCHEMA to move an object to another schema")
+            raise errors.error(
+                errors.INVALID,
+                f"invalid name {short(action.new_name)}",
+                hint="use SET SCHEMA to move an object to another schema",
+            )
         return beside(name, action.new_name)
     if is_temporary(name) or action.new_name.startswith("pg_temp"):
         raise errors.error(errors.NOT_SUPPORTED, "cannot move objects into or out of temporary schemas")
@@ -262,16 +280,20 @@ def field_of(table: str, record: Namespace, name: str, *, is_exact: bool = False
     known = [field.name for field in record.fields]
     hint = f"did you mean {near}?" if (near := nearest(name, known)) else f"the columns are {listed(known)}"
     message = f'column "{short(name)}" of relation "{table}" does not exist'
-    raise errors.error(errors.UNKNOWN_COLUMN, message, hint=hint if known else "the namespace has no declared fields")
+    error = errors.error(errors.UNKNOWN_COLUMN, message, hint=hint if known else "the namespace has no declared fields")
+    raise common_errors.as_missing_target(error, table, name)
 
 
 def check_name(name: str, what: str) -> None:
     if not 0 < len(name) <= NAME_LENGTH_MAX or not name.isprintable():
-        raise errors.error(errors.INVALID, f"invalid {what} name", hint=f"use 1 to {NAME_LENGTH_MAX} printable characters")
+        raise errors.error(
+            errors.INVALID, f"invalid {what} name", hint=f"use 1 to {NAME_LENGTH_MAX} printable characters"
+        )
 
 
 def taken(name: str) -> Error:
-    return errors.error(errors.DUPLICATE_INDEX, f'relation "{name}" {phrases.ALREADY_EXISTS}')
+    error = errors.error(errors.DUPLICATE_INDEX, f'relation "{name}" {phrases.ALREADY_EXISTS}')
+    return common_errors.as_duplicate(error, "relation", own_name(name))
 
 
 def missing(kind: str, name: str) -> Error:

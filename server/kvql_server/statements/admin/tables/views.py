@@ -17,6 +17,7 @@ from kvql_server.catalog import view_names
 from kvql_server.catalog.auth import LOCAL, Principal
 from kvql_server.catalog.records import NAMESPACE, Field, Namespace, View
 from kvql_server.engines.base import SYSTEM_NAMESPACE
+from kvql_server.model import common_errors
 from kvql_server.request.context import Call
 from kvql_server.sql.expressions import encoding
 from kvql_server.statements import formats
@@ -65,8 +66,7 @@ async def fields_of(schema: Schema, request: pb.Request, names: Sequence[str], u
     for at, one in enumerate(columns):
         name = names[at] if at < len(names) else one.name
         if (key := schema.dialect.name_key(name)) in out:
-            message, hint = f'column "{name}" specified more than once', "use AS to give each column a unique name"
-            raise errors.error(errors.DUPLICATE_COLUMN, message, hint=hint)
+            raise common_errors.repeated_column(name, "use AS to give each column a unique name")
         out[key] = Field(name, one.type.key, one.type.arguments) if one.is_known else Field(name, "any")
     return list(out.values())
 
@@ -167,7 +167,9 @@ def query_of(call: Call) -> tuple[pb.Request, list[str]]:
         raise errors.error(errors.NOT_SUPPORTED, "a view cannot read a file or change data")
     if call.request.ByteSize() > _BYTES_MAX:
         hint = "the limit includes both the query text and its compiled form"
-        raise errors.error(errors.TOO_COMPLEX, f"view definition is too large (the limit is {_BYTES_MAX:,} bytes)", hint=hint)
+        raise errors.error(
+            errors.TOO_COMPLEX, f"view definition is too large (the limit is {_BYTES_MAX:,} bytes)", hint=hint
+        )
     request, names = request_for(call, call.request.create_view.select), set[str]()
     request.namespace = request.time_zone = ""
     request.day_first = request.iso_intervals = request.escapes_bytes = False

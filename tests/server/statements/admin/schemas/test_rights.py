@@ -49,7 +49,7 @@ def test_the_owner_of_a_type_cannot_change_the_rows_of_others(users):
     owner.execute("GRANT READ ON NAMESPACE app.t TO other")
     other.execute("CREATE TABLE secret (n int, s app.state UNIQUE); INSERT INTO secret VALUES (1, 'a')")
     for statement in ("DROP TYPE app.state CASCADE", "ALTER TYPE app.state RENAME VALUE 'a' TO 'b'"):
-        with pytest.raises(psycopg.errors.DependentObjectsStillExist, match="a table of another user"):
+        with pytest.raises(psycopg.errors.DependentObjectsStillExist, match="another user's or session's table"):
             owner.execute(statement)
     owner.execute("ALTER TYPE app.state ADD VALUE 'z' BEFORE 'a'")
     assert code(other, f"RESTORE REVISION {owner.execute('SHOW HISTORY').fetchone()[0]}") == "42501"
@@ -65,7 +65,7 @@ def test_only_an_own_schema_matches_the_name_of_the_user(users, port):
     assert found == ["user", "user", "public"]
     with connect(port) as admin:
         admin.execute("DROP TABLE app.t")
-        with pytest.raises(psycopg.errors.DependentObjectsStillExist, match=r"because type app\.state belongs to it"):
+        with pytest.raises(psycopg.errors.DependentObjectsStillExist, match=r"because it owns type app\.state"):
             admin.execute('DROP USER "user"')
 
 
