@@ -21,9 +21,9 @@ from kvql.language.full_names import own_name
 from kvql.language.names import exact, short
 from kvql.protocol.phrases import ALREADY_EXISTS
 from kvql.result import Notice, skip_notice
+from kvql.v1 import kvql_pb2 as pb
 
 TRANSACTION_ABORTED: Final = "current transaction is aborted, commands ignored until end of transaction block"
-from kvql.v1 import kvql_pb2 as pb
 
 
 def postgres_message(error: Error) -> str:
