@@ -133,7 +133,8 @@ class Checker:
             if os.path.realpath(path) in readers:
                 raise errors.error(errors.TOO_COMPLEX, f"{path} includes itself through SOURCE")
             if len(readers) > DEPTH_MAX:
-                raise errors.error(errors.TOO_COMPLEX, f"scripts are nested too deeply (the limit is {DEPTH_MAX} levels)")
+                message = f"scripts are nested too deeply (the limit is {DEPTH_MAX} levels)"
+                raise errors.error(errors.TOO_COMPLEX, message)
             opener = open_file(path)
         except Error as e:
             self._rehearsal.forget()

@@ -225,7 +225,7 @@ def test_a_minor_difference_only_gives_a_notice(copy: Run, change: str, notice: 
 def test_a_copy_under_another_name_has_its_own_sequence_and_is_private(copy: Run) -> None:
     ask("./a", *ORDERS, "ALTER SEQUENCE t_id_seq RENAME TO ids", "ALTER NAMESPACE t SET (public = TRUE)")
     code, said = copy("kvql+file:./a?ns=t", "kvql+file:./a?ns=u")
-    assert (code, "NOTICE" in said, "not copied to target namespace main: option public" in said) == (0, False, True)
+    assert (code, "NOTICE" in said, "not copied to target namespace u: option public" in said) == (0, False, True)
     assert ask("./a", "SELECT nextval('u_id_seq'), nextval('ids')") == [(2, 2)]
     assert "public" not in str(ask("./a", "SHOW CREATE TABLE u"))
 

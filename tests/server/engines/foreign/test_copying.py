@@ -164,7 +164,8 @@ def test_a_redis_gets_no_definition(store: Redis, tmp_path: Path) -> None:
         client.run("PUT a 1")
         client.run("CREATE INDEX byvalue ON main (value)")
     done = run(tmp_path / "old", store.url(WRITABLE[0], "?write=yes"))
-    assert (done.returncode, "not copied to target namespace 0: index byvalue" in done.stderr) == (exits.FINE, True)
+    warning = f"not copied to target namespace db{WRITABLE[0]}: index byvalue"
+    assert (done.returncode, warning in done.stderr) == (exits.FINE, True)
 
 
 def test_show_diff_compares_two_databases(store: Redis) -> None:

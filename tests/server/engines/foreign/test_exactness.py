@@ -49,7 +49,7 @@ def test_a_copy_has_the_same_bytes_or_rejects_the_pair(store: Redis, tmp_path: P
     client.rpush("list", PICKLE)
     client.set("late", 1, ex=10**15)
     done = run(store.url(0, options), "./new")
-    assert done.returncode == exits.FAILED and "verified" not in done.stderr and "has changed" not in done.stderr
+    assert done.returncode == exits.FAILED and "verified" not in done.stderr and "source changed" not in done.stderr
     assert reasons().keys() == {r"a\x09b", r"\xff", "list", "late", *([] if options else ["twice"])}
     assert "not valid UTF-8" in reasons()["list"] and "UTF-8" in reasons()[r"\xff"]
     assert copied(tmp_path / "new") == {
