@@ -83,7 +83,7 @@ class _Filterer(Replacer):
 
     def report(self, what: str, hint: str) -> None:
         """Record that something stays unfiltered. In strict mode, raise an error instead."""
-        message = f"filter_tables cannot restrict {what}"
+        message = f"filter_tables cannot confine {what}"
         if self._is_strict:
             raise errors.error(errors.NOT_SUPPORTED, message, hint=hint)
         warning = f"{message}, so it may read or change rows that don't match the condition\nHINT: {hint}"

@@ -44,7 +44,7 @@ def test_an_update_of_a_key_as_if_it_were_a_namespace() -> None:
 def test_an_earlier_state_in_a_statement_that_shows_only_the_newest(mistake: str) -> None:
     """The hint can be typed as it is."""
     shown = typed(":memory:", f"USE prices; PUT s7 5; UPDATE s7 999; {mistake}")
-    hint = shown.rpartition("HINT: write ")[2].partition("\n")[0]
+    hint = shown.rpartition("HINT: use ")[2].partition("\n")[0]
     assert hint.startswith("SELECT * FROM prices AS OF REVISION 1")
     assert " s7  |     5\n" in typed(":memory:", f"USE prices; PUT s7 5; UPDATE s7 999; {hint}")
 
