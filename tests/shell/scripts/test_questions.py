@@ -278,7 +278,7 @@ def test_no_undo_without_a_commit_in_the_history() -> None:
 def test_the_question_says_if_there_is_no_undo(change: str, option: str, ending: str) -> None:
     fill = "INSERT INTO big SELECT 'k' || n, repeat('x', 100000) FROM generate_series(1, 20) n"
     [question], _ = typed(f"CREATE NAMESPACE big WITH ({option})", fill, change)
-    assert re.fullmatch(rf"this [^;]*{ending}\. Go on\? \[y/N\] ", question)
+    assert re.fullmatch(rf"this [^;]*{ending}\. Continue\? \[y/N\] ", question)
 
 
 def test_the_question_before_a_change_of_all_pairs_is_undone() -> None:

@@ -136,7 +136,7 @@ def test_administrators_get_in_when_all_sessions_are_used(server):
         wait_until(lambda: len(admin.execute("SHOW SESSIONS").fetchall()) == 1)
         for _ in range(3):
             stack.enter_context(connect(server, "user"))
-        with pytest.raises(psycopg.OperationalError, match=r"too many sessions for this user \(the limit is 4\)"):
+        with pytest.raises(psycopg.OperationalError, match=r"too many sessions on this server \(the limit is 4\)"):
             connect(server, "user")
         assert value(stack.enter_context(server.connect()), "SELECT 1") == 1
         stack.enter_context(connect(server, "other"))
