@@ -65,7 +65,7 @@ def test_refusals(run: Run) -> None:
     for arguments, stdin, said in (
         (("add", "user"), "x\n", "user user already exists"),
         (("passwd", "nobody"), "x\n", "user nobody does not exist"),
-        (("drop", "admin"), "", "the last administrator cannot lose this right"),
+        (("drop", "admin"), "", "the last administrator cannot lose the ADMIN privilege"),
         (("add", "a b"), "x\n", "no white space"),
     ):
         done = run("users", *arguments, stdin=stdin)
@@ -84,7 +84,7 @@ def test_sync_creates_users_and_sets_permissions_but_no_passwords(run: Run, tmp_
     file.write_text(json.dumps(listed))
     for _ in range(2):
         done = run("users", "sync")
-        assert "user other existed before" in done.stderr
+        assert "cannot recreate dropped user other" in done.stderr
         assert done.returncode == 0
     assert run("users", "list").stdout == "admin\tADMIN\nann\t\nuser\tADMIN\n"
     assert "ann-1" not in file.read_text()

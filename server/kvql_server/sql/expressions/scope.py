@@ -25,6 +25,7 @@ from kvql.support.records import NamedTuple
 from kvql.values import Type
 from kvql.values.sql_types import named
 from kvql_server.catalog.records import Field, Namespace
+from kvql_server.model import common_errors
 from kvql_server.sql.expressions.library.operand_types import FIELD_TYPE, VALUE_TYPE, OperandType, Origin, of_type
 
 T = TypeVar("T")
@@ -212,7 +213,7 @@ class Scope:
                 return Found(clock, entry, nullable, clock=clock)
             return Found("value", entry, nullable, (parts[0],), clock=clock)
         if self.namespace is None:
-            raise errors.error(errors.UNKNOWN_COLUMN, f"column {shown} does not exist", hint=self.hint)
+            raise common_errors.missing_column(parts, self.hint)
         if len(parts) > 3:
             parts = without_database(parts, lambda name: name == self.namespace)
         if len(parts) > 2 and self.is_called(".".join(parts[:2])):
@@ -317,11 +318,8 @@ class Scope:
         others = [one for one in self.columns if not (fields and one.startswith("key."))]
         known = list(dict.fromkeys([*fields, *others]))
         near = nearest_column(name, fields, self.columns)
-        return errors.error(
-            errors.UNKNOWN_COLUMN,
-            f"column {short(name)} does not exist",
-            hint=phrases.DID_YOU_MEAN.format(near) if near else f"the columns are {listed(known)}",
-        ).about(suggestion=near)
+        hint = phrases.DID_YOU_MEAN.format(near) if near else f"the columns are {listed(known)}"
+        return common_errors.missing_column([name], hint).about(suggestion=near)
 
 
 def can_have_fields(column: OperandType) -> bool:

@@ -266,13 +266,14 @@ def _check_grouped(nodes: Sequence[Node], grouped: set[int], carried: frozenset[
             if node.is_array_field:
                 continue
             name = ".".join(node.reference.parts)
+            rule = "must appear in the GROUP BY clause or be used in an aggregate function"
             raise errors.error(
                 errors.GROUPING,
-                f"column {name} must appear in the GROUP BY clause or be used in an aggregate function",
+                f"column {name} {rule}",
                 hint="GROUP BY ALL groups by every column that is not an aggregate",
                 item=node.at,
                 part=pb.PART_STEP if node.at else 0,
-            )
+            ).about(postgres_message=f'column "{name}" {rule}')
 
 
 def _function(node: Node) -> functions.Aggregate | functions.WindowFunction:

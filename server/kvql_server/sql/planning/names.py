@@ -25,6 +25,7 @@ from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
 from kvql_server.catalog.records import Field
 from kvql_server.catalog.view_names import Sight
+from kvql_server.model import common_errors
 from kvql_server.sql.expressions.comparands import note
 from kvql_server.sql.expressions.items import HAS_ELSE, HAS_OPERAND, NEGATED, OF_ROW
 from kvql_server.sql.expressions.library.operand_types import (
@@ -203,7 +204,12 @@ class Pairs(Member):
     def column(self, parts: Sequence[str], written: Sequence[str]) -> Node:
         # after the name of its source, ``old`` is a field like any other
         is_field = len(written) > len(parts) and parts[0].lower() in self.scope.strangers
-        found = (replace(self.scope, strangers=frozenset()) if is_field else self.scope).find(parts)
+        try:
+            found = (replace(self.scope, strangers=frozenset()) if is_field else self.scope).find(parts)
+        except Error as e:
+            if e.sqlstate == errors.UNKNOWN_COLUMN and len(written) > len(parts):
+                common_errors.as_missing_column(e, written)
+            raise
         is_in_column = len(found.path) > 1 and not self.has_documents and found.path[0] == written[0]
         if is_in_column and self._context.dialect.prefers_sources and not can_have_fields(self.type_of(written[0])):
             raise missing_source(written[0])
@@ -300,7 +306,7 @@ class Rows(Member):
             parts = [".".join(parts)]
             if not self.declares(parts[0]):
                 hint = f"select it in the subquery: {parts[0]} AS {parts[0][4:]}"
-                raise errors.error(errors.UNKNOWN_COLUMN, f"column {shown} does not exist", hint=hint)
+                raise common_errors.missing_column(written, hint)
         slots, path = self._slots(parts[0]), tuple(map(exact, parts[1:]))
         if not slots and self.item is not None and parts[0].lower() == self.synonym:
             slots = [self.item]
@@ -350,8 +356,7 @@ def unknown(parts: Sequence[str], known: Sequence[str]) -> Error:
     dotted = ".".join(map(exact, parts))
     near = names.quoted(dotted) if len(parts) > 1 and dotted in known else nearest(exact(parts[-1]), known)
     hint = phrases.DID_YOU_MEAN.format(near) if near else f"the columns are {listed(known)}" if known else None
-    message = f"column {short('.'.join(parts))} does not exist"
-    return errors.error(errors.UNKNOWN_COLUMN, message, hint=hint).about(suggestion=near)
+    return common_errors.missing_column(parts, hint).about(suggestion=near)
 
 
 class Rivalry(NamedTuple):
@@ -489,7 +494,7 @@ class Names:
         if (node := self._of_item(parts, levels)) is not None:
             return node
         if self.hint:
-            raise errors.error(errors.UNKNOWN_COLUMN, f"column {short('.'.join(parts))} does not exist", hint=self.hint)
+            raise common_errors.missing_column(parts, self.hint)
         for member in self.members:
             if isinstance(member, Pairs) and first.lower() in member.scope.strangers:
                 return member.column(parts, parts)  # it has the error for a state that belongs to another clause

@@ -13,6 +13,7 @@ from kvql.language.names import SCORE, exact, short, sql_name
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import NESTING_MAX, type_of
 from kvql_server.catalog.records import Field
+from kvql_server.model import common_errors
 from kvql_server.sql.costing import count_steps
 from kvql_server.sql.expressions import encoding
 from kvql_server.sql.expressions import text as sql
@@ -59,7 +60,12 @@ class Target:
         parts, inside = _read(assignment)
         if len(parts) > 1 and parts[0].lower() in states:
             raise _not_settable(short(".".join(parts)))
-        found = scope.find(list(parts))
+        try:
+            found = scope.find(list(parts))
+        except errors.Error as e:
+            if e.sqlstate == errors.UNKNOWN_COLUMN and scope.namespace and len(parts) == 1:
+                common_errors.as_missing_target(e, scope.namespace, exact(parts[0]))
+            raise
         self.root = found.path[0] if found.path else found.column
         """The outermost field or column, as far as a name gives it. Unlike a subscript, this is never a value."""
         self.removes = assignment.remove

@@ -45,7 +45,7 @@ def of(request: pb.Request, namespace: str, record: Namespace) -> tuple[bool, li
             errors.INVALID_REFERENCE if record.fields else errors.INVALID,
             "there is no unique constraint matching the ON CONFLICT specification",
             hint="name the column key, or the columns of a unique index",
-        )
+        ).about(postgres_message="there is no unique or exclusion constraint matching the ON CONFLICT specification")
     key = record.enforced_by_keys
     others = [index for index in found if key is None or index.name != key.name]
     return not is_named or len(others) < len(found), others

@@ -21,7 +21,7 @@ from kvql.values.sql_types import named
 from kvql_server.catalog.records import ALWAYS, Field, Namespace
 from kvql_server.engines.base import Entry
 from kvql_server.engines.errors import Unusual
-from kvql_server.model import rules
+from kvql_server.model import common_errors, rules
 from kvql_server.request.context import Call
 from kvql_server.sql.context import sql_context
 from kvql_server.sql.expressions import Builder, Item, binder
@@ -130,12 +130,9 @@ class Assignments:
                 or (not target.column and ("value",) in seen)
                 or (target.column == "value" and any(p[:1] == ("value",) for p in seen))
             ):
-                raise errors.error(
-                    errors.SYNTAX,
-                    f"multiple assignments to {shown(target.path) or target.column}",
-                    item=base,
-                    part=pb.PART_STEP,
-                )
+                name = shown(target.path) or target.column
+                error = errors.error(errors.SYNTAX, f"multiple assignments to {name}", item=base, part=pb.PART_STEP)
+                raise error.about(postgres_message=f'multiple assignments to same column "{name}"')
             seen.add(path)
 
     def facts(self, rows: Sequence[Sequence[Any]]) -> list[str]:
@@ -257,6 +254,7 @@ class Assignments:
             value = self._admission.value(value, self._now, is_built=not self._sets_whole, kept=kept, old=entry.value)
         except Error as e:
             e.item, e.part = target.step, pb.PART_STEP
+            common_errors.add_table(e, self._admission.namespace)
             raise
         if (may_slip or type(value) is not Json) and type(entry.value) is Json:
             self._count_slips([entry], [values])
@@ -404,7 +402,7 @@ def _translated(builder: Builder, assignment: Assignment, bindings: Bindings) ->
     if field is not None and (field.generated or field.identity == ALWAYS):
         from kvql_server.statements.constraints.violations import only_default
 
-        raise only_default(field.name, is_identity=False)
+        raise only_default(field.name, is_identity=False, is_update=True)
     if target.is_in_json and builder.rules.dialect.has_json_scalars:
         from kvql_server.sql.expressions.postgres.jsons import literal
 

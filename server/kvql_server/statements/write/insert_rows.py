@@ -13,13 +13,14 @@ from typing import TYPE_CHECKING, Any, Final, Protocol, TypeAlias
 from kvql import errors
 from kvql.errors import Error
 from kvql.language.dialects import KVQL, Dialect, dialect_of
-from kvql.language.names import counted, exact, is_slip, listed, short, sql_table
+from kvql.language.names import counted, exact, is_slip, listed, sql_table
 from kvql.protocol.codec import decode_values
 from kvql.result import Notice, Result
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json, literal, type_of
 from kvql_server.catalog.records import ALWAYS, ON_NULL, Field, Namespace
 from kvql_server.engines.sizes import run_bytes
+from kvql_server.model import common_errors
 from kvql_server.request.context import Call
 from kvql_server.request.memory import Memory, Unwritten, weight
 from kvql_server.request.pages import Pages, pages_of
@@ -289,6 +290,7 @@ class Converter:
                     raise wrong_key(self.admission.namespace, key, right)
                 key = right
         except Error as e:
+            common_errors.add_table(e, self.admission.namespace)
             self._blame(e, number, [*given][e.item - 1] if e.item and e.part == pb.PART_VALUE else column)
             raise
         return key, value, expires_at, timed
@@ -659,12 +661,8 @@ def _columns(command: pb.InsertCommand, record: Namespace, width: int, dialect: 
         if name in (KEY, VALUE) and given.lower() in retired_names(record, dialect):
             raise retired(given)
         if name in out:
-            raise errors.error(
-                errors.DUPLICATE_COLUMN,
-                f"column {name.removeprefix('key.') if name in (KEY, VALUE) else name} specified more than once",
-                item=item,
-                part=pb.PART_COLUMN,
-            )
+            shown = name.removeprefix("key.") if name in (KEY, VALUE) else name
+            raise common_errors.repeated_column(shown, item=item, part=pb.PART_COLUMN)
         out.append(name)
     if TTL in out and EXPIRES_AT in out:
         raise errors.error(
@@ -717,9 +715,8 @@ def _column(given: str, fields: list[str], item: int, command: pb.InsertCommand)
         return field
     if not fields and not is_meant:
         hint = _with_object(command) or hint
-    raise errors.error(
-        errors.UNKNOWN_COLUMN, f"column {short(given)} does not exist", hint=hint, item=item, part=pb.PART_COLUMN
-    )
+    error = common_errors.missing_column([given], hint, item=item, part=pb.PART_COLUMN)
+    raise common_errors.as_missing_target(error, command.namespace, field) if command.namespace else error
 
 
 def _with_object(command: pb.InsertCommand) -> str | None:

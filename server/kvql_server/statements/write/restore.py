@@ -449,6 +449,7 @@ class _Restoring:
             return self.admission.value(then.value, time, is_built=self.is_conforming, kept=kept, old=old)
         except Error as e:
             e.message = f"key {key}: {e.message}"
+            e.about(postgres_message="")
             e.item, e.part = item, pb.PART_KEY if item else pb.PART_UNSPECIFIED
             raise
 

@@ -21,6 +21,7 @@ from kvql_server.catalog.records import Index, Namespace, Sequence
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Put
 from kvql_server.engines.errors import Unusual
 from kvql_server.engines.index_entries import Definition
+from kvql_server.model import common_errors
 from kvql_server.model.key_ranges import Keys, denied, prefix_end
 from kvql_server.request import lock_modes
 from kvql_server.request.context import Call
@@ -79,7 +80,8 @@ def followed_index(sequence: Sequence, owner: Namespace) -> Index | None:
 
 
 def _missing(name: str) -> errors.Error:
-    return errors.error(errors.UNKNOWN_TABLE, f'sequence "{name}" does not exist')
+    error = errors.error(errors.UNKNOWN_TABLE, f'sequence "{name}" does not exist')
+    return common_errors.as_missing(error, "relation", name)
 
 
 async def _counter(transaction: Transaction, call: Call, name: str) -> Counter:

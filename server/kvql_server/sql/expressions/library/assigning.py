@@ -22,6 +22,7 @@ from kvql.values.intervals import stored_text
 from kvql.values.json_text import EXACT_MARK
 from kvql.values.sql_types import SqlType, named
 from kvql_server.catalog.records import Field
+from kvql_server.model import common_errors
 from kvql_server.sql.expressions.fields import kvql, plain
 from kvql_server.sql.expressions.library import arrays, casts, json_scalars, types
 from kvql_server.sql.expressions.library.environment import OWN, Rules
@@ -59,9 +60,13 @@ def adapter(source: SqlType, field: Field, rules: Rules) -> Conversion | None:
     if is_assignable(source, target):
         return types.of(target, rules).adapter(types.of(source, rules))
     if not _may_fit(source, target, rules):
-        message = f'column "{field.name}" is of type {target.title} but expression is of type {source.title}'
+        message = _type_mismatch(field.name, target, source.title)
         raise errors.error(errors.TYPE_MISMATCH, message, hint=f"a cast may help: CAST(… AS {target.title})")
     return None
+
+
+def _type_mismatch(column: str, target: SqlType, source: str) -> str:
+    return f'column "{column}" is of type {target.title} but expression is of type {source}'
 
 
 def _may_fit(source: SqlType, target: SqlType, rules: Rules) -> bool:
@@ -93,8 +98,7 @@ def assigned(field: Field, value: Any, rules: Rules = OWN) -> Any:
     is_missing = type(value) is float and value != value and rules.dialect.nan_is_null and not is_stored_nan(value)
     if value is None or is_missing:
         if field.not_null:
-            message = f"null value in column {field.name} violates not-null constraint"
-            raise errors.error(errors.NOT_NULL, message).about(column=field.name)
+            raise common_errors.null_value(field.name)
         return None
     return storer(field.name, field.type, field.arguments, rules)(value)
 
@@ -137,14 +141,17 @@ def storer(column: str, name: str, arguments: tuple[int, ...] = (), rules: Rules
             hint = _ONLY_NESTED if shown == "JSON" else f"a cast may help: CAST(… AS {shown})"
             hint = "declare the column as bytea" if target is Type.NULL else hint
             message = f"column {column} is of type {shown} but the value is {found.name}"
-            raise errors.error(errors.TYPE_MISMATCH, message, hint=hint)
+            error = errors.error(errors.TYPE_MISMATCH, message, hint=hint)
+            raise error.about(postgres_message=_type_mismatch(column, sql, found.name.lower()))
         try:
             value = cast(value)
             if target is Type.FLOAT and not math.isfinite(value):
                 return display(value)
             return _piece(_fitted(value, name, arguments[0], rules) if has_length else value)
         except errors.Error as e:
+            e.about(postgres_message=common_errors.postgres_message(e))
             e.message = f"column {column}: {e.message}"
+            e.about(detail=e.message)  # PostgreSQL's message doesn't name the column
             raise
 
     return stored

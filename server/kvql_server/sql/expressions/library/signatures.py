@@ -129,4 +129,5 @@ def no_function(name: str, arguments: Iterable[Any], hint: str) -> Error:
     else:
         message = f"operator does not exist: {f' {name} '.join(types)}"
     reason = Reason.JSON_OPERAND if Type.JSON.name in types else None
-    return errors.error(errors.UNKNOWN_FUNCTION, message, hint=hint).about(reason=reason)
+    error = errors.error(errors.UNKNOWN_FUNCTION, message, hint=hint)
+    return error.about(reason=reason, postgres_message=message.lower())

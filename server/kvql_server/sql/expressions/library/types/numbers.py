@@ -230,9 +230,9 @@ class Numeric(Number):
             )
         rounded = value.quantize(Decimal(1).scaleb(-scale), rounding=ROUND_HALF_UP, context=EXACT)
         if rounded and rounded.adjusted() >= precision - scale:
-            raise errors.error(
-                errors.OVERFLOW, f"numeric field overflow: more than {precision - scale} digits before the point"
-            )
+            detail = f"more than {precision - scale} digits before the point"
+            error = errors.error(errors.OVERFLOW, f"numeric field overflow: {detail}")
+            raise error.about(postgres_message="numeric field overflow", detail=detail)
         return _without_minus_zero(rounded)
 
     def adapter(self, source: DataType) -> Conversion | None:
