@@ -365,6 +365,7 @@ def load(folder: Path) -> tuple[bytes, bytes]:
     if not leaf.not_valid_before_utc <= now <= leaf.not_valid_after_utc:
         first, last = f"{leaf.not_valid_before_utc:%Y-%m-%d}", f"{leaf.not_valid_after_utc:%Y-%m-%d}"
         raise CertificateError(
-            f"{certificate_path} is only valid from {first} to {last}; renew it with: kvql-server certs --renew --out {folder}"
+            f"{certificate_path} is only valid from {first} to {last}; "
+            f"renew it with: kvql-server certs --renew --out {folder}"
         )
     return key, certificate
