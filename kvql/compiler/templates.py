@@ -29,13 +29,15 @@ _KINDS: Final = (
 
 
 def _constant(value: Any) -> Any:
-    if type(value) is str and value.isascii():
+    if (type(value) is str and value.isascii()) or (type(value) is int and 0 <= value <= INTEGER_MAX):
         return value
     return Json.parse(value.text) if type(value) is Json else from_python(value)
 
 
 def _stored(value: Any) -> Any:
-    if isinstance(made := Json.dump(value) if type(value) is dict else _constant(value), timedelta):
+    if type(value) is dict:
+        return Json.dump(value)
+    if isinstance(made := _constant(value), timedelta):
         raise TypeError
     return made
 

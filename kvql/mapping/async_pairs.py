@@ -250,10 +250,20 @@ class AsyncPairs(ABC, OfTypes[V, K]):
         """
         text = self._stored_key(key)
         if ttl is None:
-            await self._rows("UPSERT ? ?", [text, self._encode(value)])
+            await self._call(self.__write, "UPSERT ? ?", [text, self._encode(value)])
         else:
-            await self._rows("UPSERT ? ? TTL ?", [text, self._encode(value), duration(ttl)])
+            await self._call(self.__write, "UPSERT ? ? TTL ?", [text, self._encode(value), duration(ttl)])
         _warn_of_loss(text, value, self._encode)
+
+    async def __write(self, connection: AsyncConnection, statement: str, parameters: list[Any]) -> None:
+        """Do the same as ``_fetch_own`` for a statement that returns no rows, and therefore needs no cursor."""
+        try:
+            result = await connection._run(statement, parameters, None)
+        except errors.Error as e:
+            explain(e, parameters, is_encoded=bool(self._value_encoding))
+            raise e.without_frames()
+        if result.notices:
+            warn(result.notices, statement)
 
     async def add(self, key: K, value: V, ttl: float | timedelta | None = None) -> bool:
         """Store a pair unless the key exists, and return whether it was stored. Only one caller can get True."""

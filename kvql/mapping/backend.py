@@ -9,13 +9,15 @@ from __future__ import annotations
 
 import os
 import threading
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import AbstractContextManager, ExitStack, contextmanager, nullcontext
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Final, TypeVar, cast
 
 from kvql import ast, errors
 from kvql.client.opening import access_of
+from kvql.client.shield import Shield
+from kvql.client.texts import GET_TEXT
 from kvql.dbapi import Attempts, Connection
 from kvql.hosts import greenlets
 from kvql.mapping import separate_dicts
@@ -25,6 +27,7 @@ from kvql.pool import ConnectionPool
 
 if TYPE_CHECKING:
     from kvql.replica.local_reads import Replica
+    from kvql.transport.local import KeyReader, LocalTransport
     from kvql.transport.login import Access
     from kvql.transport.wire import WireTransport
 
@@ -33,6 +36,8 @@ _Lend = Callable[[Connection], AbstractContextManager[Connection]]
 _UNANSWERED: Final = (errors.CANNOT_CONNECT, errors.CONNECTION_LOST, errors.OUTCOME_UNKNOWN, errors.LOGIN_FAILED)
 _READING: Final = Block()
 _CONNECT_S: Final = 10.0
+_POOLED_READS: Final = 32
+"""The number of reads through the pool after which a backend asks for a new ``KeyReader``."""
 
 
 class Backend:
@@ -43,6 +48,8 @@ class Backend:
         self._places = separate_dicts.places_of(self.target)
         self.replica: Replica | None = None
         """A replica that must catch up whenever a connection is returned, so that no later read is older."""
+        self._key_reader: KeyReader | None = None
+        self._pooled_reads = 0
         self._prepare_for_threads()
 
     def _prepare_for_threads(self) -> None:
@@ -123,6 +130,7 @@ class Backend:
         if (
             held.blocks
             or held.undone
+            or held.is_reading
             or (catches_up and self.replica is not None)
             or self._local is not threading.local
         ):
@@ -145,10 +153,30 @@ class Backend:
             block.is_open = False
             del blocks[block]
 
+    def read_directly(self, key: str) -> Sequence[tuple[str, Any]] | None:
+        """Return the rows of a GET from an embedded store without borrowing a connection, or None to use ``read``."""
+        reader = self._key_reader
+        if reader is None or type(key) is not str or not key.isascii() or self._pool._closed:
+            return None
+        held = self._held
+        if held.blocks or held.undone or held.is_reading or self._local is not threading.local:
+            return None
+        try:
+            held.is_reading = True
+            return reader(key)
+        finally:
+            held.is_reading = False
+
     def read(self, work: Callable[[Connection, str], T], key: str) -> T:
         """Do the same as ``run(work, key, writes=False)``, with fewer steps for the most frequent operation."""
         held = self._held
-        if held.blocks or held.undone or self.replica is not None or self._local is not threading.local:
+        if (
+            held.blocks
+            or held.undone
+            or held.is_reading
+            or self.replica is not None
+            or self._local is not threading.local
+        ):
             return self.run(work, key, writes=False)
         result: T = self._pool._call(self._read_alone, (work, key))
         return result
@@ -158,9 +186,23 @@ class Backend:
         blocks = self._held.blocks
         blocks[_READING] = connection
         try:
-            return work(connection, key)
+            self._pooled_reads += 1
+            value = work(connection, key)
+            if self._pooled_reads >= _POOLED_READS:
+                self._renew_key_reader(connection)
+            return value
         finally:
             del blocks[_READING]
+
+    def _renew_key_reader(self, connection: Connection) -> None:
+        self._pooled_reads = 0
+        client = connection._client
+        template = client._texts.templates.get(GET_TEXT)
+        # In :memory:, a finalizer that interrupts a direct read couldn't get a second connection.
+        if self.target.kind == "folder" and client.is_local and template is not None:
+            transport = cast("LocalTransport", client._transport)
+            shield = Shield(lambda: None)  # a read is too short to be worth cancelling
+            self._key_reader = transport.key_reader(client._lane.number, client.namespace, template, shield)
 
     def run_outside(self, work: Callable[[Connection, Any], T], argument: Any = None) -> T:
         """Return ``work(connection, argument)`` on a connection from the pool, outside the caller's transaction."""
@@ -216,8 +258,10 @@ class Backend:
         replica = self.replica
         before = 0 if replica is None else replica.revision
         committed: int | None = None
+        # a direct read holds the store's lock, for which all the pool's connections may be waiting
+        is_urgent = gives_up is not None or self._held.is_reading
         try:
-            with self._pool._lend(None, beside, is_urgent=gives_up is not None, gives_up=gives_up) as connection:
+            with self._pool._lend(None, beside, is_urgent=is_urgent, gives_up=gives_up) as connection:
                 earlier = connection._client.last_revision
                 blocks[block] = connection
                 try:
@@ -260,9 +304,11 @@ class Backend:
 
     def close_idle_connections(self) -> None:
         """Make the pool open the folder again. A connection that is in use now stays open."""
+        self._key_reader = None
         self._pool._close_idle()
 
     def close(self) -> None:
+        self._key_reader = None
         self._pool._closed_texts = CLOSED
         self._pool.close()
 

@@ -56,7 +56,11 @@ class Block:
 
     def cover_task(self) -> None:
         # ended blocks are removed here, because a block can end in another context
-        _ENTERED.set((*filter(attrgetter("is_open"), _ENTERED.get()), self))
+        entered = _ENTERED.get()
+        if len(entered) == 1 and not entered[0].is_open:  # the usual case: one operation after another
+            _ENTERED.set((self,))
+        else:
+            _ENTERED.set((*filter(attrgetter("is_open"), entered), self))
 
     def report_rollback(self) -> None:
         """Warn if the program may expect more to be undone. Nothing shows whether the block has awaited that task."""
@@ -80,6 +84,8 @@ class Held:
         """The open blocks, oldest first."""
         self.undone: set[Block] = set()
         """The blocks that are still running, but whose transactions have had to give way."""
+        self.is_reading = False
+        """Whether the thread is inside ``Backend.read_directly``. Only finalizers and signal handlers can see this."""
 
     def choose(self, pool: ConnectionPool, *, writes: bool, begins: bool) -> Connection | None:
         """Return the held connection that the running task must use, or None if it needs one of its own."""

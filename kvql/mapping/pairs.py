@@ -249,10 +249,20 @@ class Pairs(ABC, OfTypes[V, K]):
         """
         text = self._stored_key(key)
         if ttl is None:
-            self._rows("UPSERT ? ?", [text, self._encode(value)])
+            self._call(self.__write, "UPSERT ? ?", [text, self._encode(value)])
         else:
-            self._rows("UPSERT ? ? TTL ?", [text, self._encode(value), duration(ttl)])
+            self._call(self.__write, "UPSERT ? ? TTL ?", [text, self._encode(value), duration(ttl)])
         _warn_of_loss(text, value, self._encode)
+
+    def __write(self, connection: Connection, statement: str, parameters: list[Any]) -> None:
+        """Do the same as ``_fetch_own`` for a statement that returns no rows, and therefore needs no cursor."""
+        try:
+            result = connection._run(statement, parameters, None)
+        except errors.Error as e:
+            explain(e, parameters, is_encoded=bool(self._value_encoding))
+            raise e.without_frames()
+        if result.notices:
+            warn(result.notices, statement)
 
     def add(self, key: K, value: V, ttl: float | timedelta | None = None) -> bool:
         """Store a pair unless the key exists, and return whether it was stored. Only one caller can get True."""

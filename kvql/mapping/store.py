@@ -435,6 +435,9 @@ class Store(Pairs[V, K], MutableMapping[K, V]):
         return super().setdefault(key, default)
 
     def _stored(self, key: str) -> Any:
+        if self._is_plain and (rows := self._kvql_backend.read_directly(key)) is not None:
+            value = rows[0][1] if rows else MISSING
+            return value.to_python() if type(value) is Json and not self._value_encoding else value
         replica = self._kvql_backend.replica  # the property ``_replica`` is slower
         if replica is not None and not self._kvql_backend.holds_connection and (found := replica.find(key)) is not None:
             return self._stored_in(found[0]) if found else MISSING

@@ -33,6 +33,8 @@ if TYPE_CHECKING:
     from kvql.compiler.templates import Template
 
 T = TypeVar("T")
+KeyReader = Callable[[str], Sequence[tuple[str, Any]] | None]
+"""Returns the rows of a GET for an ASCII key, or None if the read needs a connection."""
 SERVER: Final = "kvql_server"
 NAMESPACE: Final = "main"
 CHUNK_ROWS: Final = 1000
@@ -236,6 +238,11 @@ class LocalTransport:
         if self._closed or self._stopped or (self._deferred and self._deferred.get(lane)):
             return None
         return (self._lanes.get(lane) or self._of_lane(lane)).repeat(namespace, template, values, shield, claims)
+
+    def key_reader(self, lane: int, namespace: str, template: Template, shield: Any) -> KeyReader | None:
+        """Return a function with which any thread can run a prepared GET, if the store offers one."""
+        make = getattr(self._lanes.get(lane), "key_reader", None)
+        return None if make is None or self._closed else make(namespace, template, shield)
 
     def check_known(self, request: pb.Request) -> None:
         pass

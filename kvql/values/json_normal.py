@@ -14,7 +14,7 @@ from functools import partial
 from typing import Any, Final
 
 from kvql.support.patterns import lazy_pattern
-from kvql.values.limits import DECIMAL_DIGITS_MAX, NESTING_MAX
+from kvql.values.limits import DECIMAL_DIGITS_MAX, INTEGER_MAX, NESTING_MAX
 
 IMPORT_AFTER: Final = 2_000
 """The number of texts after which msgspec is imported. Importing it takes as long as reading so many texts without
@@ -35,6 +35,8 @@ _DEEP: Final = b"\n" + b" " * NESTING_MAX
 
 def of_value(value: Any) -> str | None:
     """Return the JSON text of a dict or list of plain Python values."""
+    if type(value) is dict and (text := _reader.of_flat_dict(value)) is not None:
+        return text
     if not _is_plain(value, 0):
         return None
     try:
@@ -74,11 +76,30 @@ def _is_plain(value: Any, depth: int) -> bool:
 
 
 class Reader:
-    """Reads JSON texts with msgspec."""
+    """Reads and writes JSON texts with msgspec."""
 
     def __init__(self) -> None:
         self._count = 0
         self._codec: Any = None
+
+    def of_flat_dict(self, value: dict[Any, Any]) -> str | None:
+        """Return the JSON text of a dict of strings, 64-bit integers, booleans and None, or else None.
+
+        msgspec writes these in the same way as ``json``, which isn't true of floats."""
+        for name, item in value.items():
+            kind = type(item)
+            is_simple = kind is str or (kind is int and abs(item) <= INTEGER_MAX) or kind is bool or item is None
+            if not is_simple or type(name) is not str:
+                return None
+        codec = self._codec or self._load(0)
+        if codec is None:
+            return None
+        _, encode, formatted, _ = codec
+        try:
+            text: str = formatted(encode(value), indent=0).decode()
+        except UnicodeEncodeError:  # a lone surrogate
+            return None
+        return text
 
     def of_text(self, text: str) -> str | None:
         """Return the stored form of a JSON text, or None if more than white space must change."""

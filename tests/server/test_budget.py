@@ -42,15 +42,16 @@ BUDGET = {
     "gRPC UPDATE": (264, 1),
     "gRPC INSERT": (241, 1),
     "gRPC PUSH and POP": (500, 2),
-    "folder UPSERT": (150, 1),
-    "folder GET": (22, 0),
-    "folder SELECT": (34, 0),
-    "folder UPDATE": (204, 1),
-    "folder INSERT": (190, 1),
-    "folder PUSH and POP": (424, 2),
-    "numeric plus a parameter": (206, 1),
-    "numeric plus a column": (216, 1),
-    "dict assignment": (159, 1),
+    "folder UPSERT": (124, 1),
+    "folder GET": (20, 0),
+    "folder SELECT": (31, 0),
+    "folder UPDATE": (170, 1),
+    "folder INSERT": (171, 1),
+    "folder PUSH and POP": (380, 2),
+    "numeric plus a parameter": (190, 1),
+    "numeric plus a column": (200, 1),
+    "dict assignment": (129, 1),
+    "dict read": (17, 0),
 }
 DOCUMENT = {f"field{n}": "x" * 100 for n in range(10)}
 OURS = (str(ROOT / "kvql"), str(ROOT / "server"), "<prepared>")
@@ -199,6 +200,10 @@ def test_adding_to_a_numeric_column(tmp_path):
             check("numeric", operations, calls)
 
 
-def test_the_dict(tmp_path):
+def test_the_dict(tmp_path, monkeypatch):
+    monkeypatch.setattr("kvql_server.frontends.local.session.TICK_S", 3600)  # maintenance needs a connection too
     with kvql.open(tmp_path / "data") as store, in_this_thread() as calls:
-        check("dict", {"assignment": lambda n: store.__setitem__("d", DOCUMENT)}, calls)
+        store["d"] = DOCUMENT
+        for _ in range(40):  # the first reads borrow a connection
+            store.get("d")
+        check("dict", {"assignment": lambda n: store.__setitem__("d", DOCUMENT), "read": lambda n: store["d"]}, calls)

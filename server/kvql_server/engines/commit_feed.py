@@ -77,6 +77,8 @@ class Watchers:
             return
         with self._mutex:
             self._durable = max(revision, self._durable)
+            if not self._changed:
+                return
             changed, self._changed = self._changed, set()
             for waiting in changed:
                 waiting.wake()

@@ -122,6 +122,8 @@ def keys_are_valid(keys: Sequence[str], text: bool = False, new: bool = True) ->
         if not 0 < len(key) <= KEY_BYTES_MAX:
             return False
         if key.isascii():
+            if key.isprintable() and " " not in key and (text or "." not in key):
+                return True  # the patterns take much longer
             return (_FORBIDDEN_IN_TEXT if text else _FORBIDDEN).search(key) is None
         return _forbidden(key, text, new) is None and len(key.encode()) <= KEY_BYTES_MAX
     if len(keys) > _PART:

@@ -147,3 +147,13 @@ def test_many_texts_give_what_each_gives_alone(usual: list[str], unusual: list[s
             assert [value.text for value in decode_values(message) if value != "[1"] == alone
         except Error as e:
             assert f"{e.sqlstate} {e.message}" == alone[-1]
+
+
+def test_a_flat_dict_has_the_same_text_with_msgspec() -> None:
+    characters = "".join(map(chr, [*range(0x300), 0x2028, 0xFFFF, 0x1F600]))
+    flat = {characters: characters, "": '",":', "n": -(2**63) + 1, "yes": True, "nothing": None}
+    reader = json_normal.Reader()
+    for value in (flat, {}):
+        assert reader.of_flat_dict(value) == _dumps(value)
+    for other in ({"a": 1e22}, {"a": 10**2000}, {1: "a"}, {"a": "\ud800"}, {"\ud800": 1}, {"a": b"x"}):
+        assert reader.of_flat_dict(other) is None

@@ -8,6 +8,7 @@ from typing import Any
 
 from kvql_server.engines.hashtable.frame_cache import Frames
 from kvql_server.engines.hashtable.layers import bulk_indexes, outlines
+from kvql_server.engines.hashtable.wal import WriteAheadLog
 from kvql_server.executor.prepared import bound_statements, cache_lookup, embedded, fast_path, in_transaction
 from kvql_server.executor.transactions import groups
 from kvql_server.frontends.local.session import LocalSession
@@ -75,6 +76,7 @@ _SPILLED_ROWS: Changes = {
 }
 
 _SHORT_COMMIT = (fast_path.FastPath, "commit")
+_SINGLE_COMMIT = (WriteAheadLog, "commit_one")
 _RUN = (run_parts, "write_run")
 _IN_TRANSACTION = (cache_lookup, "_call")
 _KEPT_WRITES = (in_transaction.InTransaction, "keep")
@@ -127,7 +129,7 @@ SENDING = (
         (
             (embedded.InProcess, "run"),
             (embedded.InProcess, "run_at_once"),
-            _SHORT_COMMIT,
+            _SINGLE_COMMIT,
             _IN_TRANSACTION,
             _KEPT_WRITES,
         ),
@@ -153,7 +155,9 @@ SENDING = (
     Road("script, asyncio", (_IN_TRANSACTION,), doors.RemoteAsyncio, sending.as_script, _PREPARED),
     Road("pipeline", (_RUN,), send=sending.in_pipeline, changes=_PREPARED),
     Road("pipeline, MongoDB", (_RUN, (groups._Group, "outcomes")), doors.OnMongo, sending.in_pipeline, _PREPARED),
-    Road("asyncio", ((embedded.InProcess, "run"),), doors.LocalAsyncio, changes=_PREPARED, in_folder=True),
+    Road(
+        "asyncio", ((embedded.InProcess, "run"), _SINGLE_COMMIT), doors.LocalAsyncio, changes=_PREPARED, in_folder=True
+    ),
     Road("tasks, server", (_RUN, (single_keys, "_request")), doors.RemoteAsyncio, sending.in_tasks, _PREPARED),
     Road(
         "prepared, port",
@@ -281,4 +285,5 @@ ROADS = (
     *_WITH_INDEXES,
     *_STOPPING_EARLY,
     *[replace(road, name=f"{road.name}, port", door=doors.Port) for road in _STORING],
+    Road("single commits, restarted", (_SINGLE_COMMIT,), changes=_PREPARED, in_folder=True, restarts=True),
 )

@@ -14,7 +14,7 @@ import threading
 import time
 from collections.abc import Callable
 from queue import Empty, SimpleQueue
-from typing import TYPE_CHECKING, Final, Literal, TypeAlias
+from typing import TYPE_CHECKING, Final, Literal, NoReturn, TypeAlias
 
 from msgspec import Struct
 
@@ -42,6 +42,7 @@ _GROUP_SPARE: Final = 1 << 17
 """The disk space, in bytes, that the first commit of a group must leave for the others."""
 INTERVAL_S: Final = 1.0
 _LOCK_AGAIN_S: Final = 0.01
+_NO_RECORD: Final = bytes(RECORD_HEADER_BYTES)
 FULL: Final = (errno.ENOSPC, errno.EDQUOT, errno.EFBIG)
 
 
@@ -170,7 +171,10 @@ class Log:
 
         ``limit`` returns the most by which the log may grow. It does not apply while the spare space is in use."""
         spare = _GROUP_SPARE if self._group == [] else 0
-        self.segment.reserve(self._group_bytes + size + spare, is_tight=self.is_tight, limit=limit)
+        segment = self.segment
+        size += self._group_bytes + spare
+        if segment.end + size > segment.allocated:
+            segment.reserve(size, is_tight=self.is_tight, limit=limit)
 
     @property
     def is_in_group(self) -> bool:
@@ -260,6 +264,29 @@ class Log:
 
     # ── the writing side ──────────────────────────────────────────────────────────────────────────────────────
 
+    def write_through(self, data: bytes, revision: int) -> None:
+        """Do the same as :meth:`append` and :meth:`sync`, but bypass the queue if no other record is waiting."""
+        if self.mode != "always" or self._queue or self._unsynced or self.failed is not None:
+            self.append(data, revision)
+            self.sync(revision)
+            return
+        segment = self.segment
+        lock = self._lock
+        with self._io_lock:
+            try:
+                lock.check()
+                if lock.is_advisory:
+                    _check_end(segment, segment.end, data)
+                if (written := segment.file.write_at(data, segment.end)) != len(data):
+                    raise _short_write(written, data)
+                segment.file.sync()
+                lock.check()  # a process that has opened the store meanwhile may have missed this record
+            except BaseException as e:  # noqa: BLE001 - it is raised again
+                self._abort(e)
+            segment.end += written
+            self.synced_revision = self._written_revision = revision
+        self._on_synced(revision)
+
     def flush(self, *, sync: bool = True) -> None:
         """Write the queue to the disk, and sync it unless ``sync`` is false.
 
@@ -272,7 +299,7 @@ class Log:
             try:
                 self._lock.check()
                 if batches and self._lock.is_advisory:
-                    _check_end(batches[0])
+                    _check_end(batches[0].segment, batches[0].offset, batches[0].data)
                 self._write(batches)
                 if batches:
                     self._written_revision = batches[-1].revision
@@ -281,18 +308,20 @@ class Log:
                 # report an error if another process has opened the store, because it may have read the log without
                 # these commits
                 self._lock.check()
-            except BaseException as e:
-                # Some commits may be missing on the disk. Accept no later ones, because recovery ignores all commits
-                # after a gap.
-                self.fail(e)
-                if not isinstance(e, Exception):
-                    raise
-                raise base.OutcomeUnknown(self.failed) from None
+            except BaseException as e:  # noqa: BLE001 - it is raised again
+                self._abort(e)
             revision = self._written_revision if sync else self.synced_revision
             self.synced_revision = revision
         self._on_synced(revision)
         if self._waiters:  # a later one wakes the thread again
             self._release(revision)
+
+    def _abort(self, error: BaseException) -> NoReturn:
+        """Stop the log after a failed write. Commits may be missing, and recovery ignores everything after a gap."""
+        self.fail(error)
+        if not isinstance(error, Exception):
+            raise error
+        raise base.OutcomeUnknown(self.failed) from None
 
     def _write(self, batches: list[_Batch]) -> None:
         at, rest = 0, b""
@@ -320,7 +349,7 @@ class Log:
             self._unsynced.add(segment)
             written = segment.file.write_at(data, offset)
             if written != len(data):
-                raise OSError(errno.EIO, f"short write: {written} of {len(data)} bytes")
+                raise _short_write(written, data)
 
     def _sync(self) -> None:
         for segment in self._unsynced:
@@ -417,12 +446,18 @@ class Log:
             self.segment.end += len(final)
 
 
-def _check_end(batch: _Batch) -> None:
-    """Raise OSError unless the file ends with the record that ``batch`` continues. Only zeros may follow it."""
-    expected = previous_crc(batch.data) if batch.offset > SEGMENT_HEADER_BYTES else b""
-    found = batch.segment.file.read_at(len(expected) + RECORD_HEADER_BYTES, batch.offset - len(expected))
-    if not found.startswith(expected) or found[len(expected) :].strip(b"\0"):
-        raise OSError(errno.ESTALE, f"it does not end at offset {batch.offset}, so another process has changed it")
+def _short_write(written: int, data: bytes) -> OSError:
+    return OSError(errno.EIO, f"short write: {written} of {len(data)} bytes")
+
+
+def _check_end(segment: Segment, offset: int, data: bytes) -> None:
+    """Raise OSError unless the record that ``data`` continues ends at ``offset``. Only zeros may follow it."""
+    expected = previous_crc(data) if offset > SEGMENT_HEADER_BYTES else b""
+    found = segment.file.read_at(len(expected) + RECORD_HEADER_BYTES, offset - len(expected))
+    if found == expected + _NO_RECORD:
+        return
+    if not found.startswith(expected) or found[len(expected) :].strip(b"\0"):  # the file may end before a whole header
+        raise OSError(errno.ESTALE, f"it does not end at offset {offset}, so another process has changed it")
 
 
 def _call(future: asyncio.Future[None], callback: Callable[..., None], *arguments: object) -> None:

@@ -45,14 +45,20 @@ class OsFile:
             native.allow_files(4 * fd)
 
     def write_at(self, data: bytes, offset: int) -> int:
-        return self._call(native.write_at, data, offset)
+        try:
+            return native.write_at(self._fd, data, offset)
+        except OSError as e:
+            raise self._with_path(e) from None
 
     def read_at(self, length: int, offset: int) -> bytes:
         parts: list[bytes] = []
-        while length > 0 and (part := self._call(native.read_at, length, offset)):
-            parts.append(part)
-            offset += len(part)
-            length -= len(part)
+        try:
+            while length > 0 and (part := native.read_at(self._fd, length, offset)):
+                parts.append(part)
+                offset += len(part)
+                length -= len(part)
+        except OSError as e:
+            raise self._with_path(e) from None
         return b"".join(parts)
 
     def read_cached(self, length: int, offset: int) -> bytes | None:
@@ -71,7 +77,10 @@ class OsFile:
         self._call(native.truncate, length)
 
     def sync(self) -> None:
-        self._call(native.sync_data)
+        try:
+            native.sync_data(self._fd)
+        except OSError as e:
+            raise self._with_path(e) from None
 
     def close(self) -> None:
         if self._fd >= 0:
@@ -82,7 +91,10 @@ class OsFile:
         try:
             return function(self._fd, *arguments)
         except OSError as e:
-            raise OSError(e.errno, e.strerror, self._path) from None
+            raise self._with_path(e) from None
+
+    def _with_path(self, error: OSError) -> OSError:
+        return OSError(error.errno, error.strerror, self._path)
 
 
 def create_new(path: str) -> int:
@@ -213,7 +225,7 @@ class OsLock(Lock):
         self.check()
 
     def check(self) -> None:
-        check_same((self._path, self._held))
+        check_same([(self._path, self._held)])
         if self._mark is not None:
             self._mark.check()
 
@@ -286,7 +298,7 @@ def _holder(folder: str) -> tuple[bool, int | None, str | None, str]:
         return held, process if held and url is None else None, None, ""
 
 
-def check_same(*files: tuple[str, tuple[int, int]]) -> None:
+def check_same(files: list[tuple[str, tuple[int, int]]]) -> None:
     """Raise OSError if a path is no longer the file that this process has locked. Pass each path with its id."""
     for path, held in files:
         try:

@@ -155,6 +155,8 @@ def _logged(writes: Iterable[Write]) -> list[object]:
         value = write.value
         if type(value) is Decimal:
             value = _decimal_ext(value)
+        elif type(value) is Json:  # the encoder's hook would do this too, but only after trying all its own types
+            value = msgspec.msgpack.Ext(_JSON, value.text.encode())
         if write.facts:
             out.append((write.namespace, write.key, value, write.expires_at, write.facts))
         else:

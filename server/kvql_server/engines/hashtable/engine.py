@@ -221,12 +221,23 @@ class HashTableEngine:
         if sharing is not None:
             if not sharing.holds:
                 sharing.hold_late()
-            if self._folder.manifest.format < manifest.READS:
-                transactions = list(map(self._for_older_programs, transactions))
-            if self._folder.manifest.format < manifest.FACTS:
-                transactions = [replace(one, writes=_without_facts(one.writes)) for one in transactions]
+            if self._folder.manifest.format < manifest.FORMAT:
+                transactions = list(map(self._in_folder_format, transactions))
         transactions = self.runner.before_commit(transactions)
         return self._wal.commit_many(transactions, relied)
+
+    def commit_one(self, transaction: base.Transaction) -> CommitOutcome:
+        """See ``management.Renewing``."""
+        if self.sharing is not None and self._folder.manifest.format < manifest.FORMAT:
+            transaction = self._in_folder_format(transaction)
+        (transaction,) = self.runner.before_commit((transaction,))
+        return self._wal.commit_one(transaction)
+
+    def _in_folder_format(self, transaction: base.Transaction) -> base.Transaction:
+        """Adapt a commit and its writes to a folder that older releases may be using."""
+        if self._folder.manifest.format < manifest.FACTS:
+            transaction = replace(transaction, writes=_without_facts(transaction.writes))
+        return self._for_older_programs(transaction)
 
     async def commit_large(
         self, transaction: base.Transaction, pages: AsyncIterator[Sequence[base.Write]], pause: base.Pause

@@ -343,10 +343,14 @@ class Resident:
 
     def reads_unique(self, writes: Iterable[base.Write]) -> bool:
         """Return whether the check of unique indexes for these writes may read layers."""
-        indexes = (
-            index for name in {one.namespace for one in writes} for index in self._store.indexes.of(name).values()
-        )
-        return any(index.enforced and (index.is_stored or not index.complete) for index in indexes)
+        namespace = None
+        for write in writes:
+            if write.namespace != namespace:
+                namespace = write.namespace
+                for index in self._store.indexes.of(namespace).values():
+                    if index.enforced and (index.is_stored or not index.complete):
+                        return True
+        return False
 
     def load_index_share(self, table: Table, index: Index, count: int) -> None:
         """Load a part of a much-used index, for a large request that has found or checked this many entries."""

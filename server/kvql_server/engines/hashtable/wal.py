@@ -11,6 +11,9 @@ Suppose that the store is at revision 7, and a commit puts ``a``:
    ``Log.flush`` then writes the queue and calls ``fdatasync``, once for all commits that wait. **When that call
    returns, the commit is durable.**
 
+In embedded mode, a single write has no other commits to share a sync with. :meth:`WriteAheadLog.commit_one` takes all
+four steps at once, without the queue.
+
 After a crash, ``recovery`` applies the records again. ``saving`` keeps the log short. Only a bulk commit has no record:
 see ``upkeep.bulk``.
 """
@@ -114,6 +117,31 @@ class WriteAheadLog:
 
     # ── committing ────────────────────────────────────────────────────────────────────────────────────────────
 
+    def commit_one(self, commit: base.Transaction) -> CommitOutcome:
+        """Commit a transaction that has no guards, and make it as durable as the sync mode requires."""
+        self.check()
+        store = self.store
+        log = self.log
+        with store.mutex:
+            now = self.clock.now()
+            (commit,), (payload,) = self._prepare((commit,), now)
+            if store.indexes.enforced and (duplicate := store.indexes.duplicate(commit.writes, now)) is not None:
+                return duplicate
+            revision = store.revision + 1
+            meta = Meta(now, commit.user, commit.comment, commit.statements, commit.origin)
+            data, crc = record.frame(record.COMMIT, log.epoch, log.crc, revision, log.synced_revision, now, payload)
+            try:
+                # The tables come first: if a record that can't be applied were in the log, recovery would fail too.
+                store.apply(commit.writes, meta, revision)
+                log.crc = crc
+                log.write_through(data, revision)
+            except BaseException as e:
+                self.stop(type(e))
+                raise
+            self._after_append()
+            store.readers.trim(TRIM_STEP)
+        return revision
+
     def commit_many(
         self, transactions: Sequence[base.Transaction], relied: Sequence[base.Guard]
     ) -> list[CommitOutcome]:
@@ -123,6 +151,21 @@ class WriteAheadLog:
             if relied and store.guards.broken(relied) is not None:
                 raise base.Outdated
             now = self.clock.now()
+            transactions, payloads = self._prepare(transactions, now)
+            try:
+                with self.fail_stop:
+                    return self._commit(transactions, payloads, now)
+            finally:
+                store.readers.trim(TRIM_STEP)
+
+    def _prepare(
+        self, transactions: Sequence[base.Transaction], now: int
+    ) -> tuple[Sequence[base.Transaction], list[bytes]]:
+        """Remove the expired pairs that are in the way of some commits, encode the commits, and reserve disk space.
+
+        Return the transactions to apply, and their payloads."""
+        store = self.store
+        if store.wheel.earliest <= now + self.clock.pause_us:
             due = transactions[0].time if len(transactions) == 1 and 0 < transactions[0].time < now else now
             if store.wheel.earliest <= due:
                 self._expire(due, transactions)
@@ -130,19 +173,17 @@ class WriteAheadLog:
                 from kvql_server.engines.hashtable import hidden_pairs
 
                 transactions = list(hidden_pairs.with_deletions(store, transactions))
-            payloads = record.encode_transactions(transactions)
-            size = sum(map(len, payloads)) + record.RECORD_EXTRA_BYTES * len(payloads)
-            try:
-                self.reserve(size, len(payloads))
-            except base.StoreFull:
-                makes_room = all(one.makes_room or not Additions(one.writes).found for one in transactions)
-                if not (makes_room and self._reserve_spare(size, len(payloads))):
-                    raise
-            try:
-                with self.fail_stop:
-                    return self._commit(transactions, payloads, now)
-            finally:
-                store.readers.trim(TRIM_STEP)
+        payloads = record.encode_transactions(transactions)
+        size = 0
+        for payload in payloads:
+            size += len(payload) + record.RECORD_EXTRA_BYTES
+        try:
+            self.reserve(size, len(payloads))
+        except base.StoreFull:
+            makes_room = all(one.makes_room or not Additions(one.writes).found for one in transactions)
+            if not (makes_room and self._reserve_spare(size, len(payloads))):
+                raise
+        return transactions, payloads
 
     def _commit(self, transactions: Sequence[base.Transaction], payloads: list[bytes], now: int) -> list[CommitOutcome]:
         store = self.store

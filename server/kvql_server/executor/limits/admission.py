@@ -30,6 +30,7 @@ from kvql_server.executor.limits.space import Space
 from kvql_server.executor.locking.write_block import Hold
 from kvql_server.request.context import Call
 from kvql_server.request.errors import NotAdmitted
+from kvql_server.request.lane import Lane
 from kvql_server.request.sessions import Sessions
 from kvql_server.transaction.interfaces import Permit, Work
 from kvql_server.transaction.write_set import WriteSet
@@ -46,11 +47,11 @@ class Admission:
         self._sessions = sessions
         self._permit = Permit(self)
 
-    def is_clear(self, call: Call, writes: Sequence[Write]) -> bool:
+    def is_clear(self, lane: Lane, writes: Sequence[Write]) -> bool:
         """Return whether it is quickly seen that ``admitted`` has nothing to do, before or after the commit."""
         if self._files is not None and not self._files.has_all(writes):
             return False
-        account = call.lane.account
+        account = lane.account
         if account is not None and (
             account.rows_max is not None or self._hold.call is not None or self._sessions.locks.lockers
         ):

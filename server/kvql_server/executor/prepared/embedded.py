@@ -16,19 +16,23 @@ from kvql.result import Result
 from kvql.support.stepping import step
 from kvql.values.intervals import with_plain_intervals
 from kvql_server.catalog.auth import LOCAL
+from kvql_server.engines import base
 from kvql_server.executor import on_demand
 from kvql_server.executor.executor import Executor
 from kvql_server.executor.prepared.fast_path import NO_SHIELD, FastPath
 from kvql_server.request.context import Call
+from kvql_server.request.errors import engine_error
 from kvql_server.request.lane import Lane
 from kvql_server.request.work import Work
 from kvql_server.transaction import Transaction
+from kvql_server.transaction.write_set import for_writes
 
 if TYPE_CHECKING:
     from kvql.compiler.templates import Template
-    from kvql_server.engines.management import Sharing
+    from kvql_server.engines.management import Renewing, Sharing
     from kvql_server.executor.prepared.in_transaction import InTransaction
     from kvql_server.statements.prepared.plan_cache import Statement
+    from kvql_server.transaction.direct import Reader
 
 
 _PLANNED: Final = frozenset({"select", "insert", "update_rows", "delete_rows"})
@@ -39,12 +43,13 @@ class InProcess:
     """Runs the prepared statements of one lane of a store in this process.
 
     ``shield`` delays the exceptions of signal handlers; it is None in an event loop. A method that returns None has
-    changed nothing. If neither ``run_at_once`` nor ``run`` returns a result, the statement needs a request.
+    changed nothing. If none of them returns a result, the statement needs a request.
     """
 
     def __init__(self, executor: Executor, lane: Lane, sharing: Sharing | None, counters: Callable[[], Any]) -> None:
         self._executor = executor
         self._fast_path = FastPath(executor)
+        self._engine = cast("Renewing", executor.engine)  # no other engine has a fast path
         self._lane = lane
         self._sharing = sharing
         self._counters = counters
@@ -99,15 +104,16 @@ class InProcess:
     def run(
         self, namespace: str, template: Template, statement: Statement, values: list[Any], shield: Any, work: Work
     ) -> Result | None:
-        """Prepare a statement if that is due, run it, and commit its writes unless a transaction is open. The caller
-        must do the same around this as around a request."""
+        """Run a read, or a write inside a transaction, and prepare it first if that is due. The caller must do the
+        same around this as around a request."""
         if statement.is_due:
             self._prepare(namespace, template, statement, values, work)
             self._inside = None  # a failed attempt has dropped the guards that this reader would not add again
         transaction = self._lane.transaction
         if transaction is None:
             self._inside = None
-            result = self._run_alone(template, statement, values, shield, work)
+            io = self._fast_path.reader(work.begun_s, shield or NO_SHIELD)
+            result = None if io is None else statement.run(io, values)
         elif (inside := self._enter(transaction, shield)) is None:
             return None
         elif template.writes:
@@ -122,6 +128,55 @@ class InProcess:
                 result.rows = with_plain_intervals(cast("list[Any]", result.rows))
             self._count(template.command, work.begun_s)
         return result
+
+    def commit(
+        self, namespace: str, template: Template, statement: Statement, values: list[Any], shield: Any, work: Work
+    ) -> Result | None:
+        """Run a write outside a transaction, and commit it durably. The caller must keep all others from writing."""
+        if statement.is_due:
+            self._prepare(namespace, template, statement, values, work)
+        self._inside = None
+        io = self._fast_path.reader(work.begun_s, shield or NO_SHIELD)
+        if io is None:
+            return None
+        io.comment = self._lane.origin.comment
+        result = statement.run(io, values)
+        if result is None or statement.needs_transaction(io):
+            return None
+        if shield is not None and (shield.cancelled or shield.pending is not None):
+            work.cancel()
+        work.check()
+        if io.writes:
+            result.revision = result.committed = self._commit_writes(template, statement, io, work)
+            if not result.committed:
+                return None
+        if io.taken:
+            self._lane.taken |= io.taken
+        if statement.may_have_intervals:
+            result.rows = with_plain_intervals(cast("list[Any]", result.rows))
+        self._count(template.command, work.begun_s)
+        return result
+
+    def _commit_writes(self, template: Template, statement: Statement, io: Reader, work: Work) -> int:
+        """Return the revision of the commit, or 0 if it was refused. The general path then reports the reason."""
+        executor = self._executor
+        writes = io.writes
+        io.writes = ()
+        line = statement.line if len(writes) == 1 else for_writes(statement.line, writes)
+        commit = base.Transaction((), writes, io.user, io.comment, b"", io.direct.time, line, self._lane.origin.text)
+        try:
+            if executor.admission.is_clear(self._lane, writes):
+                outcome = self._engine.commit_one(commit)
+                return outcome if type(outcome) is int else 0
+            # Near a size limit, the commit may be followed by evictions, which share its sync.
+            call = executor.call(template.request, self._lane, LOCAL, work)
+            revision = step(self._fast_path.commit(call, io, (commit,), writes))
+            executor.engine.sync(revision)
+            return revision
+        except base.StoreFull:
+            return 0
+        except base.EngineError as e:
+            raise engine_error(e) from e
 
     def _prepare(self, namespace: str, template: Template, statement: Statement, values: list[Any], work: Work) -> None:
         """Take over the function from the plan cache if it has one, or else generate one."""
@@ -147,21 +202,6 @@ class InProcess:
             inside = None if io is None else on_demand.in_transaction.InTransaction(transaction, io, self._lane)
             self._inside = inside
         return inside
-
-    def _run_alone(
-        self, template: Template, statement: Statement, values: list[Any], shield: Any, work: Work
-    ) -> Result | None:
-        io = self._fast_path.reader(work.begun_s, shield or NO_SHIELD)
-        if io is None:
-            return None
-        io.comment = self._lane.origin.comment
-        result = statement.run(io, values)
-        if result is None or not template.writes:
-            return result
-        if shield is not None and (shield.cancelled or shield.pending is not None):
-            work.cancel()
-        call = self._executor.call(template.request, self._lane, LOCAL, work)
-        return result if step(self._fast_path.finish(call, io, statement, result)) else None
 
     def _write_inside(
         self, inside: InTransaction, template: Template, statement: Statement, values: list[Any], shield: Any

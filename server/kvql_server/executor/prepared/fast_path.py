@@ -123,13 +123,8 @@ class FastPath:
     ) -> bool:
         """Commit the writes that a prepared function has just made, and complete its result, which is stored under
         ``key``. Return False if the statement must take the general path."""
-        prepared = statement.last
-        assert prepared is not None
-        for _, _, reach, _ in prepared.opened:
-            if reach is not None:
-                return False  # only a transaction checks the right to each key
-        if prepared.table and prepared.unchecked(io):
-            return False  # a constraint may refuse the writes, or cascade
+        if statement.needs_transaction(io):
+            return False
         call.work.check()
         own = io.writes
         taken = io.taken
@@ -170,7 +165,7 @@ class FastPath:
         if executor.settings.statement_bytes_max < _WRITTEN_BYTES_MAX and call.is_served:
             return 0
         try:
-            if executor.admission.is_clear(call, writes):
+            if executor.admission.is_clear(call.lane, writes):
                 outcomes = await executor.engine.commit_many(commits)
             else:
                 read_at = io.direct.revision

@@ -32,7 +32,7 @@ from kvql_server.engines.management import Sharing
 from kvql_server.executor import Lane, Pages, Work, engine_error, step
 from kvql_server.executor.handlers import handler_of
 from kvql_server.executor.prepared.embedded import InProcess
-from kvql_server.executor.prepared.fast_path import NO_SHIELD
+from kvql_server.executor.prepared.fast_path import NO_SHIELD, FastPath
 from kvql_server.frontends.local.local_work import LocalWork
 from kvql_server.frontends.local.shared import START_NAMESPACE, Shared
 from kvql_server.request.errors import memory_error
@@ -44,6 +44,7 @@ from kvql_server.transaction import Transaction
 
 if TYPE_CHECKING:
     from kvql.compiler.templates import Template
+    from kvql.transport.local import KeyReader
     from kvql_server.frontends.local.next_job import NextJob
     from kvql_server.statements.prepared.plan_cache import Statement
     from kvql_server.statements.watching import watcher
@@ -370,7 +371,71 @@ class LocalSession:
         if statement is None or shared.foreign is not None:
             return None
         with shield or NO_SHIELD:
+            if template.writes and transaction is None:
+                return self._commit_alone(namespace, template, statement, values, shield)
             return self._repeat_as_request(namespace, template, statement, values, shield)
+
+    def _commit_alone(
+        self, namespace: str, template: Template, statement: Statement, values: list[Any], shield: Any
+    ) -> Result | None:
+        """Commit a prepared write outside a transaction: lock, catch up, run, commit, and publish."""
+        shared = self._shared
+        waits = shield is not None
+        work = self._work = self.work(template.request)
+        shared.lock.take(work, self._lane)
+        try:
+            pause = partial(self._pause if waits else _give_way, work)
+            # Both branches take the write lock, and apply the commits of other processes.
+            if shared.has_turn and shared.statements % TICK_STATEMENTS and shared.turn.pass_if_unused(pause):
+                shared.statements += 1
+                if template.command == "update_rows" and template.request.update_rows.lease_ms:
+                    self._yield_to_renewals(template.request, work, waits)
+            else:  # maintenance is due, or a transaction is writing
+                shared.release()
+                self._enter(template.request, template.command, work, waits)
+            return self._prepared.commit(namespace, template, statement, values, shield, work)
+        except Later:
+            return None
+        except base.EngineError as e:
+            raise _engine_error(e) from e
+        finally:
+            shared.unlock()  # this publishes the commit
+
+    def key_reader(self, namespace: str, template: Template, shield: Any) -> KeyReader | None:
+        """Return a function that runs a prepared GET on the newest pairs, or None if the GET isn't prepared yet.
+
+        Any thread may call the function, even while another one is using this session, so ``shield`` must be a new one.
+        The function returns None if the read needs ``repeat``, for example to run maintenance or to catch up.
+        """
+        shared = self._shared
+        lock = shared.lock
+        statement = template.prepared.get(namespace)
+        if statement is None or not statement.variants or lock.takers:
+            return None
+        fast_path = FastPath(self._executor)
+        count = self._executor.meter.repeated
+        with shield, lock:
+            fast_path.reader(time.monotonic(), shield)
+
+        def read(key: str) -> Any:
+            begun_s = time.monotonic()
+            if begun_s >= self._tick_at_s or lock.takers or self._lane.path.temporary:
+                return None
+            if not process.SAME[0] or shared.is_inherited:
+                return None
+            lock.short_reads += 1
+            try:
+                with lock.plain:
+                    io = fast_path.reader(begun_s, None)
+                    result = None if io is None else statement.run(io, (key,))
+                    if result is None or result.of_tables:
+                        return None
+                    count("get", begun_s)
+                    return result.rows
+            finally:
+                lock.short_reads -= 1
+
+        return read
 
     def _repeat_as_request(
         self, namespace: str, template: Template, statement: Statement, values: list[Any], shield: Any
@@ -384,12 +449,8 @@ class LocalSession:
                 self._tick_at_s = work.begun_s + TICK_S
                 shared.statements = 0  # this lets the maintenance run
             is_block = self._lane.transaction is not None
-            waits = shield is not None
-            if is_block or not (template.writes and self._enter_alone(work, waits)):
-                self._enter(template.request, template.command, work, waits, postpones=is_block)
-            elif template.command == "update_rows" and template.request.update_rows.lease_ms:
-                self._yield_to_renewals(template.request, work, waits)
-            if template.writes and is_block and not self._lane.open_block.is_alone:
+            self._enter(template.request, template.command, work, shield is not None, postpones=is_block)
+            if template.writes and not self._lane.open_block.is_alone:
                 return None  # the executor finds out whether its rows have changed
             result = self._prepared.run(namespace, template, statement, values, shield, work)
             if work.revision:
@@ -399,21 +460,6 @@ class LocalSession:
             return None
         finally:
             self._leave()
-
-    def _enter_alone(self, work: Work, waits: bool) -> bool:
-        """Do the same as ``_enter`` for a single commit, if no upkeep is due and no transaction is writing."""
-        shared = self._shared
-        if not shared.has_turn or not shared.statements % TICK_STATEMENTS:
-            return False
-        try:
-            has_passed = shared.turn.pass_if_unused(partial(self._pause if waits else _give_way, work))
-        except base.EngineError as e:
-            raise _engine_error(e) from e
-        if has_passed:
-            shared.statements += 1
-        else:
-            shared.release()
-        return has_passed
 
     def execute_group(self, requests: Sequence[pb.Request], *, waits: bool) -> list[Result | errors.Error]:
         """Carry out the first of some writes outside a transaction, make them durable together, and return their

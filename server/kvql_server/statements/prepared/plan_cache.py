@@ -205,6 +205,15 @@ class Statement:
         """The estimated memory in bytes."""
         return self.plans.size + sum([BYTES_MAX + 30 * len(one.source) for one in self.variants])
 
+    def needs_transaction(self, io: Reader) -> bool:
+        """Return whether the writes of the last ``run`` need checks that only a transaction makes."""
+        prepared = self.last
+        assert prepared is not None
+        for _, _, reach, _ in prepared.opened:
+            if reach is not None:
+                return True  # the user may write only some keys
+        return bool(prepared.table and prepared.unchecked(io))  # a constraint may refuse the writes, or cascade
+
     def run(self, io: Reader, values: Sequence[Any]) -> Result | None:
         """Return the result, or None if the executor must carry the statement out. Then look at ``is_due``."""
         try:

@@ -24,11 +24,11 @@ def run(code: str, *arguments: object) -> subprocess.CompletedProcess[str]:
 
 @pytest.mark.parametrize("sync", ["always", *LATE])
 async def test_only_always_syncs_each_commit(sync: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    from kvql_server.engines.disk.log import Log
+    from kvql_server.engines.disk.os_files import OsFile
 
-    syncs, real = [], Log._sync
+    syncs, real = [], OsFile.sync
     monkeypatch.setattr("kvql_server.engines.disk.log.INTERVAL_S", WAIT_S)
-    monkeypatch.setattr(Log, "_sync", lambda log: (syncs.append(log), real(log)))
+    monkeypatch.setattr(OsFile, "sync", lambda file: (syncs.append(file), real(file)))
     with kvql.open(tmp_path, sync=sync) as store:
         async with kvql.aio.connect(tmp_path, sync=sync) as con:
             await con.execute("PUT n 0")

@@ -328,7 +328,8 @@ class Sharing:
             words[WRITER] = os.getpid()
             words[BEGAN] = time.monotonic_ns()
             words[TIME] = self._clock.now() + self._clock.pause_us
-            self.apply_published()
+            if words[END] != following.seen:
+                self.apply_published()
             if words[UNSURE]:
                 words[DIRTY] = FAILED
                 words[UNSURE] = 0
