@@ -53,7 +53,7 @@ class WrongKind(errors.ProgrammingError):
     @classmethod
     def of(cls, key: str, kind: str) -> WrongKind:
         message = f"key {quote(key)} is not a {NOUNS[kind]}"
-        return cls(message, sqlstate=errors.WRONG_OBJECT, hint="choose another key, or delete this one first")
+        return cls(message, sqlstate=errors.WRONG_OBJECT, hint="choose another key, or delete the existing key first")
 
 
 def may_have_collections(record: Namespace) -> bool:
@@ -63,16 +63,16 @@ def may_have_collections(record: Namespace) -> bool:
 def check_creation(transaction: Transaction, call: Call, namespace: str, record: Namespace) -> None:
     """Raise an error unless a namespace can get its first collection."""
     if not may_have_collections(record):
-        message = f"{record.noun} {namespace} has columns, so it cannot have lists, sets or streams"
+        message = f"{record.noun} {namespace} has columns, so it cannot contain lists, sets or streams"
         raise errors.error(errors.NOT_SUPPORTED, message, hint="use a namespace without columns")
     if is_temporary(namespace):
-        raise errors.error(errors.NOT_SUPPORTED, "a temporary table cannot have lists, sets or streams")
+        raise errors.error(errors.NOT_SUPPORTED, "a temporary table cannot contain lists, sets or streams")
     if not transaction.abilities.is_near:
-        raise errors.error(errors.NOT_SUPPORTED, "collections need a store of KVQL")
+        raise errors.error(errors.NOT_SUPPORTED, "collections are not supported by this storage engine")
     sharing = management.sharing(call.engine)
     if sharing is not None and sharing.folder_format < FORMAT:
-        hint = "close all programs that use the folder, and open it again"
-        raise errors.error("55006", "the store still has the format of an older release", hint=hint)
+        hint = "close the store in every process that is using it, then reopen it"
+        raise errors.error("55006", "the store still uses the file format of an older release", hint=hint)
 
 
 def count_in(head: Head, key: str, place: str, value: Any) -> None:
@@ -406,8 +406,11 @@ class Collection:
         if not self.transaction.abilities.is_only_server:
             is_too_large |= self.head.bytes + key_bytes > SHARED_BYTES_MAX
         if is_too_large:
-            message = f"{NOUNS[self.kind]} {quote(self.key)} is full: one commit must be able to delete all its members"
-            raise errors.error(errors.LIMIT, message, hint="spread them over several keys, or use a store in a folder")
+            message = (
+                f"{NOUNS[self.kind]} {quote(self.key)} is full: "
+                "it would become too large to delete in a single commit"
+            )
+            raise errors.error(errors.LIMIT, message, hint="spread the members across several keys, or use an on-disk store")
 
 
 async def _no_pages() -> AsyncIterator[list[Placed]]:

@@ -39,16 +39,16 @@ def _read_schedules(pairs: Pairs, times: dict[str, Any]) -> Iterator[tuple[str, 
         else:
             by_time.add((entry.value, layout.expiry_in(name)))
     for key, _ in sorted(by_time.symmetric_difference(times.items())):
-        yield key, "its members would not expire with it"
+        yield key, "the collection and its members have different expiry times"
 
 
 def _fault(key: str, pairs: Iterator[tuple[str, Entry]], time: int | None) -> str:
     name, entry = next(pairs)
     if name != key:
-        return "it has members, but no head" if time is None else ""
+        return "the collection has members but no header" if time is None else ""
     # the two times differ after ``reset-time``
     if time != EVICTED and (time is None) != (entry.expires_at is None):
-        return "its members would not expire with it"
+        return "the collection and its members have different expiry times"
     head = Head.of(entry.value)
     found = Head(head.kind)
     unpaired = 0
@@ -66,5 +66,5 @@ def _fault(key: str, pairs: Iterator[tuple[str, Entry]], time: int | None) -> st
         elif place[0] == layout.SCORE:
             unpaired ^= hash((place, member.value))
     if found.size != head.size or not (head.size or head.kind == STREAM):
-        return f"its head counts {head.size:,} members, but it has {found.size:,}"
-    return "" if fits and not unpaired else "its members do not fit its head, or each other"
+        return f"the collection's header records {head.size:,} members, but {found.size:,} were found"
+    return "" if fits and not unpaired else "the collection's members are inconsistent with its header or with each other"

@@ -22,9 +22,9 @@ _JOBS: Final = (layout.ITEM, layout.ELEMENT, layout.SCORE)
 
 
 def returned_notice(namespace: str, count: int) -> Notice:
-    message = "the undo brings back popped or removed members, so those jobs may run again"
+    message = "the undo restores popped or removed members, so any jobs among them may run again"
     hint = f"to see them, run: SELECT * FROM MEMBERS OF {sql_table(namespace)}"
-    return Notice(f"{message} ({counted(count, 'member')} back in all)", hint, errors.DOUBT)
+    return Notice(f"{message} ({counted(count, 'member')} restored in total)", hint, errors.DOUBT)
 
 
 class Restoration:
@@ -54,8 +54,8 @@ class Restoration:
         except Compacted:
             is_whole = False
         if not is_whole:
-            message = f"cannot restore key {quote(self._key)}: the history of its members does not reach back so far"
-            raise errors.error(errors.COMPACTED, message, hint="choose a later state, or leave this key out")
+            message = f"cannot restore key {quote(self._key)}: the history of its members does not go back that far"
+            raise errors.error(errors.COMPACTED, message, hint="choose a later revision or time, or exclude this key")
         if now is not None and exists and not self._is_changed:
             has_same_ids = Head.of(now.value).last_id == Head.of(head).last_id
             if has_same_ids and now.expires_at == expires_at:

@@ -80,8 +80,8 @@ def fields_of(value: Any) -> list[bytes]:
     if type(items) is dict:
         items = [one for both in items.items() for one in both]
     if not items or len(items) % 2:
-        message = "the entry of a stream must be a JSON object with at least one field"
-        raise errors.error(errors.INVALID, message, hint='write {"event": "paid"}')
+        message = "a stream entry must be a JSON object with at least one field"
+        raise errors.error(errors.INVALID, message, hint='for example: {"event": "paid"}')
     return [_as_bytes(one) for one in items]
 
 
@@ -91,12 +91,12 @@ def _as_bytes(item: Any) -> bytes:
     try:
         return b64decode(bytes_of_field(item[_BASE64]), validate=True)
     except binascii.Error:
-        raise errors.error(errors.INVALID, f"invalid text after {_BASE64}") from None
+        raise errors.error(errors.INVALID, f"invalid Base64 data after {_BASE64}") from None
 
 
 def stream_id(member: Any) -> StreamId:
     found = _ID.fullmatch(member) if type(member) is str else None
     if found is None or max(map(int, found.groups())) >= 2**64:
-        hint = "write '1700000000000-0', or NULL for the next id"
-        raise errors.error(errors.INVALID, "the member of a stream must be an id", hint=hint)
+        hint = "use an ID such as '1700000000000-0', or NULL to generate the next one"
+        raise errors.error(errors.INVALID, "the member column of a stream must be a valid entry ID", hint=hint)
     return int(found[1]), int(found[2])

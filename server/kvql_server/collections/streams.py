@@ -29,7 +29,7 @@ class Stream(Collection):
     async def add(self, id: StreamId, fields: Sequence[bytes]) -> None:
         if id <= self.head.last_id:
             raise errors.error(
-                errors.INVALID, "the id of a new entry must be higher than all earlier ids of its stream"
+                errors.INVALID, "the ID of a new entry must be greater than all previous IDs in the stream"
             )
         value = layout.pack(fields)
         await self.begin((value,))

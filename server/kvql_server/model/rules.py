@@ -164,7 +164,7 @@ def key_error(key: str, item: int, rule: KeyRule) -> Error | None:
     size = len(key.encode())
     if size > KEY_BYTES_MAX:
         return _invalid(
-            f"invalid key {shorten(key)}: a key has at most {KEY_BYTES_MAX} bytes, this one has {size:,}",
+            f"invalid key {shorten(key)}: key is too long ({size:,} bytes; the limit is {KEY_BYTES_MAX})",
             None,
             item,
             pb.PART_KEY,
@@ -176,14 +176,14 @@ def _forbidden_in_key(character: str, rule: KeyRule) -> str:
     """Return the part of an error message that says why a key must not contain this character."""
     code = f"(U+{ord(character):04X})"
     if character == ".":
-        return "keys of this namespace cannot contain dots"
+        return "keys in this namespace cannot contain dots"
     if character == " " and rule.text:
         return "a key cannot start or end with a space"
     if character.isspace() and not "\x1c" <= character <= "\x1f":
         return (
-            f"a key cannot contain white space other than spaces {code}"
+            f"a key cannot contain whitespace other than spaces {code}"
             if rule.text
-            else ("keys of this namespace cannot contain white space")
+            else ("keys in this namespace cannot contain whitespace")
         )
     if character in _BIDI:
         return f"a key cannot contain bidirectional control characters {code}"
@@ -197,17 +197,17 @@ def _key_hint(key: str, rule: KeyRule) -> str | None:
     the part before the dot is a namespace, it says how to select that namespace."""
     hints = []
     if rule.remedy and keys_are_valid((key,), text=True):
-        hints.append(f"to allow it: {rule.remedy}")
+        hints.append(f"to allow such keys: {rule.remedy}")
     namespace, _, name = key.partition(".")
     if _NAMESPACE.fullmatch(namespace) and name and not _FORBIDDEN.search(name):
-        hints.append(f"for key {name} of namespace {namespace}: USE {sql_table(namespace)}")
+        hints.append(f"if you meant key {name} in namespace {namespace}, first run USE {sql_table(namespace)}")
     return "; ".join(hints) or None
 
 
 def check_keys(keys: Sequence[str], rule: KeyRule) -> None:
     """Raise error 22023 if a key of a statement is invalid. The error describes the first invalid key."""
     if not keys:
-        raise _invalid("a statement needs at least one key")
+        raise _invalid("at least one key is required")
     if not keys_are_valid(keys, rule.text, rule.new):
         for item, key in enumerate(keys, 1):
             wrong = key_error(key, item, rule)
@@ -234,7 +234,10 @@ def is_table_name(name: str) -> bool:
 def check_table(name: str) -> None:
     """Raise error 22023 if the name for a new table, view or sequence is invalid."""
     if not is_table_name(name):
-        hint = f"a name is 1 to {NAMESPACE_LENGTH_MAX} letters, digits and _, with spaces, - and $ between them"
+        hint = (
+            f"a name must be 1 to {NAMESPACE_LENGTH_MAX} characters long, and can contain letters, digits and _, "
+            "with spaces, - or $ between them"
+        )
         raise _invalid(f"invalid name {shorten(name)}", hint, 0, pb.PART_NAMESPACE).about(subject=name[:_SUBJECT_MAX])
 
 
@@ -253,13 +256,13 @@ def check_namespace(name: str) -> None:
 def namespace_error(name: str) -> Error:
     allowed = "".join(_NAMESPACE.findall(name)) if len(name) <= NAMESPACE_LENGTH_MAX else ""
     if is_data_file(name):
-        hint = f"to read a file, write its name after FROM in single quotes: {shorten(name)}"
+        hint = f"to read a file, put its name in single quotes after FROM: {shorten(name)}"
         return _invalid(f"invalid namespace name {shorten(name)}", hint, 0, pb.PART_NAMESPACE).about(
             subject=name[:_SUBJECT_MAX]
         )
     return _invalid(
         f"invalid namespace name {shorten(name)}",
-        f"a name is 1 to {NAMESPACE_LENGTH_MAX} letters and digits: A-Z, a-z, 0-9"
+        f"a name must consist of 1 to {NAMESPACE_LENGTH_MAX} letters and digits (A-Z, a-z, 0-9)"
         + (f"; for example {allowed}" if allowed else ""),
         0,
         pb.PART_NAMESPACE,
@@ -271,7 +274,7 @@ def check_savepoint(name: str) -> None:
     if not 0 < len(name) <= SAVEPOINT_LENGTH_MAX or not name.isprintable():
         raise _invalid(
             f"invalid savepoint name {shorten(name)}",
-            f"a name is 1 to {SAVEPOINT_LENGTH_MAX} printable characters",
+            f"a name must consist of 1 to {SAVEPOINT_LENGTH_MAX} printable characters",
             1,
             pb.PART_NAME,
         )
@@ -284,7 +287,7 @@ def head_error(namespace: str = "", item: int = 0) -> Error:
     """Return the error 42809 for a write that treats the summary of a collection as its content."""
     message = "the value of a collection is only a summary, and cannot be written: use MEMBERS OF"
     table = sql_table(namespace) if namespace else "namespace"
-    hint = f"SELECT, UPDATE and DELETE reach the members: SELECT * FROM MEMBERS OF {table}"
+    hint = f"MEMBERS OF works with SELECT, UPDATE and DELETE, as in SELECT * FROM MEMBERS OF {table}"
     return errors.error(errors.WRONG_OBJECT, message, hint=hint, item=item, part=pb.PART_VALUE if item else 0)
 
 
@@ -293,11 +296,11 @@ class ValueLimit(NamedTuple):
 
     size: int = VALUE_BYTES_MAX
     cause: str = ""
-    hint: str = "split it over several keys, or raise the option max_value_bytes of the namespace"
+    hint: str = "split the value across several keys, or increase the namespace's max_value_bytes option"
 
 
 USUAL_LIMIT: Final = ValueLimit()
-LARGEST_LIMIT: Final = ValueLimit(LARGE_VALUE_BYTES_MAX, hint="split it over several keys")
+LARGEST_LIMIT: Final = ValueLimit(LARGE_VALUE_BYTES_MAX, hint="split the value across several keys")
 _JSON_LIMIT: Final = ValueLimit(hint=LARGEST_LIMIT.hint)
 
 
@@ -369,12 +372,12 @@ def _value_error(value: Any, words_only: bool, item: int, fields: Sequence[_Colu
     if kind is int or kind is bool or kind is float or value is None:
         return None
     if kind is Json and value.text == JSON_NULL.text:
-        return errors.error(errors.INVALID, "the value of a pair cannot be JSON's null", hint="store NULL")
+        return errors.error(errors.INVALID, "the value of a pair cannot be JSON null", hint="store SQL NULL instead")
     if kind is Json and value.text.startswith(HEAD_MARK) and is_head(value):
         return head_error(item=item)
     if words_only and kind is str and _SPACE.search(value) is not None:
         return _invalid(
-            f"invalid value {shorten(value)}: text in this namespace holds no white space",
+            f"invalid value {shorten(value)}: strings in this namespace cannot contain whitespace",
             "the namespace or the server was set up with values = 'word'",
             item,
             pb.PART_VALUE,
@@ -384,16 +387,16 @@ def _value_error(value: Any, words_only: bool, item: int, fields: Sequence[_Colu
     if (kind is str or kind is Json) and len(value if kind is str else value.text) * 4 <= limit.size:
         return None
     if kind is datetime and is_infinite(value):
-        return _invalid("only a declared column can store an infinite time", "store NULL instead", item, pb.PART_VALUE)
+        return _invalid("an infinite timestamp can be stored only in a declared column", "store NULL instead", item, pb.PART_VALUE)
     size = encoded_size(value)
     if size > VALUE_BYTES_MAX and fields and kind is Json:
         size -= _spelling_bytes(value, fields)
     if size > limit.size:
-        message = f"a value has at most {limit.size:,} bytes{limit.cause}, this one has {size:,}"
+        message = f"value is too large ({size:,} bytes; the limit is {limit.size:,}{limit.cause})"
         return _invalid(message, limit.hint, item, pb.PART_VALUE)
     if kind is Decimal and len(value.as_tuple().digits) > DECIMAL_DIGITS_MAX:
         return errors.error(
-            errors.OVERFLOW, f"a decimal has at most {DECIMAL_DIGITS_MAX:,} digits", item=item, part=pb.PART_VALUE
+            errors.OVERFLOW, f"decimal value has too many digits (the limit is {DECIMAL_DIGITS_MAX:,})", item=item, part=pb.PART_VALUE
         )
     return None
 
@@ -404,34 +407,34 @@ def _value_error(value: Any, words_only: bool, item: int, fields: Sequence[_Colu
 def check_ttl(ttl_ms: int) -> None:
     """Raise error 22023 unless the time to live is from 1 ms to 100 years."""
     if ttl_ms < 1:
-        raise _invalid(f"invalid time to live {ttl_ms} ms", "the shortest is 1ms", 0, pb.PART_TTL)
+        raise _invalid(f"invalid time to live {ttl_ms} ms", "the minimum TTL is 1ms", 0, pb.PART_TTL)
     if ttl_ms > TTL_MS_MAX:
         raise _invalid(
-            "invalid time to live: the longest is 100 years (36525d)", "leave TTL out to keep the pair", 0, pb.PART_TTL
+            "invalid time to live: the maximum is 100 years (36525d)", "omit TTL if the pair should never expire", 0, pb.PART_TTL
         )
 
 
 def check_comment(comment: str) -> None:
     """Raise error 22023 if a user's comment on a change of data is too long."""
     if comment and len(comment.encode()) > COMMENT_BYTES_MAX:
-        raise _invalid(f"a comment has at most {COMMENT_BYTES_MAX:,} bytes")
+        raise _invalid(f"comment is too long (the limit is {COMMENT_BYTES_MAX:,} bytes)")
 
 
 def check_assertion(message: str) -> None:
     """Raise error 22023 if the message of an ASSERT is too long."""
     if len(message.encode()) > ASSERTION_BYTES_MAX:
-        raise _invalid(f"the message of ASSERT has at most {ASSERTION_BYTES_MAX:,} bytes")
+        raise _invalid(f"ASSERT message is too long (the limit is {ASSERTION_BYTES_MAX:,} bytes)")
 
 
 def check_pattern(pattern: str) -> None:
     """Raise error 22023 if a LIKE pattern is too long. The cost of matching grows with the length of the pattern."""
     if len(pattern.encode()) > PATTERN_BYTES_MAX:
-        raise _invalid(f"a pattern has at most {PATTERN_BYTES_MAX:,} bytes", None, 0, pb.PART_PATTERN)
+        raise _invalid(f"pattern is too long (the limit is {PATTERN_BYTES_MAX:,} bytes)", None, 0, pb.PART_PATTERN)
 
 
 def check_idempotency_key(key: bytes) -> None:
     if len(key) > IDEMPOTENCY_KEY_BYTES_MAX:
-        raise _invalid(f"an idempotency key has at most {IDEMPOTENCY_KEY_BYTES_MAX} bytes")
+        raise _invalid(f"idempotency key is too long (the limit is {IDEMPOTENCY_KEY_BYTES_MAX} bytes)")
 
 
 def _invalid(message: str, hint: str | None = None, item: int = 0, part: int = 0) -> Error:
@@ -453,7 +456,7 @@ def check_user_name(name: str) -> None:
     if not is_user_name(name):
         raise errors.error(
             errors.INVALID,
-            f"the name of a user or role has 1 to {USER_NAME_LENGTH_MAX} characters and no white space",
+            f"a user or role name must be 1 to {USER_NAME_LENGTH_MAX} characters long and cannot contain whitespace",
             item=1,
             part=pb.PART_NAME,
         )

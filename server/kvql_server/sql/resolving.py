@@ -90,8 +90,8 @@ async def resolve(transaction: Transaction, call: Call) -> list[Notice]:
 
 
 def _hidden(name: str) -> Notice:
-    message = f"{PUBLIC}.{name} means the temporary table {name} here, and not a permanent one"
-    hint = f"give the temporary table another name; if it is meant, write {TEMPORARY}.{sql_name(name)}"
+    message = f"{PUBLIC}.{name} refers to the temporary table {name} here, not to a permanent table"
+    hint = f"give the temporary table a different name, or refer to it explicitly as {TEMPORARY}.{sql_name(name)}"
     return Notice(message, hint, errors.DOUBT)
 
 

@@ -258,7 +258,7 @@ class SessionSettings:
         """Return a value. Raises error 42704 for an unknown name."""
         if name.lower() not in self.values:
             hint = (
-                "this is a setting of the server: see SHOW SETTINGS"
+                "this is a server setting; see SHOW SETTINGS"
                 if name.lower() in Settings.__struct_fields__
                 else None
             )
@@ -281,9 +281,9 @@ class SessionSettings:
     def _warn_if_bounded(self, key: str) -> None:
         if self.time_limit_s(key) < self.asked_s(key):
             user = quoted(self._account.user)
-            message = f"{key} stays at {self.get(key)}, which is the limit of user {user}"
+            message = f"{key} remains {self.get(key)}, which is the limit for user {user}"
             statement = f"ALTER USER {sql_name(self._account.user)} SET ({key} = '{self.values[key]}')"
-            hint = f"an administrator can raise it: {statement}"
+            hint = f"an administrator can raise the limit: {statement}"
             self.warnings[Notice(message, hint, sqlstate=errors.WARNING)] = None
 
     def _spelt(self, key: str, text: str) -> str:
@@ -296,7 +296,7 @@ class SessionSettings:
                 raise
         reason = "because the parameter has no effect" if key in _LENIENT else "but operators that use it will fail"
         message = f'invalid value for parameter "{key}" is accepted, {reason}'
-        hint = f"PostgreSQL would refuse it; write a value such as '{setting.default}'"
+        hint = f"PostgreSQL would reject this value; use a value such as '{setting.default}'"
         self.warnings[Notice(message, hint, sqlstate=errors.WARNING)] = None
         return text
 
@@ -309,7 +309,7 @@ class SessionSettings:
             text = text[: _LENGTH_MAX - len(key)]
         is_full = key not in self.values and len(self.values) >= len(SETTINGS) + _COUNT_MAX
         if len(key) + len(text or "") > _LENGTH_MAX or is_full:
-            message = f"a session has at most {_COUNT_MAX} settings of its own, each of {_LENGTH_MAX:,} characters"
+            message = f"custom settings are limited to {_COUNT_MAX} per session and {_LENGTH_MAX:,} characters each"
             raise errors.error(errors.LIMIT, message)
         value = self.first.get(key, "") if text is None else self._spelt(key, text)
         if key == "datestyle" and (text or "").upper() == "ISO":  # the order stays

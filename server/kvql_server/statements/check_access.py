@@ -39,8 +39,8 @@ COLUMNS: Final = (
 _SHOWN_MAX: Final = 10
 """The maximum number of grants in an answer."""
 _PURGE_MAY_NEED_MORE: Final = Notice(
-    "PURGE also needs ADMIN on each table that it reaches through a foreign key",
-    "to check these rights, run DRY RUN PURGE … as this user",
+    "PURGE also requires the ADMIN privilege on every table that it affects through a foreign key",
+    "to check these privileges, run DRY RUN PURGE … as this user",
 )
 """The answer cannot list these tables, because they depend on the rows and their history."""
 
@@ -131,7 +131,7 @@ async def _rows_of_undo(
     try:
         granted = await undo.prepare()
     except Compacted:  # the engine's message may name a namespace that the user must not know
-        raise undo.commits.missing("the history does not reach back so far") from None
+        raise undo.commits.missing("the history does not go back that far") from None
     except errors.Error as error:
         if error.sqlstate != errors.PERMISSION_DENIED:
             raise
@@ -237,7 +237,7 @@ def needs_of(call: Call, request: pb.Request) -> list[Needs]:
     neither reads nor writes data."""
     kind = request.WhichOneof("command")
     if kind is None or not COMMANDS[kind].explain:
-        raise errors.error(errors.NOT_SUPPORTED, "CHECK ACCESS takes a statement that reads or writes data")
+        raise errors.error(errors.NOT_SUPPORTED, "CHECK ACCESS requires a statement that reads or writes data")
     known, command = COMMANDS[kind], getattr(request, kind)
     if not known.right:
         return []

@@ -50,8 +50,8 @@ def has(engine: Engine, needed: int) -> bool:
 def require(engine: Engine, needed: int) -> None:
     """Raise 55006 if a release that does not know this format can write to the store."""
     if not has(engine, needed):
-        hint = "close all programs that use the folder, and open it again"
-        raise errors.error("55006", "the store still has the format of an older release", hint=hint)
+        hint = "close the store in every process that is using it, then reopen it"
+        raise errors.error("55006", "the store still uses the file format of an older release", hint=hint)
 
 
 def counter_before(engine: Engine, sequence: records.Sequence, number: int) -> int | str:

@@ -31,11 +31,11 @@ async def check_take(transaction: Transaction, call: Call, namespace: str) -> No
     record = await call.access.existing(transaction, call.principal, namespace, WRITE, is_queue=True)
     if missing := missing_columns(record):
         message = f"{record.noun} {namespace} is not a queue: it has no column {missing[0]}"
-        hint = "make a queue with CREATE QUEUE; to take an item of a list, write POP"
+        hint = "create a queue with CREATE QUEUE; to take an item from a list, use POP"
         raise errors.error(errors.WRONG_OBJECT, message, hint=hint, part=pb.PART_NAMESPACE)
     # a crash would roll back ``tries``, so a job that kills its workers would run for ever
     if call.lane.transaction is not None and call.request.mode not in (pb.MODE_EXPLAIN, pb.MODE_DRY_RUN):
-        hint = "take the job before the transaction begins; in a driver, switch autocommit on"
+        hint = "take the job before the transaction begins; if you are using a driver, enable autocommit"
         raise errors.error(errors.ACTIVE_TRANSACTION, "TAKE cannot run inside a transaction", hint=hint)
 
 
@@ -86,16 +86,19 @@ class RevivedJobs:
 
 
 def may_run_again(namespace: str, count: int) -> Notice:
-    message = f"the undo brings back {counted(count, 'job')} of {namespace} that a worker had taken, and may run again"
-    return Notice(message, "delete the jobs whose work is done", errors.DOUBT)
+    message = (
+        f"the undo restores {counted(count, 'job')} in {namespace} that a worker had already taken, "
+        "so the work may run again"
+    )
+    return Notice(message, "delete any jobs that have already been completed", errors.DOUBT)
 
 
 def notices_after_drop(namespace: str, record: Namespace) -> list[Notice]:
     """Return the notices for a dropped table that comes back. Its rows are not read, so the jobs are not counted."""
     if record.query is not None or missing_columns(record):
         return []
-    message = f"if workers had taken jobs of {namespace} before it was dropped, these may run again"
-    return [Notice(message, "look at the jobs with tries > 0, and delete those whose work is done")]
+    message = f"any jobs that workers had taken from {namespace} before it was dropped may run again"
+    return [Notice(message, "check the jobs with tries > 0, and delete any that have already been completed")]
 
 
 def _number(row: Any, column: str) -> int:

@@ -35,10 +35,10 @@ AT_ONCE_MAX: Final = 256
 this takes about 1 ms."""
 PUTS_AT_ONCE_MAX: Final = 2_048
 """The number of PUT statements that the server carries out before it lets other requests run. This takes about 2 ms."""
-READ_HINT: Final = "HAS tests whether a key exists, SHOW KEYS lists all keys"
-UPDATE_HINT: Final = "PUT inserts a pair, UPSERT inserts or replaces"
+READ_HINT: Final = "use HAS to check whether a key exists, or SHOW KEYS to list all keys"
+UPDATE_HINT: Final = "use PUT to insert a new pair, or UPSERT to insert or replace one"
 DELETE_HINT: Final = "DELETE FROM … WHERE key IN (…) ignores missing keys"
-RESTORE_HINT: Final = "it did not exist then, either"
+RESTORE_HINT: Final = "the key did not exist at that point either"
 KEY_VALUE: Final = (ResultColumn("key", Type.TEXT), ResultColumn("value", None))
 KEY_EXISTS: Final = (ResultColumn("key", Type.TEXT), ResultColumn("exists", Type.BOOLEAN))
 
@@ -263,6 +263,6 @@ def missing(key: str, item: int, hint: str = READ_HINT) -> Error:
     return error.about(reason=Reason.KEY_NOT_FOUND, subject=key)
 
 
-def exists(key: str, item: int, hint: str = "UPDATE replaces a value, UPSERT inserts or replaces") -> Error:
+def exists(key: str, item: int, hint: str = "use UPDATE to replace the value, or UPSERT to insert or replace it") -> Error:
     error = errors.error(errors.KEY_EXISTS, phrases.KEY_EXISTS + key, hint=hint, item=item, part=pb.PART_KEY)
     return error.about(reason=Reason.KEY_EXISTS, subject=key)

@@ -149,5 +149,5 @@ async def _namespaces(transaction: Transaction, call: Call) -> Result:
                 rows.append((name, record.owner, await transaction.count(name, call.work.turn)))
             except DamagedLayer as e:
                 rows.append((name, record.owner, call.engine.size(record.storage_of(name))[0]))
-                notices.append(WarningNotice(f"the count of namespace {name} is an estimate: {e}"))
+                notices.append(WarningNotice(f"the number of pairs in namespace {name} is an estimate: {e}"))
     return Result(NAMESPACES, rows, len(rows), notices=notices + await dropped.listed(transaction, call))

@@ -98,7 +98,7 @@ class ReturnedPairs:
     async def _read_again(self, page: list[tuple[str, Any]]) -> list[tuple[str, Any]]:
         entries = await self._snapshot.get_many(self._storage, [key for key, kept in page if type(kept) is int])
         if None in entries:
-            raise errors.error(errors.NO_SUCH_KEY, "a pair of the result was erased before it could be sent")
+            raise errors.error(errors.NO_SUCH_KEY, "a pair in the result was erased before it could be sent")
         found = iter(entries)
         return [(key, next(found) if type(kept) is int else kept) for key, kept in page]
 
@@ -122,5 +122,5 @@ class ExpiryChanges:
                         self.add(old, new)
 
     def notices(self) -> list[Notice]:
-        hint = "to see them, run BEGIN, the statement, SHOW DIFF VERBOSE TRANSACTION and ROLLBACK"
+        hint = "to see the changes, run the statement in a transaction, then SHOW DIFF VERBOSE TRANSACTION and ROLLBACK"
         return [Notice(f"{counted(self._count, 'expiry time')} would change", hint)] if self._count else []

@@ -38,7 +38,7 @@ def refuse_copy(rows: Iterable[Sequence[Any]]) -> None:
     if has_heads(rows):
         message = "the value of a collection is only a summary, and cannot be copied: use MEMBERS OF"
         hint = (
-            "leave collections out with WHERE key.type NOT IN ('LIST', 'SET', 'ZSET', 'HASH', 'STREAM'), and copy them "
+            "exclude collections with WHERE key.type NOT IN ('LIST', 'SET', 'ZSET', 'HASH', 'STREAM'), and copy them "
             "with INSERT INTO MEMBERS OF … (key, key.type, member, score, value) SELECT … FROM MEMBERS OF …"
         )
         raise errors.error(errors.WRONG_OBJECT, message, hint=hint)
@@ -48,7 +48,7 @@ def show(call: Call, result: Result, namespaces: Collection[str]) -> None:
     """Change the result of a statement whose transaction has opened these namespaces with collections."""
     name = next(iter(namespaces)) if len(namespaces) == 1 else "ns"
     kind = Notice if call.principal.local else WarningNotice  # see ``kvql.protocol.codec.decode_notices``
-    hint = f"to see its members, write SELECT * FROM {members_of(ast.Name(name))}"
+    hint = f"to see its members, use SELECT * FROM {members_of(ast.Name(name))}"
     notice = kind("the value of a collection is only a summary", hint, errors.SUMMARY)
     if type(result.rows) is Pages:
         result.rows.convert = partial(_summarized, result.notices, notice)

@@ -39,13 +39,13 @@ def obstacle(view: View) -> str:
     select = select_of(view)
     source = select.source
     if not isinstance(source, ast.Source) or source != ast.Source(source.namespace, alias=source.alias):
-        return "it does not select from the present rows of a single table or view"
+        return "the view does not select from the current rows of a single table or view"
     if changed(select, where=None, order_by=(), locks=()) != ast.Select(select.items, source=source):
-        return "it has WITH, DISTINCT, GROUP BY, HAVING, LIMIT, OFFSET or a similar clause"
+        return "the view uses WITH, DISTINCT, GROUP BY, HAVING, LIMIT, OFFSET or a similar clause"
     if _reads_many_rows((select.items, select.order_by)):
-        return "it calls an aggregate, a window function, or a function that returns rows"
+        return "the view calls an aggregate, window or set-returning function"
     if source.namespace.text not in (view.names or view.reads):
-        return "it does not select from a table or view"
+        return "the view does not select from a table or view"
     return ""
 
 

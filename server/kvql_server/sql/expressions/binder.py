@@ -59,7 +59,7 @@ def bind(builder: Builder, root: Node, bindings: Bindings | None = None, keys: S
 
     typed = reduced(root, bind_node, waiting.enter)
     if typed.item.is_star or typed.item.rows:
-        raise malformed("* is not a value")
+        raise malformed("* cannot be used as a value")
     builder.settle(typed.item)
     return typed
 

@@ -328,7 +328,7 @@ class Builder(CodeWriter):
         """Return the tree of an expression that no planner binds. ``scope`` gives its names their meaning."""
         self._steps_left -= count_steps(expression)
         if self._steps_left < 0:
-            raise errors.error(errors.TOO_COMPLEX, "the expression is too long", hint="split the statement")
+            raise errors.error(errors.TOO_COMPLEX, "the expression is too long", hint="split the statement into smaller ones")
         nodes = nodes_of(expression, base)
         if self.writes or self.clause in ("SET", "ON CONFLICT"):
             self.constants.is_reusable &= not mark_negated(nodes)
@@ -399,7 +399,7 @@ class Builder(CodeWriter):
             if not child.code and not child.is_star and (position or op not in values.ARITHMETIC):
                 self.settle(child)
         if op in QUERIES:  # a planner would have replaced it
-            hint = "compute its value with a statement of its own"
+            hint = "compute the value in a separate statement"
             raise errors.error(errors.NOT_SUPPORTED, f"a subquery is not supported in {self.clause}", hint=hint)
         item = self._with_operands(node, children)
         self.heavy = self.heavy or is_heavy(op, item, children)
@@ -414,7 +414,7 @@ class Builder(CodeWriter):
             item.calls = max(item.calls, max([child.calls for child in children], default=0) + made)
             if item.calls > CALLS_MAX:
                 raise errors.error(
-                    errors.TOO_COMPLEX, "the expression is nested too deeply", hint="compute it in several steps"
+                    errors.TOO_COMPLEX, "the expression is nested too deeply", hint="split the expression into several steps"
                 )
         return item
 
@@ -429,7 +429,7 @@ class Builder(CodeWriter):
     def _with_operands(self, node: Node, children: list[Item]) -> Item:
         step, op = node.step, node.op
         if any(child.rows for child in (children[:-1] if op == pb.OP_ANY else children)):
-            raise malformed("the rows of a subquery are not a value")
+            raise malformed("a subquery's rows cannot be used as a single value")
         if op == pb.OP_TRY_CAST and not children[0].is_star:
             from kvql_server.sql.expressions import try_cast
 
@@ -445,7 +445,7 @@ class Builder(CodeWriter):
             children = traps.watched(self, node, children)
         if op != pb.OP_CALL:
             if any(child.is_star for child in children):
-                raise malformed("* is not a value")
+                raise malformed("* cannot be used as a value")
             if op in WILDCARDS or (op == pb.OP_FIELD and self.wildcards and children[0].code in self.wildcards.items):
                 from kvql_server.sql.expressions import wildcards
 
@@ -490,12 +490,12 @@ class Builder(CodeWriter):
             return values.index(self, children[0], self.constant(node.name))
         if op in (pb.OP_SORT, pb.OP_WINDOW, pb.OP_FRAME_END):
             message = f"aggregates and window functions are not allowed in {self.clause}"
-            raise errors.error(errors.WINDOWING, message, hint="compute them in a subquery, and use its columns")
+            raise errors.error(errors.WINDOWING, message, hint="move the function call into a subquery, and refer to its result column")
         if op == pb.OP_JSON_ARRAY and node.parts and (field := self._array_field(node.parts)) is not None:
             return (values.array_or_item if field.column == ARRAY else values.index)(self, field, children[0])
         if op == pb.OP_STAR_OF:
             message = f"{'.'.join(node.parts)}.* is not supported in {self.clause}"
-            raise errors.error(errors.NOT_SUPPORTED, message, hint="name the columns")
+            raise errors.error(errors.NOT_SUPPORTED, message, hint="list the columns explicitly")
         handler = _HANDLERS.get(op)
         if handler is None:
             raise malformed(f"unknown operator {op}")
@@ -636,7 +636,7 @@ class Builder(CodeWriter):
     def path(self, value: str, steps: tuple[str | int, ...], kind: type[FieldPath] = FieldPath) -> FieldPath:
         """Return the one reader that a field has in the statement."""
         if len(steps) > _PATH_MAX:
-            raise errors.error(errors.TOO_COMPLEX, f"JSON is nested at most {_PATH_MAX} levels deep")
+            raise errors.error(errors.TOO_COMPLEX, f"JSON is nested too deeply (the limit is {_PATH_MAX} levels)")
         self.heavy = True
         self.extra += 10
         path = self.paths.get((value, steps))
@@ -667,12 +667,12 @@ class Builder(CodeWriter):
                 hint="use HAVING for conditions on aggregates" if self.clause == "WHERE" else None,
             )
         if function.kind is Kind.ROWS:
-            hint = f"write it after FROM, or in a subquery: EXISTS (SELECT 1 FROM {name}(…) AS item WHERE …)"
+            hint = f"call the function in FROM, or in a subquery: EXISTS (SELECT 1 FROM {name}(…) AS item WHERE …)"
             raise errors.error(
                 errors.NOT_SUPPORTED, f"{name} returns rows and is not allowed in {self.clause}", hint=hint
             )
         if function.kind is Kind.WINDOW:
-            hint = f"write {name}(…) OVER (ORDER BY …) in the list after SELECT"
+            hint = f"use {name}(…) OVER (ORDER BY …) in the select list"
             raise errors.error(errors.WINDOWING, f"window function {name} requires an OVER clause", hint=hint)
         if any(child.is_star for child in children) or step.flags & (DISTINCT | FILTER):
             what = f"{name}(*)" if any(c.is_star for c in children) else "FILTER" if step.flags & FILTER else "DISTINCT"
@@ -686,7 +686,7 @@ class Builder(CodeWriter):
 
 
 def _constants_too_long() -> Error:
-    message = "the constants of the expression are too long"
+    message = "the constants in the expression are too large"
     return errors.error(errors.TOO_COMPLEX, message, hint="pass the result as a parameter")
 
 

@@ -73,7 +73,7 @@ def in_order(name: str, arguments: Sequence[tuple[str, T]], constant: Callable[[
     names, given = [*defaults], dict[int, T]()
     for at, (label, argument) in enumerate(arguments):
         if label and label not in names:
-            hint = f"its parameters are {', '.join(names)}" if names else "give its arguments without names"
+            hint = f"its parameters are {', '.join(names)}" if names else "pass the arguments by position instead of by name"
             raise errors.error(
                 errors.UNKNOWN_FUNCTION, f"function {short(name)} has no parameter {short(label)}", hint=hint
             )
@@ -85,7 +85,7 @@ def in_order(name: str, arguments: Sequence[tuple[str, T]], constant: Callable[[
         given[position] = argument
     for at in range(max(given)):
         if at not in given and defaults[names[at]] is None:
-            raise errors.error(errors.UNKNOWN_FUNCTION, f"function {name} needs its argument {names[at]}")
+            raise errors.error(errors.UNKNOWN_FUNCTION, f"function {name} is missing the required argument {names[at]}")
     return [given[at] if at in given else constant(defaults[names[at]]) for at in range(max(given) + 1)]
 
 

@@ -44,8 +44,8 @@ def _hash_fields(builder: Builder) -> Callable[[Any], Any]:
     request = None if builder.call is None else builder.call.statement
     chooses_writes = request is not None and (properties_of(request).searches_rows or request.HasField("restore"))
     warning = WarningNotice(
-        "the fields of a large hash are not in its value, so the statement cannot read them",
-        "read them with MEMBERS OF; to leave such hashes out, begin the condition with key.type <> 'HASH'",
+        "the statement cannot read the fields of a large hash, because they are stored as separate members",
+        "read the fields with MEMBERS OF, or skip large hashes by starting the condition with key.type <> 'HASH'",
     )
 
     def checked(value: Any) -> Any:

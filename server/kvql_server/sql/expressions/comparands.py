@@ -378,9 +378,9 @@ def mismatch(builder: Builder, subject: Item, others: Sequence[Item]) -> Error |
         what = f"{name} cannot be {kinds}" if name else f"{_kinds(left)} cannot be compared with {kinds}"
         hint = "convert one side with a cast, such as ::text"
         if left.type.only is Type.TEXT and right.is_given and right.types <= NUMBERS:
-            hint = "text needs single quotes"
-        note(builder, f"a comparison never matches: {what}", hint)
-        return errors.error(errors.UNKNOWN_FUNCTION, f"a comparison never matches: {what}", hint=hint)
+            hint = "strings must be in single quotes"
+        note(builder, f"this comparison can never match: {what}", hint)
+        return errors.error(errors.UNKNOWN_FUNCTION, f"this comparison can never match: {what}", hint=hint)
     return None
 
 

@@ -61,7 +61,7 @@ def logic(builder: Builder, step: pb.Step, items: list[Item]) -> Item:
     """Translate AND and OR to Python code. AND is FALSE if one operand is FALSE, else NULL if one is NULL, else TRUE.
     OR is TRUE if one operand is TRUE, else NULL if one is NULL, else FALSE."""
     if not items:
-        raise malformed("AND and OR need operands")
+        raise malformed("AND and OR require operands")
     if len(items) > PIECE:
         # split a long AND or OR into several functions, because Python needs long to compile a very long function
         return logic(builder, step, [logic(builder, step, items[i : i + PIECE]) for i in range(0, len(items), PIECE)])
@@ -211,7 +211,7 @@ def _group_keys(*values: Any) -> frozenset[Hashable]:
 
 def in_(builder: Builder, step: pb.Step, operands: list[Item]) -> Item:
     if len(operands) < 2:
-        raise malformed("IN needs items")
+        raise malformed("IN requires at least one item")
     operand, *items = operands = meet(builder, operands)
     comparison = _comparison(pb.OP_IN, operands)
     wrong = mismatch(builder, operand, items)
@@ -220,7 +220,7 @@ def in_(builder: Builder, step: pb.Step, operands: list[Item]) -> Item:
     elif any(can_be_equal(operand, item) for item in items):
         wrong = None
     if len(items) == 1 and items[0].is_given and items[0].kind is Json and operand.type.only is not Type.JSON:
-        note(builder, "IN has only one item, which is JSON", "to search a list, write json_contains(list, item)")
+        note(builder, "the IN list contains a single JSON value, which is compared as a whole", "to search a list, use json_contains(list, item)")
     depth, is_negated = deepest(operands, 5), bool(step.flags & NEGATED)
     constants = [i.known for i in items if i.known is not None]
     if len(constants) < len(items) or operand.kind is Quoted:

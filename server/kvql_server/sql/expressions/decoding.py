@@ -71,7 +71,7 @@ def nodes_of(expression: pb.Expression, base: int | None = None, *, with_values:
         stack[first:] = [node]
         nodes.append(node)
     if len(stack) != 1:
-        raise malformed("it does not leave one value")
+        raise malformed("the steps must produce exactly one value")
     return nodes
 
 

@@ -39,7 +39,7 @@ _OTHER_TYPES: Final[dict[type | None, frozenset[Type]]] = {
     bool: _TEXT | NUMBERS,
 }
 """For each type of constant, the types of its twins."""
-_UNQUOTED: Final = "a constant in quotes is a text: write numbers and truth values without quotes"
+_UNQUOTED: Final = "a quoted constant is a string; remove the quotes from numbers and booleans"
 _TESTS: Final[dict[int, tuple[Any, ...]]] = {
     pb.OP_LT: (operator.lt,), pb.OP_LE: (operator.le,), pb.OP_GT: (operator.gt,), pb.OP_GE: (operator.ge,),
     pb.OP_BETWEEN: (operator.ge, operator.le),

@@ -93,11 +93,11 @@ def plain(value: Any) -> Any:
     if kind is Json:
         return json_python(value)
     if isinstance(value, timedelta):
-        raise errors.error(errors.INVALID, "an interval cannot be stored", hint="store a timestamp: now() + 5m")
+        raise errors.error(errors.INVALID, "an interval cannot be stored", hint="store a timestamp instead, such as now() + 5m")
     if kind is float and (value != value or value in (float("inf"), float("-inf"))):
-        raise errors.error(errors.INVALID, f"JSON cannot represent {value}", hint="store NULL or a text")
+        raise errors.error(errors.INVALID, f"JSON cannot represent {value}", hint="store NULL or a string instead")
     if kind is datetime and is_infinite(value):
-        raise errors.error(errors.INVALID, f"JSON cannot represent {display(value)}", hint="store NULL or a text")
+        raise errors.error(errors.INVALID, f"JSON cannot represent {display(value)}", hint="store NULL or a string instead")
     if value is None or kind in (bool, int, float, Decimal, str):
         return value
     return display(value)
@@ -323,8 +323,8 @@ def index(value: Any, step: Any) -> Any:
     if type(step) is not str and type(step) is not int:
         raise errors.error(
             errors.TYPE_MISMATCH,
-            "a JSON field is selected by a name (TEXT) or an index (INTEGER)",
-            hint="write value['name'] or value[0]",
+            "a JSON subscript must be a field name (TEXT) or an index (INTEGER)",
+            hint="use value['name'] or value[0]",
         )
     if type(value) is not Json:
         return MISSING

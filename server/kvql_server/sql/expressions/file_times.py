@@ -105,7 +105,7 @@ def _conversion_hint(slot: Slot, inputs: Sequence[pb.Input]) -> str:
         # An alias may hide the name that the column has in the file.
         column = alike[0] if len(alike) == 1 else slot.name if slot.name in alike else "its name in the file"
         value = Json.dump({column: "auto"}).text
-    return f"to convert them to ISO 8601, add WITH (date_format = {value}) after the file"
+    return f"to convert them to ISO 8601, add WITH (date_format = {value}) after the file name"
 
 
 def kept_as_written(
@@ -114,7 +114,7 @@ def kept_as_written(
     """Return a warning for each column of a file that compares by time there, but not in the table that stores it."""
     return [
         WarningNotice(
-            f"the dates or times of column {short(name)} are kept as written, and compare as texts",
+            f"the dates or times in column {short(name)} were not converted, so they are compared as strings",
             _conversion_hint(slot, inputs),
         )
         for slot, field, name in zip(slots, fields, names, strict=True)

@@ -74,7 +74,7 @@ _ABSENT_TOLD_MAX: Final = 20
 """The maximum number of notices in one result about fields that exist in no row. If there are more such fields, one
 more notice says how many."""
 _CONFUSED: Final = (Type.TEXT, Type.INTEGER, Type.DECIMAL, Type.FLOAT)
-_NO_TIME: Final = "a text is read as a time only if it is ISO 8601, such as '2026-01-02T03:04:05Z'"
+_NO_TIME: Final = "a string is treated as a timestamp only if it is in ISO 8601 format, such as '2026-01-02T03:04:05Z'"
 
 
 def notices(builder: Builder) -> list[Notice]:
@@ -97,18 +97,18 @@ def notices(builder: Builder) -> list[Notice]:
         hint = _NO_TIME if builder.reads_times and kind is Type.TEXT else builder.unquoted.get(kind)
         if hint is None and SKIPPED_NUMERIC_STRING in builder.skipped.surprises and kind in _CONFUSED:
             operand = name if kind is Type.TEXT and len(builder.compared) == 1 else "…"
-            hint = f"to compare strings as numbers, write TRY_CAST({operand} AS numeric)"
+            hint = f"to compare strings as numbers, use TRY_CAST({operand} AS numeric)"
         out.append(WarningNotice(f"{rows} skipped: {name} is {kind.name}", hint))
     if builder.searched and types.keys() - {Type.TEXT}:
         pattern = "…" if builder.pattern is None else shorten(builder.pattern.peek())
-        out[-1] = out[-1]._replace(hint=f"to search every type as text, write {builder.searched} {pattern}")
+        out[-1] = out[-1]._replace(hint=f"to search values of any type as strings, use {builder.searched} {pattern}")
     declared = {(field.name,) for field in builder.scope.fields}
     asked = [path for path in dict.fromkeys(builder.paths.values()) if path.asked]
     missing = [path for path in asked if not path.found and path.steps not in declared]
     # OLD and NEW can lack the same field
     out += dict.fromkeys([absent(path, builder.scope) for path in missing[:_ABSENT_TOLD_MAX]])
     if len(missing) > _ABSENT_TOLD_MAX:
-        out.append(Notice(f"{len(missing) - _ABSENT_TOLD_MAX:,} more fields exist in no row"))
+        out.append(Notice(f"{len(missing) - _ABSENT_TOLD_MAX:,} more fields were not found in any row"))
     has_slips = builder.slips or len(types) < len(builder.skipped.types)
     if has_slips or any(path.in_items or any(map(resembles_path, path.steps)) for path in missing):
         from kvql_server.sql.expressions.slips import reporting
@@ -123,7 +123,7 @@ def absent(path: FieldPath, scope: Scope) -> Notice:
     message = phrases.ABSENT_FIELD + field
     if IN_TEXT in path.names:  # clients of Redis store JSON in this way
         cast = f"(CASE WHEN value::text ^= '{{' THEN value::jsonb END).{field.removeprefix('value.')}"
-        hint = f"a value is TEXT that contains JSON; to read its field, write {cast}"
+        hint = f"some values are strings containing JSON; to read the field from them, use {cast}"
         return Notice(message, hint).about(reason=Reason.ABSENT_FIELD, subject=field)
     dotted = ".".join(map(str, path.steps))
     near = shown((dotted,)) if len(path.steps) > 1 and dotted in path.names.get(0, ()) else None
@@ -136,9 +136,9 @@ def absent(path: FieldPath, scope: Scope) -> Notice:
                 near = shown((*path.steps[:depth], near, *path.steps[depth + 1 :]))
     hints = [phrases.DID_YOU_MEAN.format(near)] if near else []
     if not near and (other := scope.elsewhere.get(str(path.steps[0]))) is not None:
-        hints.append(f"if it belongs to another source, write {other}")
+        hints.append(f"if the field belongs to another table, use {other}")
     elif path.may_be_text and not (near and near.startswith("key.")):
-        hints.append(f"text needs single quotes: {shorten(dotted)}")
+        hints.append(f"strings must be in single quotes: {shorten(dotted)}")
     # documents often lack a field; whether the metadata was meant depends on the text (``kvql.client.doubts``)
     kind = WarningNotice if hints and not (near and near.startswith("key.")) else Notice
     notice = kind(message).about(reason=Reason.ABSENT_FIELD, subject=field, suggestion=near)

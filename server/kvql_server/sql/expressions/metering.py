@@ -56,7 +56,7 @@ def operand_bytes_max(call: Call) -> int:
 
 def row_too_large(bytes_max: int) -> Error:
     hint = "select fewer columns at a time"
-    return errors.error(errors.TOO_COMPLEX, f"a row has at most {bytes_max:,} bytes", hint=hint)
+    return errors.error(errors.TOO_COMPLEX, f"row is too large (the limit is {bytes_max:,} bytes)", hint=hint)
 
 
 def may_be_long(operand: OperandType) -> bool:

@@ -59,7 +59,7 @@ def encoded(where: pb.Expression, scope: Scope, steps_max: int, places: dict[str
     """Check the condition of a CREATE INDEX, and return it as the catalog stores it. Raise 0A000 for an operator that
     is not allowed."""
     if count_steps(where) > STEPS_MAX:
-        message = f"the condition of an index has at most {STEPS_MAX} operators and operands"
+        message = f"index predicate is too complex (the limit is {STEPS_MAX} operators and operands)"
         raise errors.error(errors.TOO_COMPLEX, message)
     nodes = nodes_of(where, 0, with_values=False)
     for node in nodes:
@@ -70,7 +70,7 @@ def encoded(where: pb.Expression, scope: Scope, steps_max: int, places: dict[str
         if not is_allowed or (found and (found.column not in ("key", "value") or found.clock)):
             raise errors.error(
                 errors.NOT_SUPPORTED,
-                "the condition of an index can only compare the key, the value and its fields",
+                "an index predicate can only compare the key, the value and its fields",
                 hint="combine comparisons with AND, OR and NOT",
                 item=node.at,
                 part=pb.PART_STEP,
@@ -78,7 +78,7 @@ def encoded(where: pb.Expression, scope: Scope, steps_max: int, places: dict[str
     builder = Builder(scope, 0, steps_max, places)
     builder.clause = "WHERE"
     if builder.program(where, 0).is_constant:
-        raise errors.error(errors.INVALID, "the condition of an index must refer to a column")
+        raise errors.error(errors.INVALID, "an index predicate must refer to a column")
     for node in nodes:
         if node.op != pb.OP_JSON_ARRAY:
             node.step.flags &= ~AS_WRITTEN  # equal conditions must have equal bytes

@@ -42,10 +42,10 @@ def quantified(builder: Builder, step: pb.Step, operands: list[Item]) -> Item:
     every = bool(step.flags & EVERY)
     is_membership = op == (pb.OP_NE if every else pb.OP_EQ)
     if op not in _OPERATORS or not values:
-        raise malformed("ANY needs a comparison")
+        raise malformed("ANY requires a comparison operator")
     if len(values) > 1 and not (is_membership and among.rows):
-        hint = "write (a, b) IN (SELECT …), or EXISTS"
-        raise errors.error(errors.NOT_SUPPORTED, "ANY and ALL compare rows only as IN and NOT IN do", hint=hint)
+        hint = "use (a, b) IN (SELECT …), or EXISTS"
+        raise errors.error(errors.NOT_SUPPORTED, "row comparisons with ANY or ALL are supported only as = ANY (subquery) and <> ALL (subquery)", hint=hint)
     comparison = pb.Step(op=op, flags=step.flags & 3)
     if among.rows:
         if len(among.rows) != len(values):
@@ -71,8 +71,8 @@ def quantified(builder: Builder, step: pb.Step, operands: list[Item]) -> Item:
     if listed and ordered is None and (is_membership or len(listed) <= _WRITTEN_OUT_MAX):
         return _written_out(builder, comparison, values[0], listed, every, is_membership)
     if among.is_constant and among.value is not None and listed is None:
-        hint = "write ARRAY[1, 2] or '{1,2}', or pass a list"
-        raise errors.error(errors.TYPE_MISMATCH, "ANY and ALL need an array or a subquery", hint=hint)
+        hint = "use ARRAY[1, 2] or '{1,2}', or pass a list"
+        raise errors.error(errors.TYPE_MISMATCH, "ANY and ALL require an array or a subquery", hint=hint)
     items = f"{builder.bind(array_items)}({among.code}, skipped, {comparands.row_of(builder, among)})"
     if builder.wildcards is not None:
         items = builder.wildcards.values_of(builder, among) or items

@@ -231,8 +231,8 @@ class Scope:
                 raise errors.error(
                     errors.UNKNOWN_COLUMN,
                     f"{parts[0]} is not available here ({shown})",
-                    hint="OLD and NEW belong to RETURNING, EXCLUDED to ON CONFLICT; "
-                    f"for a field of that name write value['{parts[0]}']",
+                    hint="OLD and NEW can be used only in RETURNING, and EXCLUDED only in ON CONFLICT; "
+                    f"for a field with that name, use value['{parts[0]}']",
                 )
         first, rest = names.exact(parts[0]), tuple([names.exact(part) for part in parts[1:]])
         is_of_pair = first.lower() == "key" and bool(rest) and f"key.{rest[0].lower()}" in (*self.columns, *_OWN)
@@ -290,7 +290,7 @@ class Scope:
         return errors.error(
             errors.UNKNOWN_TABLE,
             f"invalid reference to namespace {parts[0]}",
-            hint=f"write {short(shown)}; for a field of that name value.{short(sql_path(parts))}",
+            hint=f"use {short(shown)}; for a field with that name, use value.{short(sql_path(parts))}",
         )
 
     def declares(self, name: str) -> bool:
@@ -308,7 +308,7 @@ class Scope:
             message, known = f"invalid reference to namespace {name}", [self.renamed[name]]
         else:
             message = f'missing FROM-clause entry for table "{name}"'
-        hint = "write " + " or ".join([f"{short(names.part(one))}.*" for one in known])
+        hint = "use " + " or ".join([f"{short(names.part(one))}.*" for one in known])
         return errors.error(errors.UNKNOWN_TABLE, message, hint=hint)
 
     def unknown(self, name: str) -> Error:
@@ -333,7 +333,7 @@ def retired_names(record: Namespace, dialect: Dialect) -> frozenset[str]:
 
 def retired(name: str) -> Error:
     """Return the error 42703 for ``key`` or ``value`` in a table that has lost its column of this name."""
-    hint = f"it was renamed or dropped; for the {name.lower()} of the pair, write key.{name.lower()}"
+    hint = f"the column was renamed or dropped; to read the pair's {name.lower()}, use key.{name.lower()}"
     return errors.error(errors.UNKNOWN_COLUMN, f'column "{name}" does not exist', hint=hint)
 
 
@@ -359,8 +359,8 @@ def without(columns: Sequence[tuple[str, T]], excluded: Sequence[str]) -> Sequen
         found = [name] if name in own else [one for one in own if one.lower() == name.lower()]
         if not found:
             hint = f"did you mean {near}?" if (near := nearest(name, own)) else f"the columns are {listed(own)}"
-            raise errors.error(errors.UNKNOWN_COLUMN, f"column {short(name)} after EXCLUDE does not exist", hint=hint)
+            raise errors.error(errors.UNKNOWN_COLUMN, f"column {short(name)} in the EXCLUDE list does not exist", hint=hint)
         removed.update(found)
     if excluded and removed.issuperset(own):
-        raise errors.error(errors.SYNTAX, "EXCLUDE leaves no column")
+        raise errors.error(errors.SYNTAX, "EXCLUDE cannot remove all columns")
     return [column for column in columns if column[0] not in removed]

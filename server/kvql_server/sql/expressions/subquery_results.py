@@ -31,7 +31,7 @@ def single(value: Any) -> Any:
         raise errors.error(
             errors.MORE_THAN_ONE_ROW,
             "more than one row returned by a subquery used as an expression",
-            hint="narrow it with WHERE, add LIMIT 1, or take an aggregate: (SELECT max(value) …)",
+            hint="add a WHERE clause or LIMIT 1 to the subquery, or use an aggregate: (SELECT max(value) …)",
             item=value.at,
             part=pb.PART_STEP,
         )
@@ -186,7 +186,7 @@ class Members:
                 if type(ends[1]) not in (str, datetime):
                     if self._notice is None:
                         message = f"keys are TEXT, but the subquery after IN returns {type_of(ends[1]).name}"
-                        self._notice = WarningNotice(message, "cast its values: key IN (SELECT id::text …)")
+                        self._notice = WarningNotice(message, "cast the subquery's result to text: key IN (SELECT id::text …)")
                     notices += [self._notice] * (self._notice not in notices)
                     return None
         return found

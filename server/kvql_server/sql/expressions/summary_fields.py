@@ -28,8 +28,8 @@ KIND: Final = "collection"
 FIELDS: Final = (("size",), ("last_id",))
 """The paths in a summary, besides ``KIND``."""
 MET_SUMMARY: Final = Notice(
-    "the statement has read the summary of a collection as if it were a document",
-    "for documents, add the condition key.type = 'JSON'; for collections, one such as key.type = 'LIST'",
+    "the statement read a collection's summary as if it were a document",
+    "filter by type, for example with key.type = 'JSON' for documents or key.type = 'LIST' for lists",
     errors.DOUBT,
 )
 

@@ -137,5 +137,5 @@ def _comparison(op: int, flags: int) -> str:
 def _values(constants: Sequence[ast.Expression]) -> list[Any]:
     values = [one.value for one in constants if isinstance(one, ast.Literal)]
     if len(values) < len(constants):
-        raise errors.error(errors.NOT_SUPPORTED, "the expression computes a name or the size of a type")
+        raise errors.error(errors.NOT_SUPPORTED, "cannot print an expression with a computed name or type modifier")
     return values

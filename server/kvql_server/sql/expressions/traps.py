@@ -36,15 +36,15 @@ _BEYOND: Final = {
 }
 """For each class of a regular expression, the characters that it has in PostgreSQL, but not in RE2."""
 _ASCII: Final = WarningNotice(
-    "classes such as \\w and [:alpha:] match only ASCII, but a text has other characters",
-    "write \\pL for any letter, [\\pL\\pN_] for \\w, and \\pZ for any space",
+    "classes such as \\w and [:alpha:] match only ASCII, but the data contains non-ASCII characters",
+    "use \\pL for any letter, [\\pL\\pN_] for \\w, and \\pZ for any space",
 )
 _ZONE: Final = WarningNotice(
-    "AT TIME ZONE reads a time without a zone as UTC, and gives the time on the clocks of the zone",
-    "for a local time, write its offset: '2026-07-01 12:00+02'; if UTC is meant, cast it with ::timestamptz",
+    "AT TIME ZONE treats a timestamp without a time zone as UTC, and converts it to local time in the given zone",
+    "for a local time, include the offset, as in '2026-07-01 12:00+02'; if you mean UTC, add ::timestamptz",
 )
 _BLANK: Final = WarningNotice(
-    "the default '{}' is stored as an object, but other pairs have arrays", "for an array, write '[]'"
+    "the default '{}' is stored as an object, but other pairs have arrays", "for an array, use '[]'"
 )
 _WITHOUT_ZONE: Final = lazy_pattern(r"[0-9-]{10}[T ][0-9:.]+")
 
@@ -131,15 +131,15 @@ def stored(builder: Builder, item: Item) -> Item:
 def as_text(builder: Builder, operands: Sequence[Item]) -> None:
     """Add a notice if one of the operands that become texts is a date."""
     if any(item.type.origin is Origin.DATE for item in operands):
-        hint = "for the date alone, write to_char(…, 'YYYY-MM-DD')"
-        note(builder, "a date is its midnight, so its text ends with T00:00:00Z", hint)
+        hint = "for the date alone, use to_char(…, 'YYYY-MM-DD')"
+        note(builder, "a date is treated as a timestamp at midnight, so as a string it ends with T00:00:00Z", hint)
 
 
 def subscript(builder: Builder, array: Item, position: Item) -> None:
     """Add a notice if PostgreSQL would count this position from 1."""
     is_counted = position.kind is int and position.value > 0 if position.is_constant else Type.INTEGER in position.types
     if array.type.is_sql_array and is_counted:
-        hint = "write [0] for the first item; to_jsonb(…) -> 1 is the second one, also in PostgreSQL"
+        hint = "use [0] for the first item; to_jsonb(…) -> 1 returns the second item in both KVQL and PostgreSQL"
         note(builder, "subscripts count from 0, so [1] is the second item", hint)
 
 

@@ -226,7 +226,7 @@ def case(builder: Builder, step: pb.Step, operands: list[Item]) -> Item:
     """Translate ``CASE [operand] WHEN a THEN b … [ELSE c] END`` to Python code. Only the result of the matching branch
     is computed."""
     if not step.arity:
-        raise malformed("CASE needs a branch")
+        raise malformed("CASE requires at least one WHEN clause")
     operands = list(operands)
     otherwise = operands.pop() if step.flags & HAS_ELSE else builder.constant(None)
     lines: list[str] = []
@@ -289,7 +289,7 @@ def _items_and_limit(builder: Builder, operands: list[Item]) -> str:
 
 def json_object(builder: Builder, step: pb.Step, operands: list[Item]) -> Item:
     if not all(o.kind is str for o in operands[::2]):
-        raise malformed("the names of a JSON object must be texts")
+        raise malformed("JSON object keys must be strings")
     build = builder.bind(fields.json_row) if step.flags & OF_ROW else "json_object"
     return Item(f"{build}({_items_and_limit(builder, operands)})", deepest(operands, 2), exactly(Type.JSON))
 

@@ -49,7 +49,7 @@ def inside(builder: Builder, flags: int) -> Iterator[None]:
 def result(builder: Builder, border: pb.Step, operands: list[Item]) -> Item:
     """Translate a border. Like a column of a view in a query, its result has only a value and a type."""
     if len(operands) != 1 or operands[0].is_star:
-        raise malformed("a part of a view is one value")
+        raise malformed("a view expression must have exactly one operand")
     [item] = operands
     code = item.code
     inner = rules_in(builder, border.flags & VIEW_RULES)

@@ -69,7 +69,7 @@ def note_skipped(skipped: Skipped, steps: Steps, wild: str | int) -> None:
     if (wild, steps) not in skipped.doubts:
         kind = "an array" if wild == EACH else "an object"
         message = f"{short(shown(steps)) or 'a value'} was skipped where it is not {kind}"
-        hint = "[*] and FOR take arrays; .* takes objects, as in packages.*.url and FOR p IN packages.*"
+        hint = "[*] and FOR work on arrays; for objects, use .*, as in packages.*.url and FOR p IN packages.*"
         skipped.doubts[wild, steps] = WarningNotice(message, hint)
 
 
@@ -83,7 +83,7 @@ def added_size(size: int, value: Any) -> int:
         size += len(value)
     if size > VALUE_BYTES_MAX:
         raise errors.error(
-            errors.INVALID, f"the new items are too large: a value has at most {VALUE_BYTES_MAX:,} bytes"
+            errors.INVALID, f"the new items are too large (the limit for a value is {VALUE_BYTES_MAX:,} bytes)"
         )
     return size
 
@@ -227,7 +227,7 @@ class Wildcards:
 
     def _loop(self, builder: Builder, operands: Sequence[Item]) -> Item:
         if builder.call is None or not builder.takes_changes:
-            raise malformed("FOR belongs to an assignment")
+            raise malformed("FOR is allowed only in an assignment")
         array, new, *condition = operands
         value, steps, _ = self._place_of_items(array)
         builder.constants.is_reusable = False  # the code refers to the request

@@ -210,7 +210,7 @@ for _end, _pick, _adjective in (("min", min, "smallest"), ("max", max, "largest"
 define_aggregate(
     "any_value",
     _CHOICE,
-    _help("any_value(x)", "Returns an arbitrary one of the values.", ["any_value(key)"]),
+    _help("any_value(x)", "Returns an arbitrary value from the group.", ["any_value(key)"]),
     accumulator=accumulators.First,
     takes_json_null=True,
     keeps_order=True,

@@ -373,7 +373,7 @@ define(
 def array_fill(item: Any, dimensions: Json) -> Any:
     sizes = items_in(dimensions) or [0]
     if len(sizes) > 6 or any(type(size) is not int or size < 0 for size in sizes):
-        raise errors.error(errors.INVALID, "the dimensions must be up to 6 integers, and not negative")
+        raise errors.error(errors.INVALID, "array dimensions must be a list of at most 6 non-negative integers")
     for size in reversed(sizes):
         check_length((len(piece := piece_of(item)) + 2) * size)
         item = array_of([piece] * size)

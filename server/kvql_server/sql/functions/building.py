@@ -109,7 +109,7 @@ define_json(_JSONB_BUILD_ARRAY)
 def build_object(*values: Any) -> Json:
     if len(values) % 2:
         message = "argument list must have even number of elements"
-        raise errors.error(errors.INVALID, message, hint="write a name and a value in turn: ('a', 1, 'b', 2)")
+        raise errors.error(errors.INVALID, message, hint="pass alternating keys and values, as in ('a', 1, 'b', 2)")
     pieces, length = {}, 0
     for name, value in zip(map(arrays.name_of, values[::2]), values[1::2], strict=True):
         pieces[name] = piece_of(value)

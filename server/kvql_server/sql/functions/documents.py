@@ -72,7 +72,7 @@ define(
 
 def json_array_length(value: Json) -> int:
     if not arrays.is_array(value):
-        raise errors.error(errors.INVALID, "an array is needed, not an object")
+        raise errors.error(errors.INVALID, "expected an array, but got an object")
     return arrays.size_of(value)
 
 

@@ -96,7 +96,7 @@ def unistr(text: str) -> str:
         halves = re.sub(r"\\(\\|u?H{4}|\+H{6}|U00H{6}|)".replace("H", "[0-9a-fA-F]"), unescaped, text)
         return halves.encode("utf-16", "surrogatepass").decode("utf-16")
     except ValueError:
-        raise errors.error(errors.INVALID, "invalid Unicode escape", hint="write \\XXXX or \\+XXXXXX") from None
+        raise errors.error(errors.INVALID, "invalid Unicode escape", hint="use \\XXXX or \\+XXXXXX") from None
 
 
 define(

@@ -238,7 +238,7 @@ define(
 
 def _outside_groups(builder: Builder, function: Scalar, operands: list[Item]) -> Item:
     """Refuse a call of ``grouping``. The planner has replaced those that are allowed."""
-    raise errors.error(errors.GROUPING, "GROUPING is allowed only for the groups of GROUP BY")
+    raise errors.error(errors.GROUPING, "GROUPING can only be applied to GROUP BY expressions")
 
 
 define(

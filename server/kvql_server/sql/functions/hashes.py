@@ -42,7 +42,7 @@ def keyed_digest(data: bytes, key: bytes, algorithm: str) -> bytes:
 
 def random_bytes(count: int) -> bytes:
     if not 0 < count <= _RANDOM_BYTES_MAX:
-        raise errors.error(errors.INVALID, f"length not in range: it must be from 1 to {_RANDOM_BYTES_MAX}")
+        raise errors.error(errors.INVALID, f"length not in range: it must be between 1 and {_RANDOM_BYTES_MAX}")
     return os.urandom(count)
 
 

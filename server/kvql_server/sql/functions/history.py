@@ -32,7 +32,10 @@ STATE_FUNCTIONS: Final[set[str]] = set()
 
 def _check_place(builder: Builder, name: str, example: str) -> None:
     if AFFECTED_BY not in builder.variables:
-        message = f"{name} works only in the WHERE of SHOW HISTORY, SHOW DIFF REVISION and RESTORE REVISION"
+        message = (
+            f"{name} can be used only in the WHERE clause of SHOW HISTORY, "
+            "SHOW DIFF REVISION and RESTORE REVISION"
+        )
         raise errors.error(errors.NOT_SUPPORTED, message, hint=f"for example: SHOW HISTORY WHERE {example}")
 
 
@@ -61,7 +64,7 @@ def _translate(builder: Builder, function: Scalar, operands: list[Item]) -> Item
         message = "the arguments of affected_by must be revisions, given as constant integers"
         raise errors.error(errors.INVALID, message, hint="SHOW HISTORY lists the revisions")
     if revisions[0] > revisions[-1]:
-        hint = f"write affected_by({revisions[-1]}, {revisions[0]})"
+        hint = f"use affected_by({revisions[-1]}, {revisions[0]})"
         raise errors.error(errors.INVALID, "the older revision must come first", hint=hint)
     affected: Affected = builder.variables[AFFECTED_BY]
     return _is_among(builder, affected.setdefault((revisions[0], revisions[-1]), set()))
@@ -73,8 +76,8 @@ define(
     Help(
         "history",
         "affected_by(revision [, last])",
-        "Is true for the commits that read a value which `revision` had changed, or which another such commit had "
-        "changed. With `last`, the mistake is a range of revisions. See "
+        "Returns true for commits that read a value changed by `revision`, or by another affected "
+        "commit. Pass `last` to check a range of revisions. See "
         "[Commits that read a wrong value](undo.md#commits-that-read-a-wrong-value).",
     ),
     volatility=Volatility.VOLATILE,  # the result differs between commits, although the arguments are constant
@@ -82,11 +85,11 @@ define(
 )
 _define_state(
     UNDONE,
-    "Is true for the commits that RESTORE REVISION has completely reverted, unless that undo was itself reverted. See "
+    "Returns true for commits that RESTORE REVISION has completely reverted, unless that undo was itself reverted. See "
     "[Repeating an undo](undo.md#repeating-an-undo).",
 )
 _define_state(
     UNREVIEWED,
-    "Is true for the commits of a user with `max_unreviewed_rows` that no administrator has accepted yet. See "
+    "Returns true for commits by a user with `max_unreviewed_rows` that no administrator has accepted yet. See "
     "[Reviewing a user's work](limited-users.md#reviewing-a-users-work).",
 )

@@ -60,7 +60,7 @@ class _Search:
 
     def absent(self, sqlstate: str, what: str) -> list[Any]:
         if self.is_strict:
-            raise errors.error(sqlstate, f"the strict JSON path finds no {what}")
+            raise errors.error(sqlstate, f"JSON path in strict mode found no {what}")
         return []
 
 
@@ -70,7 +70,7 @@ _Part: TypeAlias = Callable[[_Search, Any], list[Any]]
 def found(value: Any, path: str, variables: Json | None = None, is_silent: bool = False) -> list[Any] | None:
     """Return the values that a path finds. With ``is_silent``, return None if the value does not fit the path."""
     if variables is not None and arrays.is_array(variables):
-        raise errors.error(errors.INVALID, "the variables of a JSON path must be an object")
+        raise errors.error(errors.INVALID, "JSON path variables must be passed as an object")
     part, is_strict = _compiled(path)
     root = json_python(Json(arrays.piece_of(value)))
     search = _Search(root, json_python(variables) if variables else {}, is_strict)
@@ -185,7 +185,7 @@ class _Reader:
         if self.takes("("):
             self.expect(")")
             if name not in ("size", "type", "abs", "floor", "ceiling", "double"):
-                raise errors.error(errors.NOT_SUPPORTED, f"the method {shorten(name)} of JSON paths is not supported")
+                raise errors.error(errors.NOT_SUPPORTED, f"JSON path method {shorten(name)} is not supported")
             return partial(_method, name)
         return partial(_members, None if name == "*" else name if name.isidentifier() else _text(name))
 
@@ -203,7 +203,7 @@ def _text(token: str) -> str:
 
 def _variable(name: str, search: _Search, item: Any) -> list[Any]:
     if name not in search.variables:
-        raise errors.error("42704", f"the JSON path has no value for its variable {shorten(name)}")
+        raise errors.error("42704", f"could not find JSON path variable {shorten(name)}")
     return [search.variables[name]]
 
 
@@ -261,7 +261,7 @@ def _number(items: list[Any]) -> Decimal:
 
 def _truth(items: list[Any]) -> Any:
     if len(items) != 1 or not isinstance(items[0], bool | None):
-        raise errors.error(errors.SYNTAX, "a filter of a JSON path needs a condition", hint="for example @.qty > 1")
+        raise errors.error(errors.SYNTAX, "a JSON path filter must be a boolean condition", hint="for example @.qty > 1")
     return items[0]
 
 

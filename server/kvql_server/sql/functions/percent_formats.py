@@ -94,7 +94,7 @@ class _Token(NamedTuple):
 def _tokens(format: str) -> Sequence[_Token]:
     """Split a format string. Raise 22023 if it is invalid."""
     if not 0 < len(format) <= LENGTH_MAX:
-        raise errors.error(errors.INVALID, f"a format string must have 1 to {LENGTH_MAX:,} characters")
+        raise errors.error(errors.INVALID, f"format string must be between 1 and {LENGTH_MAX:,} characters long")
     tokens: list[_Token] = []
     for text in re.findall(r"(?s)%-[dmyHIMSj]|%.?|[^%]+", format):
         if text in _SHORTHANDS:
@@ -106,7 +106,7 @@ def _tokens(format: str) -> Sequence[_Token]:
         else:
             message = f"unrecognized specifier {shorten(text)} in format {shorten(format)}"
             raise errors.error(
-                errors.INVALID, message, hint="write %% for a percent sign; help strftime lists the rest"
+                errors.INVALID, message, hint="use %% for a percent sign; to list the specifiers, run help strftime in the shell"
             )
     return tokens
 
@@ -174,7 +174,7 @@ def _date(numbers: dict[str, int]) -> date:
     weekday = numbers.get("u", numbers.get("w"))
     if "G" in numbers or "V" in numbers:
         if "Y" in numbers or "y" in numbers:
-            raise ValueError("an ISO week needs an ISO year")
+            raise ValueError("an ISO week requires an ISO year")
         iso_weekday = 1 if weekday is None else weekday or 7
         return date.fromisocalendar(numbers.get("G", year), 1, iso_weekday) + timedelta(weeks=numbers.get("V", 1) - 1)
     new_year = date(year, 1, 1)
@@ -193,7 +193,7 @@ def _hour(numbers: dict[str, int], meridiem: str | None) -> int:
     if meridiem is None:
         return hour
     if hour > 12:
-        raise ValueError("AM and PM need a 12-hour clock")
+        raise ValueError("AM and PM require a 12-hour clock")
     return hour % 12 + (12 if meridiem.upper() == "PM" else 0)
 
 

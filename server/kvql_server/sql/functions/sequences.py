@@ -42,7 +42,7 @@ def name_in(argument: str, dialect: Dialect) -> str:
 
 def _numbers(call: Call) -> SequenceNumbers:
     if call.lane.numbers is None:
-        hint = "call it directly in SELECT, INSERT, UPDATE … SET or MERGE"
+        hint = "call nextval or setval directly in SELECT, INSERT, UPDATE … SET or MERGE"
         raise errors.error(errors.NOT_SUPPORTED, "a sequence cannot be changed here", hint=hint)
     return call.lane.numbers
 

@@ -28,7 +28,7 @@ if TYPE_CHECKING:
 _FORMATS_MAX: Final = 100
 _SQLITE_SECONDS: Final = Notice(
     "%f prints only the microseconds, whereas in SQLite it includes the seconds",
-    "for SQLite's result, write %S.%g instead of %f",
+    "for SQLite's result, use %S.%g instead of %f",
     errors.DOUBT,
 )
 
@@ -41,7 +41,7 @@ def _strftime_of_strings(first: str, second: str) -> str:
     """Format a time that is given as a string. It can't contain a percent sign, so that identifies the format."""
     time, format = (second, first) if "%" in first else (first, second)
     if time.lower() == "now":
-        raise errors.error(errors.INVALID, "strftime doesn't accept the string 'now'", hint="write now() instead")
+        raise errors.error(errors.INVALID, "strftime doesn't accept the string 'now'", hint="use now() instead")
     return strftime(parse_timestamp(time), format)
 
 
@@ -104,7 +104,7 @@ def strptime(text: str, formats: str | Json) -> datetime:
         listed = _listed(formats)
         hint = "try_strptime takes the same arguments, and returns NULL for such strings"
         if not any(map(letters_in, listed)):
-            hint = "write the format with specifiers, such as '%Y-%m-%d'"
+            hint = "use format specifiers, such as '%Y-%m-%d'"
         message = f"could not parse {shorten(text)} with the format {' or '.join(map(shorten, listed))}"
         raise errors.error(errors.BAD_CAST, message, hint=hint).about(specific_sqlstate="22007")
     return time

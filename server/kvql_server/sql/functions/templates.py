@@ -43,7 +43,7 @@ def _has_specifier(template: Any) -> bool:
 
 
 def _specifier_hint(name: str) -> str:
-    return f"use a template such as 'YYYY-MM-DD', or keep the format and write {_WITH_SPECIFIERS[name]}"
+    return f"use a template such as 'YYYY-MM-DD', or keep the format and use {_WITH_SPECIFIERS[name]}"
 
 
 def _check_template(builder: Builder, name: str, operands: list[Item]) -> list[Item]:

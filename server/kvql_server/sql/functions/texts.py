@@ -186,7 +186,7 @@ def substr(text: Any, start: int, count: int | None = None) -> Any:
 
 _NEGATIVE_START: Final = Notice(
     "a negative start position doesn't count from the end of the string",
-    "for the last n characters, write right(text, n)",
+    "for the last n characters, use right(text, n)",
 )
 
 
@@ -625,7 +625,7 @@ def format_(template: str, *values: Any, forms: dict[str, Callable[[Any], str]] 
         number, to_left, width, form = specifier.groups()
         if form not in _FORMS:
             message = f"unrecognized format() type specifier {shorten(form)}"
-            raise errors.error(errors.INVALID, message, hint="write %s, %I or %L, or %% for a percent sign")
+            raise errors.error(errors.INVALID, message, hint="use %s, %I or %L, or %% for a percent sign")
         size = casts.caster("integer")((argument(width[1:-1]) if width.startswith("*") else width) or 0)
         text = forms[form](argument(number))
         text = (rpad if to_left or size < 0 else lpad)(text, max(abs(size), len(text)))
@@ -638,7 +638,7 @@ def format_(template: str, *values: Any, forms: dict[str, Callable[[Any], str]] 
 
 _BRACES: Final = Notice(
     "format doesn't fill in placeholders such as {}, so it ignored its other arguments",
-    "write %s instead of {}; to format a number, use to_char(x, 'FM999,999,999,990.00')",
+    "use %s instead of {}; to format a number, use to_char(x, 'FM999,999,999,990.00')",
     errors.DOUBT,
 )
 

@@ -34,7 +34,7 @@ _NUMERALS: Final = {
 def matches_in(pattern: str, template: str) -> Iterator[tuple[re.Match[str], str]]:
     """Yield each match of ``pattern`` in a template. Where it does not match, yield the plain text instead."""
     if len(template) > LENGTH_MAX:
-        raise errors.error(errors.INVALID, f"a template has at most {LENGTH_MAX:,} characters")
+        raise errors.error(errors.INVALID, f"format template is too long (the limit is {LENGTH_MAX:,} characters)")
     for part in re.finditer(rf'{_QUOTED}|\\(")|{pattern}|.', template, re.DOTALL | re.ASCII):
         yield part, re.sub(r"\\(.)", r"\1", part[1]) if part[1] is not None else part[2] or part[0]
 

@@ -78,7 +78,7 @@ def _unit(units: Mapping[str, T], name: str, kind: str = "timestamp") -> T:
     if found is None:
         shown = name if len(name) <= 16 else name[:13] + "..."
         error = errors.error(
-            errors.INVALID, f"{kind} units {shown!r} not recognized", hint=f"one of {', '.join(units)}"
+            errors.INVALID, f"{kind} units {shown!r} not recognized", hint=f"use one of {', '.join(units)}"
         )
         is_of_other_type = _SPELLINGS.get(word, word) in _OF_TIME and kind == "interval"
         raise error.about(specific_sqlstate=errors.NOT_SUPPORTED) if is_of_other_type else error
@@ -110,7 +110,7 @@ def as_time(builder: Builder, item: Item) -> Item:
 
 def _as_offset(interval: timedelta) -> timedelta:
     if any(parts_of(interval)[:2]):
-        raise errors.error(errors.INVALID, "an interval as a time zone must not include months or days")
+        raise errors.error(errors.INVALID, "an interval used as a time zone must not include months or days")
     return truncated_interval("second", interval)
 
 
@@ -806,7 +806,7 @@ define(
 def wait(call: Any, seconds: float) -> str:
     """Wait, until the statement is cancelled at the latest. A server does this in the thread of the user."""
     if call.work.scheduler is not None and threading.current_thread() is threading.main_thread():
-        raise errors.error(errors.NOT_SUPPORTED, "pg_sleep is not supported here", hint="write SELECT pg_sleep(1)")
+        raise errors.error(errors.NOT_SUPPORTED, "pg_sleep is not supported here", hint="use SELECT pg_sleep(1)")
     end = monotonic() + seconds
     while (left := end - monotonic()) > 0:
         call.work.check()

@@ -292,7 +292,7 @@ async def as_of(
     columns of that time, unless a ``conversion`` gives them others."""
     kind = clause.WhichOneof("point")
     if kind is None:
-        raise errors.error(errors.INVALID, "AS OF needs a revision or a time")
+        raise errors.error(errors.INVALID, "AS OF requires a revision or a timestamp")
     program = getattr(clause, kind)
     value = await time_slices.aside(call.work, costs([program]), lambda: _value(transaction, call, program, base))
     try:
@@ -355,12 +355,12 @@ async def _revision(transaction: Transaction, call: Call, namespace: str, record
         raise errors.error(
             errors.INVALID,
             f"a revision must be INTEGER, not {type_of(value).name}",
-            hint="the column key.revision shows the revisions of pairs",
+            hint="to see a pair's revision, select key.revision",
         )
     if value < 0:
         raise errors.error(errors.INVALID, f"revision {value} is negative")
     if value > transaction.revision:
-        whose = "this transaction sees" if call.lane.transaction is transaction else "the newest one is"
+        whose = "this transaction sees" if call.lane.transaction is transaction else "the latest is"
         raise errors.error(
             errors.INVALID, f"revision {value} is in the future", hint=f"{whose} revision {transaction.revision}"
         )
@@ -381,7 +381,7 @@ async def _revision_at(
     if type(value) is not datetime:
         raise errors.error(
             errors.INVALID,
-            f"AS OF TIMESTAMP needs a TIMESTAMP, not {type_of(value).name}",
+            f"AS OF TIMESTAMP requires a TIMESTAMP, not {type_of(value).name}",
             hint="for example TIMESTAMP '2026-01-02T03:04:05Z' or '5 minutes ago'",
         )
     time = to_micros(value)
@@ -390,7 +390,7 @@ async def _revision_at(
         raise errors.error(
             errors.INVALID,
             f"{shown} is in the future",
-            hint=f"the time is now {timestamp_text(from_micros(transaction.time))}",
+            hint=f"the current time is {timestamp_text(from_micros(transaction.time))}",
         )
     store_time = call.clock.store_time_at(time)
     if record.since:
@@ -426,13 +426,14 @@ def compacted(call: Call, namespace: str, record: Namespace, what: str, oldest: 
     keep_us, bytes_max = retention.of(record, call.engine.history_defaults)
     if not keep_us or not bytes_max:
         statement = f"ALTER NAMESPACE {sql_table(namespace)} SET (history = '1h')"
-        hint = f"{record.noun} {namespace} keeps no history; to keep it: {statement}"
+        hint = f"{record.noun} {namespace} keeps no history; to enable history, run {statement}"
     else:
         first = max(oldest, record.since + 1 if record.since else 0)
-        size = "as far as its share of the disk allows" if bytes_max == base.BY_DISK else f"{bytes_max:,} bytes at most"
+        size = "disk space permitting" if bytes_max == base.BY_DISK else f"up to {bytes_max:,} bytes"
         kept = f"{display(timedelta(microseconds=keep_us))}, {size}"
         hint = (
-            f"the oldest revision kept is {first}; {record.noun} {namespace} keeps {kept}; to change that: "
+            f"the oldest available revision is {first} ({record.noun} {namespace} keeps history for {kept}); "
+            "to keep more, run "
             f"ALTER NAMESPACE {sql_table(namespace)} SET (history = …, history_bytes = …)"
         )
-    return errors.error(errors.COMPACTED, f"{what} has been compacted", hint=hint)
+    return errors.error(errors.COMPACTED, f"{what} is no longer in the history", hint=hint)

@@ -56,7 +56,10 @@ class Commits:
     def next(self) -> Commit | None:
         """Return the next commit, or None if there is none yet. Raise any error that the engine raises."""
         if self.missed_at:
-            message = f"revision {self.missed_at} has deleted a pair of namespace {self._namespace} that is now erased"
+            message = (
+                f"revision {self.missed_at} deleted a pair from namespace {self._namespace}, "
+                "and that pair has since been erased"
+            )
             raise Compacted(message, self.missed_at)
         while True:
             if self.waits_for is not None and not self.waits_for.done():

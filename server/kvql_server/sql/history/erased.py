@@ -49,4 +49,4 @@ async def lacks_beginning(transaction: Transaction, storage: str, key: str, now:
 
 
 def skipped(changes: int) -> Notice:
-    return Notice(f"skipped {counted(changes, 'change')} of rows that PURGE has erased")
+    return Notice(f"skipped {counted(changes, 'change')} to rows that were erased by PURGE")

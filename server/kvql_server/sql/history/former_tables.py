@@ -73,7 +73,7 @@ async def read(
         return await as_of.as_of(transaction, call, table.private_name, table.record, clause, base)
     except Error as e:
         if e.sqlstate == errors.COMPACTED:  # the usual hint would alter the present table
-            e.hint = f"the {table.record.noun} that was called {name} then no longer has that history"
+            e.hint = f"the {table.record.noun} that was named {name} at the time no longer has history for that point"
         raise
 
 

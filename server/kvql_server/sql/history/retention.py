@@ -76,11 +76,14 @@ def doubt(engine: ManagedEngine, record: Namespace) -> Notice | None:
         return None
     period = display(timedelta(microseconds=keep_us))
     if not engine.abilities.limits_history_size:
-        return Notice(f"MongoDB now keeps the old values of all namespaces for {period}, without a limit of size")
+        return Notice(f"MongoDB now keeps the old values of all namespaces for {period}, with no size limit")
     if keep_us * base.HISTORY_BYTES <= _LONG_US * bytes_max:
         return None
-    message = f"the history may be shorter than {period}: this store keeps at most {bytes_max:,} bytes of it, in memory"
-    return Notice(message, "raise the option history_bytes, or use a store in a folder")
+    message = (
+        f"the history may be shorter than {period}: "
+        f"this store keeps at most {bytes_max:,} bytes of history in memory"
+    )
+    return Notice(message, "increase the history_bytes option, or use an on-disk store")
 
 
 def _keep_history(engine: ManagedEngine, storage: str, record: Namespace, keep_us: int, bytes_max: int) -> None:
@@ -123,7 +126,7 @@ async def choose(engine: ManagedEngine, catalog: Catalog, setting: str) -> None:
 
     period_ms = history_ms(setting)
     if (notice := doubt(engine, Namespace("", {HISTORY: period_ms}))) is not None:
-        logger(__name__).warning("setting history: %s", notice.message)
+        logger(__name__).warning("history setting: %s", notice.message)
     if period_ms * 1000 == engine.history_defaults[0]:
         return
     try:
@@ -131,7 +134,7 @@ async def choose(engine: ManagedEngine, catalog: Catalog, setting: str) -> None:
         assert isinstance(revision, int)
         engine.sync(revision)
     except base.StoreFull as e:
-        logger(__name__).warning("the setting history is used, but cannot be stored: %s", e)
+        logger(__name__).warning("the history setting is in effect, but could not be saved: %s", e)
     _set_default(engine, catalog, period_ms)
 
 

@@ -235,7 +235,7 @@ class Operator(ABC):
         """The ``id`` of each ``Given`` operator below this one. Without any, each run has the same rows."""
         self.depth: int = 1 + max([one.depth for one in inputs], default=0)
         if self.depth > DEPTH_MAX:
-            hint = "use fewer joins and subqueries, or store a part of the result with INSERT … SELECT"
+            hint = "use fewer joins and subqueries, or store an intermediate result with INSERT … SELECT"
             raise errors.error(errors.TOO_COMPLEX, "the query is too complex", hint=hint)
         self.has_effects: bool = any(one.has_effects for one in inputs)
         """Whether this operator or one before it calls functions with effects."""

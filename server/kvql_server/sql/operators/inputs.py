@@ -104,7 +104,7 @@ def _unpacked(piece: bytes, places: Sequence[int]) -> list[list[Any]]:
     sizes = {len(column.types) for column in columns}
     is_valid = len(sizes) == 1 and 0 < min(sizes) <= PIECE_ROWS_MAX and unpacker.eof
     if not is_valid or any(column.types.translate(None, _TYPES) for column in columns):
-        raise errors.error(errors.INVALID, "a piece of an input is malformed or too large")
+        raise errors.error(errors.INVALID, "a chunk of input data is malformed or too large")
     return [codec.decode_values(column) for column in columns]
 
 

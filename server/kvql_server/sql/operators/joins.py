@@ -427,8 +427,8 @@ class HashJoin(Join):
         if rows * partners > PAIRS_MAX:
             raise errors.error(
                 errors.TOO_COMPLEX,
-                f"a join would combine each of {rows:,} rows with each of {partners:,}",
-                hint="add a condition with = between its sources, or narrow them with WHERE",
+                f"join is too large: it would produce every combination of {rows:,} rows and {partners:,} rows",
+                hint="add an equality condition between the joined tables, or filter them with WHERE",
             )
 
     async def matched(self, partners: Batch) -> None:
@@ -649,11 +649,11 @@ class KeyJoin(Join):
             return
         self._others.update(types)
         shown, notes = sql.text(self._node), self.context.builder.notes
-        hint = f"keys are TEXT; write CAST({shown} AS TEXT) = {sql_table(self._source)}.key"
+        hint = f"keys are TEXT; use CAST({shown} AS TEXT) = {sql_table(self._source)}.key"
         notes[:] = [notice for notice in notes if notice not in self._notices]
         self._notices = [
             WarningNotice(
-                f"{counted(rows, 'row')} found no pair of {self.scan.table.namespace}: {shown} is {kind.name}", hint
+                f"{counted(rows, 'row')} did not match any key in {self.scan.table.namespace}: {shown} is {kind.name}", hint
             )
             for kind, rows in sorted(self._others.items())
         ]
@@ -691,7 +691,7 @@ class Expand(Join):
             builder.compared.add(sql.text(function.node.children[0]))
             builder.skipped.note(arguments[0], object())
             if function.node.name == "json_each":  # in SQLite and DuckDB, it also takes an array
-                builder.unquoted[Type.JSON] = "json_each reads objects; for an array, write json_array_elements(array)"
+                builder.unquoted[Type.JSON] = "json_each works only on objects; for an array, use json_array_elements(array)"
             return ()
         return zip(rows) if len(function.added) == 1 else rows
 

@@ -63,7 +63,7 @@ class _OnRows(Operator):
         return False
 
     def _warn_of_rights(self) -> None:
-        warn(self.context, f"rows of {self._name} that you may not write are not locked")
+        warn(self.context, f"rows in {self._name} that you do not have permission to change are not locked")
 
 
 class SkipLocked(_OnRows):

@@ -611,6 +611,9 @@ class Recursion(Combine):
             self.last.rows, (source, slots) = found, self.sides[1]
         raise errors.error(
             errors.TOO_COMPLEX,
-            f"the recursion of WITH has not ended after {ROUNDS_MAX:,} rounds",
-            hint="add a condition that ends it; UNION without ALL ends at cycles; generate_series counts",
+            f"recursive query did not finish after {ROUNDS_MAX:,} iterations",
+            hint=(
+                "add a stop condition, or use UNION without ALL to stop at cycles; for a range of numbers, "
+                "use generate_series"
+            ),
         )

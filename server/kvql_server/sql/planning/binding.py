@@ -55,11 +55,11 @@ _PARENTS: Final[dict[int, tuple[int, ...]]] = {
 _REFUSED: Final = {
     AGGREGATE: (errors.GROUPING, "aggregate functions"),
     WINDOW: (errors.WINDOWING, "window functions"),
-    ROWS: (errors.NOT_SUPPORTED, "functions that return rows"),
+    ROWS: (errors.NOT_SUPPORTED, "set-returning functions"),
 }
 _HINTS: Final = {
     (AGGREGATE, "WHERE"): "use HAVING for conditions on aggregates",
-    (WINDOW, "WHERE"): "compute it in a subquery: SELECT * FROM (SELECT …, rank() OVER (…) AS n FROM …) WHERE n = 1",
+    (WINDOW, "WHERE"): "move the window function into a subquery: SELECT * FROM (SELECT …, rank() OVER (…) AS n FROM …) WHERE n = 1",
 }
 
 
@@ -115,7 +115,7 @@ class Binder:
         self._check()
         self._steps_left -= steps
         if self._steps_left < 0:
-            raise errors.error(errors.TOO_COMPLEX, "the expression is too long", hint="split the statement")
+            raise errors.error(errors.TOO_COMPLEX, "the expression is too long", hint="split the statement into smaller ones")
 
     def bind(
         self,
@@ -164,7 +164,7 @@ class Binder:
                         self._array_or_item(node, names, aliases)
                     tree = self._node(node, names)
                     if node.name == "grouping" and node.op == pb.OP_CALL and not groups:
-                        raise errors.error(errors.GROUPING, "GROUPING is allowed only for the groups of GROUP BY")
+                        raise errors.error(errors.GROUPING, "GROUPING can only be applied to GROUP BY expressions")
             except Error as e:
                 raise blamed(e, node) from None
             trees[node] = tree
@@ -220,8 +220,8 @@ class Binder:
                 node.let_change(known)
         elif step.op == pb.OP_EACH_VALUE and children[0].identity in self._nodes.rows:
             # PostgreSQL would read (t.*) as the row itself
-            message = ".* of a whole row is supported only in a select list and as an argument"
-            raise errors.error(errors.NOT_SUPPORTED, message, hint="for the row, write its name without .*")
+            message = "expanding a row with .* is supported only in a select list or a function argument"
+            raise errors.error(errors.NOT_SUPPORTED, message, hint="to refer to the whole row, use the table name without .*")
         elif step.op in QUERIES:
             return self._subquery(node, names)
         elif step.op == pb.OP_ANY and len(children) == 2 and children[1].op == pb.OP_ROWS:
@@ -253,8 +253,8 @@ def _source_of_star(node: Node, names: Names, *, is_counted: bool) -> str:
     source, *path = names.with_source(node.parts)
     names.star(source)  # it has the error for an unknown name
     if not is_counted and [part.lower() for part in path] not in ([], ["value"]):
-        hint = "for the values of an object, put the path in brackets of its own, as in f((a.b.*))"
-        raise errors.error(errors.NOT_SUPPORTED, "as an argument, only a table can stand before .*", hint=hint)
+        hint = "to pass an object's values, put the path in extra parentheses, as in f((a.b.*))"
+        raise errors.error(errors.NOT_SUPPORTED, "in a function argument, .* can only follow a table name", hint=hint)
     return source
 
 
@@ -273,7 +273,7 @@ def _check_places(parent: int, operands: Sequence[Node]) -> None:
     """Refuse operands that are no values, unless ``parent`` is an operator that takes them."""
     for one in operands:
         if parent not in _PARENTS.get(one.op, (parent,)) or (one.op == pb.OP_ROWS and one is not operands[-1]):
-            raise malformed(f"{pb.Op.Name(one.step.op)} is not a value")
+            raise malformed(f"{pb.Op.Name(one.step.op)} cannot be used as a value")
 
 
 def _column(node: Node, names: Names, has_rows: bool) -> Node:
@@ -330,9 +330,12 @@ def refuse(nodes: Sequence[Node], kinds: int, clause: str) -> None:
             message = f"{what} are not allowed in {clause}"
             if (node.kind, clause) == (ROWS, "WHERE"):
                 message = f"{node.name} returns rows and is not allowed in WHERE"
-                hint = f"write it after FROM, or in a subquery: EXISTS (SELECT 1 FROM {node.name}(…) AS item WHERE …)"
+                hint = (
+                    "call the function in FROM, or in a subquery: "
+                    f"EXISTS (SELECT 1 FROM {node.name}(…) AS item WHERE …)"
+                )
                 if node.name == "regexp_matches":  # in DuckDB, it returns a boolean
-                    hint = "to test for a match, write regexp_like(text, pattern)"
+                    hint = "to test for a match, use regexp_like(text, pattern)"
             raise blamed(errors.error(sqlstate, message, hint=hint), node)
 
 

@@ -121,7 +121,7 @@ def _calls_of_grouping(nodes: Sequence[Node], keys: set[int]) -> list[Node]:
     marks = list({one.identity: one for one in found if one.op == pb.OP_CALL and one.name == "grouping"}.values())
     for mark in marks:
         if not 0 < len(mark.children) < 32 or any(one.identity not in keys for one in mark.children):
-            message = "arguments to GROUPING must be 1 to 31 expressions of GROUP BY"
+            message = "GROUPING requires 1 to 31 arguments, all of which must appear in GROUP BY"
             raise blamed(errors.error(errors.GROUPING, message), mark)
     return marks
 
@@ -132,8 +132,11 @@ def _check_aggregates(nodes: Sequence[Node], nest: Nest) -> None:
             raise blamed(errors.error(errors.GROUPING, "aggregate function calls cannot be nested"), node)
         refuse(node.children, WINDOW | ROWS, "aggregates")
         if node.slots and node.slots <= frozenset(nest.slots):
-            hint = "give the subquery a source of its own: (SELECT max(x.total) FROM orders AS x)"
-            message = "an aggregate in a subquery cannot have only columns of the outer query"
+            hint = (
+                "aggregate a column from the subquery's own FROM clause, "
+                "as in (SELECT max(x.total) FROM orders AS x)"
+            )
+            message = "an aggregate in a subquery cannot refer only to columns of the outer query"
             raise blamed(errors.error(errors.NOT_SUPPORTED, message, hint=hint), node)
 
 
@@ -291,9 +294,9 @@ def _check_arguments(node: Node, arguments: Sequence[Node]) -> None:
     message = takes(node.name, function.least, function.most)
     if isinstance(function, functions.WindowFunction):
         if not function.takes(len(arguments)) or stars or flags & (DISTINCT | FILTER):
-            raise errors.error(errors.UNKNOWN_FUNCTION, f"{message}, without *, DISTINCT or FILTER")
+            raise errors.error(errors.UNKNOWN_FUNCTION, f"{message}, and does not support *, DISTINCT or FILTER")
     elif stars and (function.least or len(arguments) > 1 or flags & DISTINCT):
-        raise errors.error(errors.UNKNOWN_FUNCTION, f"{node.name}(*) does not exist", hint="only count(*) does")
+        raise errors.error(errors.UNKNOWN_FUNCTION, f"{node.name}(*) does not exist", hint="only count accepts * as its argument")
     elif not function.takes(len(arguments) - stars) or (flags & DISTINCT and not arguments):
         raise errors.error(errors.UNKNOWN_FUNCTION, message)
 
@@ -314,10 +317,10 @@ def _sorted(flow: Flow, node: Node, arguments: list[Node], order: list[Node]) ->
         order = order or [flow.context.nodes.operator(pb.OP_SORT, arguments[:1])]  # PostgreSQL sorts to find duplicates
     is_within = bool(node.step.flags & WITHIN_GROUP)
     if aggregate is not None and aggregate.sorts_first_argument and not needs_within:
-        raise errors.error(errors.UNKNOWN_FUNCTION, f"{takes(node.name, function.least, function.most)}, and no order")
+        raise errors.error(errors.UNKNOWN_FUNCTION, f"{takes(node.name, function.least, function.most)}, and does not support ORDER BY")
     is_sorted = aggregate is not None and aggregate.is_sorted
     if is_within is not is_sorted or (is_within and len(order) != 1):
-        what = "needs WITHIN GROUP (ORDER BY x)" if is_sorted else "cannot have WITHIN GROUP"
+        what = "requires WITHIN GROUP (ORDER BY x)" if is_sorted else "does not support WITHIN GROUP"
         raise errors.error(errors.UNKNOWN_FUNCTION, f"function {node.name} {what}")
     return [order[0].children[0], *arguments] if is_within else arguments, order
 
@@ -328,13 +331,13 @@ def _parts(flow: Flow, node: Node) -> tuple[list[Node], Node | None, list[Node]]
     arguments, condition = list(node.children[: step.arity]), node.children[step.arity] if step.flags & FILTER else None
     order = list(node.children[step.arity + (condition is not None) : -1 if node.kind & WINDOW else None])
     if any(one.op != pb.OP_SORT for one in order):
-        raise malformed("a call has an unknown clause")
+        raise malformed("unknown clause in a function call")
     function = _function(node)
     arguments, order = _sorted(flow, node, arguments, order)
     _check_arguments(node, arguments)
     if node.kind & WINDOW and order:
-        hint = "write ORDER BY inside OVER (…), or join the rows with a subquery that has GROUP BY"
-        raise errors.error(errors.NOT_SUPPORTED, f"{node.name} cannot sort its values in a window", hint=hint)
+        hint = "put ORDER BY inside OVER (…), or join the rows with a subquery that has GROUP BY"
+        raise errors.error(errors.NOT_SUPPORTED, f"{node.name} cannot sort its arguments when used as a window function", hint=hint)
     arguments = [one for one in arguments if one.op != pb.OP_STAR]
     if node.name == "group_concat":
         separator = arguments[1] if len(arguments) > 1 else nodes.constant(",")
@@ -420,8 +423,8 @@ def _call(flow: Flow, node: Node) -> Call:
     slots, context = flow.slots(arguments), flow.context
     is_unordered = not context.transaction.abilities.sorts_keys and isinstance(flow.last.stream()[0], Scan)
     if node.name == "string_agg" and not order and is_unordered:
-        message = "string_agg is not supported here: the store does not sort its keys"
-        raise errors.error(errors.NOT_SUPPORTED, message, hint="write string_agg(… ORDER BY key)")
+        message = "string_agg requires ORDER BY here, because this store does not keep its keys in order"
+        raise errors.error(errors.NOT_SUPPORTED, message, hint="use string_agg(… ORDER BY key)")
     if context.dialect.resolves_overloads and any(slot in context.quoted for slot in slots):
         slots = _with_literals_cast(flow, node, slots)
     if context.dialect.resolves_overloads and _computes_in_double(node):
@@ -604,12 +607,12 @@ def _frame(flow: Flow, window: Node, keys: Sequence[SortKey]) -> Frame:
     if not ends:
         return Frame()
     if len(ends) != 2 or not unit or exclusion > windows.TIES or any(one.step.argument > 2 for one in ends):
-        raise malformed("a frame needs a unit and two ends")
+        raise malformed("a window frame requires a mode, a start and an end")
     sql = keys[0].slot.type.sql if keys else None
     start, end = (End(one.step.argument, _offset(flow, one, unit, sql)) for one in ends)
     why = ""
     if start == End(windows.FOLLOWING) or end == End(windows.PRECEDING) or start.kind > end.kind:
-        why = "a frame cannot start after its end"
+        why = "a window frame cannot start after it ends"
     elif unit == windows.RANGE and len(keys) != 1 and any(one.children for one in ends):
         why = "RANGE with an offset requires exactly one ORDER BY column"
     if why:
@@ -634,6 +637,6 @@ def _offset(flow: Flow, end: Node, unit: int, sorted_by: SqlType | None) -> Any:
     if not isinstance(value, kinds) or type(value) is bool or not value >= value * 0:
         what = "number or interval" if unit == windows.RANGE else "integer"
         raise blamed(
-            errors.error(errors.INVALID, f"the offset of a frame must be a constant {what}, and not negative"), node
+            errors.error(errors.INVALID, f"a window frame offset must be a constant, non-negative {what}"), node
         )
     return value

@@ -157,8 +157,8 @@ class ClauseBinder:
 
     def _note_join_word(self, word: str) -> None:
         """Point out that ``a ANTI JOIN b`` is an inner join, in which ``a`` has the alias ANTI."""
-        message = f"{word} is read as the name of a table, because KVQL has no {word} JOIN"
-        notice = Notice(message, f"{OTHER_JOINS[word]}; if you mean the name, choose another alias")
+        message = f"{word} was interpreted as a table alias, because KVQL does not support {word} JOIN"
+        notice = Notice(message, f"{OTHER_JOINS[word]}; if you meant an alias, choose a different name")
         if notice not in self._context.builder.notes:
             self._context.builder.notes.append(notice)
 
@@ -342,8 +342,8 @@ class ClauseBinder:
         group = Group(self._group.units, [*self._group.conditions, *conditions])
         flow = Joiner(self._context, self._nest).plan(group, has_outer=False)
         if self._nest.imports or flow.last.depends:
-            message = "a subquery that reads outer values cannot have a column for each field"
-            return blamed(errors.error(errors.NOT_SUPPORTED, message, hint="name the fields"), node)
+            message = "a correlated subquery cannot expand fields into columns with .*"
+            return blamed(errors.error(errors.NOT_SUPPORTED, message, hint="list the fields explicitly"), node)
         [slot] = flow.slots([node])
         scan, *_ = flow.last.stream()
         is_reordered = (
@@ -399,8 +399,8 @@ class ClauseBinder:
                 continue
             qualifier = "value" if found.path and len(self._names.members) == 1 else sql_table(owner.name)
             written = f"{qualifier}.{sql_path([name])}"
-            hint = f"for the field, write {written}; to avoid this notice, choose another name after AS"
-            notice = WarningNotice(f"{name} in {clause} means the result column, not the field of that name", hint)
+            hint = f"to refer to the field, use {written}; to avoid this notice, choose a different alias"
+            notice = WarningNotice(f"{name} in {clause} refers to the output column, not to the field with the same name", hint)
             if not owner.has_documents or any(one.identity == field.identity for one in walk([alias], bool)):
                 note(context.builder, notice.message, hint)
             elif isinstance(owner, Pairs):
@@ -589,10 +589,10 @@ def _check(command: pb.SelectCommand) -> None:
         raise errors.error(errors.INVALID, "LIMIT and OFFSET must be 64-bit integers")
     if command.HasField("write"):
         raise errors.error(
-            errors.NOT_SUPPORTED, "only a write with RETURNING, earlier in the statement's own WITH, can be read"
+            errors.NOT_SUPPORTED, "a data-modifying WITH query can be referenced only if it has RETURNING and appears earlier in the top-level WITH clause"
         )
     if not command.projections:
-        raise errors.error(errors.INVALID, "SELECT needs at least one column")
+        raise errors.error(errors.INVALID, "SELECT requires at least one column")
 
 
 def _listed(command: pb.SelectCommand) -> list[pb.Expression]:

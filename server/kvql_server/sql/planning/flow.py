@@ -213,10 +213,13 @@ class Flow:
         if not is_value:
             refuse(call.children, ROWS, f"the arguments of {call.name}")
         if function.has_open_columns:
-            hint = f"write it after FROM: {call.name}(…) AS item (name text, n integer)"
-            raise blamed(errors.error(errors.SYNTAX, f"{call.name} needs a column definition list", hint=hint), call)
+            hint = f"call the function in the FROM clause: {call.name}(…) AS item (name text, n integer)"
+            raise blamed(errors.error(errors.SYNTAX, f"{call.name} requires a column definition list", hint=hint), call)
         if call.step.flags & (DISTINCT | FILTER) or call.step.clauses or not function.takes(count):
-            message = f"{takes(call.name, function.least, function.most)}, and no clauses"
+            message = (
+                f"{takes(call.name, function.least, function.most)}, "
+                "and does not support clauses such as DISTINCT or FILTER"
+            )
             raise blamed(errors.error(errors.UNKNOWN_FUNCTION, message), call)
         arguments = [self.as_text(slot) for slot in self.slots(self._in_order(call))]
         is_typed = self.context.dialect.resolves_overloads
@@ -274,7 +277,7 @@ class Flow:
         producers = [self.producer(call, is_value=True) for call in calls.values()]
         for producer in producers:
             if len(producer.added) > 1:
-                hint = f"write it after FROM: FROM …, {producer.node.name}(…) AS member"
+                hint = f"call the function in the FROM clause: FROM …, {producer.node.name}(…) AS member"
                 message = f"{producer.node.name} returns several columns"
                 raise blamed(errors.error(errors.NOT_SUPPORTED, message, hint=hint), producer.node)
             self.known[producer.node.identity] = producer.added[0]

@@ -267,8 +267,8 @@ class Joiner:
         reads = _union([one.slots for one in (*group.conditions, *more)] + [unit.needs for unit in group.units])
         foreign = reads - group.slots - (_union([one.slots for one in more]) - frozenset(self._nest.outer.added))
         if not foreign <= frozenset(self._nest.outer.added):
-            hint = "write it as a subquery after LEFT JOIN LATERAL"
-            message = "a side of an outer join cannot use a source beside it"
+            hint = "use LEFT JOIN LATERAL with a subquery instead"
+            message = "this side of the outer join cannot refer to other tables in the FROM clause"
             raise errors.error(errors.INVALID_REFERENCE, message, hint=hint)
         if foreign:
             self._nest.number = None
@@ -539,8 +539,8 @@ def _greedy(start: Unit, units: Sequence[Unit], touching: dict[Unit, list[Node]]
     while left := [unit for unit in units if unit not in order]:
         tried = [(*_step(unit, rows, joined, touching[unit]), unit) for unit in left if unit.needs <= joined.keys()]
         if not tried:
-            message = "a function or LATERAL cannot use the left side of a RIGHT JOIN"
-            raise errors.error(errors.INVALID_REFERENCE, message, hint="write LEFT JOIN")
+            message = "a function or LATERAL subquery cannot refer to the left side of a RIGHT JOIN"
+            raise errors.error(errors.INVALID_REFERENCE, message, hint="use LEFT JOIN instead")
         # a tiny source that removes rows comes first: if it removes all, the larger ones are never read
         tiny = [(crosses, factor, read, unit) for crosses, factor, read, unit in tried if factor < 1 and not crosses]
         tiny = [one for one in tiny if one[-1].size <= _TINY < rows / _TINY]

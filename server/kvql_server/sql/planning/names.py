@@ -305,7 +305,7 @@ class Rows(Member):
         if names.is_metadata(parts) and len(parts) == 2 and self.declares("key"):
             parts = [".".join(parts)]
             if not self.declares(parts[0]):
-                hint = f"select it in the subquery: {parts[0]} AS {parts[0][4:]}"
+                hint = f"add the column to the subquery's select list: {parts[0]} AS {parts[0][4:]}"
                 raise common_errors.missing_column(written, hint)
         slots, path = self._slots(parts[0]), tuple(map(exact, parts[1:]))
         if not slots and self.item is not None and parts[0].lower() == self.synonym:
@@ -569,8 +569,8 @@ class Names:
         for own, other in self.columns:
             if name_key(own) == name_key(name) and other.identity != node.identity:
                 self.nest.rivalries.append(Rivalry(name, node, other))
-                message = f"{short(name)} means the column of USING, but another source also has such a column"
-                note(self.nest.outer.context.builder, message, f"write the name of its source before {short(name)}")
+                message = f"{short(name)} refers to the USING column, but another table has a column with the same name"
+                note(self.nest.outer.context.builder, message, f"qualify {short(name)} with a table name")
         return node
 
     def _beyond_column(self, parts: Sequence[str], level: Names) -> Node | None:
@@ -588,11 +588,11 @@ class Names:
             if not has_members:
                 return self.nest.imported(outer.nest, member.column(parts[1:], parts))
             if member.may_have(parts[1]):
-                message = f"{short('.'.join(parts))} means a field of the column {first}, not a column of the source"
+                message = f"{short('.'.join(parts))} refers to a field of column {first}, not to a column of the table"
                 note(
                     self.nest.outer.context.builder,
                     message,
-                    f"give the source another name: {sql_name(exact(first))} AS other",
+                    f"give the table an alias: {sql_name(exact(first))} AS other",
                 )
             return None
         if self._dialect.prefers_sources and all(one.declared and not can_have_fields(one) for one in types):
@@ -623,8 +623,8 @@ class Names:
             return
         if not outer_tables and any(isinstance(one, Rows) and one.name == name for one in inner):
             return  # both can be the same view
-        message = f"public.{short(name)} is not supported in a subquery that has another source called {short(name)}"
-        raise errors.error(errors.NOT_SUPPORTED, message, hint="give one of the two sources an alias")
+        message = f"public.{short(name)} is not supported in a subquery that has another FROM item named {short(name)}"
+        raise errors.error(errors.NOT_SUPPORTED, message, hint="give one of the two tables an alias")
 
     def _has_member(self, name: str) -> bool:
         return any(one.name == name for level in self._levels() for one in level.members)
@@ -682,7 +682,7 @@ class Names:
             found = [one for one in self.members if own_name(one.name) == exact(name)]
             if len(found) > 1:
                 message = f'table reference "{name}" is ambiguous'
-                raise errors.error(errors.AMBIGUOUS_COLUMN, message, hint="add its schema").about(
+                raise errors.error(errors.AMBIGUOUS_COLUMN, message, hint="qualify the table name with its schema").about(
                     specific_sqlstate="42P09"
                 )
         # with one source of documents, a name in another case is its field
@@ -768,7 +768,10 @@ class Names:
         first = exact(parts[0])
         for level in self._levels():
             if first in level.unavailable:
-                hint = "the condition of a JOIN can use only its own sources; a subquery after FROM needs LATERAL"
+                hint = (
+                    "a JOIN condition can refer only to the tables being joined, "
+                    "and a subquery in FROM requires LATERAL to refer to other tables"
+                )
                 raise errors.error(errors.UNKNOWN_TABLE, f"invalid reference to namespace {first}", hint=hint)
             if level.is_conflict and any(one.has_documents for one in self.members):
                 continue  # there, an alias frees the name of the namespace for a field
@@ -780,7 +783,7 @@ class Names:
         """Return the columns that ``*`` stands for, or ``orders.*`` if ``qualifier`` is ``orders``."""
         if not qualifier:
             if not self.members:
-                raise errors.error(errors.SYNTAX, "SELECT * needs a namespace to read from", hint="SELECT * FROM ns")
+                raise errors.error(errors.SYNTAX, "SELECT * requires a FROM clause", hint="SELECT * FROM ns")
             return self.columns
         for level in self._levels():
             if (member := level.member(qualifier)) is not None:
@@ -792,7 +795,7 @@ class Names:
 def _ambiguous(parts: Sequence[str], owners: Sequence[Member]) -> Error:
     shown = short(".".join(parts))
     path = short(names.sql_path(parts))
-    hint = "write " + " or ".join([f"{sql_table(one.name)}.{path}" for one in owners if one.name])
+    hint = "use " + " or ".join([f"{sql_table(one.name)}.{path}" for one in owners if one.name])
     if any(member.name == shown for member in owners):
-        hint = f"for the whole document, write {sql_table(shown)}.value"
+        hint = f"for the whole document, use {sql_table(shown)}.value"
     return errors.error(errors.AMBIGUOUS_COLUMN, f'column reference "{shown}" is ambiguous', hint=hint)

@@ -91,7 +91,7 @@ class Query(NamedTuple):
 def queries_of(request: pb.Request) -> Sequence[pb.SelectCommand]:
     queries = request.queries or request.assertion.subqueries
     if len(queries) > SUBQUERIES_MAX:
-        raise errors.error(errors.TOO_COMPLEX, f"a statement has at most {SUBQUERIES_MAX:,} subqueries")
+        raise errors.error(errors.TOO_COMPLEX, f"too many subqueries in one statement (the limit is {SUBQUERIES_MAX:,})")
     return queries
 
 
@@ -101,7 +101,7 @@ def sources_of(command: pb.SelectCommand) -> Sequence[pb.Source]:
         raise too_many()
     if command.sources:
         if command.namespace or command.from_session or command.history or command.joins:
-            raise errors.error(errors.INVALID, "a query has either sources or a namespace")
+            raise errors.error(errors.INVALID, "a query cannot specify both sources and a namespace")
         return command.sources
     if not command.namespace and not command.from_session:
         return ()
@@ -114,7 +114,7 @@ def sources_of(command: pb.SelectCommand) -> Sequence[pb.Source]:
 
 
 def too_many() -> Error:
-    return errors.error(errors.TOO_COMPLEX, f"FROM has at most {SOURCES_MAX} sources")
+    return errors.error(errors.TOO_COMPLEX, f"too many tables in the FROM clause (the limit is {SOURCES_MAX})")
 
 
 async def opened(
@@ -165,11 +165,11 @@ async def opened(
                 query = out[index] = query._replace(sources=[*query.sources[:at], defined, *query.sources[at + 1 :]])
         named = [(at, source) for at, source in enumerate(query.sources) if source.name or source.kind in READ]
         if (one.history or one.HasField("as_of")) and not any(source.kind in READ for _, source in named):
-            raise errors.error(errors.INVALID, "AS OF and HISTORY OF need a namespace", hint="SELECT … FROM ns AS OF …")
+            raise errors.error(errors.INVALID, "AS OF and HISTORY OF require a namespace", hint="SELECT … FROM ns AS OF …")
         for item, (at, source) in enumerate(named, 1):
             await call.work.turn()
             if (count := count + 1) > SUBQUERIES_MAX:
-                raise errors.error(errors.TOO_COMPLEX, f"a statement has at most {SUBQUERIES_MAX:,} sources")
+                raise errors.error(errors.TOO_COMPLEX, f"too many table references in one statement (the limit is {SUBQUERIES_MAX:,})")
             try:
                 if source.kind not in READ:
                     continue
@@ -189,7 +189,7 @@ async def opened(
                     raise errors.error(errors.WRONG_OBJECT, f"{name} is not a namespace, so it has no collections")
                 elif source.kind == pb.Source.HISTORY or one.HasField("as_of"):
                     raise errors.error(
-                        errors.NOT_SUPPORTED, f"{name} has no history", hint="read earlier states from tables"
+                        errors.NOT_SUPPORTED, f"{name} has no history", hint="use AS OF or HISTORY OF on a table instead"
                     )
                 else:
                     others[at] = found if isinstance(found, Computed) else _view(found, commands, sights)
@@ -198,7 +198,10 @@ async def opened(
                 if e.part == pb.PART_NAMESPACE:
                     e.item = item if index == STATEMENT else 0
                 if e.sqlstate == errors.NO_SUCH_NAMESPACE and _is_named(source.name, [command, *queries]):
-                    e.hint = "a query of WITH can use only those before it; to let it use itself, write WITH RECURSIVE"
+                    e.hint = (
+                        "a WITH query can refer only to earlier WITH queries; to let it refer to itself, "
+                        "use WITH RECURSIVE"
+                    )
                 if e.sqlstate == errors.NO_SUCH_NAMESPACE and (hint := _report_hint(source)):
                     e.hint = hint
                 if source.name or e.sqlstate != errors.NO_SUCH_NAMESPACE:
@@ -266,7 +269,10 @@ async def _members_hint(transaction: Transaction, call: Call, key: str) -> str |
     from kvql.printer.words import members_of
 
     source = members_of(ast.Name(current))
-    return f"it is the key of a collection; write SELECT * FROM {source} WHERE key = {literal(key)}"
+    return (
+        "this name is the key of a collection; to read its members, "
+        f"run SELECT * FROM {source} WHERE key = {literal(key)}"
+    )
 
 
 def _schemas(call: Call) -> ModuleType:
@@ -465,7 +471,10 @@ def _check_row_security(call: Call, namespace: str) -> None:
         raise errors.error(
             errors.PERMISSION_DENIED,
             f'query would be affected by row-level security policy for table "{namespace}"',
-            hint="to get only the keys that you may read, SET row_security = on, or use pg_dump --enable-row-security",
+            hint=(
+                "to get only the keys that you can read, run SET row_security = on, "
+                "or use pg_dump --enable-row-security"
+            ),
         )
 
 
@@ -474,6 +483,6 @@ _COLUMNS_MIN: Final = 2_500
 _HASH_LOOKS: Final = 32
 _REPORT_HINTS: Final = {
     "history": "to query the commits, add a clause: FROM (SHOW HISTORY VERBOSE) or FROM (SHOW HISTORY WHERE TRUE)",
-    "diff": "to query changes, say which ones, as in FROM (SHOW DIFF TRANSACTION) or FROM (SHOW DIFF REVISION 8)",
+    "diff": "specify which changes to query, as in FROM (SHOW DIFF TRANSACTION) or FROM (SHOW DIFF REVISION 8)",
 }
 _USUAL_SIZE: Final = 1_000

@@ -128,11 +128,11 @@ class Planner:
     def _bind(self, index: int, nest: Nest, outer: Names | None) -> ClauseBinder:
         query = self.queries.get(index)
         if query is None and len(self.queries) == 1:
-            raise errors.error(errors.NOT_SUPPORTED, "a subquery is not supported without the list of queries")
+            raise errors.error(errors.NOT_SUPPORTED, "the request refers to a subquery, but does not include a list of queries")
         if query is None:
             raise malformed("a subquery is missing")
         if self._depth > NESTED_MAX:
-            hint = f"at most {NESTED_MAX} queries can stand inside each other"
+            hint = f"queries can be nested up to {NESTED_MAX} levels deep"
             raise errors.error(errors.TOO_COMPLEX, "the statement is nested too deeply", hint=hint)
         self._depth += 1
         self.binder.count(1 + len(query.command.named))
@@ -196,7 +196,10 @@ class Planner:
         if definition.is_open:
             if definition.last is None or definition.is_recursive:
                 query = sql_name(name)
-                hint = f"write {query} AS (SELECT … UNION ALL SELECT … FROM {query} …), and use it once after UNION"
+                hint = (
+                    f"use {query} AS (SELECT … UNION ALL SELECT … FROM {query} …), "
+                    "with exactly one self-reference after UNION"
+                )
                 message = f'invalid recursive reference to query "{name}"'
                 raise errors.error(errors.INVALID_RECURSION, message, hint=hint)
             (last, first), definition.is_recursive = definition.last, True
@@ -239,14 +242,14 @@ class Planner:
                 stack.append(self.plan(source.query, nest, outer))
                 self.binder.is_negated ^= is_removed
             elif source.kind not in SET_OPERATIONS or len(stack) < 2:
-                raise malformed("a set operation needs two queries")
+                raise malformed("a set operation requires two queries")
             else:
                 last = definition.last[0] if definition and definition.last and definition.is_recursive else None
                 stack[-2:] = [self._operation(source, stack[-2], stack[-1], last)]
         if definition is not None:
             definition.last = None
         if len(stack) != 1:
-            raise malformed("the queries are not combined")
+            raise malformed("a set operation is missing between two queries")
         return stack[0]
 
     def _in_later_rounds(self, first: OperandType) -> OperandType:

@@ -42,7 +42,7 @@ async def with_definitions(transaction: Transaction, call: Call, source: pb.Sour
         raise errors.error(
             errors.NOT_SUPPORTED,
             f"this form of {name} is not supported",
-            hint=f"write {name}(NULL::table_name, …) AS item",
+            hint=f"use {name}(NULL::table_name, …) AS item",
         )
     null, value = root.children
     record = await call.access.existing(transaction, call.principal, written_name(null.name))
@@ -83,11 +83,11 @@ def records(flow: Flow, call: Node, source: pb.Source) -> Producer:
     context, name, columns = flow.context, call.name, list(source.columns)
     if name not in _NAMES:
         message = 'a column definition list is only allowed for functions returning "record"'
-        raise blamed(errors.error(errors.SYNTAX, message, hint="leave out the types"), call)
+        raise blamed(errors.error(errors.SYNTAX, message, hint="remove the column types"), call)
     if not columns or len(source.definitions) != len(columns) or len(call.children) != 1:
-        hint = f"write {name}(…) AS item (name text, n integer)"
+        hint = f"use {name}(…) AS item (name text, n integer)"
         raise blamed(
-            errors.error(errors.SYNTAX, f"{name} needs one argument and a column definition list", hint=hint), call
+            errors.error(errors.SYNTAX, f"{name} requires one argument and a column definition list", hint=hint), call
         )
     types = [named(one.type, one.type_arguments) for one in source.definitions]
     casters = [_caster(one, context.builder.rules) for one in source.definitions]

@@ -48,14 +48,14 @@ def _targets(context: Context, clauses: Clauses) -> list[Target]:
     named: dict[str, list[Member]] = {}
     for lock in locks:
         if lock.strength not in pb.RowLock.Strength.values() or lock.wait not in pb.RowLock.Wait.values():
-            raise malformed("a locking clause is unknown")
+            raise malformed("unknown locking clause")
         for name in lock.of:
             named[name] = _members_called(name, members)
             if not named[name]:
                 message = f'relation "{name}" in the locking clause not found in FROM clause'
                 raise errors.error(errors.UNKNOWN_TABLE, message)
     if not context.call.statement.locks_rows:
-        warn(context, "a locking clause inside a view locks nothing; add it to the query")
+        warn(context, "a locking clause inside a view has no effect; add it to the outer query instead")
         return []
     targets: list[Target] = []
     for member in members:
@@ -68,7 +68,7 @@ def _targets(context: Context, clauses: Clauses) -> list[Target]:
             message = f'cannot lock rows in materialized view "{target.table.namespace}"'
             raise errors.error(errors.WRONG_OBJECT, message)
     if members and not targets:
-        warn(context, "no rows are locked, because they are not the present rows of a table")
+        warn(context, "no rows are locked, because the query does not directly return a table's current rows")
     elif any(not lock.of for lock in locks) and _reads_set_operation(context, clauses.command):
-        warn(context, "the rows of UNION, INTERSECT and EXCEPT are not locked")
+        warn(context, "rows returned by UNION, INTERSECT or EXCEPT are not locked")
     return targets

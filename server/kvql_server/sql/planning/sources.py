@@ -101,11 +101,11 @@ class From:
                 stack.append(self._source(at, source))
                 self._check_name(stack[-1].members[0], at)
             elif len(stack) < 2:
-                raise malformed("a join needs two sources")
+                raise malformed("a join requires two sources")
             else:
                 stack[-2:] = [self._join(source, *stack[-2:])]
         if len(stack) > 1:
-            raise malformed("the sources are not joined")
+            raise malformed("a join is missing between two FROM items")
         side = stack[0] if stack else Side(Group([], []))
         if len(side.members) == 1 and not isinstance(side.members[0], Rows):
             side = side._replace(columns=side.members[0].star(is_alone=True))
@@ -131,7 +131,7 @@ class From:
             raise errors.error(
                 errors.DUPLICATE_ALIAS,
                 f'table name "{member.name}" specified more than once',
-                hint=f"give it another name: JOIN {own} AS {sql_name(f'{own_name(member.name)}{item}')}",
+                hint=f"give one of the tables an alias: JOIN {own} AS {sql_name(f'{own_name(member.name)}{item}')}",
                 part=pb.PART_NAMESPACE,
                 item=item if self._nest.parent is None else 0,
             )
@@ -183,7 +183,7 @@ class From:
             return self._function(source, self._bind(source, self._names(*self._stack))[0])
         if source.kind == Source.VALUES and source.width and source.expressions:
             return self._values(source, self._bind(source, self._names()))
-        raise malformed("a source is incomplete")
+        raise malformed("incomplete FROM item")
 
     def _check_only_planned(self, name: str) -> None:
         """Raise 55000 if the statement would read a materialized view that has no data."""
@@ -194,17 +194,17 @@ class From:
     def _sample(self, at: int, source: pb.Source) -> None:
         """Add the condition of TABLESAMPLE to the table before it."""
         if not at or not 1 <= len(source.expressions) <= 2:
-            raise malformed("a sample is incomplete")
+            raise malformed("incomplete TABLESAMPLE clause")
         side, nodes = self._stack[-1], self._context.nodes
         table = side.members[0]
         if at - 1 not in self._query.tables or not isinstance(table, Pairs) or table.table.of_members:
             message = "TABLESAMPLE clause can only be applied to tables and materialized views"
-            raise errors.error(errors.NOT_SUPPORTED, message, hint="for other rows, write WHERE random() < 0.1")
+            raise errors.error(errors.NOT_SUPPORTED, message, hint="to sample a view or subquery, use WHERE random() < 0.1")
         arguments = self._bind(source, self._names())
         refuse(arguments, AGGREGATE | WINDOW | ROWS, "TABLESAMPLE")
         if any(one.contains & VOLATILE for one in arguments):  # each row would get other values
-            message = "TABLESAMPLE with a function such as random is not supported"
-            raise errors.error(errors.NOT_SUPPORTED, message, hint="for another sample each time, leave out REPEATABLE")
+            message = "TABLESAMPLE arguments cannot call volatile functions such as random()"
+            raise errors.error(errors.NOT_SUPPORTED, message, hint="to get a different sample each time, omit REPEATABLE")
         if len(arguments) == 1:
             arguments.append(nodes.constant(int.from_bytes(os.urandom(4))))
             self._context.builder.constants.is_reusable = False  # the next execution needs another seed
@@ -227,8 +227,8 @@ class From:
             flow = Flow(plan.last)
             plan = plan._replace(slots=[*map(flow.normal, plan.slots)], last=flow.last)
         if len(plan.slots) != len(own):
-            message = f"view {name} no longer fits the columns of its tables"
-            raise errors.error(errors.INVALID_REFERENCE, message, hint="drop the view, and create it again")
+            message = f"view {name} no longer matches the columns of its underlying tables"
+            raise errors.error(errors.INVALID_REFERENCE, message, hint="drop and recreate the view")
         if (sight := self._query.sights.get(name)) is not None:
             own = sight.names(view.record.fields)
         return plan._replace(names=own, slots=plan.slots[: len(own)])
@@ -301,7 +301,7 @@ class From:
     def _function(self, source: pb.Source, call: Node) -> Side:
         refuse([call], AGGREGATE | WINDOW, "FROM")
         if call.op != pb.OP_CALL:
-            raise malformed("a source must be a call")
+            raise malformed("expected a function call in FROM")
         context, name = self._context, source.alias or call.name
         function = functions.find(call.name)
         # the number of a row also shows that an outer join has found one

@@ -56,7 +56,7 @@ class Target:
     def __init__(self, scope: Scope, assignment: pb.Assignment, dialect: Dialect, states: Container[str]) -> None:
         """``states`` are names such as ``excluded``, which the clause can only read."""
         if not assignment.path and not assignment.HasField("target"):
-            raise errors.error(errors.INVALID, "an assignment needs a column")
+            raise errors.error(errors.INVALID, "an assignment requires a target column")
         parts, inside = _read(assignment)
         if len(parts) > 1 and parts[0].lower() in states:
             raise _not_settable(short(".".join(parts)))
@@ -80,7 +80,7 @@ class Target:
         if inside and found.column != "value":
             raise errors.error(errors.UNKNOWN_COLUMN, f"column {found.column} has no fields")
         if scope.fields and not found.path and inside[:1] == [EACH_MEMBER]:
-            message = ".* cannot change all columns of a table"
+            message = ".* cannot be used to update all columns of a table"
             raise errors.error(errors.NOT_SUPPORTED, message, hint="begin the path with a JSON column")
         fixed: list[Any] = list(takewhile(lambda step: not isinstance(step, pb.Expression), inside))
         self.from_one = (
@@ -109,8 +109,8 @@ class Target:
         all expressions of the statement. An error uses it to say which part of the statement is wrong."""
         if scope.members:
             if self.column not in ("", "value", SCORE):
-                hint = "set value, one of its fields, or score"
-                raise errors.error(errors.INVALID, f"column {self.column} of a member cannot be set", hint=hint)
+                hint = "you can only set a member's value, a field of its value, or its score"
+                raise errors.error(errors.INVALID, f"column {self.column} of a collection member cannot be set", hint=hint)
             return
         if self.column and self.column not in _SETTABLE:
             raise _not_settable(self.column)
@@ -119,7 +119,7 @@ class Target:
             raise errors.error(
                 errors.UNKNOWN_COLUMN,
                 f"column {parts[-1]} does not exist",
-                hint=f"did you mean {metadata}? if not, write value.{parts[-1]}",
+                hint=f"did you mean {metadata}? if not, use value.{parts[-1]}",
             )
 
     @property
@@ -130,15 +130,15 @@ class Target:
 
 def not_removable(field: Field) -> errors.Error:
     name = sql_name(field.name)
-    hint = f"write SET {name} = NULL, or drop it from all rows with ALTER TABLE … DROP COLUMN {name}"
-    return errors.error(errors.INVALID, f"column {name} is declared and cannot be removed", hint=hint)
+    hint = f"use SET {name} = NULL, or drop it from all rows with ALTER TABLE … DROP COLUMN {name}"
+    return errors.error(errors.INVALID, f"column {name} is part of the table definition and cannot be removed", hint=hint)
 
 
 def _check_removable(found: Found) -> None:
     if found.declared is not None:
         raise not_removable(found.declared)
     if not found.path:
-        hint = "write SET key.ttl = NULL" if found.column in (TTL, EXPIRES_AT) else "DELETE FROM removes whole pairs"
+        hint = "use SET key.ttl = NULL" if found.column in (TTL, EXPIRES_AT) else "to remove whole pairs, use DELETE FROM"
         raise errors.error(errors.INVALID, f"column {found.column} cannot be removed", hint=hint)
 
 
@@ -149,13 +149,13 @@ def _in_item(assignment: pb.Assignment) -> Path:
     parts, inside = _steps_of(assignment.in_item)
     fixed = [step for step in inside if not isinstance(step, pb.Expression)]
     if len(fixed) < len(inside):
-        message = "with FOR, the path to change supports only constants and parameters in brackets"
+        message = "subscripts in the target of a FOR assignment must be constants or parameters"
         raise errors.error(errors.NOT_SUPPORTED, message, hint="set the whole item, as in SET i = jsonb_set(i, …)")
     return (*map(exact, parts[1:]), *fixed)
 
 
 def _not_settable(column: str) -> errors.Error:
-    hint = f"{', '.join(_SETTABLE)} and fields can be set"
+    hint = f"you can set only {', '.join(_SETTABLE)} and document fields"
     return errors.error(errors.INVALID, f"column {column} cannot be set", hint=hint)
 
 
@@ -168,7 +168,7 @@ def _read(assignment: pb.Assignment) -> tuple[Sequence[str], list[Step]]:
 
 def _steps_of(target: pb.Expression) -> tuple[Sequence[str], list[Step]]:
     if count_steps(target) > _STEPS_MAX or len(target.constants.types) > _STEPS_MAX:
-        raise errors.error(errors.TOO_COMPLEX, f"JSON is nested at most {NESTING_MAX} levels deep")
+        raise errors.error(errors.TOO_COMPLEX, f"JSON is nested too deeply (the limit is {NESTING_MAX} levels)")
     node, inside = tree_of(target, 0), list[Step]()
     while node.op in (pb.OP_FIELD, pb.OP_INDEX, *EACH_STEPS):
         base, index = node.children[0], node.children[-1]
@@ -184,7 +184,7 @@ def _steps_of(target: pb.Expression) -> tuple[Sequence[str], list[Step]]:
             inside.append(encoding.part_of(target, index))
         node = base
     if node.op != pb.OP_COLUMN:
-        raise malformed("it does not name a column")
+        raise malformed("the assignment target is not a column")
     return node.parts, inside[::-1]
 
 
@@ -196,15 +196,15 @@ def position(value: object) -> str | int:
         return value
     raise errors.error(
         errors.TYPE_MISMATCH,
-        f"SET needs a name (TEXT) or an index (INTEGER) in brackets, not {type_of(value).name}",
-        hint="write tags[0] or value['name']",
+        f"a subscript in SET must be a field name (TEXT) or an index (INTEGER), not {type_of(value).name}",
+        hint="use tags[0] or value['name']",
     )
 
 
 def from_one(value: object) -> int:
     """Return the index for a subscript that counts from 1."""
     if type(value) is not int or value < 1:
-        raise errors.error(errors.INVALID, "the subscript of an array must be an integer from 1")
+        raise errors.error(errors.INVALID, "array subscript must be a positive integer")
     return value - 1
 
 

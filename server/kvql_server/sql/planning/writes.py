@@ -47,7 +47,7 @@ from kvql_server.sql.planning.targets import Target
 
 Command: TypeAlias = pb.InsertCommand | pb.UpdateRowsCommand | pb.DeleteRowsCommand | pb.MergeCommand
 STATES: Final = frozenset(("old", "new", "excluded"))
-NO_COLUMNS: Final = "VALUES cannot refer to columns; write text in single quotes"
+NO_COLUMNS: Final = "VALUES cannot refer to columns; put strings in single quotes"
 
 
 class Assignment(NamedTuple):
@@ -206,7 +206,7 @@ class WriteBinder:
                 equal.update(*joined)
             if other.identity not in equal and not other.slots.isdisjoint(target.slots):
                 shown = short(sql_name(name))
-                hint = f"write {sql_table(target.name)}.{shown}, or the name of another source before {shown}"
+                hint = f"use {sql_table(target.name)}.{shown}, or qualify {shown} with another table's name"
                 raise errors.error(errors.AMBIGUOUS_COLUMN, f'column reference "{shown}" is ambiguous', hint=hint)
 
     def value(self, expression: pb.Expression) -> Node:
@@ -253,7 +253,7 @@ class WriteBinder:
     def assignments(self, written: Sequence[pb.Assignment], names: Names, columns: int = 0) -> list[Assignment]:
         """Bind SET. Errors name a wrong column by its number; ``columns`` is the number of those before the clause."""
         if not written:
-            raise errors.error(errors.INVALID, "SET needs at least one assignment")
+            raise errors.error(errors.INVALID, "SET requires at least one assignment")
         self._binder.begin_clause()
         scope = self._scope_of_targets()
         if isinstance(self.command, pb.UpdateRowsCommand):
@@ -360,7 +360,7 @@ class WriteBinder:
     def _star(self, written: Sequence[str], names: Names) -> Sequence[Named]:
         parts = names.with_source(written)
         if len(parts) > 1:
-            raise errors.error(errors.NOT_SUPPORTED, "only SELECT can make a column of each field")
+            raise errors.error(errors.NOT_SUPPORTED, "expanding fields into columns with .* is supported only in SELECT")
         if parts:
             return names.star(parts[0])
         columns = names.members[0].star(is_alone=True)

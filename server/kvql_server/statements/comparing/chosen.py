@@ -258,4 +258,4 @@ class ChosenCommits:
                 names.append(table.name)
         if not names:
             return []
-        return [Notice(f"the history of {listed(sorted(names))} does not reach back to revision {before + 1}")]
+        return [Notice(f"the history of {listed(sorted(names))} does not go back to revision {before + 1}")]

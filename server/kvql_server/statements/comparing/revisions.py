@@ -147,7 +147,7 @@ class Commits:
             ended = [(table, oldest) for table, oldest in ended if table.storage in self._storages or table.reach]
         if ended:
             names = listed([table.name for table, _ in ended])
-            notices.append(WarningNotice(f"not compared, because their history does not reach back so far: {names}"))
+            notices.append(WarningNotice(f"some namespaces were not compared, because their history does not go back that far: {names}"))
         return notices
 
     def states(self, closing: ExitStack) -> Iterator[States]:
@@ -185,8 +185,8 @@ def check_numbers(first: int, last: int, newest: int) -> None:
     if not first:
         raise errors.error(errors.INVALID, "revision 0 is not a commit", hint="SHOW HISTORY lists the commits")
     if last < first:
-        hint = f"write SHOW DIFF REVISION {last} TO {first}"
+        hint = f"use SHOW DIFF REVISION {last} TO {first}"
         raise errors.error(errors.INVALID, "the older revision must come first", hint=hint)
     if last > newest:
-        hint = f"the newest one is revision {newest}"
+        hint = f"the latest is revision {newest}"
         raise errors.error(errors.INVALID, f"revision {last} is in the future", hint=hint)

@@ -78,7 +78,7 @@ class DiffRows:
                     rows = []
                     size = 0
         except Compacted:  # the engine's message may name a storage that the user must not know
-            raise errors.error(errors.COMPACTED, "the history does not reach back so far") from None
+            raise errors.error(errors.COMPACTED, "the history does not go back that far") from None
         opened.close()
         memory.free()
         self._note_omissions()
@@ -95,7 +95,7 @@ class DiffRows:
         )
         kinds = {"expiry times": self._hides_expiry, "definitions": hides_definitions}
         if hidden := " and ".join([kind for kind, is_hidden in kinds.items() if is_hidden]):
-            notice = Notice(f"changes to {hidden} are not shown", "to include them, write SHOW DIFF VERBOSE")
+            notice = Notice(f"changes to {hidden} are not shown", "to include them, use SHOW DIFF VERBOSE")
             if notice not in self._notices:  # a query can read the rows twice
                 self._notices.append(notice)
 

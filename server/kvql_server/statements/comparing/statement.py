@@ -68,7 +68,7 @@ def _check_form(command: pb.ShowDiffCommand) -> None:
     has_commits = command.HasField("first") or command.HasField("where")
     has_states = command.HasField("old_state") or command.HasField("pattern")
     if (command.transaction and (has_commits or has_states)) or (command.HasField("where") and has_states):
-        raise errors.error(errors.INVALID, "SHOW DIFF compares either two states, some commits or a transaction")
+        raise errors.error(errors.INVALID, "SHOW DIFF accepts only one of the following: two states, a set of commits, or TRANSACTION")
 
 
 async def _of_transaction(transaction: Transaction, call: Call, closing: ExitStack) -> _Found:
@@ -207,8 +207,8 @@ def _span(transaction: Transaction, newest: Transaction, old: Table, new: Table)
 
 def _slips(command: pb.ShowDiffCommand, old: Table, new: Table) -> list[Notice]:
     if old.namespace == new.namespace and old.is_current and new.is_current:
-        hint = "add AS OF TIMESTAMP '1 hour ago', or TO with another namespace"
-        return [Notice(f"{old.record.noun} {old.namespace} is compared with itself", hint, errors.DOUBT)]
+        hint = "add AS OF TIMESTAMP '1 hour ago', or use TO to specify another namespace"
+        return [Notice(f"{old.record.noun} {old.namespace} is being compared with itself", hint, errors.DOUBT)]
     if resembles_glob(command.pattern):
-        return [Notice("* and ? are ordinary characters in LIKE", "write % for any text", errors.DOUBT)]
+        return [Notice("* and ? are ordinary characters in LIKE", "use % to match any sequence of characters", errors.DOUBT)]
     return []

@@ -41,7 +41,7 @@ from kvql_server.transaction import Transaction
 from kvql_server.transaction.statement_writes import DELETED
 
 _NAMED_MAX: Final = 5
-_LOOK: Final = "look with AS OF REVISION; to erase one, run PURGE with a condition on its values"
+_LOOK: Final = "inspect these rows with AS OF REVISION; to erase one, run PURGE with a condition on its values"
 
 
 async def purge(transaction: Transaction, call: Call) -> Result:
@@ -49,7 +49,7 @@ async def purge(transaction: Transaction, call: Call) -> Result:
     before; the caller adds those that the statement deletes."""
     request = call.request
     if not request.purge_rows.HasField("where"):
-        raise errors.error(errors.INVALID, "PURGE needs a WHERE", hint="to erase all rows, run: DROP TABLE name PURGE")
+        raise errors.error(errors.INVALID, "PURGE requires a WHERE clause", hint="to erase all rows, run: DROP TABLE name PURGE")
     name = call.namespace(request.purge_rows.namespace)
     record = await call.access.existing(transaction, call.principal, name, ADMIN)
     if record.view is not None:
@@ -73,11 +73,14 @@ async def purge(transaction: Transaction, call: Call) -> Result:
 def _engine(transaction: Transaction, call: Call) -> management.Erasing:
     engine = management.erasing(call.engine)
     if engine is None:
-        message = "PURGE FROM is not supported: another database has the files of this store, and keeps old copies"
-        raise errors.error(errors.NOT_SUPPORTED, message, hint="use DELETE, and let the history of the table end")
+        message = (
+            "PURGE FROM is not supported on this store, "
+            "because the underlying database keeps old copies of the data"
+        )
+        raise errors.error(errors.NOT_SUPPORTED, message, hint="use DELETE, and wait for the table's history to expire")
     if call.request.mode in (pb.MODE_RUN, pb.MODE_EXPLAIN_ANALYZE):
         if transaction.is_block:
-            hint = "it cannot be rolled back; end the transaction first, or connect with autocommit"
+            hint = "PURGE cannot be rolled back; end the transaction first, or connect with autocommit"
             raise errors.error(errors.ACTIVE_TRANSACTION, "PURGE cannot run inside a transaction block", hint=hint)
         engine.check_erasure()
     return engine
@@ -141,9 +144,9 @@ class _Purge:
 
     async def _check_right(self, name: str) -> None:
         if await self._call.access.find(self._transaction, self._call.principal, name, ADMIN) is None:
-            message = f"permission denied: rows of another table reference those of {self._name}, or have done so"
+            message = f"permission denied: another table references, or used to reference, rows in {self._name}"
             raise errors.error(
-                errors.PERMISSION_DENIED, message, hint="PURGE needs ADMIN on each table that it reaches"
+                errors.PERMISSION_DENIED, message, hint="PURGE requires the ADMIN privilege on every table that it affects"
             )
 
     # ── finding the rows ──────────────────────────────────────────────────────────────────────────────────────
@@ -252,11 +255,11 @@ class _Purge:
                 continue
             if await call.access.find(transaction, call.principal, name) is None:
                 message, hint = (
-                    "a materialized view of another user may have copies of the rows",
-                    "tell an administrator",
+                    "another user's materialized view may still contain copies of these rows",
+                    "ask an administrator to refresh the view and purge its history",
                 )
             else:
-                message = f"materialized view {name} may have copies of the rows"
+                message = f"materialized view {name} may still contain copies of these rows"
                 hint = f"refresh it, and erase its history with PURGE FROM {sql_table(name)} WHERE …"
             notices.append(WarningNotice(message, hint))
         return notices
@@ -267,14 +270,20 @@ class _Purge:
         if any(MET_SUMMARY in one.builder.skipped.doubts for one in (self._present, self._former)):
             notices.append(MET_SUMMARY)
         if keys := [short(life.key) for life in plan.grown if life not in plan.lives]:
-            message = f"large hashes stay, and may have the fields of erased documents: {listed(keys[:_NAMED_MAX])}"
-            notices.append(Notice(message, "purge them by their keys", errors.DOUBT))
+            message = (
+                "these large hashes are not purged, and may contain fields from the erased documents: "
+                f"{listed(keys[:_NAMED_MAX])}"
+            )
+            notices.append(Notice(message, "purge these hashes by key", errors.DOUBT))
         reads_members = any(one.table.of_members for one in self._present.planner.pairs)
         if reads_members or "value" not in self._former.builder.columns:
             return notices
         if await has_members(self._engine, plan.past, self._former.plan.scan.path):
-            message = f"PURGE has not searched the members of collections in {self._name}"
-            hint = f"search {members_of(ast.Name(self._name))}, also with AS OF, and purge a collection by its key"
+            message = f"PURGE did not search the members of collections in {self._name}"
+            hint = (
+                f"query {members_of(ast.Name(self._name))} with and without AS OF, "
+                "then purge matching collections by key"
+            )
             notices.append(Notice(message, hint, errors.DOUBT))
         return notices
 
@@ -304,8 +313,8 @@ class _Purge:
                 verb = "would be" if is_dry else present
                 notices.append(Notice(f"{counted(count, 'deleted row')} of {name} {verb} erased from the history"))
             if count := plan.changed_rows:
-                verb = "would lose" if is_dry else "loses"
-                notices.append(Notice(f"the history of {counted(count, 'row')} of {name} {verb} a reference"))
+                verb = "would be" if is_dry else "are"
+                notices.append(Notice(f"references to purged rows {verb} erased from the history of {counted(count, 'row')} of {name}"))
             notices += _doubts(plan)
         names = {plan.past.name for plan in plans}
         dropped = set()
@@ -314,13 +323,13 @@ class _Purge:
             if name in names or any(reference.parent in names for reference in one.namespace.foreign_keys):
                 dropped.add(name)
         for name in sorted(dropped):
-            message = f"a dropped table with the name {name} may still contain these rows, or references to them"
+            message = f"a dropped table named {name} may still contain these rows, or references to them"
             notices.append(
-                WarningNotice(message, f"to reach it, run: RESTORE NAMESPACE {sql_table(name)} AS another_name")
+                WarningNotice(message, f"to purge that table too, first restore it: RESTORE NAMESPACE {sql_table(name)} AS another_name")
             )
         if copies := self._engine.repair_copies():
-            message = f"the copies that a repair has left may still contain these rows: {listed(copies)}"
-            notices.append(WarningNotice(message, "remove them from the folder"))
+            message = f"files left by an earlier repair may still contain these rows: {listed(copies)}"
+            notices.append(WarningNotice(message, "delete these files from the store's folder"))
         return notices
 
 
@@ -330,15 +339,21 @@ def _doubts(plan: Plan) -> Iterator[Notice]:
     if lives := plan.doubtful:
         places = listed([f"key {short(life.key)} before revision {life.end}" for life in lives[:_NAMED_MAX]])
         rows = counted(len(lives), "deleted row")
-        message = f"the history of {name} keeps {rows} that may be earlier versions, or other rows: {places}"
+        message = (
+            f"the history of {name} still contains {rows} that may be earlier versions of the purged "
+            f"data: {places}"
+        )
         yield WarningNotice(message, _LOOK)
     if revisions := sorted(plan.unsure - {life.end for life in lives})[:_NAMED_MAX]:
         commits = listed([*map(str, revisions)])
-        message = f"the history of {name} keeps rows that may be earlier versions: those deleted in revision {commits}"
+        message = (
+            f"the history of {name} still contains rows deleted in revision {commits}, "
+            "which may be earlier versions of the purged data"
+        )
         yield WarningNotice(message, _LOOK)
     if revisions := sorted(plan.matched_by_order)[:_NAMED_MAX]:
-        message = f"the keys of equal rows of {name} have changed together in revision {listed([*map(str, revisions)])}"
-        hint = "PURGE assumes that they have kept their order; look for the old keys with HISTORY OF"
+        message = f"several identical rows of {name} were given new keys in revision {listed([*map(str, revisions)])}"
+        hint = "PURGE assumes that the rows stayed in the same order; check the old keys with HISTORY OF"
         yield WarningNotice(message, hint)
 
 

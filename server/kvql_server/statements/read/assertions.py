@@ -28,7 +28,7 @@ from kvql_server.sql.planning.queries import Planner
 from kvql_server.statements.read.planned import planned
 from kvql_server.transaction import Transaction
 
-_NO_COLUMNS: Final = "a subquery reads pairs: (SELECT value FROM ns WHERE key = 'k')"
+_NO_COLUMNS: Final = "to read stored data, use a subquery: (SELECT value FROM ns WHERE key = 'k')"
 _SHOWN_MAX: Final = 5
 _SHOWN_LENGTH_MAX: Final = 60
 
@@ -111,9 +111,9 @@ def _why(value: Any, answers: Answers) -> str | None:
     values = [given for slot, given in answers.values if not slot.columns]
     shown = [_shown(given) for given in values[:_SHOWN_MAX]]
     if shown:
-        what = "the subquery is" if len(values) == 1 else "the subqueries are"
+        what = "the subquery returned" if len(values) == 1 else "the subqueries returned"
         return f"{what} {', '.join(shown)}{', …' if len(values) > _SHOWN_MAX else ''}"
-    return "the condition is NULL, which is not TRUE" if value is None else None
+    return "the condition evaluated to NULL" if value is None else None
 
 
 def _shown(value: Any) -> str:

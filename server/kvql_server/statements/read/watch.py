@@ -33,12 +33,12 @@ async def watch(transaction: Transaction, call: Call) -> Result:
             errors.ACTIVE_TRANSACTION, "WATCH cannot run inside a transaction", hint="run COMMIT or ROLLBACK first"
         )
     if command.replica and command.HasField("where"):
-        raise errors.error(errors.INVALID, "a watch for a replica allows no condition")
+        raise errors.error(errors.INVALID, "a replica's watch cannot have a WHERE clause")
     namespace = call.namespace(command.namespace)
     view = positions.resume(command, call.request.resume, namespace) if call.request.HasField("resume") else None
     if command.members:
         if command.whole or command.replica:
-            raise errors.error(errors.INVALID, "a watch of members cannot serve a copy")
+            raise errors.error(errors.INVALID, "WATCH MEMBERS OF cannot be used to maintain a replica or copy")
         command.after_key = members.pair_key_in(command.after_key)
     record = await call.access.with_pairs(transaction, call.principal, namespace)
     since = await call.access.catalog.since(transaction, namespace)
@@ -86,19 +86,19 @@ def _check_position(command: pb.WatchCommand, call: Call, namespace: str, since:
     if command.store and command.store != call.engine.store_id:
         raise errors.error(
             errors.COMPACTED,
-            "this is not the store that was watched",
-            hint="revisions are valid only in their own store; start again: WATCH … WITH INITIAL",
+            "cannot resume a watch that was started on a different store",
+            hint="revision numbers differ between stores; start again with WATCH … WITH INITIAL",
         )
     if command.since and command.since != since:
         raise dropped(namespace, again=since > 0)
     if command.from_revision > newest:
         raise errors.error(
             errors.INVALID,
-            f"revision {command.from_revision} is in the future; the newest one is {newest}",
-            hint="leave out FROM REVISION to see only new changes",
+            f"revision {command.from_revision} is in the future; the latest is {newest}",
+            hint="omit FROM REVISION to see only new changes",
         )
     if command.after_key and not command.HasField("from_revision"):
-        raise errors.error(errors.INVALID, "after_key needs from_revision")
+        raise errors.error(errors.INVALID, "after_key requires from_revision")
 
 
 def _check_view(call: Call, namespace: str, record: Namespace, keys: Keys | None, view: View) -> None:

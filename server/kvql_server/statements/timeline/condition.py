@@ -204,7 +204,7 @@ def _unpadded(path: Path, fields: Sequence[Field]) -> list[Notice]:
     if len(fields) == 1 and class_of(named(fields[0].type)).plain is int:
         for key in sorted(path.keys or ()):
             if key.isdecimal() and len(key) < len(key_of([0])):
-                return [Notice(f"no row has the key '{key}'", f"write {sql_name(fields[0].name)} = {int(key)}")]
+                return [Notice(f"no row has the key '{key}'", f"use {sql_name(fields[0].name)} = {int(key)}")]
     return []
 
 

@@ -71,7 +71,8 @@ async def _purged_revisions(sight: Sight, commits: list[UnreviewedCommit]) -> se
 def _warning(user: str, lost: list[int]) -> Notice:
     where = f"revision {lost[0]}" if len(lost) == 1 else f"revisions {lost[0]} to {lost[-1]}"
     return WarningNotice(
-        f"the history has lost changes from {counted(len(lost), 'unreviewed commit')} by {user} ({where})",
+        f"the history no longer contains some changes from {counted(len(lost), 'unreviewed commit')} by "
+        f"{user} ({where})",
         "these changes can't be shown or undone; compare the data with a backup before you accept them",
         sqlstate=errors.WARNING,
     ).about(reason=Reason.UNREVIEWED_HISTORY_LOST, subject=user)

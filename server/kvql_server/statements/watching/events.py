@@ -189,8 +189,8 @@ def _check_timeless(where: pb.Expression, scope: Scope) -> None:
         shown = ""
         if node.op == pb.OP_COLUMN and (found := scope.find(node.parts)).clock not in SESSION_NAMES:
             if scope.members and found.column == "key.expires_at":
-                message = "a watch of members cannot read key.expires_at"
-                raise errors.error(errors.NOT_SUPPORTED, message, hint="watch the namespace itself for expiry")
+                message = "key.expires_at is not available when watching collection members"
+                raise errors.error(errors.NOT_SUPPORTED, message, hint="to see expiry times, watch the namespace itself")
             shown = "key.ttl" if found.column == "key.ttl" else found.clock
         elif (
             node.op == pb.OP_CALL and (function := functions.find(node.name)) and function.reads_clock(node.step.arity)
@@ -199,7 +199,7 @@ def _check_timeless(where: pb.Expression, scope: Scope) -> None:
         if shown:
             raise errors.error(
                 errors.NOT_SUPPORTED,
-                f"the condition of WATCH cannot depend on the current time ({shown})",
+                f"a WATCH condition cannot depend on the current time ({shown})",
                 hint="compare key.expires_at or key.updated_at with a constant, or pass the time as a parameter",
                 item=node.at,
                 part=pb.PART_STEP,

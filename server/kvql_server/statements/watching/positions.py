@@ -72,11 +72,11 @@ def resume(command: pb.WatchCommand, position: str, namespace: str) -> View | No
     except (ValueError, msgspec.MsgspecError):
         raise errors.error(
             errors.INVALID,
-            "invalid position of a watch",
-            hint="pass it exactly as the earlier watch returned it, or start again: WATCH … WITH INITIAL",
+            "invalid watch position",
+            hint="pass the position exactly as it was returned, or start again with WATCH … WITH INITIAL",
         ) from None
     if progress.namespace != namespace:
         raise errors.error(
-            errors.INVALID, f"the position belongs to a watch of namespace {progress.namespace}, not {namespace}"
+            errors.INVALID, f"the position belongs to a watch on namespace {progress.namespace}, not {namespace}"
         )
     return progress.view

@@ -35,7 +35,7 @@ def shape_of(namespace: str, record: Namespace) -> int:
 
 def check_shape(namespace: str, record: Namespace, before: int) -> None:
     if shape_of(namespace, record) != before:
-        raise errors.error(errors.COMPACTED, f"table {namespace} has changed", hint="load the replica again")
+        raise errors.error(errors.COMPACTED, f"table {namespace} has changed", hint="reload the replica")
 
 
 def _named_fields(record: Namespace) -> list[Field]:
@@ -70,7 +70,7 @@ class NamedColumns:
         out: list[Row] = []
         for commit, change in changes:
             if change.previous is PURGED:  # its columns are erased
-                raise errors.error(errors.COMPACTED, "a row was purged", hint="load the replica again")
+                raise errors.error(errors.COMPACTED, "a row was purged", hint="reload the replica")
             old_key, _ = self._of(change.key, change.previous)
             key, value = self._of(change.key, change.entry)
             if old_key not in (None, key):
@@ -90,7 +90,7 @@ def named_columns(namespace: str, record: Namespace, builder: Builder, more: Mor
     if not _has_unique_keys(record):
         raise errors.error(
             errors.NOT_SUPPORTED,
-            f"table {namespace} has no replica, because its column key is not a unique text",
-            hint="declare it as text PRIMARY KEY, or as text NOT NULL UNIQUE",
+            f"table {namespace} cannot be replicated, because its column \"key\" is not a unique text column",
+            hint="declare the column as text PRIMARY KEY, or as text NOT NULL UNIQUE",
         )
     return NamedColumns(builder, more) if _named_fields(record) else None

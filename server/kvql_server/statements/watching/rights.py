@@ -15,7 +15,7 @@ from kvql_server.model.key_ranges import Keys
 Prefixes = tuple[str, ...]
 _BYTES_MAX: Final = 600
 """The room for prefixes in a position."""
-_HINT: Final = "start again with WATCH … WITH INITIAL, which begins with the pairs that you may read now"
+_HINT: Final = "start again with WATCH … WITH INITIAL, which first returns all the pairs that you can now read"
 
 
 def prefixes_of(keys: Keys | None) -> Prefixes:
@@ -44,9 +44,9 @@ def _hash(text: str) -> str:
 def check_change(namespace: str, before: Prefixes, keys: Keys | None, *, ends_on_grant: bool) -> None:
     """Raise 72000 if ``keys`` lacks one of the earlier prefixes; with ``ends_on_grant``, also if it has more."""
     if keys is not None and not _covers(keys, before):
-        raise errors.error(errors.COMPACTED, f"you may no longer read some keys of namespace {namespace}", hint=_HINT)
+        raise errors.error(errors.COMPACTED, f"you no longer have permission to read some keys in namespace {namespace}", hint=_HINT)
     if ends_on_grant:
-        raise errors.error(errors.COMPACTED, f"you may now read more keys of namespace {namespace}", hint=_HINT)
+        raise errors.error(errors.COMPACTED, f"the watch ended because you were granted access to more keys in namespace {namespace}", hint=_HINT)
 
 
 def _covers(keys: Keys, prefixes: Prefixes) -> bool:

@@ -135,11 +135,11 @@ class Watches:
         """Raise 53400 if the server, the user or the session has as many watches as allowed."""
         settings = self._settings
         if len(self._running) >= settings.watches_max:
-            raise errors.busy(f"the server has at most {settings.watches_max:,} watches")
+            raise errors.busy(f"too many watches on this server (the limit is {settings.watches_max:,})")
         if self._of_user[user] >= settings.watches_per_user_max:
-            raise errors.busy(f"a user has at most {settings.watches_per_user_max:,} watches")
+            raise errors.busy(f"too many watches for this user (the limit is {settings.watches_per_user_max:,})")
         if self._of_group[id(group)] >= settings.watches_per_session_max:
-            raise errors.error(errors.LIMIT, f"a session has at most {settings.watches_per_session_max:,} watches")
+            raise errors.error(errors.LIMIT, f"too many watches in this session (the limit is {settings.watches_per_session_max:,})")
 
     def enter(self, watcher: Watcher) -> None:
         self._running.add(watcher)

@@ -302,7 +302,7 @@ class Waiters:
         rank = call.request.repeat_sequence, getattr(call.lane.group, "since_s", time.time())
         if name in self._copies:
             other_rank, other = self._copies[name]
-            replaced = errors.error(errors.CANCELLED, "a later request with the same repeat key has replaced this wait")
+            replaced = errors.error(errors.CANCELLED, "this request was replaced by a retry with the same idempotency key")
             if other_rank > rank:
                 raise replaced
             other.cancel(replaced)
@@ -330,7 +330,7 @@ class Waiters:
         attempt only reads, so that it can be woken together with others.
         """
         if len(keys) > KEYS_MAX:
-            raise errors.error(errors.LIMIT, f"a client can wait for at most {KEYS_MAX:,} keys")
+            raise errors.error(errors.LIMIT, f"too many keys to wait for (the limit is {KEYS_MAX:,})")
         lines = (self._line(call, namespace, key) for key in dict.fromkeys(keys))
         return await self._wait_in(call, lines, len(keys), attempt, timeout_s, takes=takes)
 

@@ -405,7 +405,7 @@ class Watcher:
             if self._where.is_replica and record is not self._record:
                 replicas.check_shape(self.namespace, record, self._view.shape)
             if call.request.watch.HasField("where") and _last_change(record) > _last_change(self._record):
-                message, hint = f"the columns of table {self.namespace} have changed", "start the watch again"
+                message, hint = f"the columns of table {self.namespace} have changed", "restart the watch"
                 raise errors.error(errors.NOT_SUPPORTED, message, hint=hint)
             self._record = record
             if since and self._commits is not None and self._storage_of(record) != self._storage:
@@ -524,12 +524,12 @@ def compacted(message: str, *, begun: bool) -> Error:
     return errors.error(
         errors.COMPACTED,
         f"{head}{message}",
-        hint="start again with WATCH … WITH INITIAL, which begins with the current pairs",
+        hint="start again with WATCH … WITH INITIAL, which first returns all the current pairs",
     )
 
 
 def dropped(namespace: str, *, again: bool) -> Error:
     """Return the error for a watch whose namespace was dropped. ``again`` is true if there is a new namespace with the
     same name."""
-    hint = "a new namespace has this name; to watch it, use WITH INITIAL" if again else None
+    hint = "a new namespace was created with the same name; to watch it, use WITH INITIAL" if again else None
     return errors.error(errors.NO_SUCH_NAMESPACE, f"namespace {namespace} was dropped", hint=hint)

@@ -44,7 +44,7 @@ def of(request: pb.Request, namespace: str, record: Namespace) -> tuple[bool, li
         raise errors.error(
             errors.INVALID_REFERENCE if record.fields else errors.INVALID,
             "there is no unique constraint matching the ON CONFLICT specification",
-            hint="name the column key, or the columns of a unique index",
+            hint="specify (key) or the columns of a unique index as the conflict target",
         ).about(postgres_message="there is no unique or exclusion constraint matching the ON CONFLICT specification")
     key = record.enforced_by_keys
     others = [index for index in found if key is None or index.name != key.name]
@@ -99,7 +99,7 @@ def _implies(where: pb.Expression, required: Form, form_of: Callable[[pb.Express
 def _encoded(target: pb.Expression) -> str:
     """Check an expression in the target, and return it in the form in which the catalog stores those of an index."""
     if count_steps(target) > partial.STEPS_MAX:
-        message = f"a target of ON CONFLICT has at most {partial.STEPS_MAX} operators and operands"
+        message = f"ON CONFLICT target is too complex (the limit is {partial.STEPS_MAX} operators and operands)"
         raise errors.error(errors.TOO_COMPLEX, message)
     if uses(target, QUERIES):
         raise errors.error(errors.NOT_SUPPORTED, "cannot use subquery in index expression")

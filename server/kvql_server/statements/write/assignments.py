@@ -51,7 +51,7 @@ if TYPE_CHECKING:
     from kvql_server.sql.expressions.slips.assigned import AssignmentCheck
     from kvql_server.statements.write.edits import Editor
 
-ONLY_DOCUMENTS = "narrow the statement: WHERE key.type = 'JSON'"
+ONLY_DOCUMENTS = "to update only JSON values, add WHERE key.type = 'JSON'"
 _MANY = 32
 _SUBSCRIPT_ERROR = "2202E"
 _INDEX = re.compile(r"-?[0-9]{1,18}")

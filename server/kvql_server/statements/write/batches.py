@@ -56,17 +56,17 @@ def check(call: Call, command: Command | pb.RestoreCommand) -> None:
         raise errors.error(errors.INVALID, "BATCHES OF must be at least 1", hint="BATCHES OF 1000")
     if getattr(command, "returning", None):
         raise errors.error(
-            errors.NOT_SUPPORTED, "RETURNING is not supported with BATCHES", hint="leave out RETURNING, or BATCHES"
+            errors.NOT_SUPPORTED, "RETURNING is not supported with BATCHES", hint="remove either RETURNING or BATCHES"
         )
     if call.request.mode == pb.MODE_EXPLAIN_ANALYZE:
         raise errors.error(
-            errors.NOT_SUPPORTED, "EXPLAIN ANALYZE is not supported with BATCHES", hint="leave out ANALYZE, or BATCHES"
+            errors.NOT_SUPPORTED, "EXPLAIN ANALYZE is not supported with BATCHES", hint="remove either ANALYZE or BATCHES"
         )
     if call.lane.transaction is not None and call.request.mode == pb.MODE_RUN:
         raise errors.error(
             errors.ACTIVE_TRANSACTION,
             "BATCHES cannot be used inside a transaction",
-            hint="run COMMIT first, or leave out BATCHES",
+            hint="run COMMIT first, or remove BATCHES",
         )
 
 
@@ -83,11 +83,14 @@ def suggest(call: Call, command: Command | pb.RestoreCommand, record: Namespace,
         return
     table = sql_table(command.namespace)
     if isinstance(command, pb.RestoreCommand):
-        error.hint = f"to restore the {record.item_noun}s in many commits: RESTORE FROM {table} … BATCHES"
+        error.hint = (
+            f"to restore the {record.item_noun}s in several smaller commits, "
+            f"use RESTORE FROM {table} … BATCHES"
+        )
     elif isinstance(command, pb.UpdateRowsCommand):
-        error.hint = f"to update the {record.item_noun}s in many commits: UPDATE {table} SET … BATCHES"
+        error.hint = f"to update the {record.item_noun}s in several smaller commits, use UPDATE {table} SET … BATCHES"
     else:
-        error.hint = f"to delete the {record.item_noun}s in many commits: DELETE FROM {table} … BATCHES"
+        error.hint = f"to delete the {record.item_noun}s in several smaller commits, use DELETE FROM {table} … BATCHES"
 
 
 def alias_notices(call: Call, command: pb.UpdateRowsCommand | pb.DeleteRowsCommand) -> list[Notice]:
@@ -97,7 +100,7 @@ def alias_notices(call: Call, command: pb.UpdateRowsCommand | pb.DeleteRowsComma
     if not any(source.alias.lower() == "batches" for source in command.sources):
         return []
     hint = "BATCHES is not supported with FROM or USING; if you mean the alias, choose another name"
-    return [Notice("BATCHES is read as an alias, and does not split the statement into many commits", hint)]
+    return [Notice("BATCHES was interpreted as a table alias, so the statement is not split into batches", hint)]
 
 
 def shown(command: Command | pb.RestoreCommand) -> str:

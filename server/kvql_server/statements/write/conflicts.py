@@ -23,7 +23,7 @@ from kvql_server.statements.write.upsert_facts import UpsertFacts
 from kvql_server.statements.write.wrong_names import WrongNames
 from kvql_server.transaction import Transaction
 
-_REPLACE: Final = "to replace the values of keys that exist, add ON CONFLICT DO UPDATE SET value = EXCLUDED.value"
+_REPLACE: Final = "to replace the values of existing keys, add ON CONFLICT DO UPDATE SET value = EXCLUDED.value"
 
 
 class Conflicts:
@@ -45,7 +45,7 @@ class Conflicts:
         """The keys of the rows that were written or skipped so far, in a dict for ``scratch.lightened``."""
         has_clause = command.HasField("on_conflict")
         if command.resolution not in ("", "IGNORE", "REPLACE") or (has_clause and command.resolution):
-            raise errors.error(errors.NOT_SUPPORTED, "INSERT takes only one of OR IGNORE, OR REPLACE and ON CONFLICT")
+            raise errors.error(errors.NOT_SUPPORTED, "INSERT accepts only one of OR IGNORE, OR REPLACE and ON CONFLICT")
         self.ignores = (has_clause and not command.on_conflict.assignments) or command.resolution == "IGNORE"
         self.replaces = command.resolution == "REPLACE"
         self._table = namespace

@@ -139,8 +139,8 @@ def _split(path: Path, target: Target) -> tuple[Path, Path]:
 
 
 def _other_array(path: Path) -> Error:
-    message = f"FOR has read another array than {short(shown(path))} of the pair that is updated"
-    return errors.error(errors.INVALID, message, hint="write the name or alias of the target before the array")
+    message = f"FOR must iterate over the array {short(shown(path))} in the pair being updated"
+    return errors.error(errors.INVALID, message, hint="qualify the array with the name or alias of the target table")
 
 
 def _assign(edits: Iterable[Edit], key: str, old: Json) -> None:
@@ -157,7 +157,10 @@ def _assign(edits: Iterable[Edit], key: str, old: Json) -> None:
         try:
             with_member(holder, path + further, new, start=len(path) - 1)
         except Error as e:
-            e.hint = f"see key {key}; to leave such items out, write FOR i IN … WHEN jsonb_typeof(i) = 'object' END"
+            e.hint = (
+                f"the error occurred in key {key}; to skip items that are not objects, "
+                "use FOR i IN … WHEN jsonb_typeof(i) = 'object' END"
+            )
             raise
 
 
@@ -202,7 +205,7 @@ def _check_attached(document: Any, edits: Iterable[Edit]) -> None:
 
 
 def _assigned_twice(path: Path) -> Error:
-    hint = "all paths refer to the old document; write two statements between BEGIN and COMMIT"
+    hint = "all paths refer to the document before the update; use two statements in a transaction instead"
     return errors.error(errors.SYNTAX, f"multiple assignments to {short(shown(path)) or 'value'}", hint=hint)
 
 

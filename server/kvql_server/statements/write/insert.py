@@ -122,7 +122,7 @@ def _replaces_related_rows(record: Namespace) -> bool:
 
 
 def _not_together() -> errors.Error:
-    return errors.error(errors.INVALID, "foreign keys need these rows one by one")
+    return errors.error(errors.INVALID, "these rows must be inserted one at a time because of foreign keys")
 
 
 async def _check_separately(

@@ -387,7 +387,7 @@ class Values:
         width = command.width or columns
         if not self._values or len(self._values) % width or width != columns:
             raise errors.error(
-                call.dialect.row_width_code, "every row of INSERT needs as many values as there are columns"
+                call.dialect.row_width_code, "the number of values in each row of INSERT must match the number of columns"
             )
         self.shown = counted(len(self._values) // width, "row")
 
@@ -640,7 +640,7 @@ def _text(key: Any) -> str:
         raise errors.error(
             errors.TYPE_MISMATCH,
             f"a key must be TEXT, not {type_of(key).name}",
-            hint="put it in single quotes, or cast it: CAST(… AS TEXT)",
+            hint="put the key in single quotes, or convert it with CAST(… AS TEXT)",
             part=pb.PART_KEY,
         )
     return key
@@ -667,17 +667,17 @@ def _columns(command: pb.InsertCommand, record: Namespace, width: int, dialect: 
     if TTL in out and EXPIRES_AT in out:
         raise errors.error(
             errors.SYNTAX,
-            f"INSERT takes {TTL} or {EXPIRES_AT}, not both",
+            f"INSERT cannot set both {TTL} and {EXPIRES_AT}",
             part=pb.PART_COLUMN,
             item=max(out.index(TTL), out.index(EXPIRES_AT)) + 1,
         )
     if VALUE in out and set(out) & set(fields):
-        raise errors.error(errors.SYNTAX, "INSERT takes the value or its fields, not both", part=pb.PART_COLUMN, item=1)
+        raise errors.error(errors.SYNTAX, "INSERT cannot set both the whole value and individual fields", part=pb.PART_COLUMN, item=1)
     if not fields and KEY not in out:
         raise errors.error(
             errors.INVALID,
-            "INSERT needs a key",
-            hint="only namespaces with declared fields have generated keys",
+            "INSERT requires a key",
+            hint="keys are generated automatically only for tables with declared columns",
             part=pb.PART_COLUMN,
             item=1,
         )
@@ -708,7 +708,7 @@ def _column(given: str, fields: list[str], item: int, command: pb.InsertCommand)
         return _SYSTEM_COLUMNS.get(lower, lower)
     known = [*fields, *_SYSTEM_COLUMNS]
     near = nearest_column(given, fields, dict.fromkeys(_SYSTEM_COLUMNS))
-    hint = f"did you mean {near}?" if near else f"INSERT sets {listed(known)}"
+    hint = f"did you mean {near}?" if near else f"the available columns are {listed(known)}"
     is_meant = bool(near) and is_slip(lower, (near or "").removeprefix("key."))
     named = {one.lower() for one in command.columns}
     if not (fields or is_meant or "." in given) and named & {"key", KEY} and not named & {"value", VALUE}:
@@ -738,4 +738,4 @@ def _with_object(command: pb.InsertCommand) -> str | None:
     if type(key) not in (str, int) or not all(type(value) in _IN_JSON for value in row.values()):
         return None
     into = f"INTO {sql_table(command.namespace)} " * bool(command.namespace)
-    return f"write INSERT {into}VALUES ({literal(str(key))}, {Json.dump(row).text})"
+    return f"use INSERT {into}VALUES ({literal(str(key))}, {Json.dump(row).text})"

@@ -52,7 +52,7 @@ async def merge(transaction: Transaction, call: Call) -> Result:
     if command.returning:
         raise errors.error(errors.NOT_SUPPORTED, "MERGE does not support RETURNING")
     if len(command.clauses) > _CLAUSES_MAX:
-        raise errors.error(errors.TOO_COMPLEX, f"MERGE has at most {_CLAUSES_MAX} WHEN clauses")
+        raise errors.error(errors.TOO_COMPLEX, f"too many WHEN clauses in MERGE (the limit is {_CLAUSES_MAX})")
     namespace = call.namespace(command.namespace)
     record = await call.access.existing(transaction, call.principal, namespace, WRITE)
     _check(command.clauses)
@@ -87,7 +87,7 @@ async def _wrong_names(names: PlannedNames, command: pb.MergeCommand) -> list[No
     except errors.Error as e:
         if e.sqlstate != errors.UNKNOWN_COLUMN:
             raise
-        return [Notice(f"MERGE has changed rows, although {e.message}", e.hint, errors.DOUBT)]
+        return [Notice(f"MERGE changed some rows even though {e.message}", e.hint, errors.DOUBT)]
     return []
 
 
@@ -96,7 +96,7 @@ def _check(clauses: Sequence[pb.MergeClause]) -> None:
         if clause.action == "NOTHING":
             continue
         if clause.action not in (("UPDATE", "DELETE") if clause.matched else ("INSERT",)):
-            raise errors.error(errors.SYNTAX, "WHEN MATCHED can update or delete, and WHEN NOT MATCHED can insert")
+            raise errors.error(errors.SYNTAX, "invalid MERGE action: use UPDATE or DELETE with WHEN MATCHED, and INSERT with WHEN NOT MATCHED")
         if not all(one.HasField("condition") for one in clauses[:at] if one.matched == clause.matched):
             raise errors.error(errors.SYNTAX, "unreachable WHEN clause specified after unconditional WHEN clause")
 
@@ -180,7 +180,7 @@ class _Merge:
             expected = len(self._changed) + some.size
             self._changed.update(some[target.keys])
             if len(self._changed) < expected:
-                hint = "let at most one source row match each target row"
+                hint = "make sure that no more than one source row matches each target row"
                 raise errors.error(errors.MORE_THAN_ONE_ROW, "MERGE command cannot affect row a second time", hint=hint)
             if not self._transaction.abilities.has_snapshots:
                 chosen = list(zip(some[target.keys], some[target.entries], repeat(None)))
@@ -211,7 +211,7 @@ class _Merge:
         convert = Converter(transaction, call, namespace, record, len(clause.values))
         values = clause.values or [None] * len(convert.named)
         if len(values) != len(convert.named):
-            raise errors.error(errors.SYNTAX, "INSERT needs as many values as there are columns")
+            raise errors.error(errors.SYNTAX, "the number of values in INSERT must match the number of columns")
         builder = feed.first.context.builder
         builder.clause = "MERGE"
         bindings: Bindings = {}

@@ -82,8 +82,8 @@ class NewFields:
     def _message(self, path: Path) -> str:
         name = short(shown(path))
         if any(one.is_edit and one.pattern == path for one in self._targets):  # it may still be absent
-            return f"no updated pair had the field {name}"
-        return f"field {name} is new: no updated pair had it"
+            return f"none of the updated pairs had the field {name}"
+        return f"field {name} is new: none of the updated pairs had it"
 
     def _is_removed(self, path: Path) -> bool:
         """Return whether the statement removes this field or its parent, as it does when it renames the field."""

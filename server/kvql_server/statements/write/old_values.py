@@ -33,7 +33,7 @@ from kvql_server.statements.write.wrong_names import check_pair
 from kvql_server.transaction import Transaction
 
 _NUMBERS: Final = frozenset({int, float, Decimal})
-_FROM_NOTHING: Final = "to start at 0, write coalesce(value, 0) instead of value"
+_FROM_NOTHING: Final = "to start at 0, use coalesce(value, 0) instead of value"
 
 
 async def fill_in(
@@ -84,8 +84,8 @@ def _became_text(key: str, new: Value, entry: Entry | None) -> list[Notice]:
         return []
     return [
         WarningNotice(
-            f"the value of key {key} was {type_of(entry.value).name} and is now the text {literal(new)}",
-            f"to compute, use parentheses: (value {found[1]} {found[2]})",
+            f"the value of key {key} was {type_of(entry.value).name} and is now the string {literal(new)}",
+            f"to evaluate an expression, put it in parentheses: (value {found[1]} {found[2]})",
         )
     ]
 

@@ -37,7 +37,7 @@ class Constrained(Exception):
 
 
 def outdated() -> Error:
-    return errors.error(errors.CONFLICT, "could not serialize access: the namespace or the user's rights have changed")
+    return errors.error(errors.CONFLICT, "could not serialize access: the namespace or the user's privileges have changed")
 
 
 async def checked(call: Call, run: Run) -> Batch:
@@ -313,7 +313,7 @@ async def _update(batch: Batch) -> None:
             waiting += [(wave[at][0], bounds[wave[at][0]]) for at in reversed(failed)]
             tries -= 1
             if tries < 0:
-                why = errors.error(errors.CONFLICT, "could not serialize access: a pair kept changing")
+                why = errors.error(errors.CONFLICT, "could not serialize access due to repeated concurrent updates")
                 batch.give_up([index for index, _ in waiting], why)
                 return
         elif batch.run.stop and waiting and min(batch.failures, default=batch.run.count) < waiting[-1][0]:

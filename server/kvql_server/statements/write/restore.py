@@ -84,9 +84,9 @@ async def restore(transaction: Transaction, call: Call, some: batches.Batches | 
     pairs that were written or deleted. ``some`` has the progress if the statement has BATCHES."""
     command = call.request.restore
     if command.keys and (command.namespace or command.HasField("where")):
-        raise errors.error(errors.INVALID, "RESTORE takes keys or a namespace, not both")
+        raise errors.error(errors.INVALID, "RESTORE accepts either a list of keys or a namespace, but not both")
     if command.keys and command.HasField("batch_size"):
-        raise errors.error(errors.INVALID, "RESTORE takes keys or BATCHES, not both")
+        raise errors.error(errors.INVALID, "RESTORE does not support BATCHES with a list of keys")
     batches.check(call, command)
     namespace = call.namespace(command.namespace)
     record = await call.access.existing(transaction, call.principal, namespace, WRITE)
@@ -105,8 +105,8 @@ async def restore(transaction: Transaction, call: Call, some: batches.Batches | 
     before = restoring.before = await restoring.earlier(known.conversion() if known.changes else None)
     try:
         if not _has_columns(known, before.revision, UNCOMMITTED if some is None else some.fixed[2]):
-            message = f"cannot restore rows of table {namespace} from before a change of its columns"
-            raise errors.error(errors.NOT_SUPPORTED, message, hint="copy them with INSERT … SELECT … AS OF")
+            message = f"cannot restore rows of table {namespace} from before its columns were altered"
+            raise errors.error(errors.NOT_SUPPORTED, message, hint="copy the rows with INSERT … SELECT … AS OF instead")
         defined = await transaction.get(SYSTEM_NAMESPACE, NAMESPACE + namespace)
         restoring.is_conforming = defined is not None and 0 < defined.revision <= before.revision
         stages = restoring.stages(before) if call.request.mode else []
@@ -215,11 +215,14 @@ class _Restoring:
         clause = self.call.request.restore.as_of
         former = await former_tables.find(self.transaction, self.call, name, self.record, clause, steps)
         if former is not None:
-            message = f"cannot restore {self.record.noun} {name} to a time at which another one had its name"
+            message = (
+                f"cannot restore {self.record.noun} {name} to a time when its name belonged to a different table "
+                "or namespace"
+            )
             if clause.HasField("revision"):
                 hint = f"SELECT * FROM {sql_table(name)} AS OF REVISION {former.revision}"
             else:
-                hint = "a SELECT with the same AS OF reads the earlier one"
+                hint = "to read the earlier data, use SELECT with the same AS OF clause"
             raise errors.error(errors.COMPACTED, message, hint=hint) from error
 
     async def count_jobs(self) -> None:
@@ -264,19 +267,19 @@ class _Restoring:
             keys = f"key {self.last_deleted}" if deleted == 1 and self.last_deleted else counted(deleted, "key")
             if self.record.fields:  # the key of a row is encoded
                 keys = counted(deleted, "row")
-            keys += f" did not exist then and {'was' if deleted == 1 else 'were'} deleted"
-            undo = f"repeat the statement with AS OF REVISION {revision}"
+            keys += f" did not exist at that point and {'was' if deleted == 1 else 'were'} deleted"
+            undo = f"run the statement again with AS OF REVISION {revision}"
             out.append(Notice(keys, f"to undo this, {'run ROLLBACK' if self.call.lane.transaction else undo}"))
         if renewed:
             pairs = "1 pair has" if renewed == 1 else f"{renewed:,} pairs have"
-            out.append(Notice(f"{pairs} expired since: the time to live starts again", "to keep a pair, run PERSIST k"))
+            out.append(Notice(f"{pairs} expired since then, so the TTL was restarted", "to stop a pair from expiring, use PERSIST"))
         if figures["returned"]:
             from kvql_server.collections.restoring import returned_notice
 
             out.append(returned_notice(self.namespace, figures["returned"]))
         if figures["dropped"]:
-            message = f"removed {counted(figures['dropped'], 'member')} that did not exist then"
-            out.append(Notice(message, "RESTORE REVISION keeps later members"))
+            message = f"removed {counted(figures['dropped'], 'member')} that did not exist at that point"
+            out.append(Notice(message, "to undo a change but keep the members added since, use RESTORE REVISION"))
         if figures["erased"]:
             out.append(erased.skipped(figures["erased"]))
         if figures["jobs"]:

@@ -140,7 +140,7 @@ async def _remember(call: Call, key: Key, result: Result, next_statement: int, r
         (revision,) = await call.engine.commit_many([base.Transaction((), (put,), call.principal.name)], relied)
     except (Error, base.StoreFull) as e:
         raise errors.error(
-            errors.OUTCOME_UNKNOWN, f"the statements were carried out, but their result could not be stored: {e}"
+            errors.OUTCOME_UNKNOWN, f"the statements were executed, but their result could not be stored: {e}"
         ) from None
     assert isinstance(revision, int)
     result.revision = revision  # a repeated request returns this one, too

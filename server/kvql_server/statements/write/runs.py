@@ -121,17 +121,17 @@ def _read(call: Call) -> Run:
     if mode not in (PUT, UPDATE, UPSERT):
         raise errors.error(errors.INVALID, f"unknown write mode {mode}")
     if len(keys) != len(values):
-        raise errors.error(errors.INVALID, f"a write has {len(keys)} keys and {len(values)} values")
+        raise errors.error(errors.INVALID, f"the number of keys ({len(keys)}) does not match the number of values ({len(values)})")
     if not keys:
-        raise errors.error(errors.INVALID, "a statement needs at least one key")
+        raise errors.error(errors.INVALID, "at least one key is required")
     sizes = None if command.each else list(command.statement_sizes) or [len(keys)]
     if sizes is not None and (sum(sizes) != len(keys) or 0 in sizes):
-        raise errors.error(errors.INVALID, "the sizes of the statements do not add up to the keys")
+        raise errors.error(errors.INVALID, "statement_sizes must be positive and add up to the number of keys")
     if command.ttl_ms:
         rules.check_ttl(command.ttl_ms)
         if mode == UPDATE:
             raise errors.error(
-                errors.INVALID, "UPDATE keeps the time to live", hint="EXPIRE sets it, PERSIST removes it"
+                errors.INVALID, "UPDATE does not accept a TTL", hint="use EXPIRE to set a TTL, or PERSIST to remove one"
             )
     stop = call.request.on_error == pb.ON_ERROR_STOP
     return Run(mode, keys, values, sizes, command.ttl_ms, stop, reads_old(command))
@@ -259,8 +259,8 @@ def _no_pair(expression: pb.Expression) -> str:
 
     name = next(nodes_with(expression, (pb.OP_COLUMN,))).parts[0]
     if name.lower() == "value":
-        return "PUT has no old value; to count, write UPSERT visits (coalesce(value, 0) + 1)"
-    return f"text needs single quotes: {literal(short(exact(name)))}"
+        return "PUT cannot read the old value; to increment a counter, use UPSERT visits (coalesce(value, 0) + 1)"
+    return f"strings must be in single quotes: {literal(short(exact(name)))}"
 
 
 # ── the namespace ─────────────────────────────────────────────────────────────────────────────────────────────────

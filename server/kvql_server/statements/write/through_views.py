@@ -92,13 +92,13 @@ async def _source(
         below = await call.access.existing(transaction, call.principal, source)
         if below.fields and below.materialized is None:
             return source, await _record(transaction, call, source)
-        reason = f"it selects from a {below.noun}"
+        reason = f"the view selects from a {below.noun}"
     raise _not_updatable(call, name, verb, reason)
 
 
 def _not_updatable(call: Call, name: str, verb: str, reason: str) -> Error:
     sqlstate = errors.NOT_READY if call.dialect.has_specific_codes else errors.NOT_SUPPORTED
-    hint = f"{reason}; write to its tables"
+    hint = f"{reason}; write to the underlying tables instead"
     return errors.error(sqlstate, f'cannot {verb} view "{name}"', hint=hint, part=pb.PART_NAMESPACE)
 
 
@@ -129,7 +129,7 @@ async def _rewritten(transaction: Transaction, call: Call, kind: str) -> tuple[p
             raise _not_updatable(call, name, _VERBS[kind], passage.doubts[0])
         rules = (*rules, rules_of_view(passage.dialect, rules[-1]))
         if kind != "delete_rows" and not passage.columns:
-            raise _not_updatable(call, name, _VERBS[kind], "none of its columns is a column of its table")
+            raise _not_updatable(call, name, _VERBS[kind], "the view has only computed columns")
         translation = Translation(transaction, call, name, record, passage, below, rules)
         await translation.compile()
         await translation.rewrite(request)

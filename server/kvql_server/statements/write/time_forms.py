@@ -19,13 +19,13 @@ MAY_HOLD_TIME: Final = frozenset({datetime, tuple, list})
 """The types of assigned values that need the check. Subscripts and FOR wrap theirs."""
 _FORMAT: Final = 'YYYY-MM-DD"T"HH24:MI:SS.US'
 _GAINS_ZONE: Final = Notice(
-    "a time without a zone was replaced by a time in UTC",
-    f"to keep its form, assign to_char(…, '{_FORMAT}')",
+    "a timestamp without a time zone was replaced with a UTC timestamp",
+    f"to keep the original format, use to_char(…, '{_FORMAT}')",
     errors.DOUBT,
 )
 _LOSES_WIDTH: Final = Notice(
-    "a time of fixed width was replaced by a shorter one, and fields compare as texts",
-    f"to keep its form, assign to_char(…, '{_FORMAT}\"Z\"')",
+    "a fixed-width timestamp was replaced with a shorter one, which may sort differently as a string",
+    f"to keep the original format, use to_char(…, '{_FORMAT}\"Z\"')",
     errors.DOUBT,
 )
 _CHANGES: Final = (

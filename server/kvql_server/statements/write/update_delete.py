@@ -81,7 +81,7 @@ class Change:
         else:
             await call.access.existing(transaction, call.principal, namespace, WRITE)
         if has_batches and (call.request.queries or command.sources):
-            hint = "leave out BATCHES: each commit would change what the other sources return"
+            hint = "remove BATCHES, because each batch could change the rows that the next one reads"
             raise errors.error(
                 errors.NOT_SUPPORTED, "BATCHES is not supported with subqueries, FROM or USING", hint=hint
             )
@@ -176,7 +176,7 @@ def _class_for(command: batches.Command) -> type[Change]:
     if not command.members:
         return Change
     if command.HasField("batch_size"):
-        hint = "leave out BATCHES, or narrow the statement with WHERE"
+        hint = "remove BATCHES; to change fewer members at a time, add a WHERE clause"
         raise errors.error(errors.NOT_SUPPORTED, "BATCHES is not supported with MEMBERS OF", hint=hint)
     from kvql_server.statements.write.collections.changing import MemberChange
 

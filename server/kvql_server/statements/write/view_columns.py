@@ -168,7 +168,7 @@ class Translation:
         """Return the column of the source that a write to a column of the view sets."""
         column = self._column(written)
         if column not in self._passage.columns:
-            hint = "the view computes it"
+            hint = "computed columns of a view are not updatable"
             raise errors.error(
                 errors.NOT_SUPPORTED, f'cannot {verb} column "{column}" of view "{self._name}"', hint=hint
             )
@@ -367,8 +367,8 @@ def _refuse_whole_rows(expression: pb.Expression, names: Names) -> None:
         name = node.parts[0]
         is_row = node.op == pb.OP_STAR_OF or not (node.may_be_user or names.has(name))
         if len(node.parts) == 1 and is_row and names.member(name) is names.members[0]:
-            message = f"the whole row {short(name)} is not supported in a write to a view"
-            raise errors.error(errors.NOT_SUPPORTED, message, hint="name the columns")
+            message = f"whole-row reference {short(name)} is not supported when writing to a view"
+            raise errors.error(errors.NOT_SUPPORTED, message, hint="list the columns explicitly")
 
 
 def _read_from(member: Member, node: Node) -> Reference | None:

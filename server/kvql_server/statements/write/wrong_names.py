@@ -270,7 +270,7 @@ def check_item(suspect: Suspect, source: Sequence[str]) -> None:
             raise errors.error(
                 errors.UNKNOWN_COLUMN,
                 f"column {short(shown(steps))} does not exist: no row has it",
-                hint=f"{phrases.DID_YOU_MEAN.format(short(near))} if not, write {field}",
+                hint=f"{phrases.DID_YOU_MEAN.format(short(near))} if not, use {field}",
                 item=suspect.step,
                 part=pb.PART_STEP,
             ).about(suggestion=short(near))
@@ -325,14 +325,14 @@ def _refusal(builder: Builder, suspect: Suspect, why: str) -> Error:
         suggestion = short(shown(suspect.field.in_items))
         near = phrases.DID_YOU_MEAN.format(suggestion)
     if suspect.variable and not wild_depths(steps):
-        of_item = f"for a field of the item, write {short(shown((suspect.variable, *steps)))}"
-        hint = f"{of_item}; for one of the document, {near or field}"
+        of_item = f"for a field of the item, use {short(shown((suspect.variable, *steps)))}"
+        hint = f"{of_item}; for a field of the document, {near or field}"
     elif near is None:
-        hint = f"if it is meant, write {field}"
+        hint = f"if the name is correct, use {field}"
     elif phrases.is_question(near):
-        hint = f"{near} if not, write {field}"
+        hint = f"{near} if not, use {field}"
     else:
-        hint = f"{near}; for a field write {field}"
+        hint = f"{near}; to refer to a field, use {field}"
     return errors.error(
         errors.UNKNOWN_COLUMN,
         f"column {short(shown(steps))} does not exist: {why}",

@@ -57,7 +57,7 @@ class Accumulator(ABC):
         else:
             cast, test = "x::numeric", "IN ('INTEGER', 'DECIMAL', 'FLOAT')"
         # typeof works for fields and columns too, whereas key.type describes the whole value.
-        hint = f"cast the argument, as in {cast}, or leave out other types with FILTER (WHERE typeof(x) {test})"
+        hint = f"cast the argument, as in {cast}, or exclude other types with FILTER (WHERE typeof(x) {test})"
         return no_function(self._name, arguments, hint)
 
 

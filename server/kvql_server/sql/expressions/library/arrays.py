@@ -157,7 +157,7 @@ def name_of(value: Any) -> str:
     """Return a value as the name of a member. Raise error 22023 for NULL, objects and arrays."""
     if value is None or type(value) is Json:
         kind = "NULL" if value is None else "an object or array"
-        raise errors.error(errors.INVALID, f"a name in a JSON object must not be {kind}")
+        raise errors.error(errors.INVALID, f"a JSON object key must not be {kind}")
     return display(value)
 
 

@@ -31,7 +31,7 @@ from kvql_server.sql.expressions.library.types.base import Conversion
 from kvql_server.sql.expressions.library.types.numbers import Signed, is_stored_nan
 
 _JSON: Final = ("json", "jsonb")
-_ONLY_NESTED: Final = "a field of this type holds an object or an array"
+_ONLY_NESTED: Final = "a column of this type can only store an object or an array"
 
 
 def is_assignable(source: SqlType, target: SqlType) -> bool:
@@ -61,7 +61,7 @@ def adapter(source: SqlType, field: Field, rules: Rules) -> Conversion | None:
         return types.of(target, rules).adapter(types.of(source, rules))
     if not _may_fit(source, target, rules):
         message = _type_mismatch(field.name, target, source.title)
-        raise errors.error(errors.TYPE_MISMATCH, message, hint=f"a cast may help: CAST(… AS {target.title})")
+        raise errors.error(errors.TYPE_MISMATCH, message, hint=f"you might need an explicit cast: CAST(… AS {target.title})")
     return None
 
 
@@ -138,7 +138,7 @@ def storer(column: str, name: str, arguments: tuple[int, ...] = (), rules: Rules
         is_bit = {found, target} == {Type.BOOLEAN, Type.INTEGER} and value in (0, 1) and rules.dialect.assigns_bits
         if found not in taken and not is_bit:
             shown = sql.title if casts.is_spelt(sql) or sql.element_oid or target is Type.NULL else target.name
-            hint = _ONLY_NESTED if shown == "JSON" else f"a cast may help: CAST(… AS {shown})"
+            hint = _ONLY_NESTED if shown == "JSON" else f"you might need an explicit cast: CAST(… AS {shown})"
             hint = "declare the column as bytea" if target is Type.NULL else hint
             message = f"column {column} is of type {shown} but the value is {found.name}"
             error = errors.error(errors.TYPE_MISMATCH, message, hint=hint)
@@ -183,7 +183,7 @@ def _fitted(value: Any, name: str, length: int, rules: Rules) -> Any:
     if len(value.rstrip(" ") if rules.dialect.trims_excess_spaces else value) > length:
         title = named(name).title if rules.dialect.prints_standard_sql else name
         message = f"value too long for type {title.removesuffix('[]')}({length})"
-        raise errors.error(errors.TOO_LONG, message, hint=f"it has {len(value):,} characters")
+        raise errors.error(errors.TOO_LONG, message, hint=f"the value is {len(value):,} characters long")
     return value[:length]
 
 

@@ -58,11 +58,11 @@ MODULES: Final = (
 """The modules of ``kvql_server.sql`` that define functions. ``find`` loads them in turn: the usual ones first."""
 
 _MEANT: Final = {
-    ("^", Type.TEXT): "write ^= for starts with",
-    ("|", Type.TEXT): "write || to join texts, or \\| before a program at the prompt",
-    ("|", Type.BOOLEAN): "write OR",
-    ("&", Type.BOOLEAN): "write AND",
-    ("&&", Type.BOOLEAN): "write AND",
+    ("^", Type.TEXT): "to test whether a string starts with a prefix, use ^=",
+    ("|", Type.TEXT): "use || to concatenate strings, or \\| to pipe the result to a command in the shell",
+    ("|", Type.BOOLEAN): "use OR to combine conditions",
+    ("&", Type.BOOLEAN): "use AND to combine conditions",
+    ("&&", Type.BOOLEAN): "use AND to combine conditions",
 }
 """Hints for operators that mean something else in other languages."""
 _CHOSEN_MAX: Final = 256
@@ -194,11 +194,11 @@ class Function:
         if Type.NULL in types and not (self.name == "|" and Type.TEXT in types):
             return _null
         if not misfits:
-            raise no_function(self.name, arguments, f"type help {self.name} to see its arguments")
+            raise no_function(self.name, arguments, f"to see the function's arguments, run help {self.name} in the shell")
         for hint in filter(None, [_MEANT.get((self.name, kind)) for kind in types]):
             raise no_function(self.name, arguments, hint)
         wanted = next(iter(min(misfits, key=len)[0].accepts))
-        raise no_function(self.name, arguments, f"a cast may help: CAST(… AS {wanted.name})")
+        raise no_function(self.name, arguments, f"you might need an explicit cast: CAST(… AS {wanted.name})")
 
 
 def _null(*arguments: Any) -> None:

@@ -65,16 +65,16 @@ def unglued(new: Glued, old: Any, path: Sequence[str | int]) -> Any:
         if type(before) is dict and arrays.json_in(new.value) is None:
             return new.value
         cast = "jsonb" if type(before) is dict or new.value.lstrip()[0] == "[" else "text[]"
-        hint = f"to store JSON, write '…'::{cast}; to store a text, write '…'::text"
-        raise errors.error(errors.BAD_CAST, f"{name} is JSON, and the constant would replace it by a text", hint=hint)
+        hint = f"to store JSON, use '…'::{cast}; to store a string, use '…'::text"
+        raise errors.error(errors.BAD_CAST, f"{name} is JSON, and the constant would replace it with a string", hint=hint)
     if type(new.value) is Json:
         if (inside := _lost(before, json_python(new.value))) is None:
             return new.value
         name = shown((*path, *inside))
     raise errors.error(
         errors.BAD_CAST,
-        f"{name} is JSON, and || would replace it by a text",
-        hint=f'to add to it, join an object or array: || {{"a": 1}} or || ["a"]; to store a text, write {name}::text',
+        f"{name} is JSON, and || would replace it with a string",
+        hint=f'to add to the value, use an object or array, as in || {{"a": 1}} or || ["a"]; to store a string, use {name}::text',
     )
 
 

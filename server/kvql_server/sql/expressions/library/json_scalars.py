@@ -113,7 +113,7 @@ def contains_json(sql: SqlType) -> bool:
 def to_item(value: Any) -> Any:
     """Return what a JSON column, a field of ``ROW(…)`` or an item of ``jsonb[]`` stores for a value."""
     if type(value) is str and value == STORED_NULL:
-        raise errors.error("22P05", "unsupported Unicode escape sequence: \\u0000 cannot begin this JSON string")
+        raise errors.error("22P05", "unsupported Unicode escape sequence: this JSON string cannot start with \\u0000")
     return STORED_NULL if is_json_null(value) else value
 
 

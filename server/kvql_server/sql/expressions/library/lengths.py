@@ -20,8 +20,8 @@ def check_length(length: int, bytes_max: int = TEXT_BYTES_MAX) -> None:
     if length > bytes_max:
         raise errors.error(
             errors.LIMIT,
-            f"a text of {length:,} bytes is too long for an expression; the limit is {bytes_max:,}",
-            hint="split the value over several keys",
+            f"string is too long for an expression ({length:,} bytes; the limit is {bytes_max:,})",
+            hint="split the value across several keys",
         )
 
 

@@ -62,8 +62,8 @@ class Like:
         if len(text) > self._length_max:
             raise errors.error(
                 errors.LIMIT,
-                f"the LIKE pattern is too long for a text of {len(text):,} characters",
-                hint="put more % into it, or use fewer _",
+                f"the LIKE pattern is too long for a string of {len(text):,} characters",
+                hint="use fewer _ wildcards, or break up the pattern with %",
             )
         end = len(text) - len(self._last)
         if not _at(self._first, text, 0) or not _at(self._last, text, end):

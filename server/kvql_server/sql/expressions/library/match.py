@@ -164,7 +164,7 @@ def _library() -> Any:
 
         raise errors.error(
             errors.NOT_SUPPORTED,
-            "regular expressions need the package google-re2, which is not installed",
+            "regular expressions require the google-re2 package, which is not installed",
             hint=f"use LIKE, or {install_hint('google-re2')}",
         ) from None
     return re2
@@ -192,19 +192,19 @@ def _invalid(error: Exception) -> Error:
     return errors.error(
         errors.INVALID_REGEX,
         f"invalid regular expression: {shown}",
-        hint="the syntax is RE2's, which has no backreferences and no lookaround",
+        hint="KVQL uses RE2 syntax, which does not support backreferences or lookaround",
     )
 
 
 def _too_large() -> Error:
     return errors.error(
-        errors.INVALID_REGEX, "invalid regular expression: it is too large", hint="use smaller repetitions: {n,m}"
+        errors.INVALID_REGEX, "invalid regular expression: the pattern is too large", hint="use smaller repetition counts in {n,m}"
     )
 
 
 def too_costly(length: int) -> Error:
     return errors.error(
         errors.LIMIT,
-        f"the regular expression is too large for a text of {length:,} bytes",
-        hint="use smaller repetitions and classes, or LIKE",
+        f"the regular expression is too large for a string of {length:,} bytes",
+        hint="use smaller repetition counts and character classes, or use LIKE instead",
     )

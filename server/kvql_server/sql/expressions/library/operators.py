@@ -221,13 +221,13 @@ def no_operator(operator: str, *operands: Any) -> Error:
         target = "DECIMAL"  # even if this string is a whole number, the next row may have a fraction
     else:
         target = "INTEGER"
-    hint = f"a cast may help: CAST(… AS {target})"
+    hint = f"you might need an explicit cast: CAST(… AS {target})"
     if operator == "||" and Json in kinds:
-        hint = "to append a value to an array, put it into brackets: || [5]"
+        hint = "to append a value to an array, put it in brackets: || [5]"
     elif operator == "-" and Json in kinds:
-        hint = "to remove a field, write value - 'name'"
+        hint = "to remove a field, use value - 'name'"
     elif operator in ("+", "-") and kinds == {datetime, int}:
-        hint = "write the number with a unit: 7d, or n * INTERVAL '1 day'"
+        hint = "add a unit to the number, as in 7d or n * INTERVAL '1 day'"
     reason = Reason.JSON_OPERAND if Json in kinds else None
     return errors.error(errors.UNKNOWN_FUNCTION, f"operator does not exist: {shown}", hint=hint).about(reason=reason)
 
@@ -261,7 +261,7 @@ def _exact(compute: Callable[[Context], Decimal]) -> Decimal:
         result = check_decimal(compute(EXACT))
         return result or result.copy_abs()  # as in PostgreSQL, no result is a negative zero
     except DecimalException:
-        raise errors.error(errors.OVERFLOW, f"a decimal has at most {DECIMAL_DIGITS_MAX:,} digits") from None
+        raise errors.error(errors.OVERFLOW, f"decimal value has too many digits (the limit is {DECIMAL_DIGITS_MAX:,})") from None
 
 
 def add(a: Any, b: Any) -> Any:

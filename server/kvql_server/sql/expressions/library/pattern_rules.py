@@ -37,7 +37,7 @@ def with_flags(pattern: str, flags: str) -> Regex:
     is_marked = pattern.startswith(POSTGRES)
     known = "icnmpqtxws" if is_marked else "icnmpws"
     if unknown := set(flags) - set(known):
-        hint = f"the flags are {', '.join(known[:-1])} and s; regexp_replace also has g"
+        hint = f"the flags are {', '.join(known[:-1])} and s; regexp_replace also accepts g"
         raise errors.error(errors.INVALID, f"invalid regular expression option: {shorten(min(unknown))}", hint=hint)
     if is_marked:
         return _by_postgres_rules(pattern.removeprefix(POSTGRES), flags, True)

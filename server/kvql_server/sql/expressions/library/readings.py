@@ -195,12 +195,12 @@ def as_key(value: Any, *, is_ordered: bool) -> Any:
     is_whole = kind is Type.INTEGER or (kind is Type.DECIMAL and value.as_tuple().exponent == 0)
     if is_whole and not is_ordered:
         return str(value)
-    hint = "a key is a text: write it in single quotes"
+    hint = "keys are strings, so put the value in single quotes"
     if kind in NUMBERS:
         cast = "integer" if kind is Type.INTEGER else "decimal"
-        hint = f"to compare keys as numbers, write key::{cast}; to compare them as texts, use single quotes"
+        hint = f"to compare keys as numbers, use key::{cast}; to compare them as strings, use single quotes"
     elif kind is Type.JSON:
-        hint = "for a list of keys, write key = ANY (?)"
+        hint = "for a list of keys, use key = ANY (?)"
     raise errors.error(errors.UNKNOWN_FUNCTION, f"key is TEXT and cannot be compared with {kind.name}", hint=hint)
 
 

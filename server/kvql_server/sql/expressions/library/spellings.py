@@ -239,13 +239,13 @@ def notice(name: str, value: str, constant: str | None = None) -> Notice:
     options = " or ".join([f"WITH (date_format = {setting})" for setting in settings])
     advice = f"read the file {options}"
     if looks_like_iso(value):
-        advice = "write the constant as in ISO 8601, such as '2026-01-31'"
+        advice = "use an ISO 8601 constant, such as '2026-01-31'"
     elif "month" in parts:
-        advice = f"write {before_cast}::timestamp, or {advice}"
+        advice = f"use {before_cast}::timestamp, or {advice}"
     elif forms and "hour" not in parts:
-        advice = f"write {' or '.join([f'to_date({operand}, {quote(form)})' for form in forms])}, or {advice}"
+        advice = f"use {' or '.join([f'to_date({operand}, {quote(form)})' for form in forms])}, or {advice}"
     as_text = before_cast if constant is None else shorten(str(constant))
     return WarningNotice(
-        f"{name} is compared as a text, and {shown} would have another result as a time",
-        f"to compare times, {advice}; to compare texts, write {as_text}::text",
+        f"{name} is compared as a string, but {shown} would give a different result as a timestamp",
+        f"to compare times, {advice}; to compare strings, use {as_text}::text",
     )

@@ -223,7 +223,7 @@ class Discrete(Accumulator):
         if fraction is None:
             return None
         if type(fraction) not in NUMBERS:
-            raise no_function(self._name, [fraction], "write a fraction such as 0.95, or an array: [0.5, 0.95]")
+            raise no_function(self._name, [fraction], "use a fraction such as 0.95, or an array: [0.5, 0.95]")
         if not 0 <= fraction <= 1:
             raise errors.error(errors.OVERFLOW, f"percentile value {display(fraction)[:20]} is not between 0 and 1")
         return self._at(float(fraction))

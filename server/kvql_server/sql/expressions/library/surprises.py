@@ -174,7 +174,7 @@ def _division_notice(left: str | int, right: str | int, is_left_untyped: bool, h
     if has_decimals:
         message += ", although other rows have decimals"
     exact = f"{left}::numeric / {right}" if is_left_untyped else f"{left} / {right}::numeric"
-    hint = f"to keep the fraction, write {exact}; to drop it in every row, write div({left}, {right})"
+    hint = f"to keep the fraction, use {exact}; to drop it in every row, use div({left}, {right})"
     notice = Notice(message, hint, errors.DOUBT) if has_decimals else Notice(message, hint)
     return notice.about(reason=Reason.INTEGER_DIVISION)
 
@@ -189,7 +189,7 @@ def _comparison_notice(*operands: str) -> Notice:
     elif len(names) == 1:
         as_numbers += " on both sides"
         as_strings += " on both sides"
-    message = "a string that spells a number was compared with a number, and the two are never equal"
+    message = "a numeric string was compared with a number, but strings and numbers are never equal"
     message += f" ({' and '.join(names)})"
-    hint = f"to compare numbers, write {as_numbers}; to compare strings, write {as_strings}"
+    hint = f"to compare numbers, use {as_numbers}; to compare strings, use {as_strings}"
     return Notice(message, hint, errors.DOUBT).about(reason=Reason.STRING_COMPARED_WITH_NUMBER)

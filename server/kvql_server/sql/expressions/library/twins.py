@@ -339,7 +339,7 @@ def _shown(value: Any) -> str:
     return shorten(str(value)) if isinstance(value, str) else display(value)
 
 
-_WORDS: Final = {str: "the text", int: "the number", bool: "the truth value"}
+_WORDS: Final = {str: "the string", int: "the number", bool: "the boolean"}
 
 
 def _of_types(name: str, value: Any, constant: Any) -> Notice:
@@ -347,12 +347,12 @@ def _of_types(name: str, value: Any, constant: Any) -> Notice:
     kind = "TEXT" if own is str else type_of(constant).name
     return WarningNotice(
         f"{name} can be {_WORDS[other]} {_shown(value)}, which is not equal to {_WORDS[own]} {_shown(constant)}",
-        f"for {_WORDS[other]}, write {_shown(value)}; for {_WORDS[own]}, write {_shown(constant)}::{kind.lower()}",
+        f"for {_WORDS[other]}, use {_shown(value)}; for {_WORDS[own]}, use {_shown(constant)}::{kind.lower()}",
     )
 
 
 def _of_times(name: str, value: str, constant: str) -> Notice:
     return WarningNotice(
-        f"{name} is compared as a text, and {_shown(value)} would have another result as a time",
-        f"to compare times, write TIMESTAMP {_shown(constant)}; to compare texts, write {_shown(constant)}::text",
+        f"{name} is compared as a string, but {_shown(value)} would give a different result as a timestamp",
+        f"to compare times, use TIMESTAMP {_shown(constant)}; to compare strings, use {_shown(constant)}::text",
     )

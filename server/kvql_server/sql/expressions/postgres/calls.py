@@ -42,8 +42,8 @@ Plain: TypeAlias = Callable[[list[Item]], Item]
 def translated(builder: Builder, name: str, operands: list[Item], plain: Plain) -> Item:
     function = functions.find(name)
     if name in ("any", "some", "all") and len(operands) == 1:  # after other operators, the parser reads a call
-        message = f"{name.upper()} is supported only after a comparison, LIKE or a regular expression's operator"
-        hint = "write EXISTS (SELECT 1 FROM unnest(array) AS item WHERE x @> item)"
+        message = f"{name.upper()} is supported only after a comparison, LIKE or a regular expression operator"
+        hint = "use EXISTS (SELECT 1 FROM unnest(array) AS item WHERE x @> item)"
         raise errors.error(errors.NOT_SUPPORTED, message, hint=hint)
     if name in SQL_TYPES and len(operands) == 1 and _is_cast(builder, function, operands[0]):
         return cast(builder, operands[0], SQL_TYPES[name])

@@ -31,11 +31,11 @@ class Absent(Slip):
     """Inside FOR, both paths can begin with its variable."""
 
     def message(self, count: int) -> str:
-        effect = f"stores null in {name_of(self.target)}" if self.target else "replaces the whole value by NULL"
-        return f"{name_of(self.field)} is absent in {counted(count)}, so SET {effect}"
+        effect = f"stores null in {name_of(self.target)}" if self.target else "replaces the whole value with NULL"
+        return f"{name_of(self.field)} is missing from {counted(count)}, so SET {effect}"
 
     def advice(self) -> str:
-        return f"add the condition {name_of(self.field)} IS NOT MISSING, or give a default with coalesce"
+        return f"add the condition {name_of(self.field)} IS NOT MISSING, or supply a default with coalesce"
 
     def mended(self, node: Syntax, names: Names) -> Syntax:
         if not isinstance(node, ast.Update | ast.OnConflict | ast.MergeClause) or self.number >= len(node.assignments):
@@ -83,7 +83,7 @@ class OnlyInItem(Absent):
     """The item has the field that the document lacks, as in ``SET i.q = q + 1 FOR i IN items END``."""
 
     def advice(self) -> str:
-        return f"write the variable of FOR before {name_of(self.field)}"
+        return f"qualify {name_of(self.field)} with the FOR loop variable"
 
     def mended(self, node: Syntax, names: Names) -> Syntax:
         if not isinstance(node, ast.Assignment) or node.loop is None or not names.means(node.target, self.target):

@@ -36,10 +36,10 @@ class Unopened(Slip):
     meant: Path
 
     def message(self, count: int) -> str:
-        return f"{name_of(self.path)} goes through an array without [*], so no document has it"
+        return f"{name_of(self.path)} matches nothing, because the path passes through an array without [*]"
 
     def advice(self) -> str:
-        return f"{name_of(self.meant)} is the array of these values; unnest after FROM gives a row for each"
+        return f"use {name_of(self.meant)} to get an array of the values, or unnest it in FROM to get one row for each"
 
     def mended(self, node: Node, names: Names) -> Node:
         # elsewhere, as in sum(items.qty), an array would be another slip
@@ -82,7 +82,7 @@ class Ordered(Slip):
     """A path with ``[*]`` is an operand of ``<`` or its relatives."""
 
     def message(self, count: int) -> str:
-        return f"in {counted(count)}, the whole array of a path with [*] is compared with a scalar"
+        return f"in {counted(count)}, a path with [*] returns an array, which is compared with a single value"
 
     def advice(self) -> str:
         return "to compare its items, use ANY or ALL, as in 3 < ANY (items[*].qty)"

@@ -49,7 +49,7 @@ class Compared(Slip):
         return f"{found} that contains the compared value, but is not equal to it"
 
     def advice(self) -> str:
-        return "to search an array, write x IN path, without brackets; for an object, compare one of its fields"
+        return "to search an array, use x IN path, without parentheses; for an object, compare one of its fields"
 
     def is_intended(self, statement: Node, names: Names) -> bool:
         """``tags = 'a' OR 'a' IN tags`` is right for a field that can be a text or an array."""

@@ -18,10 +18,10 @@ class Hidden(Slip):
     name: str
 
     def message(self, count: int) -> str:
-        return f"{self.name} means the {self.name} of the pair, not the field that is removed from {counted(count)}"
+        return f"{self.name} refers to the pair's {self.name}, not to the field being removed from {counted(count)}"
 
     def advice(self) -> str:
-        return f"for the field, write {VALUE}.{self.name}"
+        return f"to refer to the field, use {VALUE}.{self.name}"
 
     def mended(self, node: Node, names: Names) -> Node:
         match node:

@@ -59,11 +59,11 @@ class Dotted(Slip):
     text: str
 
     def message(self, count: int) -> str:
-        start = f"{shorten(self.text)} is one name, not a path"
-        return f"{start}, so it misses the field of {counted(count)}" if count else f"{start}, and no document has it"
+        start = f"{shorten(self.text)} is treated as a single field name, not a path"
+        return f"{start}, so it does not match the nested field in {counted(count)}" if count else f"{start}, and no document has that field"
 
     def advice(self) -> str:
-        return f"write the path without quotes: {name_of(steps_in(self.text))}"
+        return f"remove the quotes from the path: {name_of(steps_in(self.text))}"
 
     def mended(self, node: Node, names: Names) -> Node:
         steps = steps_in(self.text)
@@ -191,10 +191,10 @@ class Starred(Slip):
     def message(self, count: int) -> str:
         matches = counted(count, "key" if self.path == (KEY,) else "document")
         least = "" if self.is_complete else "at least "
-        return f"* is not a wildcard in LIKE: {shorten(self.pattern)} misses {least}{matches}"
+        return f"* is not a wildcard in LIKE: {shorten(self.pattern)} fails to match {least}{matches}"
 
     def advice(self) -> str:
-        return "write % for any text"
+        return "use % to match any sequence of characters"
 
     def mended(self, node: Node, names: Names) -> Node:
         if getattr(node, "pattern", None) != ast.Literal(self.pattern):

@@ -37,10 +37,10 @@ class FromOne(Slip):
 
     def message(self, count: int) -> str:
         where = counted(count, "document" if self.name == _POSITION else "row")
-        return f"{self.name} counts from 1, but is used as a position from 0 in {where}"
+        return f"{self.name} counts from 1, but is used as a zero-based index in {where}"
 
     def advice(self) -> str:
-        return "write index_of, which counts from 0" if self.name == _POSITION else f"write {self.name} - 1"
+        return "use index_of, which counts from 0" if self.name == _POSITION else f"use {self.name} - 1"
 
     def mended(self, node: Syntax, names: Names) -> Syntax:
         match node:
@@ -67,10 +67,10 @@ class Sliced(Slip):
 
     def message(self, count: int) -> str:
         rule = f"a slice of {name_of(self.path)} counts from 1, unlike a subscript"
-        return f"{rule}, and so has other items in {counted(count)}"
+        return f"{rule}, which changes the result for {counted(count)}"
 
     def advice(self) -> str:
-        return "write slice(array, from, to), which counts from 0"
+        return "use slice(array, from, to), which counts from 0"
 
     def mended(self, node: Syntax, names: Names) -> Syntax:
         match node:

@@ -44,10 +44,10 @@ class Replaced(Slip):
 
     def message(self, count: int) -> str:
         new = "NULL" if self.new is Type.NULL else f"a value of type {self.new.name}"
-        return f"the statement replaces {counted(count, 'whole document')} by {new}"
+        return f"the statement replaces {counted(count, 'whole document')} with {new}"
 
     def advice(self) -> str:
-        return "to change one field, name it after SET"
+        return "to change a single field, use SET field = …"
 
     def mended(self, node: Node, names: Names) -> Node:
         match node:

@@ -26,6 +26,6 @@ NAME_MAX: Final = 1024
 def schema_of(call: Call) -> Schema:
     schema = sql_context(call).schema
     if not isinstance(schema, Schema):
-        hint = "use a subquery; instead of PUT, write INSERT VALUES ('k', (SELECT …))"
+        hint = "use a subquery; instead of PUT, use INSERT VALUES ('k', (SELECT …))"
         raise errors.error(errors.NOT_SUPPORTED, "only a query can read the catalog", hint=hint)
     return schema

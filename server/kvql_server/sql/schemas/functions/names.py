@@ -136,7 +136,7 @@ _define_listed("regrole", "role", "admin", errors.NO_SUCH_OBJECT, lambda call: s
 def _procedure_oid(call: Call, text: str) -> int | None:
     written = re.fullmatch(r"([^(]+)\((.*)\)\s*", text[:NAME_MAX])
     if written is None:
-        raise errors.error(errors.BAD_CAST, "expected a function with the types of its parameters in parentheses")
+        raise errors.error(errors.BAD_CAST, "expected a function name followed by its argument types in parentheses")
     name = _parts(call, written[1].strip())[-1]
     types = [read_type(call, one) for one in re.split(r",(?![\d ]*\))", written[2]) if one.strip()]
     return next((oid for oid, own in procedure_names().items() if own == name and parameters_of(oid) == types), None)

@@ -119,7 +119,7 @@ def size_in_bytes(call: Call, text: str) -> int:
     units = [unit.lower() for unit in _UNITS]
     found = re.fullmatch(_SIZE, text.lower(), re.ASCII) if len(text) <= NAME_MAX else None
     if found is None or found[2] not in ("", *units):
-        hint = f"write a number and one of the units {', '.join(_UNITS)}"
+        hint = f"use a number followed by one of these units: {', '.join(_UNITS)}"
         raise errors.error(errors.INVALID, f"invalid size: {in_double_quotes(text)}", hint=hint)
     with localcontext(prec=2 * NAME_MAX):  # the product is exact
         exact = Decimal(found[1]) * 1024 ** units.index(found[2] or "bytes")

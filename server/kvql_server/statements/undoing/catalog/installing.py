@@ -158,7 +158,7 @@ class Installation:
         if PUBLIC in record.options:
             lost.append(f"ALTER NAMESPACE {sql_table(name)} SET (public = TRUE)")
         if lost:
-            self._report.notices.append(Notice(f"the rights of others on {name} do not come back", "; ".join(lost)))
+            self._report.notices.append(Notice(f"other users' privileges on {name} are not restored", "; ".join(lost)))
         options = {option: value for option, value in record.options.items() if option not in NEVER_RESTORED}
         return replace(record, options=options, grants=(), published=0)
 

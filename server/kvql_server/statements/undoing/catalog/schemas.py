@@ -112,7 +112,7 @@ class SchemaUndo:
             if not (user.is_admin or last.belongs_to(user)):
                 message = f"permission denied to undo {self._commits.title}"
                 raise errors.error(
-                    errors.PERMISSION_DENIED, message, hint="it changed a schema or type of another user"
+                    errors.PERMISSION_DENIED, message, hint="the undo would change a schema or type that belongs to another user"
                 )
 
     # ── before the tables ─────────────────────────────────────────────────────────────────────────────────────
@@ -263,7 +263,7 @@ class SchemaUndo:
                 continue
             if (label := await labels.lacking(self._changes, table, new)) is not None:
                 message = f'cannot undo {self._commits.title}: type {new.name} no longer has the label "{label}"'
-                raise errors.error(errors.NOT_READY, message, hint="give the label its earlier name first")
+                raise errors.error(errors.NOT_READY, message, hint="rename the label back to its original name first")
 
 
 def _with_comment(sides: Sides[_Record], name: str, report: Report) -> _Record:

@@ -175,7 +175,7 @@ class Commits:
                 continue
             names = {one.name for catalog in self.catalogs if (one := catalog.stored(relation.id))}
             if storage in self._storages or await self._may_have_written(relation, names, gaps):
-                reasons.append(f"the history of {self.title_of(relation)} does not reach back so far")
+                reasons.append(f"the history of {self.title_of(relation)} does not go back that far")
                 movers |= self._movers(storage, names, has_gaps=may_have_gaps)
                 self.written = [id for id in self.written if id != relation.id]
             elif gaps:
@@ -183,10 +183,13 @@ class Commits:
         has_rest = defines or bool(self.written)
         if reasons and not (self._skips and has_rest):
             raise self.missing(reasons[0], _SKIP if has_rest else _LIST)
-        self.lost_changes += [Notice(f"skipped the changes of one table: {reason}") for reason in reasons]
+        self.lost_changes += [Notice(f"skipped the changes to one table: {reason}") for reason in reasons]
         if doubtful:
-            message = f"no history has {counted(len(gaps), 'revision')} of this range, as for a login"
-            self.notices.append(Notice(message, f"changes of {listed(sorted({*doubtful}))} among them are not undone"))
+            message = (
+                f"no history was found for {counted(len(gaps), 'revision')} in this range (logins, "
+                "for example, leave none)"
+            )
+            self.notices.append(Notice(message, f"any changes to {listed(sorted({*doubtful}))} in those revisions are not undone"))
         await self._keep_inserted(movers)
 
     def _is_known(self, name: str) -> bool:
@@ -229,17 +232,17 @@ class Commits:
                 self.staying[storage] = keys
         if count := sum(map(len, self.staying.values())):
             message = f"kept {counted(count, 'inserted row')}, which may have been moved out of a skipped table"
-            self.lost_changes.append(Notice(message, "if the rows are no last copies, remove them with DELETE"))
+            self.lost_changes.append(Notice(message, "if you have other copies of these rows, you can remove them with DELETE"))
 
     def check_numbers(self) -> None:
         newest = self.transaction.revision
         if self.before < 0:
             raise errors.error(errors.INVALID, "revision 0 is not a commit", hint=_LIST)
         if self.last <= self.before:
-            hint = f"write RESTORE REVISION {self.last} TO {self.before + 1}"
+            hint = f"use RESTORE REVISION {self.last} TO {self.before + 1}"
             raise errors.error(errors.INVALID, "the older revision must come first", hint=hint)
         if self.last > newest:
-            whose = "this transaction sees" if self.transaction.is_block else "the newest one is"
+            whose = "this transaction sees" if self.transaction.is_block else "the latest is"
             message = f"revision {self.last} is in the future"
             raise errors.error(errors.INVALID, message, hint=f"{whose} revision {newest}")
 
@@ -250,10 +253,10 @@ class Commits:
     async def _check_same_definitions(self) -> None:
         """Raise 72000 unless the oldest known definitions can stand for those before the commits."""
         if self._has_lost_definitions or not self.written:
-            raise self.missing("the history of the store does not reach back so far")
+            raise self.missing("the history of the store does not go back that far")
         with self.snapshot(self._defined_from) as snapshot:
             if await catalogs.may_have_changed(snapshot.scan, self.before, self.last, self.call.work.turn):
-                reason = "an earlier release has changed definitions then or later, and kept no history of them"
+                reason = "an older KVQL release changed the schema at or after that point without recording the change"
                 hint = f"for each table, run: RESTORE FROM name AS OF REVISION {self.before}"
                 raise self.missing(reason, f"{hint}; this also undoes its later changes")
 
@@ -308,8 +311,8 @@ class Commits:
         raise self.unknown()
 
     def unknown(self) -> Error:
-        hint = f"users, grants and purged data never come back; {_LIST}"
-        return self.missing("the history has no such change of data or definitions", hint)
+        hint = f"users, grants and purged data cannot be restored; {_LIST}"
+        return self.missing("no matching data or schema change was found in the history", hint)
 
     def title_of(self, relation: Relation) -> str:
         """Name a namespace, unless the user may not know it."""

@@ -111,7 +111,7 @@ class PartUndo:
         report.add(Group.NOT_UNDONE, *commits.lost_changes)
         report.notices += commits.notices
         if commits.lacks_definitions:
-            message = "an earlier release kept no history of definitions: only its changes of rows are undone"
+            message = "only row changes are undone, because an older KVQL release did not record schema changes"
             report.notices.append(Notice(message))
 
     async def _attempt(self, report: Report, counters: Counters, lost: Sequence[moves.Item]) -> None:

@@ -161,7 +161,7 @@ class _FlaggedPairs:
         if section.group is Group.SAVED_AGAIN:
             hint = "these values are restored; check them only if a later write was meant to set them"
             return Notice(f"{pairs}{columns}: {tally}", hint, code)
-        hint = "check them; HISTORY OF shows their earlier values"
+        hint = "check these values; you can see their earlier versions with HISTORY OF"
         return Notice(f"{pairs} may still be wrong{columns}: {tally}", hint + self._counters(), code)
 
     def _counters(self) -> str:
@@ -361,7 +361,7 @@ class Report:
             notices.append(Notice(message, self.hint or None, DOUBT))
         if self.left:
             tables = listed([f"{counted(count, noun)} of {name}" for name, count in self.left.items()])
-            notices.append(Notice(f"{tables}, because of a skipped definition", None, DOUBT))
+            notices.append(Notice(f"{tables}, because a schema change was skipped", None, DOUBT))
         notices += self._of_section(Section(Group.NOT_UNDONE), noun)
         notices += self._grouped[Group.NOT_UNDONE]
         return notices + self._of_section(Section(Group.NOT_UNDONE, is_kept=True), noun)
@@ -375,11 +375,11 @@ class Report:
         if self.overwritten.count:
             notices.append(Notice(f"{counted(self.overwritten.count, 'conflict')} overwritten: {self.overwritten}"))
         for (table, name), tally in self.assigned_counters.items():
-            message = f"subtracted from values of {table}.{short(name)} that were set later"
+            message = f"the undone change was subtracted from values of {table}.{short(name)} that were set later"
             message += f", in {counted(tally.count, noun)}: {tally.places}"
             if (table, name) in self.added_counters:
                 hint = (
-                    "other writes add to this column, so these may be corrections; without COUNTERS, MERGE keeps them"
+                    "these values may have been corrected already; to keep them, use MERGE without COUNTERS"
                 )
                 notices.append(WarningNotice(message, hint))
             else:
@@ -389,14 +389,14 @@ class Report:
     def _ungrouped(self, noun: str) -> list[Notice]:
         notices = []
         if (tally := self.last_copies).count:
-            message = f"removed the copies of data that later commits have deleted: {counted(tally.count, 'row')}"
-            hint = "they may be the last ones; to keep them, undo with ON CONFLICT DO NOTHING instead"
+            message = f"removed copies of data whose originals were deleted later: {counted(tally.count, 'row')}"
+            hint = "these may be the only remaining copies; to keep them, undo with ON CONFLICT DO NOTHING instead"
             notices.append(Notice(f"{message}: {tally.places}", hint, DOUBT))
         notices += self.notices
         if self.expired:
-            message = f"not restored, because the time to live has passed: {counted(self.expired, noun)}"
-            notices.append(Notice(message, "RESTORE FROM … AS OF starts the time to live again"))
+            message = f"did not restore {counted(self.expired, noun)} whose TTL has expired"
+            notices.append(Notice(message, "to restore expired data and restart its TTL, use RESTORE FROM … AS OF"))
         notices += [may_run_again(queue, count) for queue, count in self.jobs.items() if count]
         if self.exact:
-            notices.append(Notice(f"merged exactly with later writes: {counted(self.exact, noun)}"))
+            notices.append(Notice(f"merged cleanly with later writes: {counted(self.exact, noun)}"))
         return notices

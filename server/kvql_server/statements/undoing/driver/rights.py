@@ -29,7 +29,7 @@ async def check(commits: Commits, changed: list[Id]) -> list[Need]:
             continue
         new = after.live.get(id)
         if new is not None and new.name != old.name and not commits.call.access.may_create(commits.user):
-            raise _denied(commits, "only administrators create and rename namespaces on this server")
+            raise _denied(commits, "only administrators can create or rename namespaces on this server")
         # as with ALTER TABLE, a new foreign key needs ADMIN on its parent
         kept = {(key.name, key.parent) for key in new.record.foreign_keys} if new else set()
         parents = [key.parent for key in old.record.foreign_keys if (key.name, key.parent) not in kept]
@@ -39,7 +39,7 @@ async def check(commits: Commits, changed: list[Id]) -> list[Need]:
         wanted |= {state.column[0]: ADMIN for state in states if state.column}
         owner = states[-1].record.owner, states[-1].record.owner_id
         if not (states[-1].column or commits.user.is_admin or owner == (commits.user.name, commits.user.id)):
-            raise _denied(commits, "it changed a sequence of another user")
+            raise _denied(commits, "the undo would change a sequence that belongs to another user")
     needs = [Need(right, now.stored(id) or after.live.get(id) or before.live[id]) for id, right in wanted.items()]
     for need in needs:
         await _check_need(commits, need)
@@ -50,13 +50,13 @@ async def _check_need(commits: Commits, need: Need) -> None:
     name, record, _ = relation = need.relation
     rights = await _rights(commits, relation)
     if not rights.right or rights.published > commits.before:
-        raise _denied(commits, "it changed a namespace on which you have no right")
+        raise _denied(commits, "the undo would change a namespace on which you have no privileges")
     if rights.right < need.right:
         raise lacking(name, record, commits.user.name, need.right)
     if rights.reach is not None:
         async for page in Trails(commits, relation.storage).episodes():
             if not all(rights.reach.may_write(key) for key, _ in page):
-                raise refused(name, f"the undo needs {NAMES[WRITE]} on keys that your grants do not cover")
+                raise refused(name, f"the undo requires the {NAMES[WRITE]} privilege on keys that your grants do not cover")
 
 
 async def _rights(commits: Commits, relation: Relation) -> Rights:

@@ -327,9 +327,12 @@ class Selection:
         found = list(self.of_condition)
         if self._shortened:
             names = listed(sorted(self._shortened))
-            message = f"the history of {names} does not reach back to revision {self._first}: its older changes stay"
+            message = (
+                f"the history of {names} does not go back to revision {self._first}, "
+                "so older changes are not undone"
+            )
             if not self._has_range:
-                message = f"the history of {names} has partly expired, so any older commits that match stay as they are"
+                message = f"the history of {names} has partly expired, so any older commits that match are not undone"
             found.append(Notice(message))
         if not any(notice.reason == Reason.UNRECORDED_UNDO for notice in found):
             found += self.reverted.notices

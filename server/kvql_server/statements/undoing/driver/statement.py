@@ -42,7 +42,7 @@ async def restore_revision(transaction: Transaction, call: Call) -> Result:
             return explained(stages)
         result = await undo.run()
     except Compacted:  # the engine's message may name a namespace that the user must not know
-        raise undo.commits.missing("the history does not reach back so far") from None
+        raise undo.commits.missing("the history does not go back that far") from None
     return with_totals(stages, result.row_count, started) if call.request.mode == pb.MODE_EXPLAIN_ANALYZE else result
 
 
@@ -67,7 +67,7 @@ class Undo:
         """Find the commits and what they changed, and check the history and the user's rights."""
         command, transaction = self._command, self._transaction
         if command.whole_history and not command.HasField("where"):  # the parser can't produce such a request
-            raise errors.error(errors.INVALID, "RESTORE REVISION needs a revision or a WHERE clause")
+            raise errors.error(errors.INVALID, "RESTORE REVISION requires a revision or a WHERE clause")
         if not command.HasField("where"):
             self._newest = PartUndo(self._schema, self.commits)
             found = await self._newest.prepare()

@@ -68,7 +68,7 @@ async def _under_wrong_definition(commits: Commits, table: Relation) -> Notice |
     revisions = sorted(await readers.under_definition(commits, before, after, commits.last))
     if not revisions:
         return None
-    return readers.notice(commits, revisions, f"written {table.title} under its undone definition")
+    return readers.notice(commits, revisions, f"written to {table.title} while the undone schema change was in effect")
 
 
 def outdated_views(commits: Commits, target: Mapping[Id, Relation]) -> dict[Hashable, Notice]:
@@ -83,10 +83,10 @@ def outdated_views(commits: Commits, target: Mapping[Id, Relation]) -> dict[Hash
         if not table.record.refresh or (then is not None and then.record.refresh == table.record.refresh):
             continue
         if commits.may_read(table):
-            message = f"{table.title} may be outdated: it keeps the rows of a later REFRESH"
+            message = f"{table.title} may be out of date: it was last refreshed before this undo"
             found[table.id] = Notice(message, f"REFRESH MATERIALIZED VIEW {sql_table(name)}", DOUBT)
         else:
-            found[None] = Notice("a materialized view of another user may be outdated", "tell an administrator", DOUBT)
+            found[None] = Notice("another user's materialized view may be out of date", "ask an administrator to refresh it", DOUBT)
     return found
 
 
@@ -97,8 +97,8 @@ async def _deleted_from_successor(commits: Commits, table: Relation, target: Map
     later = [one.deleted async for one in _staying(commits, table, commits.last) if not one.expired]
     if not (count := sum(later)):
         return None
-    message = f"later commits have deleted {counted(count, 'row')} from the {table.title} that is dropped"
-    return Notice(message, f"the earlier {table.title} may still have them; delete them again")
+    message = f"later commits deleted {counted(count, 'row')} from {table.title}, which this undo drops"
+    return Notice(message, f"the restored {table.title} may still contain these rows; if so, delete them again")
 
 
 def _replaced(commits: Commits, table: Relation, target: Mapping[Id, Relation]) -> Notice | None:
@@ -108,8 +108,8 @@ def _replaced(commits: Commits, table: Relation, target: Mapping[Id, Relation]) 
         return None
     if not any(other.name == then.name and commits.may_read(other) for other in target.values()):
         return None
-    message = f"the changes of {then.title} are undone in {target[table.id].name}, because it was renamed later"
-    return Notice(message, f"today's {then.name} is another table; rows that were copied to it keep the changes")
+    message = f"{then.title} has since been renamed to {target[table.id].name}, so the changes are undone there"
+    return Notice(message, f"{then.name} is now a different table, and any rows that were copied to it are not restored")
 
 
 async def _missed_updates(commits: Commits, table: Relation, returned: Counter[int]) -> Notice | None:
@@ -138,9 +138,9 @@ async def _missed_updates(commits: Commits, table: Relation, returned: Counter[i
             # in a table of one row, each update is one of all rows
             if filled or (is_whole and any(size > 1 or write.is_whole for write in updates)):
                 count = sum([count for revision, count in returned.items() if revision < commit.revision])
-                what = f"set the added column {listed(filled)}" if filled else "updated all rows"
-                message = f"{counted(count, 'restored row')} missed revision {commit.revision}, which has {what}"
-                return Notice(f"{table.title}: {message}", "repeat the later updates for the restored rows")
+                what = f"set the new column {listed(filled)}" if filled else "updated all rows"
+                message = f"{counted(count, 'restored row')} missed revision {commit.revision}, which {what}"
+                return Notice(f"{table.title}: {message}", "run the later updates again on the restored rows")
     return None
 
 
@@ -152,8 +152,11 @@ async def _newer_than_scaling(commits: Commits, table: Relation) -> Notice | Non
             if not (write.updates and write.is_whole and write.scaled and write.table == then.name):
                 continue
             if count := sum([one.inserted async for one in _staying(commits, table, revision)]):
-                message = f"{counted(count, 'row')} came after revision {revision} had converted {write.scaled[0]}"
-                return Notice(f"{table.title}: {message}", "they stay as they are; check their unit")
+                message = (
+                    f"later commits inserted {counted(count, 'row')} after revision {revision} rescaled "
+                    f"{write.scaled[0]}"
+                )
+                return Notice(f"{table.title}: {message}", "the undo does not change these rows, so check that their values use the right unit")
     return None
 
 

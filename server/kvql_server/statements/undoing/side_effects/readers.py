@@ -112,7 +112,7 @@ def _of_readers(commits: Commits, readers: list[Reader]) -> list[Notice]:
     found = []
     for reading, deed in ((Reading.CERTAIN, "read"), (Reading.POSSIBLE, "possibly read")):
         if some := [one for one in readers if one.reading is reading]:
-            deed += f" what the undone commits had changed, and written {_writes(some)}"
+            deed += f" data changed by the undone commits, and made {_writes(some)}"
             if reading is Reading.POSSIBLE:
                 deed += f" {_LESS_CERTAIN}"
             message = _described(commits, [one.revision for one in some], deed)
@@ -132,7 +132,7 @@ async def affected_by(
     search = _Search(commits)
     readers = await search.readers()
     if not await search.has_mistake():
-        return [], [Notice(f"the history has no change in {commits.title}, so no commit is known to be affected")]
+        return [], [Notice(f"the history contains no changes for {commits.title}, so no commit is known to be affected")]
     doubtful = [one.revision for one in readers if one.reading is Reading.POSSIBLE]
     found = []
     if doubtful:

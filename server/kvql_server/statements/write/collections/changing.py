@@ -52,7 +52,7 @@ def score_of(value: Any) -> float:
 def string_of(value: Any, kind: str) -> bytes:
     """Return a value as a set or a hash stores it: as the string that Redis clients read."""
     if value is None:
-        raise errors.error(errors.INVALID, f"a {NOUNS[kind]} cannot contain NULL", hint="only a list can")
+        raise errors.error(errors.INVALID, f"a {NOUNS[kind]} cannot contain NULL", hint="to store NULL members, use a list")
     if rules.is_head(value):
         raise rules.head_error()
     return bytes_of(value)
@@ -60,7 +60,7 @@ def string_of(value: Any, kind: str) -> bytes:
 
 def no_score(key: str, kind: str) -> errors.Error:
     message = f"key {quote(key)} is a {NOUNS[kind]}, whose members have no score"
-    return errors.error(errors.WRONG_OBJECT, message, hint="only a sorted set has scores; its key.type is 'ZSET'")
+    return errors.error(errors.WRONG_OBJECT, message, hint="only sorted sets (key.type = 'ZSET') have scores")
 
 
 def by_key(keys: Iterable[str], rows: Iterable[T]) -> Iterator[tuple[str, list[T]]]:
@@ -154,7 +154,7 @@ class MemberChange(Change):
             value, _ = assignments.apply(key, replace(old, value=json_in(old.value)) if sets_fields else old, values)
         except errors.Error as e:
             if e.reason == Reason.NOT_A_DOCUMENT:  # here, key.type is the type of the collection
-                e.hint = "narrow the statement to the members that have a field f: WHERE f IS NOT MISSING"
+                e.hint = "to update only the members that have a field f, add WHERE f IS NOT MISSING"
             raise
         _check_not_joined(old.value, value)
         if sets_fields and type(old.value) is str and type(value) is Json:
@@ -184,8 +184,8 @@ def _check_not_joined(old: Any, new: Any) -> None:
         return
     added = new.replace(old, "", 1)
     if type(json_in(added)) is Json and type(json_in(old)) is Json and type(json_in(new)) is not Json:
-        message = "the member is a text that contains JSON, and || would join more JSON to it as a text"
-        raise errors.error(errors.BAD_CAST, message, hint='set a field, or write value::jsonb || {"a": 1}')
+        message = "the member is a string containing JSON, so || would concatenate the values instead of merging them"
+        raise errors.error(errors.BAD_CAST, message, hint='set a field, or use value::jsonb || {"a": 1}')
 
 
 def _facts_of_score(assignments: Assignments) -> str:
@@ -233,4 +233,4 @@ class _Renamed:
 
 def _changed_twice(key: str) -> errors.Error:
     message = f"a write in WITH has already removed members of key {quote(key)} that this statement changes"
-    return errors.error(errors.MORE_THAN_ONE_ROW, message, hint="let the writes choose different members")
+    return errors.error(errors.MORE_THAN_ONE_ROW, message, hint="make sure that each member is changed by only one part of the statement")

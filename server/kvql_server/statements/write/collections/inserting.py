@@ -64,8 +64,8 @@ async def insert(transaction: Transaction, call: Call) -> Result:
     started = time.perf_counter()
     command = call.request.insert
     if not _HANDLED.covers(command) or command.resolution not in ("", "REPLACE"):
-        message = "an INSERT of members supports only VALUES, SELECT, TTL and OR REPLACE"
-        raise errors.error(errors.NOT_SUPPORTED, message, hint="a member that exists gets the new score or value")
+        message = "INSERT INTO MEMBERS OF supports only VALUES, SELECT, TTL and OR REPLACE"
+        raise errors.error(errors.NOT_SUPPORTED, message, hint="existing members are updated automatically with the new score or value")
     if command.ttl_ms:
         rules.check_ttl(command.ttl_ms)
     namespace = call.namespace(command.namespace)
@@ -103,14 +103,14 @@ def _columns(command: pb.InsertCommand) -> list[str]:
             raise errors.error(errors.SYNTAX, message, item=item, part=pb.PART_COLUMN)
         columns.append(name)
     if KEY not in columns or not (MEMBER in columns or VALUE in columns):
-        raise errors.error(errors.INVALID, "an INSERT of members needs the column key, and value or member")
+        raise errors.error(errors.INVALID, "INSERT INTO MEMBERS OF requires a key column, and a value or member column")
     return columns
 
 
 def _check_width(given: int, wanted: int) -> None:
     if given != wanted:
         more = "expressions than target columns" if given > wanted else "target columns than expressions"
-        raise errors.error(errors.SYNTAX, f"INSERT has more {more}", hint=f"list some of {listed(_COLUMNS)}")
+        raise errors.error(errors.SYNTAX, f"INSERT has more {more}", hint=f"the available columns are {listed(_COLUMNS)}")
 
 
 async def _listed(transaction: Transaction, call: Call, width: int) -> list[Sequence[Any]]:
@@ -118,7 +118,7 @@ async def _listed(transaction: Transaction, call: Call, width: int) -> list[Sequ
     _check_width(command.width, width)
     values = await computed(transaction, call, command.values)
     if len(values) % width:
-        raise errors.error(errors.SYNTAX, "VALUES lists must all be of the same length")
+        raise errors.error(errors.SYNTAX, "VALUES lists must all be the same length")
     return list(zip(*[iter(values)] * width, strict=True))
 
 
@@ -183,7 +183,7 @@ class _Writer:
         if collection.kind != ZSET and any(row.score is not None for row in rows):
             raise no_score(collection.key, collection.kind)
         if collection.kind == LIST and not self._has_values:
-            raise errors.error(errors.INVALID, "the items of a list need the column value")
+            raise errors.error(errors.INVALID, "inserting into a list requires the value column")
         await _add(collection, rows, self._now)
         self._has_skipped |= collection.has_skipped
         if self._has_skipped and len(self._keys) > 1:  # a collection may have got no write at all
@@ -206,7 +206,10 @@ class _Writer:
                 entry = None
         self._keys.add(key)
         if kind == HASH and entry is None and document_bytes_max(record) is None:
-            message = f"namespace {self._namespace} has columns or indexes, so its hashes must be documents"
+            message = (
+                f"namespace {self._namespace} has columns or indexes, "
+                "so hashes can only be stored in it as JSON documents"
+            )
             raise errors.error(errors.NOT_SUPPORTED, message, hint="store a JSON object, or use another namespace")
         return CLASSES[kind](self._transaction, self._call, self._namespace, key, record, entry)
 
@@ -221,7 +224,7 @@ def _kind(row: _Row, present: Any) -> str:
         return LIST
     if type(row.type) is not str or row.type.lower() not in CLASSES:
         message = f"key.type must be one of {', '.join(CLASSES).upper()}"
-        raise errors.error(errors.INVALID, message, hint="write (key, key.type, member) VALUES ('tags', 'SET', 'new')")
+        raise errors.error(errors.INVALID, message, hint="for example: (key, key.type, member) VALUES ('tags', 'SET', 'new')")
     return row.type.lower()
 
 

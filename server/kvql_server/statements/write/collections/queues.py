@@ -28,7 +28,7 @@ async def push(transaction: Transaction, call: Call) -> Result:
     namespace = call.namespace()
     values = await computed(transaction, call, command.values)
     if not values:
-        raise errors.error(errors.INVALID, "PUSH needs at least one value")
+        raise errors.error(errors.INVALID, "PUSH requires at least one value")
     if call.request.needs_namespace:
         await call.access.existing(transaction, call.principal, namespace, WRITE)
     queue = await List.open(transaction, call, namespace, command.key, writes=True)
@@ -39,7 +39,7 @@ async def push(transaction: Transaction, call: Call) -> Result:
 async def pop(transaction: Transaction, call: Call) -> Result:
     command = call.request.pop
     if command.HasField("wait_ms") and call.lane.transaction is not None:
-        hint = "leave out WAIT, or run COMMIT or ROLLBACK first; in Python, connect with autocommit=True"
+        hint = "remove WAIT, or run COMMIT or ROLLBACK first; in Python, connect with autocommit=True"
         raise errors.error(errors.ACTIVE_TRANSACTION, "POP … WAIT cannot run inside a transaction", hint=hint)
     namespace = call.namespace()
     record = await call.access.existing(transaction, call.principal, namespace, WRITE)

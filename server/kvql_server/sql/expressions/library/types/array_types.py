@@ -80,7 +80,7 @@ class Array(DataType):
     def check_dimensions_allowed(self) -> None:
         """Raise error 0A000 if a second dimension could not be told from an item."""
         if self.element.stored is Type.JSON:
-            raise errors.error(errors.NOT_SUPPORTED, f"{self.sql.title} with several dimensions is not supported")
+            raise errors.error(errors.NOT_SUPPORTED, f"multidimensional {self.sql.title} is not supported")
 
     def _is_rectangular(self, value: Json) -> bool:
         level = self._items(value)

@@ -53,8 +53,8 @@ class Reference(Unsigned):
 
     def pack(self, value: Any) -> bytes:
         if type(value) is str:  # a query has replaced the OID with its name
-            message = f"a column of type {self.sql.title} cannot be sent in binary form"
-            raise errors.error(errors.NOT_SUPPORTED, message, hint="cast it to oid or text")
+            message = f"a column of type {self.sql.title} cannot be sent in binary format"
+            raise errors.error(errors.NOT_SUPPORTED, message, hint="cast the column to oid or text")
         return super().pack(value)
 
     def parse_parameter(self, data: bytes) -> str:

@@ -22,7 +22,7 @@ class Enum(Ordered):
     def spell(self, text: str) -> str:
         if text not in self._positions:
             message = f'invalid input value for enum {self.sql.title}: "{short(text)}"'
-            raise errors.error(errors.BAD_CAST, message, hint=f"the labels are {listed(self.labels)}")
+            raise errors.error(errors.BAD_CAST, message, hint=f"the valid labels are {listed(self.labels)}")
         return text
 
     def parse_parameter(self, data: bytes) -> str:

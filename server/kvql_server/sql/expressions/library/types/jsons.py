@@ -39,7 +39,7 @@ def json_value(value: Any) -> Any:
     items = arrays.items_of(f"[{value}]")
     if items is None or len(items) != 1:
         error = invalid("json", value)
-        error.hint = "a text in JSON needs double quotes: '\"a\"'; to_jsonb(…) takes a text as it is"
+        error.hint = "a JSON string must be in double quotes, as in '\"a\"'; to convert a plain string, use to_jsonb(…)"
         raise error
     return items[0]
 

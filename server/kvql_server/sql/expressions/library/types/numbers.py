@@ -201,7 +201,7 @@ class Numeric(Number):
     def parse(self, text: str) -> Decimal:
         digits = text.strip()
         if _LONG_NUMBER.fullmatch(digits):
-            raise errors.error(errors.OVERFLOW, f"a decimal has at most {DECIMAL_DIGITS_MAX:,} digits")
+            raise errors.error(errors.OVERFLOW, f"decimal value has too many digits (the limit is {DECIMAL_DIGITS_MAX:,})")
         if len(digits) > _LONG or not digits.isascii() or "_" in digits:
             raise invalid("decimal", text)
         try:
@@ -226,11 +226,11 @@ class Numeric(Number):
             raise errors.error(
                 errors.INVALID,
                 f"invalid precision or scale: numeric({precision}, {scale})",
-                hint="numeric(10, 2) has 10 digits, 2 of them after the point",
+                hint="numeric(10, 2) has 10 digits, 2 of them after the decimal point",
             )
         rounded = value.quantize(Decimal(1).scaleb(-scale), rounding=ROUND_HALF_UP, context=EXACT)
         if rounded and rounded.adjusted() >= precision - scale:
-            detail = f"more than {precision - scale} digits before the point"
+            detail = f"more than {precision - scale} digits before the decimal point"
             error = errors.error(errors.OVERFLOW, f"numeric field overflow: {detail}")
             raise error.about(postgres_message="numeric field overflow", detail=detail)
         return _without_minus_zero(rounded)

@@ -92,7 +92,7 @@ class Record(Nested):
         return b"".join(parts)
 
     def unpack(self, data: bytes) -> Any:
-        raise errors.error(errors.NOT_SUPPORTED, "a record as a parameter is not supported")
+        raise errors.error(errors.NOT_SUPPORTED, "record parameters are not supported")
 
 
 def _is_spelt_late(sql: SqlType) -> bool:
