@@ -209,7 +209,7 @@ def test_executemany_in_autocommit_commits_each_alone(auto: dbapi.Connection) ->
         cur.executemany("PUT ? ?", rows)
     assert caught.value.statement == 7
     assert caught.value.message == "key already exists: k7, at rows[7], the first of 2 that failed"
-    with pytest.raises(kvql.DataError, match=r"cannot contain white space, at rows\[1\]\n") as alone:
+    with pytest.raises(kvql.DataError, match=r"cannot contain whitespace, at rows\[1\]\n") as alone:
         auto.executemany("UPSERT ? ?", iter([("k7", 7), ("bad key", 1)]))
     assert alone.value.statement == 1
     auto.execute("UPDATE k7 old")
@@ -398,7 +398,7 @@ def test_assertions(auto: dbapi.Connection) -> None:
     assert held.description is None and held.rowcount == -1
     error = failure(auto, "ASSERT (SELECT sum(value) FROM main) = :sum, :why", {"sum": 4, "why": "no"})
     assert isinstance(error, kvql.IntegrityError) and isinstance(error, kvql.DatabaseError)
-    assert (error.sqlstate, error.message, error.hint) == ("P0004", "no", "the subquery is 3")
+    assert (error.sqlstate, error.message, error.hint) == ("P0004", "no", "the subquery returned 3")
     assert failure(auto, "ASSERT (SELECT value FROM main) = 1").sqlstate == "21000"
     error = failure(auto, "ASSERT TRUE, ?", [5])
     assert error.sqlstate == "22023" and "message must be a string" in error.message

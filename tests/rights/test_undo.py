@@ -64,7 +64,7 @@ def test_access_is_checked_for_an_undo_without_a_namespace(store: Store, ann: Se
     assert store(f"CHECK ACCESS {undo}") == [(True, None, None, "admin is an administrator")]
     [(allowed, _, _, because)] = ann(f"CHECK ACCESS {undo}")
     assert allowed is False
-    assert because.endswith("it changed a schema or type of another user")
+    assert because.endswith("the undo would change a schema or type that belongs to another user")
 
 
 def test_rights_never_come_back(store: Store, ann: Session) -> None:

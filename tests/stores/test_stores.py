@@ -38,10 +38,10 @@ def test_a_commit_from_before_the_history_of_definitions_is_undone(tmp_path: Pat
     with kvql.connect(shutil.copytree(HERE / "format-10" / "store", tmp_path / "store"), autocommit=True) as connection:
         for revision, value in ((9, 6), (8, -5)):
             notices = connection.execute(f"RESTORE REVISION {revision}").notices
-            assert any("kept no history of definitions" in one.message for one in notices)
+            assert any("did not record schema changes" in one.message for one in notices)
             assert connection.execute("SELECT value FROM values1 WHERE key = 'int'").fetchall() == [(value,)]
             connection.execute("VACUUM")
-        with pytest.raises(kvql.Error, match="an earlier release has changed definitions") as refused:
+        with pytest.raises(kvql.Error, match="an older KVQL release changed the schema") as refused:
             connection.execute("RESTORE REVISION 7 TO 20")
         assert refused.value.sqlstate == "72000"
         assert "RESTORE FROM name AS OF REVISION 6" in str(refused.value.hint)

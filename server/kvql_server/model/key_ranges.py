@@ -100,7 +100,7 @@ def denied(namespace: str, key: str | None = None, item: int = 1) -> Error:
     return errors.error(
         errors.PERMISSION_DENIED,
         f"permission denied for {what}",
-        hint="SHOW GRANTS lists your privileges",
+        hint="SHOW GRANTS lists your rights",
         item=item,
         part=part,
     ).about(subject=namespace if key is None else key)

@@ -139,7 +139,7 @@ def test_the_statement_that_failed_has_its_text(position: int) -> None:
     assert index == statement == position
     assert source == lines[position][:-1]
     assert source[span.start : span.end] == "no.good"
-    assert "keys of this namespace cannot contain dots" in message or "invalid key" in message
+    assert "keys in this namespace cannot contain dots" in message or "invalid key" in message
 
 
 def test_messages_of_columns_are_bounded_in_pairs_and_bytes() -> None:

@@ -118,7 +118,7 @@ def test_a_repeated_write_fails_for_a_date_in_another_spelling(load, column, wri
         for _ in range(12):
             assert run(f"{write} WHERE {where}", ["0"]).rowcount == 0
         for constant in ("2026-01-01", "2026-01", "12/31/2025", "Dec 31, 2025"):
-            with pytest.raises(kvql.Error, match="another result as a time"):
+            with pytest.raises(kvql.Error, match="different result as a timestamp"):
                 run(f"{write} WHERE {where}", [constant])
     assert run(f"{write} WHERE day < '2026-01-01'::text").rowcount == 1
 

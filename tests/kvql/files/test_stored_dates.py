@@ -59,7 +59,7 @@ def fill(load: Importer, kind: str, copies: int = 1) -> None:
 def doubts(load: Importer, query: str) -> list[str]:
     cursor = load.con.execute(query)
     cursor.fetchall()
-    return [one.message for one in cursor.notices if "compared as a text" in one.message]
+    return [one.message for one in cursor.notices if "compared as a string" in one.message]
 
 
 @pytest.mark.parametrize("kind", ["text", pytest.param("any", marks=pytest.mark.long)])
@@ -70,7 +70,7 @@ def test_a_write_fails_before_it_changes_wrong_rows(load: Importer, kind: str) -
         "DELETE FROM t USING cal WHERE t.day < cal.since",
         "UPDATE t SET id = 0 FROM cal WHERE cal.since > t.day",
     ]:
-        with pytest.raises(kvql.Error, match="day is compared as a text") as caught:
+        with pytest.raises(kvql.Error, match="day is compared as a string") as caught:
             load.con.execute(statement)
             pytest.fail(statement)
         assert caught.value.sqlstate == "42883" and "to_date(day, 'MM/DD/YYYY')" in caught.value.hint
@@ -83,14 +83,14 @@ def test_an_index_does_not_hide_a_missed_partner(load: Importer) -> None:
     fill(load, "text")
     load.con.execute("CREATE INDEX ON cal (since)")
     for _ in range(6):
-        with pytest.raises(kvql.Error, match="day is compared as a text"):
+        with pytest.raises(kvql.Error, match="day is compared as a string"):
             load.con.execute("DELETE FROM t WHERE NOT EXISTS (SELECT 1 FROM cal WHERE since = day)")
 
 
 def test_today_as_a_text_is_a_date(load: Importer) -> None:
     fill(load, "text")
     load.con.execute("UPDATE t SET day = '1/15/2199'")
-    with pytest.raises(kvql.Error, match="day is compared as a text"):
+    with pytest.raises(kvql.Error, match="day is compared as a string"):
         load.con.execute("DELETE FROM t WHERE day < current_date::text")
 
 
@@ -146,5 +146,5 @@ def test_the_shell_reports_a_new_table_beside_its_warning() -> None:
 def test_the_hint_for_an_expression() -> None:
     with kvql.connect(":memory:") as con:
         con.execute('PUT a {"at": "03/14/2026"}')
-        with pytest.warns(kvql.ResultWarning, match=r"write to_date\(…, 'MM/DD/YYYY'\)"):
+        with pytest.warns(kvql.ResultWarning, match=r"use to_date\(…, 'MM/DD/YYYY'\)"):
             con.execute("SELECT key WHERE coalesce(at, '') > '2026-01-01'").fetchall()

@@ -186,7 +186,7 @@ def test_kept_dates_beside_an_iso_constant_get_a_warning(load: Importer, copies:
     cursor = load.con.execute(f"SELECT count(*) FROM main WHERE c {test}")
     cursor.fetchall()
     [notice] = cursor.notices
-    assert "is compared as a text" in notice.message and "write c::timestamp" in notice.hint
+    assert "is compared as a string" in notice.message and "use c::timestamp" in notice.hint
     assert column(load, f"SELECT count(*) FROM main WHERE c::timestamp {test}") == [copies]
 
 

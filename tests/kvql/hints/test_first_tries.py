@@ -161,7 +161,7 @@ def test_a_cut_try_gets_a_valid_statement_or_none() -> None:
 def test_json_in_a_text_gets_a_cast(connection: kvql.Connection, field: str) -> None:
     connection.execute("PUT task ?", ['{"status":"FAILURE"}'])
     (notice,) = connection.execute(f"SELECT key WHERE {field} = 'FAILURE'").notices
-    cast = (notice.hint or "").partition("write ")[2]
+    cast = (notice.hint or "").partition("use ")[2]
     assert connection.execute(f"SELECT key WHERE {cast} = 'FAILURE'").fetchall() == [("task",)]
 
 
@@ -171,4 +171,4 @@ def test_a_star_in_returning_gets_the_name_of_the_table(name):
         con.execute("CREATE TABLE t (n int, site jsonb)")
         with pytest.raises(kvql.Error) as caught:
             con.execute(f"UPDATE t SET n = n RETURNING {name}.*")
-    assert caught.value.hint == "write t.*"
+    assert caught.value.hint == "use t.*"

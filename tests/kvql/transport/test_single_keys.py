@@ -46,20 +46,20 @@ def test_each_has_its_own_answer(server: Server) -> None:
             assert await outcomes(con, "PUT a 1", "PUT b 'x y'", "UPSERT a2 2") == [1, 1, 1]
             assert await outcomes(con, "PUT a 5", ("PUT ? ?", ["c", None]), "GET a", "GET none", "PUT ü 0.50") == [
                 "ERROR 23505: key already exists: a\nLINE 1: PUT a 5\n            ^\n"
-                "HINT: UPDATE replaces a value, UPSERT inserts or replaces",
+                "HINT: use UPDATE to replace the value, or UPSERT to insert or replace it",
                 1,
                 [("a", 1)],
                 "ERROR 02000: key does not exist: none\nLINE 1: GET none\n            ^^^^\n"
-                "HINT: HAS tests whether a key exists, SHOW KEYS lists all keys",
+                "HINT: use HAS to check whether a key exists, or SHOW KEYS to list all keys",
                 1,
             ]
             assert await outcomes(con, "GET ü", "GET c", "GET b", ("GET ?", ["a.b"]), "GET a") == [
                 [("ü", Decimal("0.50"))],
                 [("c", None)],
                 [("b", "x y")],
-                "ERROR 22023: invalid key 'a.b': keys of this namespace cannot contain dots\n"
+                "ERROR 22023: invalid key 'a.b': keys in this namespace cannot contain dots\n"
                 "LINE 1: GET ?\n            ^\n"
-                "HINT: to allow it: ALTER NAMESPACE shop SET (keys = 'text'); for key b of namespace a: USE a",
+                "HINT: to allow such keys: ALTER NAMESPACE shop SET (keys = 'text'); if you meant key b in namespace a, first run USE a",
                 [("a", 1)],
             ]
 

@@ -83,7 +83,7 @@ def test_changed_rights_end_a_watch(users: tuple[Any, Any], others: int) -> None
         admin.execute(REVOKE("b"))
         for ended in (lambda: usual.next(WAIT_S), lambda: user.watch("WATCH", after=before)):
             with pytest.raises(
-                kvql.OperationalError, match="72000: you may no longer read some keys of namespace shop"
+                kvql.OperationalError, match="72000: you no longer have permission to read some keys in namespace shop"
             ):
                 ended()
 

@@ -142,7 +142,7 @@ def test_another_store_at_the_same_address_is_an_error(tmp_path: Path) -> None:
         server.start()
         with server.connect("shop") as other:
             other.execute("PUT a 1")
-        with pytest.raises(kvql.OperationalError, match="not the store that was watched") as caught:
+        with pytest.raises(kvql.OperationalError, match="was started on a different store") as caught:
             watch.next(WAIT_S)
         assert caught.value.sqlstate == "72000" and watch.closed
         connection.close()

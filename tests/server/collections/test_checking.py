@@ -13,7 +13,7 @@ RANKED = "zbff000000000000061"
 SCORE = "y" + blake2b(b"a", digest_size=16).hexdigest()
 BY_KEY = {"\x01kq": 9}
 BY_TIME = {"\x01t0000000000000000009q": "q"}
-UNFIT = "its members do not fit its head, or each other"
+UNFIT = "the collection's members are inconsistent with its header or with each other"
 
 
 def reasons(head, members, schedule=None, expires_at=None):
@@ -37,7 +37,7 @@ def test_places_have_their_documented_form():
         (Head("list", 1, low=ITEM, high=ITEM), {ITEM: 1}, []),
         (Head("list", 1, low=ITEM + "1"), {ITEM: 1}, [UNFIT]),
         (Head("list", 1, high="l4"), {ITEM: 1}, [UNFIT]),
-        (Head("list"), {}, ["its head counts 0 members, but it has 0"]),
+        (Head("list"), {}, ["the collection's header records 0 members, but the actual count is 0"]),
         (Head("stream", 2, last_id=(5, 31)), {ITEM: 1, ENTRY: b""}, [UNFIT]),
         (Head("stream", 1, last_id=(5, 31)), {ENTRY: b""}, []),
         (Head("stream", 1, last_id=(5, 30)), {ENTRY: b""}, [UNFIT]),
@@ -55,4 +55,4 @@ def test_a_head_that_expires_needs_both_pairs_of_its_schedule():
     head = Head("list", 1)
     assert reasons(head, {ITEM: 1}, BY_KEY | BY_TIME, 9) == reasons(None, {ITEM: 1}, BY_KEY | BY_TIME) == []
     for schedule, expires_at in (({}, 9), (BY_KEY, 9), (BY_TIME, None), (BY_KEY | BY_TIME, None)):
-        assert reasons(head, {ITEM: 1}, schedule, expires_at) == ["its members would not expire with it"]
+        assert reasons(head, {ITEM: 1}, schedule, expires_at) == ["the collection and its members have different expiry times"]

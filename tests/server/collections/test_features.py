@@ -212,8 +212,8 @@ async def test_verify_finds_orphans_and_missing_members(tmp_path: Path) -> None:
     done = CliRunner().invoke(commands.verify, [str(tmp_path)])
     assert done.exit_code == commands.DAMAGED
     assert done.output.splitlines()[-3:-1] == [
-        "COLLECTION t, key a: it has members, but no head",
-        "COLLECTION t, key b: its head counts 2 members, but it has 1",
+        "COLLECTION t, key a: the collection has members but no header",
+        "COLLECTION t, key b: the collection's header records 2 members, but the actual count is 1",
     ]
 
 
@@ -272,6 +272,6 @@ def test_the_hint_for_a_key_with_a_dot_works():
             con.execute(f"USE {namespace}")
             with pytest.raises(kvql.DataError) as caught:
                 con.execute("PUSH a.b 7")
-            con.execute(caught.value.hint.removeprefix("to allow it: ").partition(";")[0])
+            con.execute(caught.value.hint.removeprefix("to allow such keys: ").partition(";")[0])
             con.execute("PUSH a.b 7")
             assert con.execute("SHOW KEYS").fetchall() == [("a.b",)]

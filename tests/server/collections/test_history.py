@@ -138,7 +138,7 @@ async def test_nothing_restores_a_head_whose_members_have_left_the_history(rig: 
     rig.engine.keep_history("t/members", 0, 0)
     rig.engine.tick()
     for statement in (f"RESTORE REVISION {before + 1}", f"RESTORE q AS OF REVISION {before}"):
-        with pytest.raises(Error, match="does not reach back"):
+        with pytest.raises(Error, match="does not go back"):
             await rig.run(statement)
 
 

@@ -192,7 +192,7 @@ def test_a_row_is_no_longer_than_a_message() -> None:
     request.select.from_session = False
     with memory_below(60_000_000):
         error = store.refused(request)
-    assert (error.sqlstate, error.message) == (errors.TOO_COMPLEX, "a row has at most 4,194,304 bytes")
+    assert (error.sqlstate, error.message) == (errors.TOO_COMPLEX, "row is too large (the limit is 4,194,304 bytes)")
 
 
 def wide(operand: str, *, differ: bool) -> list[str]:
@@ -215,7 +215,7 @@ def test_a_wide_row_fails_before_it_takes_the_memory() -> None:
     ):
         with memory_below(100_000_000):
             error = store.refused(statement)
-        assert (error.sqlstate, error.message) == (errors.TOO_COMPLEX, "a row has at most 67,108,864 bytes")
+        assert (error.sqlstate, error.message) == (errors.TOO_COMPLEX, "row is too large (the limit is 67,108,864 bytes)")
 
 
 @pytest.mark.long

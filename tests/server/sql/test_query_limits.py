@@ -44,13 +44,13 @@ def chain(count: int) -> str:
 @pytest.mark.parametrize(
     ("statement", "message"),
     [
-        (ENDLESS, "the recursion of WITH has not ended"),
-        ("SELECT count(*) FROM large a, large b", "a join would combine each of 40,000 rows with each of 40,000"),
+        (ENDLESS, "recursive query did not finish"),
+        ("SELECT count(*) FROM large a, large b", "it would produce every combination of 40,000 rows and 40,000 rows"),
         ("SELECT " + "(SELECT " * 1_000 + "1" + ")" * 1_000, "nested too deeply"),
         ("SELECT " + "(SELECT " * 60 + "1" + ")" * 60, "nested too deeply"),
         (chain(900), "nested too deeply"),
-        ("SELECT " + ", ".join(["(SELECT 1)"] * 1_001), "at most 1,000 subqueries"),
-        ("SELECT 1 FROM " + ", ".join(f"t t{n}" for n in range(101)), "at most 100 sources"),
+        ("SELECT " + ", ".join(["(SELECT 1)"] * 1_001), "too many subqueries in one statement (the limit is 1,000)"),
+        ("SELECT 1 FROM " + ", ".join(f"t t{n}" for n in range(101)), "too many tables in the FROM clause (the limit is 100)"),
     ],
     ids=["recursion", "cross join", "brackets", "depth", "chain", "subqueries", "sources"],
 )

@@ -61,7 +61,7 @@ EXPRESSION_CASES = {
     "ambiguous": (
         f"{TABLE}; CREATE TABLE other ({{c}} text); SELECT {{c}} FROM other, {{t}}", " or ", "c",
     ),
-    "renamed": (f"{TABLE}; CREATE TABLE other ({{c}} text); SELECT other.{{c}} FROM other {{i}}", "write ", "ic"),
+    "renamed": (f"{TABLE}; CREATE TABLE other ({{c}} text); SELECT other.{{c}} FROM other {{i}}", "use ", "ic"),
 }  # fmt: skip
 PROSE = re.compile(r"(; for | lists the ).*", re.DOTALL)
 

@@ -194,7 +194,7 @@ def test_restore_does_not_bring_back_forbidden_keys(store: TimedStore) -> None:
     store("DELETE 10.0.0.1; ALTER NAMESPACE s SET (keys = 'word')")
     for statement in ("RESTORE 10.0.0.1 AS OF REVISION ?", "RESTORE FROM s AS OF REVISION ?"):
         error = store.first.refusal(statement, [then])
-        assert (error.sqlstate, error.hint) == ("22023", "to allow it: ALTER NAMESPACE s SET (keys = 'text')")
+        assert (error.sqlstate, error.hint) == ("22023", "to allow such keys: ALTER NAMESPACE s SET (keys = 'text')")
     assert store("SELECT key FROM s AS OF REVISION ? WHERE key = '10.0.0.1'", [then]) == [("10.0.0.1",)]
     store("ALTER NAMESPACE s SET (keys = 'text'); RESTORE FROM s AS OF REVISION ?", [then])
     assert store("SHOW KEYS FROM s") == [("10.0.0.1",), ("c",)]
@@ -218,7 +218,7 @@ def test_a_watch_resumes_after_any_key(texts: Wire) -> None:
 
 def test_the_hint_reveals_nothing_about_other_users(store: TimedStore) -> None:
     store("PUT a 1")
-    assert store.first.refusal("PUT 127.0.0.1 1").hint == "to allow it: ALTER NAMESPACE main SET (keys = 'text')"
+    assert store.first.refusal("PUT 127.0.0.1 1").hint == "to allow such keys: ALTER NAMESPACE main SET (keys = 'text')"
     store("CREATE NAMESPACE hers WITH (keys = 'text')")
     from kvql_server.catalog.records import USER, User, encode
     from kvql_server.engines.base import SYSTEM_NAMESPACE, Put, Transaction
@@ -226,7 +226,7 @@ def test_the_hint_reveals_nothing_about_other_users(store: TimedStore) -> None:
     step(store.engine.commit_many([Transaction((), (Put(SYSTEM_NAMESPACE, USER + "bob", encode(User(""))),))]))
     bob = store.session(Principal("bob"), "hers")
     for statement in ("PUT 127.0.0.1 1", "UPSERT 127.0.0.1 1", "BEGIN; PUT 127.0.0.1 1"):
-        assert bob.refusal(f"USE free; {statement}").hint == "to allow it: CREATE NAMESPACE free WITH (keys = 'text')"
+        assert bob.refusal(f"USE free; {statement}").hint == "to allow such keys: CREATE NAMESPACE free WITH (keys = 'text')"
     bob("ROLLBACK")
     for statement in ("PUT 127.0.0.1 1", "UPSERT a 1, 127.0.0.1 2"):
         assert bob.refusal(f"USE hers; {statement}").sqlstate == "42501"

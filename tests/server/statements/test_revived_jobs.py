@@ -33,7 +33,7 @@ def test_the_notice(undo, jobs):
     with kvql.connect(":memory:", autocommit=True) as con:
         revisions = {name: con.execute(statement).revision for name, statement in steps.items()}
         notices = [one.message for one in con.execute(undo, revisions).notices if "may run again" in one.message]
-    expected = f"the undo brings back {jobs} of mail that a worker had taken, and may run again"
+    expected = f"the undo restores {jobs} in mail that a worker had already taken, so the work may run again"
     assert notices == ([expected] if jobs else [])
 
 

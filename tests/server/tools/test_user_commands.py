@@ -66,7 +66,7 @@ def test_refusals(run: Run) -> None:
         (("add", "user"), "x\n", "user user already exists"),
         (("passwd", "nobody"), "x\n", "user nobody does not exist"),
         (("drop", "admin"), "", "the last administrator cannot lose the ADMIN privilege"),
-        (("add", "a b"), "x\n", "no white space"),
+        (("add", "a b"), "x\n", "cannot contain whitespace"),
     ):
         done = run("users", *arguments, stdin=stdin)
         assert (done.stdout, done.returncode) == ("", exits.FAILED)

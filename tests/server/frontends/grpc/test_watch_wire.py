@@ -191,10 +191,10 @@ def test_limits_have_names(busy: Server) -> None:
     user, admin = Wire(busy, "user"), Wire(busy)
     user.execute(put([("a", 1)]))
     first, second = Watch(user, watch()), Watch(user, watch())
-    assert "a user has at most 2 watches" in refused(lambda: Watch(user, watch())).message
+    assert "too many watches for this user (the limit is 2)" in refused(lambda: Watch(user, watch())).message
     third = Watch(admin, watch())
     error = refused(lambda: Watch(admin, watch()))
-    assert error.sqlstate == "53400" and "the server has at most 3 watches" in error.message
+    assert error.sqlstate == "53400" and "too many watches on this server (the limit is 3)" in error.message
     for one in (first, second, third):
         one.call.cancel()
     sessions = pb.Request(text=pb.TextCommand(text="SHOW SESSIONS"))
@@ -204,7 +204,7 @@ def test_limits_have_names(busy: Server) -> None:
         command = watch()
         command.id = command.lane = number
         session.send(command)
-    assert "a session has at most 1 watch" in session.receive(2)[2].error.message
+    assert "too many watches in this session (the limit is 1)" in session.receive(2)[2].error.message
     session.close()
     user.close()
     admin.close()

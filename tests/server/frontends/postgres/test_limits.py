@@ -71,8 +71,8 @@ def test_another_user_is_warned_and_shown_the_limit_that_holds(server):
         user.execute(f"SET {IDLE} = 0")
         assert value(user, "SELECT set_config('statement_timeout', '10min', false)") == "2s"
         assert warnings == [
-            ("WARNING", f"{IDLE} stays at 1s, which is the limit of user user"),
-            ("WARNING", "statement_timeout stays at 2s, which is the limit of user user"),
+            ("WARNING", f"{IDLE} remains 1s, which is the limit for user user"),
+            ("WARNING", "statement_timeout remains 2s, which is the limit for user user"),
         ]
         assert code(user, "SELECT pg_sleep(30)") == "57014"
         assert code(user, "ALTER USER \"user\" SET (statement_timeout = '1h')") == "42501"

@@ -230,7 +230,7 @@ def test_examples(name: str, values: list[Any], expected: Any) -> None:
         ("sum", [timedelta(1), 1], errors.UNKNOWN_FUNCTION, "operator does not exist: INTERVAL + INTEGER"),
         ("avg", [0.5, timedelta(1)], errors.UNKNOWN_FUNCTION, "operator does not exist: INTERVAL + FLOAT"),
         ("sum", [1e308, 1e308], errors.OVERFLOW, "FLOAT out of range: overflow"),
-        ("sum", [Decimal("9e999")] * 2, errors.OVERFLOW, "a decimal has at most 1,000 digits"),
+        ("sum", [Decimal("9e999")] * 2, errors.OVERFLOW, "decimal value has too many digits (the limit is 1,000)"),
         ("sum", [timedelta.max] * 2, errors.OVERFLOW, "interval out of range"),
         ("string_agg", [(1, ",")], errors.UNKNOWN_FUNCTION, "function string_agg(INTEGER, TEXT) does not exist"),
         ("string_agg", [("a", 1)], errors.UNKNOWN_FUNCTION, "function string_agg(TEXT, INTEGER) does not exist"),
@@ -246,7 +246,7 @@ def test_the_hint_names_the_filter() -> None:
     with pytest.raises(errors.ProgrammingError) as caught:
         aggregate("sum", ["a"])
     assert caught.value.hint == (
-        "cast the argument, as in x::numeric, or leave out other types with "
+        "cast the argument, as in x::numeric, or exclude other types with "
         "FILTER (WHERE typeof(x) IN ('INTEGER', 'DECIMAL', 'FLOAT'))"
     )
 

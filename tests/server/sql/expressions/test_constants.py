@@ -98,7 +98,7 @@ def test_a_kept_plan_reads_each_constant_anew(connection):
         assert keys(connection, "SELECT key WHERE key = ?", number) == [str(number)]
         assert keys(connection, "SELECT key FROM t WHERE id = ?", str(number)) == ["ab"[number - 1]]
         [notice] = connection.execute("SELECT key FROM t WHERE key = 'a' AND zip = ?", [number]).notices
-        assert notice.message == "a comparison never matches: zip cannot be INTEGER"
+        assert notice.message == "this comparison can never match: zip cannot be INTEGER"
         connection.execute("UPDATE main SET v = v || ? WHERE key = ?", [f"[{number}]", 2])
     assert connection.get("2") == {"v": [1, 1, 2, 1, 2, 1]}
     for text in ("x", "x", "x", "[3"):
@@ -138,7 +138,7 @@ def test_indexes_and_columns_answer_as_rows_do(connection, field, seed):
         """An index does not find the texts that are the same time in another zone (rule 5.44)."""
         if isinstance(answered, str):
             return answered
-        return answered[0], [notice for notice in answered[1] if "compared as a text" not in notice.message]
+        return answered[0], [notice for notice in answered[1] if "compared as a string" not in notice.message]
 
     found = 0
     for _ in range(enough(150, soak=400)):

@@ -82,9 +82,9 @@ def test_values(name: str, arguments: tuple[Any, ...], expected: Any) -> None:
         ("^", (1, "a"), errors.UNKNOWN_FUNCTION, "operator does not exist: INTEGER ^ TEXT"),
         ("timezone", ("../../etc/passwd", DAY), errors.INVALID, "time zone '../../etc/passwd' not recognized"),
         ("timezone", ("localtime", DAY), errors.INVALID, "time zone 'localtime' not recognized"),
-        ("to_char", (DAY, "Y" * 1001), errors.INVALID, "a template has at most 1,000 characters"),
-        ("power", (Decimal(9), Decimal("9" * 900)), errors.OVERFLOW, "a decimal has at most 1,000 digits"),
-        ("exp", (Decimal("9" * 900),), errors.OVERFLOW, "a decimal has at most 1,000 digits"),
+        ("to_char", (DAY, "Y" * 1001), errors.INVALID, "format template is too long (the limit is 1,000 characters)"),
+        ("power", (Decimal(9), Decimal("9" * 900)), errors.OVERFLOW, "decimal value has too many digits (the limit is 1,000)"),
+        ("exp", (Decimal("9" * 900),), errors.OVERFLOW, "decimal value has too many digits (the limit is 1,000)"),
         ("jsonb_build_array", (DEEP,), errors.TOO_COMPLEX, "JSON is nested more than 100 levels deep"),
         ("abs", (timedelta(1),), errors.UNKNOWN_FUNCTION, "function abs(INTERVAL) does not exist"),
         ("date_trunc", ("day", 2026), errors.UNKNOWN_FUNCTION, "function date_trunc(TEXT, INTEGER) does not exist"),
@@ -95,8 +95,8 @@ def test_values(name: str, arguments: tuple[Any, ...], expected: Any) -> None:
         ("date_trunc", ("x" * 99, DAY), errors.INVALID, "timestamp units 'xxxxxxxxxxxxx...' not recognized"),
         ("date_trunc", ("decade", datetime(5, 1, 1, tzinfo=UTC)), errors.OVERFLOW, "timestamp out of range"),
         ("abs", (-(2**63),), errors.OVERFLOW, "INTEGER out of range"),
-        ("round", (Decimal("1.5"), 10**18), errors.OVERFLOW, "a decimal has at most 1,000 digits"),
-        ("round", (Decimal("9" * 1000), -1), errors.OVERFLOW, "a decimal has at most 1,000 digits"),
+        ("round", (Decimal("1.5"), 10**18), errors.OVERFLOW, "decimal value has too many digits (the limit is 1,000)"),
+        ("round", (Decimal("9" * 1000), -1), errors.OVERFLOW, "decimal value has too many digits (the limit is 1,000)"),
     ],
 )  # fmt: skip
 def test_refusals(name: str, arguments: tuple[Any, ...], code: str, message: str) -> None:
@@ -113,7 +113,7 @@ def test_hints_name_a_cast_that_helps() -> None:
     ):
         with pytest.raises(errors.Error) as caught:
             call(name, *arguments)
-        assert caught.value.hint == f"a cast may help: CAST(… AS {hint})"
+        assert caught.value.hint == f"you might need an explicit cast: CAST(… AS {hint})"
 
 
 SAMPLES = [
@@ -246,7 +246,8 @@ def test_no_text_above_four_mebibytes(make: Callable[[], Any]) -> None:
     with pytest.raises(errors.OperationalError) as caught:
         make()
     assert caught.value.sqlstate == errors.LIMIT
-    assert "bytes is too long for an expression; the limit is 4,194,304" in caught.value.message
+    assert caught.value.message.startswith("string is too long for an expression (")
+    assert caught.value.message.endswith(" bytes; the limit is 4,194,304)")
 
 
 def test_four_mebibytes_are_allowed() -> None:
@@ -279,7 +280,7 @@ def test_time_is_linear(run: Callable[[], Any]) -> None:
 
 @pytest.mark.long
 def test_searches_that_each_read_the_whole_text_are_stopped() -> None:
-    with pytest.raises(errors.OperationalError, match="too large for a text"):
+    with pytest.raises(errors.OperationalError, match="too large for a string"):
         call("regexp_count", "a" * MIB, "a*b|a")
 
 

@@ -34,9 +34,9 @@ def test_matches(pattern: str, insensitive: bool, text: str, expected: bool) -> 
         ("*", "no argument for repetition operator: *"),
         ("(?=x)", "invalid perl operator: (?="), (r"(a)\1", r"invalid escape sequence: \1"), ("\\", "trailing \\"),
         ("[b-a]", "invalid character class range: b-a"), ("a{1001}", "invalid repetition size: {1001}"),
-        ("(" + "é" * 200, "missing ): (" + "é" * 65 + "..."), (".{1000}" * 90, "it is too large"),
-        (r"\pL" * 10_000, "it is too large"), ("x{0,1000}" * 5000, "it is too large"),
-        ("x{99}" * 9000, "it is too large"),
+        ("(" + "é" * 200, "missing ): (" + "é" * 65 + "..."), (".{1000}" * 90, "pattern is too large"),
+        (r"\pL" * 10_000, "pattern is too large"), ("x{0,1000}" * 5000, "pattern is too large"),
+        ("x{99}" * 9000, "pattern is too large"),
     ],
 )  # fmt: skip
 def test_refusals(pattern: str, message: str, capfd: pytest.CaptureFixture[str]) -> None:
@@ -71,7 +71,7 @@ def test_large_pattern_times_long_text_is_refused() -> None:
     with pytest.raises(errors.OperationalError) as caught:
         compiled_regex(pattern, False)("ab" * 2 * MIB)
     assert caught.value.sqlstate == errors.LIMIT
-    assert caught.value.message == "the regular expression is too large for a text of 4,194,304 bytes"
+    assert caught.value.message == "the regular expression is too large for a string of 4,194,304 bytes"
 
 
 @pytest.mark.long
@@ -81,7 +81,7 @@ def test_searching_a_row_never_takes_seconds(pattern: str) -> None:
     regex = compiled_regex(pattern, False)
     longest = (1 << 28) // regex.size
     assert regex("a" * 10_000) is False
-    with pytest.raises(errors.OperationalError, match="too large for a text of"):
+    with pytest.raises(errors.OperationalError, match="too large for a string of"):
         regex("a" * (longest + 1))
 
 

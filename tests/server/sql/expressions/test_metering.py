@@ -27,7 +27,7 @@ def test_a_value_releases_those_from_its_place_on():
     meter = Meter(10_000)
     for place in (0, 1, 1, 0, 2):
         meter.hold("a" * 4_000, place)
-    with pytest.raises(kvql.Error, match="at most 10,000 bytes"):
+    with pytest.raises(kvql.Error, match="the limit is 10,000 bytes"):
         meter.hold(b"a" * 4_000, 3)
     meter.hold(None, 0)
     assert len(meter.hold("a" * 9_000, 3)) == 9_000
@@ -47,7 +47,7 @@ def check_operands(store):
     ):
         with memory_below(120_000_000):
             error = store.refused(f"SELECT {expression} FROM texts WHERE id = 1")
-        assert error.message == "a row has at most 67,108,864 bytes"
+        assert error.message == "row is too large (the limit is 67,108,864 bytes)"
 
 
 @pytest.mark.long
@@ -70,7 +70,7 @@ def test_the_limits_follow_the_memory_of_the_query_and_its_user():
     assert store.run(array).rows == [(False,)]
     with pytest.raises(kvql.Error, match="the limit is 67,108,864"):
         store.run(f"SELECT ARRAY[a, a, a, a] IS NULL FROM ({array.replace('IS NULL', 'AS a')}) AS arrays")
-    with pytest.raises(kvql.Error, match="at most 67,108,864 bytes"):
+    with pytest.raises(kvql.Error, match="the limit is 67,108,864 bytes"):
         store.run(operands)
 
 

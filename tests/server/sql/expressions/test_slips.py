@@ -29,7 +29,7 @@ WRITES: list[tuple[str, str, dict[str, Any]]] = [
     ("UPDATE b (NULL) COMMENT 'why'", "by NULL", {"b": B | {"value": None}}),
     ("UPDATE main SET value = 0 WHERE n = 2", "INTEGER", {"b": B | {"value": 0}}),
     ("UPDATE main SET value = n + 1", "2 whole documents", {"a": A | {"n": 2}, "b": B | {"n": 3}}),
-    ("UPDATE main SET value = value || o", "o is absent in 1 document", {"a": A | {"x": "u"}}),
+    ("UPDATE main SET value = value || o", "o is missing from 1 document", {"a": A | {"x": "u"}}),
     ('UPDATE main SET t = t || ["q"]', ONE, {"a": A | {"t": [*"abcdq"]}, "b": B | {"t": ["q"]}}),
     ("UPDATE main SET o = o - 'x'", ONE, {"a": A | {"o": {}}}),
     ("UPDATE main m SET o.x = upper(m.o.x) WHERE n > 0 OR n < 0 RETURNING key", ONE, {"a": A | {"o": {"x": "U"}}}),
@@ -211,7 +211,7 @@ def test_a_dotted_name_is_suggested_without_a_warning(con: kvql.Connection, stat
         ("REMOVE l.x-y", '"x-y"'),
         ("REMOVE l.k8s.io/name", "double quotes"),
         ("SET z = l.x-y", 'l."x-y"'),
-        ("SET i.q = q + 1 FOR i IN items END", "write i.q;"),
+        ("SET i.q = q + 1 FOR i IN items END", "use i.q;"),
     ],
 )
 def test_a_refused_name_gets_its_spelling(con: kvql.Connection, change: str, meant: str) -> None:
@@ -347,4 +347,4 @@ def test_batches_as_an_alias_gets_a_notice(write: str) -> None:
         assert not con.execute(f"{write} batches WHERE n = 0").notices
         cursor = con.execute(f"{write} BATCHES")
         assert cursor.rowcount == 1
-        assert "BATCHES is read as an alias" in cursor.notices[0].message
+        assert "BATCHES was interpreted as a table alias" in cursor.notices[0].message

@@ -149,7 +149,7 @@ def test_python_warns_only_about_likely_mistakes(con):
 def test_following_a_hint_removes_the_notice(con, template, written, results):
     [notice] = con.execute(template.format(written)).notices
     for advice, result in zip(notice.hint.split("; "), results, strict=True):
-        cursor = con.execute(template.format(advice.partition("write ")[2].replace(" and ", " = ")))
+        cursor = con.execute(template.format(advice.partition("use ")[2].replace(" and ", " = ")))
         assert (cursor.fetchall(), cursor.notices) == ([(result,)], [])
 
 

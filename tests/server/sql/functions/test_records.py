@@ -135,11 +135,11 @@ def test_the_records_are_consistent():
 
 
 def test_the_variables_of_a_path_cannot_be_null():
-    with pytest.raises(kvql.DataError, match="not an object"):
+    with pytest.raises(kvql.DataError, match="but got an object"):
         functions.get("jsonb_path_exists", Scalar).call(Json("[1]"), "$[*] ? (@ > $a)", JSON_NULL)
 
 
 def test_a_function_with_open_columns_needs_their_list(con):
-    with pytest.raises(kvql.Error, match="needs a column definition list") as caught:
+    with pytest.raises(kvql.Error, match="requires a column definition list") as caught:
         con.execute("SELECT jsonb_to_record(j) FROM t")
     assert caught.value.sqlstate == errors.SYNTAX

@@ -88,10 +88,10 @@ def test_invalid_times_and_revisions(store: TimedStore, inside: bool) -> None:
         ("REVISION ?", ["1"], "a revision must be INTEGER, not TEXT", "revision"),
         ("REVISION ?", [None], "a revision must be INTEGER, not NULL", "revision"),
         ("REVISION ?", [True], "a revision must be INTEGER, not BOOLEAN", "revision"),
-        ("TIMESTAMP now() + 1s", [], "2026-01-02T02:50:46Z is in the future", "the time is now 2026-01-02T02:50:45Z"),
-        ("TIMESTAMP ?", [None], "AS OF TIMESTAMP needs a TIMESTAMP, not NULL", "5 minutes ago"),
-        ("TIMESTAMP 5", [], "AS OF TIMESTAMP needs a TIMESTAMP, not INTEGER", "5 minutes ago"),
-        ("TIMESTAMP ?", [timedelta(minutes=5)], "AS OF TIMESTAMP needs a TIMESTAMP, not INTERVAL", "5 minutes ago"),
+        ("TIMESTAMP now() + 1s", [], "2026-01-02T02:50:46Z is in the future", "the current time is 2026-01-02T02:50:45Z"),
+        ("TIMESTAMP ?", [None], "AS OF TIMESTAMP requires a TIMESTAMP, not NULL", "5 minutes ago"),
+        ("TIMESTAMP 5", [], "AS OF TIMESTAMP requires a TIMESTAMP, not INTEGER", "5 minutes ago"),
+        ("TIMESTAMP ?", [timedelta(minutes=5)], "AS OF TIMESTAMP requires a TIMESTAMP, not INTERVAL", "5 minutes ago"),
     ]:
         text = f"SELECT * FROM main AS OF {point}"
         session = store.session()
@@ -121,11 +121,11 @@ def test_compacted_history_cannot_be_read(store: TimedStore) -> None:
     assert store("SELECT * FROM s AS OF REVISION ?", [first]) == [("a", 1)]
     store.clock.advance(300)
     error = store.first.refusal("SELECT * FROM s AS OF REVISION ?", [first])
-    assert (error.sqlstate, error.message) == ("72000", f"revision {first} has been compacted")
-    size = "67,108,864 bytes at most" if store.kind == "memory" else "as far as its share of the disk allows"
+    assert (error.sqlstate, error.message) == ("72000", f"revision {first} is no longer in the history")
+    size = "up to 67,108,864 bytes" if store.kind == "memory" else "disk space permitting"
     assert error.hint == (
-        f"the oldest revision kept is {second}; namespace s keeps 10 minutes, {size}; "
-        "to change that: ALTER NAMESPACE s SET (history = …, history_bytes = …)"
+        f"the oldest available revision is {second} (namespace s keeps history for 10 minutes, {size}); "
+        "to keep more, run ALTER NAMESPACE s SET (history = …, history_bytes = …)"
     )
     error = store.first.refusal("SELECT * FROM s AS OF TIMESTAMP ?", [at])
     assert (error.sqlstate, error.message) == ("72000", "the state at 2026-01-02T02:50:45Z has been compacted")
@@ -135,8 +135,8 @@ def test_compacted_history_cannot_be_read(store: TimedStore) -> None:
 def test_without_history_only_the_present_can_be_read(store: TimedStore) -> None:
     store("CREATE NAMESPACE s WITH (history = '0s'); USE s; PUT a 1; UPDATE a 2")
     error = store.first.refusal("SELECT * FROM s AS OF REVISION ?", [store.revision - 1])
-    assert error.message == f"revision {store.revision - 1} has been compacted"
-    assert error.hint == "namespace s keeps no history; to keep it: ALTER NAMESPACE s SET (history = '1h')"
+    assert error.message == f"revision {store.revision - 1} is no longer in the history"
+    assert error.hint == "namespace s keeps no history; to enable history, run ALTER NAMESPACE s SET (history = '1h')"
     assert store("SELECT value FROM s AS OF REVISION ?", [store.revision]) == [(2,)]
     assert store("SELECT key.event, value FROM HISTORY OF s") == [("UPDATE", 2)]
     store.clock.ticking_us = 1

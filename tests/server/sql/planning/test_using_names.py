@@ -23,7 +23,7 @@ def con():
 def test_a_query_gets_a_notice(con, tail, has_notice):
     result = con.execute(f"SELECT id FROM a JOIN b USING (id) {tail}")
     assert sorted(result.fetchall()) == [(1,), (2,)]
-    assert any("means the column of USING" in one.message for one in result.notices) == has_notice
+    assert any("refers to the USING column" in one.message for one in result.notices) == has_notice
 
 
 @pytest.mark.parametrize(

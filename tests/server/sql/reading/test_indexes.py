@@ -28,7 +28,7 @@ from tests.server.with_indexes import forced
 from tests.servers import ADMIN, PASSWORD, WAIT_S, Server
 
 SHOWS_INDEXES = re.compile("EXPLAIN|DESCRIBE|pg_indexes|SHOW CREATE", re.IGNORECASE)
-OF_OTHER_ROWS = re.compile("^NOTICE: .* would have another result as a time\nHINT: .*\n", re.MULTILINE)
+OF_OTHER_ROWS = re.compile("^NOTICE: .* would give a different result as a timestamp\nHINT: .*\n", re.MULTILINE)
 """A notice about a pair that does not match, which an index does not read."""
 OF_SKIPPED_FIELDS = re.compile("^NOTICE: no row has a field .*\n(?:HINT: .*\n)?", re.MULTILINE)
 """After OR, only the pairs that fail the first condition are asked for a field."""

@@ -178,7 +178,7 @@ def test_an_error_quotes_the_input_once(con: Any, call: str) -> None:
 def test_the_hint_for_put_names_a_statement_that_can_read_the_catalog() -> None:
     with kvql.connect(":memory:", autocommit=True) as con:
         con.execute("CREATE TABLE t (n int)")
-        with pytest.raises(kvql.NotSupportedError, match="instead of PUT, write INSERT VALUES"):
+        with pytest.raises(kvql.NotSupportedError, match="instead of PUT, use INSERT VALUES"):
             con.execute("PUT z (pg_table_size('t'))")
         assert con.execute("INSERT VALUES ('z', (SELECT pg_table_size('t')))").rowcount == 1
 

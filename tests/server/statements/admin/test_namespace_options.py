@@ -118,7 +118,7 @@ def test_history_bytes_limits_the_history(store: TimedStore) -> None:
     for n in range(40):
         store("UPSERT a ?", ["x" * 100_000 + str(n)])
     error = store.first.refusal("SELECT * FROM s AS OF REVISION ?", [first])
-    assert error.message == f"revision {first} has been compacted" and "2,000,000 bytes" in (error.hint or "")
+    assert error.message == f"revision {first} is no longer in the history" and "2,000,000 bytes" in (error.hint or "")
     assert store("SELECT length(value) FROM s AS OF REVISION ?", [store.revision - 5]) == [(100_002,)]
 
 
@@ -131,7 +131,7 @@ def test_a_store_in_process_uses_the_options(tmp_path: Path) -> None:
         connection.execute("PUT a 1")
         connection.execute("UPDATE a 2")
         (revision,) = connection.execute("SELECT key.revision FROM s").fetchone()
-        with pytest.raises(kvql.Error, match="has been compacted"):
+        with pytest.raises(kvql.Error, match="is no longer in the history"):
             connection.execute("SELECT * FROM s AS OF REVISION ?", [revision - 1]).fetchall()
 
 

@@ -76,7 +76,7 @@ def test_a_namespace_without_history_is_named_if_a_chosen_commit_wrote_to_it(con
     run(con, "PUT z 0", "CREATE NAMESPACE brief WITH (history = '0s')")
     run(con, "*BEGIN", "*PUT a 1", "*INSERT INTO brief VALUES ('a', 1)", "*COMMIT")
     [notice] = con.execute("SHOW DIFF REVISION WHERE comment = 'mine'").notices
-    assert notice.message.startswith("the history of brief does not reach back")
+    assert notice.message.startswith("the history of brief does not go back")
 
 
 def test_an_empty_answer_is_explained(con):
@@ -85,7 +85,7 @@ def test_an_empty_answer_is_explained(con):
     assert cursor.fetchall() == []
     assert [notice.message for notice in cursor.notices] == [
         "no commit matches the condition",
-        "the history of brief does not reach back to revision 1",
+        "the history of brief does not go back to revision 1",
     ]
     for clauses, message in (("1 TO 9 WHERE TRUE", "in the future"), ("WHERE nope = 1", "column nope does not exist")):
         with pytest.raises(kvql.Error, match=message):

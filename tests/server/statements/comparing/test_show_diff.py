@@ -122,7 +122,7 @@ def test_ended_and_erased_history_is_not_taken_for_no_change(con):
     con.execute("CREATE NAMESPACE brief WITH (history = '0s')")
     kept = commit(con, "PUT a 1, secret 2")
     lost = commit(con, "INSERT INTO brief (key, value) VALUES ('a', 1)")
-    with pytest.raises(kvql.Error, match="has been compacted"):
+    with pytest.raises(kvql.Error, match="is no longer in the history"):
         diff(con, "REVISION ?", lost)
     assert con.execute("SHOW DIFF REVISION ?", [kept]).notices == []
     with pytest.warns(kvql.ResultWarning, match="not compared.*brief"):
@@ -131,7 +131,7 @@ def test_ended_and_erased_history_is_not_taken_for_no_change(con):
     with pytest.warns(kvql.ResultWarning, match="not compared.*brief"):
         cursor = con.execute("SHOW DIFF REVISION ? TO ?", [kept, lost])
     assert cursor.fetchall() == [("INSERT", "main", "a", None, None, 1)]
-    assert "PURGE has erased" in cursor.notices[0].message
+    assert "erased by PURGE" in cursor.notices[0].message
 
 
 def test_a_user_sees_only_readable_keys_on_each_port():

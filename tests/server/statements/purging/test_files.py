@@ -44,7 +44,7 @@ def test_only_the_files_with_the_row_are_rewritten(folder, monkeypatch):
 @pytest.mark.checkpoints
 def test_an_engine_that_cannot_erase_refuses():
     run = OnDisk(Disk(), with_checkpoints)
-    with pytest.raises(kvql.Error, match="PURGE FROM is not supported: another database") as caught:
+    with pytest.raises(kvql.Error, match="PURGE FROM is not supported on this store, because the underlying") as caught:
         run("PUT a 1; PURGE FROM main WHERE key = 'a'")
     assert caught.value.sqlstate == "0A000" and run("COUNT") == [(1,)]
     run.engine.close_now()

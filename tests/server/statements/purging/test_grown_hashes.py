@@ -63,10 +63,10 @@ async def test_both_forms_are_erased(purge, tmp_path, commands, condition):
 @pytest.mark.parametrize(
     ("commands", "notice"),
     [
-        ([GROW], "large hashes stay"),
-        (["MULTI", "DEL h", GROW, "EXEC", "DEL h"], "or other rows: key h"),
-        ([GROW.replace("HSET h", "HSET g"), "RENAME g h", "DEL h"], "has not searched"),
-        (["DEL h", GROW, "DEL h"], "has not searched"),
+        ([GROW], "large hashes are not purged"),
+        (["MULTI", "DEL h", GROW, "EXEC", "DEL h"], "of the purged data: key h"),
+        ([GROW.replace("HSET h", "HSET g"), "RENAME g h", "DEL h"], "did not search"),
+        (["DEL h", GROW, "DEL h"], "did not search"),
     ],
 )
 async def test_a_present_or_other_hash_stays(purge, tmp_path, commands, notice):
@@ -86,5 +86,5 @@ async def test_a_present_or_other_hash_stays(purge, tmp_path, commands, notice):
 )
 async def test_a_value_that_a_collection_has_replaced_stays(purge, tmp_path, commands, is_doubtful):
     _, notices = await purge(commands, "key.type IN ('HASH', 'LIST')")
-    assert ("or other rows: key h" in notices) == is_doubtful
+    assert ("of the purged data: key h" in notices) == is_doubtful
     assert holders(tmp_path, "ann@example.org")

@@ -35,7 +35,7 @@ def versions(store):
 
 
 def warnings(store):
-    return [notice for notice in store.notices if "may be earlier" in notice or "together" in notice]
+    return [notice for notice in store.notices if "may be earlier" in notice or "given new keys" in notice]
 
 
 def test_the_child_of_another_parent_is_no_earlier_version(store):
@@ -77,7 +77,7 @@ def test_keys_that_change_their_order(store):
 def test_a_match_by_order_is_reported(store, is_older):
     store(f"{TABLE}; INSERT INTO t (id) VALUES ('a'), ('b'); UPDATE t SET id = translate(id, 'ab', 'xy')")
     store("DRY RUN PURGE FROM t WHERE id = 'y'")
-    assert warnings(store) == ["the keys of equal rows of t have changed together in revision 4"] * is_older
+    assert warnings(store) == ["several identical rows of t were given new keys in revision 4"] * is_older
 
 
 @pytest.mark.parametrize(
@@ -135,7 +135,7 @@ def test_a_commit_is_chosen_by_its_comment_if_one_of_its_tables_was_erased(store
 def test_a_dropped_table_with_references_is_named(store):
     store(f"{TABLE}; CREATE TABLE orders (buyer text REFERENCES t); INSERT INTO t (id) VALUES ('ann')")
     store("INSERT INTO orders VALUES ('ann'); DROP TABLE orders, audit; PURGE FROM t WHERE id = 'ann'")
-    assert [notice.partition(" may ")[0] for notice in store.notices] == ["a dropped table with the name orders"]
+    assert [notice.partition(" may ")[0] for notice in store.notices] == ["a dropped table named orders"]
 
 
 CHANGE = "SET id = 'new', name = 'Other', plan = 'x'"

@@ -63,9 +63,9 @@ def test_other_rows_can_be_undone(store):
     store(PURGE)
     for statement, count in ((only_hers, 0), (accident, 1)):
         store(f"RESTORE REVISION {statement}")
-        assert (store.count, store.notices) == (count, ["skipped 1 change of rows that PURGE has erased"])
+        assert (store.count, store.notices) == (count, ["skipped 1 change to rows that were erased by PURGE"])
     store("RESTORE FROM people AS OF REVISION 2")
-    assert "PURGE has erased" in store.notices[0]
+    assert "erased by PURGE" in store.notices[0]
     assert store("SELECT * FROM people") == [("bob", "Bob", "free")]
 
 
@@ -77,7 +77,7 @@ def test_an_undo_of_chosen_commits_skips_the_erased_rows(store, option):
     store("DELETE FROM t COMMENT 'job'")
     last = store.revision_of("PURGE FROM t WHERE id = 'secret'; INSERT INTO t VALUES ('c', 'z', 0)")
     store(f"RESTORE REVISION {first} TO {last} WHERE comment = 'job' {option}")
-    assert "skipped 2 changes of rows that PURGE has erased" in store.notices
+    assert "skipped 2 changes to rows that were erased by PURGE" in store.notices
     assert store("SELECT * FROM t") == [("b", "y", 1), ("c", "z", 0)]
 
 
@@ -319,7 +319,7 @@ def test_an_absent_field_is_accepted_after_value(store):
     store("""INSERT INTO main SELECT 'k' || g, {"n": 1} FROM generate_series(1, 1100) g""")
     store('PUT z {"email": 1}; DELETE FROM main')
     error = refusal(store, "PURGE FROM main WHERE emial IS NULL")
-    assert error.hint == "if it is meant, write value.emial"
+    assert error.hint == "if the name is correct, use value.emial"
     store("PURGE FROM main WHERE value.emial IS NULL")
     assert store.count == 1101
 

@@ -88,7 +88,7 @@ def test_check_access_reports_that_referencing_tables_are_not_checked(con):
     answer = con.execute("CHECK ACCESS AS clerk PURGE FROM people WHERE id = 'bob'")
     assert [row[:3] for row in answer] == [(True, "ADMIN", "people")]
     [notice] = answer.notices
-    assert notice.message == "PURGE also needs ADMIN on each table that it reaches through a foreign key"
+    assert notice.message == "PURGE also requires the ADMIN privilege on every table that it affects through a foreign key"
     for other in ("PURGE FROM people", "AS clerk DELETE FROM people"):
         assert not con.execute(f"CHECK ACCESS {other} WHERE id = 'bob'").notices
 
@@ -112,7 +112,7 @@ def test_a_later_watch_never_sees_the_row_and_fails_if_it_has_missed_its_deletio
     assert events == [("PUT", "bob"), ("UPDATE", "bob"), ("DELETE", "bob")]
     with con.watch(f"WATCH people FROM REVISION {inserted}", timeout=30) as watch:
         assert next(watch).key == "bob"
-        with pytest.raises(kvql.Error, match="that is now erased") as caught:
+        with pytest.raises(kvql.Error, match="has since been erased") as caught:
             next(watch)
     assert caught.value.sqlstate == "72000"
 

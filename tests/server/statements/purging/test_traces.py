@@ -92,9 +92,9 @@ def test_a_list_of_keys_spares_the_deleted_rows_between_them(store):
 def test_members_are_searched_only_on_request(store, later):
     store("PUSH jobs 'ann'")
     members = f"MEMBERS OF main AS OF REVISION {store.revision}"
-    assert "has not searched" in notices(store.first, f"{later}; PURGE FROM main WHERE value::text = 'ann'")
+    assert "did not search" in notices(store.first, f"{later}; PURGE FROM main WHERE value::text = 'ann'")
     search = f"PURGE FROM main WHERE value::text = 'ann' OR key IN (SELECT key FROM {members} WHERE value = 'ann')"
-    assert "has not searched" not in notices(store.first, search)
+    assert "did not search" not in notices(store.first, search)
     assert store(f"SELECT value FROM {members}") == []
 
 
@@ -103,7 +103,7 @@ def test_a_dropped_table_with_the_name_or_a_reference_is_reported(store, table):
     store(f"CREATE TABLE posts (author text REFERENCES people); DROP TABLE {table} CASCADE")
     store("CREATE TABLE IF NOT EXISTS people (id text); CREATE TABLE cats (n int); DROP TABLE cats")
     said = notices(store.first, PURGE)
-    assert (f"dropped table with the name {table}" in said, "cats" in said) == (True, False)
+    assert (f"dropped table named {table}" in said, "cats" in said) == (True, False)
 
 
 # ── references ────────────────────────────────────────────────────────────────────────────────────────────────────────

@@ -90,7 +90,7 @@ def test_the_commits_of_other_keys_are_not_read(con, monkeypatch):
 
 def test_a_condition_that_cannot_find_the_row_says_so(con):
     [notice] = con.execute("SHOW HISTORY OF c WHERE key = '2'").notices
-    assert (notice.message, notice.hint) == ("no row has the key '2'", "write id = 2")
+    assert (notice.message, notice.hint) == ("no row has the key '2'", "use id = 2")
     for clauses in ("OF c WHERE name = 'b'", "WHERE id = 2"):
         with pytest.raises(kvql.ProgrammingError, match="does not exist"):
             revisions(con, clauses)

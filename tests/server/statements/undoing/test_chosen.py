@@ -178,7 +178,7 @@ def test_a_table_without_history_is_named_and_blocks_nothing(store: Store) -> No
     undo = store.release(["!DELETE s2", "DELETE FROM tickets", "!DELETE s1"])
     result = store.first.result(undo)
     assert result.row_count == 2
-    assert result.notices[0].message.startswith("the history of tickets does not reach back")
+    assert result.notices[0].message.startswith("the history of tickets does not go back")
 
 
 def test_rows_that_were_copied_out_of_a_table_without_history_stay(store: Store) -> None:

@@ -196,7 +196,7 @@ def test_too_many_reads_count_as_the_whole_table_and_are_less_certain(con, monke
     certain = read_and_write(con, OF_PEN)
     assert few not in affected(con, wrong)
     first, second = con.execute(f"RESTORE REVISION {wrong}").notices
-    assert first.message.endswith(f"had changed, and written 1 change to log: revision {certain}")
+    assert first.message.endswith(f"the undone commits, and made 1 change to log: revision {certain}")
     assert "less certain" in second.message and second.message.endswith(f"revision {many}")
     assert (first.sqlstate, second.sqlstate) == (errors.DOUBT, errors.DOUBT)
 

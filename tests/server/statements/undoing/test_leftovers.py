@@ -39,7 +39,7 @@ def said(store: Store, undo: str) -> str:
 def test_a_copy_outlives_its_original(store: Store, commits: list[str], copies: str, count: int) -> None:
     undo = store.release(commits)
     store("BEGIN")
-    assert f"removed the copies of data that later commits have deleted: {count} row" in said(store, undo)
+    assert f"removed copies of data whose originals were deleted later: {count} row" in said(store, undo)
     store("ROLLBACK")
     assert "copy of data that is not restored" in said(store, undo + " ON CONFLICT DO NOTHING")
     assert sorted(store(f"SELECT {copies}")) == [("cup",), ("pot",), ("urn",)][:count]
@@ -70,16 +70,16 @@ def test_unrelated_work_is_no_reason_for_a_notice(store: Store, commits: list[st
         ),
         (
             ["!DELETE FROM t WHERE id = 3", "ALTER TABLE t ADD n int", "UPDATE t SET n = 1 WHERE id = 1"],
-            "which has set the added column n",
+            "which set the new column n",
         ),
         (["!UPDATE t SET price = 0 WHERE id > 1", IN_CENTS], "2 rows had changes in columns that were dropped later"),
         (
             ["!UPDATE t SET price = 0 WHERE id = 1", IN_CENTS, "!UPDATE t SET name = '' WHERE id = 2"],
             "1 row had changes in columns that were dropped later: price",
         ),
-        (["!UPDATE t SET price = price * 100", "INSERT INTO t VALUES (4, 'jar', 4000)"], "1 row came after revision"),
-        (["!UPDATE t SET price = 0", REBUILT], "the changes of table t are undone in old"),
-        (["!" + REBUILT, "DELETE FROM t WHERE id < 3"], "later commits have deleted 2 rows"),
+        (["!UPDATE t SET price = price * 100", "INSERT INTO t VALUES (4, 'jar', 4000)"], "inserted 1 row after revision"),
+        (["!UPDATE t SET price = 0", REBUILT], "table t has since been renamed to old, so the changes are undone"),
+        (["!" + REBUILT, "DELETE FROM t WHERE id < 3"], "later commits deleted 2 rows"),
     ],
 )
 def test_a_notice_counts_what_stays_wrong(store: Store, commits: list[str], notice: str) -> None:

@@ -21,7 +21,7 @@ def test_a_pair_expires_as_if_nothing_had_happened(store: Store, is_removed: boo
     if is_removed:
         store.engine.tick()
     result = store.first.result(undo)
-    assert result.notices[0].message.endswith("has passed: 2 pairs")
+    assert result.notices[0].message.endswith("2 pairs whose TTL has expired")
     assert store("SELECT key, key.ttl IS NULL FROM main") == [("doc", True), ("s1", False), ("s2", True)]
 
 

@@ -31,7 +31,7 @@ def test_a_later_write_of_another_table_blocks_nothing(store):
     last = store.revision_of("CREATE ROLE staff; UPDATE kept SET n = 3")
     store("INSERT INTO live VALUES (3)")
     assert store(f"RESTORE REVISION {first} TO {last}") is None
-    assert store.notices[0] == "no history has 1 revision of this range, as for a login"
+    assert store.notices[0] == "no history was found for 1 revision in this range (logins, for example, leave none)"
     assert len(store.notices) == 2 and store.notices[1].startswith("this undoes ")
     assert store("SELECT n FROM kept") == [(1,)]
 
@@ -42,7 +42,7 @@ def test_do_nothing_undoes_the_other_tables(store, loss):
     store(loss)
     assert blocked(store, f"RESTORE REVISION {commit}")
     store(f"RESTORE REVISION {commit} ON CONFLICT DO NOTHING")
-    assert len(store.notices) == 1 and store.notices[0].startswith("not undone: skipped the changes of one table")
+    assert len(store.notices) == 1 and store.notices[0].startswith("not undone: skipped the changes to one table")
     assert store("SELECT id FROM kept") == [(10,)]
 
 

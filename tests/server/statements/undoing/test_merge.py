@@ -77,7 +77,7 @@ def test_each_row_is_decided_and_only_the_doubtful_ones_are_named(bank: Store) -
     assert warning.message.endswith("in 1 row: a (id)=(2)")
     left, kept, refunded, exact = said(bank, bank.first.refusal(undo).hint)
     assert bank("SELECT bal FROM a") == [(105,), (100,), (140,), (130,), (100,)]
-    assert exact == "merged exactly with later writes: 1 row"
+    assert exact == "merged cleanly with later writes: 1 row"
     assert kept == "not undone: later changes kept in 1 row (1 in a.bal): a (id)=(2): bal was changed later"
     assert left.startswith("not undone: 1 row may still be wrong: a (id)=(3): bal")
     assert refunded.startswith("computed from the mistake: 1 row may still be wrong: a (id)=(4): bal")

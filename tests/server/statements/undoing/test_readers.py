@@ -91,7 +91,7 @@ STORIES = [
 
 
 def named(ask, notices):
-    doubts = [one for one in notices if "read what the undone commits" in one.message]
+    doubts = [one for one in notices if "read data changed by the undone commits" in one.message]
     assert [one.sqlstate for one in doubts] in ([], [errors.DOUBT], [errors.DOUBT] * 2)  # certain and less certain
     return sorted({row[0] for one in doubts for row in ask(one.hint)})
 
@@ -147,7 +147,7 @@ def test_a_constraint_reads_for_its_statement(setup, mistake, later):
         expected = [store.revision] if later.startswith("!") else []
         notices = store.first.result(f"{undo} ON CONFLICT MERGE").notices
         assert named(store, notices) == expected
-        assert not (expected and any("merged exactly" in one.message for one in notices))
+        assert not (expected and any("merged cleanly" in one.message for one in notices))
         assert errors.STILL_WRONG not in [one.sqlstate for one in notices]  # the result may be right
 
 
@@ -164,7 +164,7 @@ def test_each_write_that_took_a_wrong_default_is_named(is_repaired):
         if is_repaired:
             store("ALTER TABLE u ALTER x DROP DEFAULT")
         notices = store.first.result(f"{undo} ON CONFLICT MERGE").notices
-        [hint] = [one.hint for one in notices if "under its undone definition" in one.message]
+        [hint] = [one.hint for one in notices if "while the undone schema change was in effect" in one.message]
         assert sorted(row[0] for row in store(hint)) == list(range(first, first + 4))
 
 

@@ -95,7 +95,7 @@ def test_no_damage_leads_to_another_position() -> None:
         damaged |= {position.upper(), position + " ", position + position, position * 100}
         for text in damaged - {position}:
             error = failure(store, "WATCH main", text)
-            assert error.sqlstate == "22023" and "invalid position" in error.message, text
+            assert error.sqlstate == "22023" and "invalid watch position" in error.message, text
     for forged in ("00", "90", "c0", "zz", "1.61", f"9.61.{between}", f"-1.61.{server}", f"{2**64}.61.{server}"):
         assert failure(store, "WATCH main", with_checksum(forged)).sqlstate == "22023", forged
     store.close()

@@ -172,7 +172,7 @@ def test_all_commits_restore_the_same_moment(local: Client, monkeypatch: pytest.
     session.on_commit = None
     [result] = session.execute(request)
     assert (result.row_count, set(values(local))) == (2, {0})
-    assert [notice.message for notice in result.notices] == ["1 key did not exist then and was deleted"]
+    assert [notice.message for notice in result.notices] == ["1 key did not exist at that point and was deleted"]
 
 
 def test_a_restore_does_not_push_out_the_history_that_it_needs(local: Client) -> None:
@@ -276,7 +276,7 @@ def test_the_refusal_of_a_large_change_names_batches(tmp_path: Path) -> None:
                 client.run("PUT " + ", ".join(f"k{n:03} 0" for n in range(start, start + 50)))
             error = refused(client, ADD)
             assert error.sqlstate == "53400"
-            assert error.hint == "to update the pairs in many commits: UPDATE main SET … BATCHES"
+            assert error.hint == "to update the pairs in several smaller commits, use UPDATE main SET … BATCHES"
             assert "DELETE FROM main … BATCHES" in (refused(client, "DELETE FROM main").hint or "")
             assert client.run(f"{ADD} BATCHES OF 50").row_count == PAIRS
     finally:
@@ -305,4 +305,4 @@ def test_the_messages_for_a_table_count_rows(local: Client) -> None:
     assert error.message.endswith("before that, 2 rows were updated in 2 commits")
     local.run("DELETE FROM t WHERE id > 1")
     [notice] = local.run(f"RESTORE FROM t AS OF REVISION {empty}").notices
-    assert notice.message == "1 row did not exist then and was deleted"
+    assert notice.message == "1 row did not exist at that point and was deleted"

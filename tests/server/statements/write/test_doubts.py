@@ -124,7 +124,7 @@ def test_purge_says_that_it_has_not_searched_members(con, is_deleted):
     for condition in ("key = 'f'", "key = 'f' AND email = 'a'", "key LIKE 'f%' AND email = 'a'"):
         assert outcome(con, f"DRY RUN PURGE FROM main WHERE {condition}") == (1, "")
     for count in (1, 0):
-        expected = (count, "PURGE has not searched the members of collections in main")
+        expected = (count, "PURGE did not search the members of collections in main")
         assert outcome(con, "PURGE FROM main WHERE email = 'a'") == expected
     assert outcome(con, "PURGE FROM main WHERE key = 'uploads'") == (1, "")
     assert outcome(con, "PURGE FROM main WHERE email = 'a'") == (0, "")

@@ -138,9 +138,9 @@ def test_lost_commits_can_be_accepted_after_a_warning(console, admin, agent):
     update(agent, 1)
     admin.run("DROP NAMESPACE stock PURGE")
     console.press("Alt+a")
-    expect(console[".account"]).to_contain_text("the history has lost changes from 1 unreviewed commit")
+    expect(console[".account"]).to_contain_text("the history no longer contains some changes from 1 unreviewed commit")
     console.click("Accept shown")
-    expect(console["dialog"]).to_contain_text("the history has lost")
+    expect(console["dialog"]).to_contain_text("the history no longer contains")
     confirm(console)
     expect(console[".account"]).to_contain_text("There is nothing to review.")
 

@@ -103,7 +103,7 @@ def test_a_table_of_a_schema_with_an_enum(load_console, admin):
     expect(console["dialog"]).to_contain_text('app."State"')
     console["[name=state]"].fill("lost")
     console.click("Preview")
-    expect(console["dialog [role=alert]"]).to_contain_text("the labels are new, done")
+    expect(console["dialog [role=alert]"]).to_contain_text("the valid labels are new, done")
     console["[name=state]"].fill("done")
     console.click("Preview")
     apply(console)

@@ -117,7 +117,7 @@ def test_an_undo_names_the_view_that_it_leaves_outdated(store: Store, refresh: s
     ann = user(store, "ann")
     store("GRANT WRITE ON NAMESPACE sale TO ann")
     [notice] = ann.result(f"DRY RUN {undo}").notices
-    assert notice.message == "computed from the mistake: a materialized view of another user may be outdated"
+    assert notice.message == "computed from the mistake: another user's materialized view may be out of date"
     store("; ".join([one.hint for one in store.first.result(undo).notices]))
     assert (store(TOTALS), store("SELECT * FROM top")) == (NEW, [(25,)])
 
@@ -149,7 +149,7 @@ def test_purge_names_the_copies_and_erases_them_too(tmp_path: Path) -> None:
         for statement in parse(SETUP):
             client.run(statement)
         notices = client.run("PURGE FROM sale WHERE item = 'jug'").notices
-        assert "materialized view total may have copies of the rows" in [one.message for one in notices]
+        assert "materialized view total may still contain copies of these rows" in [one.message for one in notices]
         client.run(REFRESHES[0])
         client.run("PURGE FROM total WHERE item = 'jug'")
         assert list(client.run("SELECT DISTINCT item FROM HISTORY OF total").rows) == [("cup",)]

@@ -63,7 +63,7 @@ def test_a_readable_collection_in_the_place_of_a_table_gets_a_hint(server, admin
             return caught.value.hint
 
         for key in ("b", "big_jobs"):
-            query = hint(key).removeprefix("it is the key of a collection; write ")
+            query = hint(key).removeprefix("this name is the key of a collection; to read its members, run ")
             assert query == f"SELECT * FROM MEMBERS OF shop WHERE key = '{key}'"
             assert [row[0] for row in con.execute(query)] == [key, key]
         assert hint("hidden") == hint("bob") == hint("absent")
