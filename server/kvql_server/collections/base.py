@@ -407,10 +407,11 @@ class Collection:
             is_too_large |= self.head.bytes + key_bytes > SHARED_BYTES_MAX
         if is_too_large:
             message = (
-                f"{NOUNS[self.kind]} {quote(self.key)} is full: "
-                "it would become too large to delete in a single commit"
+                f"{NOUNS[self.kind]} {quote(self.key)} is full: it would become too large to delete in a single commit"
             )
-            raise errors.error(errors.LIMIT, message, hint="spread the members across several keys, or use an on-disk store")
+            raise errors.error(
+                errors.LIMIT, message, hint="spread the members across several keys, or use an on-disk store"
+            )
 
 
 async def _no_pages() -> AsyncIterator[list[Placed]]:

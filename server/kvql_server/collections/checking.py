@@ -67,4 +67,6 @@ def _fault(key: str, pairs: Iterator[tuple[str, Entry]], time: int | None) -> st
             unpaired ^= hash((place, member.value))
     if found.size != head.size or not (head.size or head.kind == STREAM):
         return f"the collection's header records {head.size:,} members, but the actual count is {found.size:,}"
-    return "" if fits and not unpaired else "the collection's members are inconsistent with its header or with each other"
+    return (
+        "" if fits and not unpaired else "the collection's members are inconsistent with its header or with each other"
+    )

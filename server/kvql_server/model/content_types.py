@@ -57,14 +57,18 @@ def read_option(value: Any) -> str:
     """Check the value of the option ``types``, such as ``name, html``, and return it in its usual form."""
     words = [word.strip().lower() for word in value.split(",")] if type(value) is str else []
     if not words or words[0] != NAME:
-        raise errors.error(errors.INVALID, "the value of the types option must begin with 'name'", hint="use types = 'name'")
+        raise errors.error(
+            errors.INVALID, "the value of the types option must begin with 'name'", hint="use types = 'name'"
+        )
     for word in words[1:]:
         if word not in WITH_SCRIPTS:
             near = nearest(word, list(WITH_SCRIPTS))
             raise errors.error(
                 errors.INVALID,
                 "the types option can list only the extensions of files that can run scripts",
-                hint=f"did you mean {near}?" if near else f"choose from {', '.join(WITH_SCRIPTS)}; other known extensions are always enabled",
+                hint=f"did you mean {near}?"
+                if near
+                else f"choose from {', '.join(WITH_SCRIPTS)}; other known extensions are always enabled",
             )
     return ", ".join(dict.fromkeys(words))
 

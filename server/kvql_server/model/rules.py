@@ -387,7 +387,9 @@ def _value_error(value: Any, words_only: bool, item: int, fields: Sequence[_Colu
     if (kind is str or kind is Json) and len(value if kind is str else value.text) * 4 <= limit.size:
         return None
     if kind is datetime and is_infinite(value):
-        return _invalid("an infinite timestamp can be stored only in a declared column", "store NULL instead", item, pb.PART_VALUE)
+        return _invalid(
+            "an infinite timestamp can be stored only in a declared column", "store NULL instead", item, pb.PART_VALUE
+        )
     size = encoded_size(value)
     if size > VALUE_BYTES_MAX and fields and kind is Json:
         size -= _spelling_bytes(value, fields)
@@ -396,7 +398,10 @@ def _value_error(value: Any, words_only: bool, item: int, fields: Sequence[_Colu
         return _invalid(message, limit.hint, item, pb.PART_VALUE)
     if kind is Decimal and len(value.as_tuple().digits) > DECIMAL_DIGITS_MAX:
         return errors.error(
-            errors.OVERFLOW, f"decimal value has too many digits (the limit is {DECIMAL_DIGITS_MAX:,})", item=item, part=pb.PART_VALUE
+            errors.OVERFLOW,
+            f"decimal value has too many digits (the limit is {DECIMAL_DIGITS_MAX:,})",
+            item=item,
+            part=pb.PART_VALUE,
         )
     return None
 
@@ -410,7 +415,10 @@ def check_ttl(ttl_ms: int) -> None:
         raise _invalid(f"invalid time to live {ttl_ms} ms", "the minimum TTL is 1ms", 0, pb.PART_TTL)
     if ttl_ms > TTL_MS_MAX:
         raise _invalid(
-            "invalid time to live: the maximum is 100 years (36525d)", "omit TTL if the pair should never expire", 0, pb.PART_TTL
+            "invalid time to live: the maximum is 100 years (36525d)",
+            "omit TTL if the pair should never expire",
+            0,
+            pb.PART_TTL,
         )
 
 

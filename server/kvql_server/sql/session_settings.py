@@ -257,11 +257,7 @@ class SessionSettings:
     def get(self, name: str) -> str:
         """Return a value. Raises error 42704 for an unknown name."""
         if name.lower() not in self.values:
-            hint = (
-                "this is a server setting; see SHOW SETTINGS"
-                if name.lower() in Settings.__struct_fields__
-                else None
-            )
+            hint = "this is a server setting; see SHOW SETTINGS" if name.lower() in Settings.__struct_fields__ else None
             raise errors.error(errors.NO_SUCH_OBJECT, f'unrecognized configuration parameter "{name[:64]}"', hint=hint)
         if name.lower() in TIME_LIMITS:
             return _limit_text(self.time_limit_s(name.lower()))

@@ -263,6 +263,8 @@ def missing(key: str, item: int, hint: str = READ_HINT) -> Error:
     return error.about(reason=Reason.KEY_NOT_FOUND, subject=key)
 
 
-def exists(key: str, item: int, hint: str = "use UPDATE to replace the value, or UPSERT to insert or replace it") -> Error:
+def exists(
+    key: str, item: int, hint: str = "use UPDATE to replace the value, or UPSERT to insert or replace it"
+) -> Error:
     error = errors.error(errors.KEY_EXISTS, phrases.KEY_EXISTS + key, hint=hint, item=item, part=pb.PART_KEY)
     return error.about(reason=Reason.KEY_EXISTS, subject=key)

@@ -59,7 +59,8 @@ def test_each_has_its_own_answer(server: Server) -> None:
                 [("b", "x y")],
                 "ERROR 22023: invalid key 'a.b': keys in this namespace cannot contain dots\n"
                 "LINE 1: GET ?\n            ^\n"
-                "HINT: to allow such keys: ALTER NAMESPACE shop SET (keys = 'text'); if you meant key b in namespace a, first run USE a",
+                "HINT: to allow such keys: ALTER NAMESPACE shop SET (keys = 'text'); "
+                "if you meant key b in namespace a, first run USE a",
                 [("a", 1)],
             ]
 

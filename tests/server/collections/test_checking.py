@@ -55,4 +55,6 @@ def test_a_head_that_expires_needs_both_pairs_of_its_schedule():
     head = Head("list", 1)
     assert reasons(head, {ITEM: 1}, BY_KEY | BY_TIME, 9) == reasons(None, {ITEM: 1}, BY_KEY | BY_TIME) == []
     for schedule, expires_at in (({}, 9), (BY_KEY, 9), (BY_TIME, None), (BY_KEY | BY_TIME, None)):
-        assert reasons(head, {ITEM: 1}, schedule, expires_at) == ["the collection and its members have different expiry times"]
+        assert reasons(head, {ITEM: 1}, schedule, expires_at) == [
+            "the collection and its members have different expiry times"
+        ]

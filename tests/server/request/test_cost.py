@@ -215,7 +215,10 @@ def test_a_wide_row_fails_before_it_takes_the_memory() -> None:
     ):
         with memory_below(100_000_000):
             error = store.refused(statement)
-        assert (error.sqlstate, error.message) == (errors.TOO_COMPLEX, "row is too large (the limit is 67,108,864 bytes)")
+        assert (error.sqlstate, error.message) == (
+            errors.TOO_COMPLEX,
+            "row is too large (the limit is 67,108,864 bytes)",
+        )
 
 
 @pytest.mark.long

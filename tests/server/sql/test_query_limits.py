@@ -50,7 +50,10 @@ def chain(count: int) -> str:
         ("SELECT " + "(SELECT " * 60 + "1" + ")" * 60, "nested too deeply"),
         (chain(900), "nested too deeply"),
         ("SELECT " + ", ".join(["(SELECT 1)"] * 1_001), "too many subqueries in one statement (the limit is 1,000)"),
-        ("SELECT 1 FROM " + ", ".join(f"t t{n}" for n in range(101)), "too many tables in the FROM clause (the limit is 100)"),
+        (
+            "SELECT 1 FROM " + ", ".join(f"t t{n}" for n in range(101)),
+            "too many tables in the FROM clause (the limit is 100)",
+        ),
     ],
     ids=["recursion", "cross join", "brackets", "depth", "chain", "subqueries", "sources"],
 )

@@ -226,7 +226,10 @@ def test_the_hint_reveals_nothing_about_other_users(store: TimedStore) -> None:
     step(store.engine.commit_many([Transaction((), (Put(SYSTEM_NAMESPACE, USER + "bob", encode(User(""))),))]))
     bob = store.session(Principal("bob"), "hers")
     for statement in ("PUT 127.0.0.1 1", "UPSERT 127.0.0.1 1", "BEGIN; PUT 127.0.0.1 1"):
-        assert bob.refusal(f"USE free; {statement}").hint == "to allow such keys: CREATE NAMESPACE free WITH (keys = 'text')"
+        assert (
+            bob.refusal(f"USE free; {statement}").hint
+            == "to allow such keys: CREATE NAMESPACE free WITH (keys = 'text')"
+        )
     bob("ROLLBACK")
     for statement in ("PUT 127.0.0.1 1", "UPSERT a 1, 127.0.0.1 2"):
         assert bob.refusal(f"USE hers; {statement}").sqlstate == "42501"

@@ -328,7 +328,9 @@ class Builder(CodeWriter):
         """Return the tree of an expression that no planner binds. ``scope`` gives its names their meaning."""
         self._steps_left -= count_steps(expression)
         if self._steps_left < 0:
-            raise errors.error(errors.TOO_COMPLEX, "the expression is too long", hint="split the statement into smaller ones")
+            raise errors.error(
+                errors.TOO_COMPLEX, "the expression is too long", hint="split the statement into smaller ones"
+            )
         nodes = nodes_of(expression, base)
         if self.writes or self.clause in ("SET", "ON CONFLICT"):
             self.constants.is_reusable &= not mark_negated(nodes)
@@ -414,7 +416,9 @@ class Builder(CodeWriter):
             item.calls = max(item.calls, max([child.calls for child in children], default=0) + made)
             if item.calls > CALLS_MAX:
                 raise errors.error(
-                    errors.TOO_COMPLEX, "the expression is nested too deeply", hint="split the expression into several steps"
+                    errors.TOO_COMPLEX,
+                    "the expression is nested too deeply",
+                    hint="split the expression into several steps",
                 )
         return item
 
@@ -490,7 +494,9 @@ class Builder(CodeWriter):
             return values.index(self, children[0], self.constant(node.name))
         if op in (pb.OP_SORT, pb.OP_WINDOW, pb.OP_FRAME_END):
             message = f"aggregates and window functions are not allowed in {self.clause}"
-            raise errors.error(errors.WINDOWING, message, hint="move the function call into a subquery, and refer to its result column")
+            raise errors.error(
+                errors.WINDOWING, message, hint="move the function call into a subquery, and refer to its result column"
+            )
         if op == pb.OP_JSON_ARRAY and node.parts and (field := self._array_field(node.parts)) is not None:
             return (values.array_or_item if field.column == ARRAY else values.index)(self, field, children[0])
         if op == pb.OP_STAR_OF:

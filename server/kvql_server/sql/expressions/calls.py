@@ -73,7 +73,11 @@ def in_order(name: str, arguments: Sequence[tuple[str, T]], constant: Callable[[
     names, given = [*defaults], dict[int, T]()
     for at, (label, argument) in enumerate(arguments):
         if label and label not in names:
-            hint = f"its parameters are {', '.join(names)}" if names else "pass the arguments by position instead of by name"
+            hint = (
+                f"its parameters are {', '.join(names)}"
+                if names
+                else "pass the arguments by position instead of by name"
+            )
             raise errors.error(
                 errors.UNKNOWN_FUNCTION, f"function {short(name)} has no parameter {short(label)}", hint=hint
             )

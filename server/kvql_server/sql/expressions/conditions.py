@@ -220,7 +220,11 @@ def in_(builder: Builder, step: pb.Step, operands: list[Item]) -> Item:
     elif any(can_be_equal(operand, item) for item in items):
         wrong = None
     if len(items) == 1 and items[0].is_given and items[0].kind is Json and operand.type.only is not Type.JSON:
-        note(builder, "the IN list contains a single JSON value, which is compared as a whole", "to search a list, use json_contains(list, item)")
+        note(
+            builder,
+            "the IN list contains a single JSON value, which is compared as a whole",
+            "to search a list, use json_contains(list, item)",
+        )
     depth, is_negated = deepest(operands, 5), bool(step.flags & NEGATED)
     constants = [i.known for i in items if i.known is not None]
     if len(constants) < len(items) or operand.kind is Quoted:

@@ -93,11 +93,15 @@ def plain(value: Any) -> Any:
     if kind is Json:
         return json_python(value)
     if isinstance(value, timedelta):
-        raise errors.error(errors.INVALID, "an interval cannot be stored", hint="store a timestamp instead, such as now() + 5m")
+        raise errors.error(
+            errors.INVALID, "an interval cannot be stored", hint="store a timestamp instead, such as now() + 5m"
+        )
     if kind is float and (value != value or value in (float("inf"), float("-inf"))):
         raise errors.error(errors.INVALID, f"JSON cannot represent {value}", hint="store NULL or a string instead")
     if kind is datetime and is_infinite(value):
-        raise errors.error(errors.INVALID, f"JSON cannot represent {display(value)}", hint="store NULL or a string instead")
+        raise errors.error(
+            errors.INVALID, f"JSON cannot represent {display(value)}", hint="store NULL or a string instead"
+        )
     if value is None or kind in (bool, int, float, Decimal, str):
         return value
     return display(value)

@@ -45,7 +45,11 @@ def quantified(builder: Builder, step: pb.Step, operands: list[Item]) -> Item:
         raise malformed("ANY requires a comparison operator")
     if len(values) > 1 and not (is_membership and among.rows):
         hint = "use (a, b) IN (SELECT …), or EXISTS"
-        raise errors.error(errors.NOT_SUPPORTED, "row comparisons with ANY or ALL are supported only as = ANY (subquery) and <> ALL (subquery)", hint=hint)
+        raise errors.error(
+            errors.NOT_SUPPORTED,
+            "row comparisons with ANY or ALL are supported only as = ANY (subquery) and <> ALL (subquery)",
+            hint=hint,
+        )
     comparison = pb.Step(op=op, flags=step.flags & 3)
     if among.rows:
         if len(among.rows) != len(values):

@@ -359,7 +359,9 @@ def without(columns: Sequence[tuple[str, T]], excluded: Sequence[str]) -> Sequen
         found = [name] if name in own else [one for one in own if one.lower() == name.lower()]
         if not found:
             hint = f"did you mean {near}?" if (near := nearest(name, own)) else f"the columns are {listed(own)}"
-            raise errors.error(errors.UNKNOWN_COLUMN, f"column {short(name)} in the EXCLUDE list does not exist", hint=hint)
+            raise errors.error(
+                errors.UNKNOWN_COLUMN, f"column {short(name)} in the EXCLUDE list does not exist", hint=hint
+            )
         removed.update(found)
     if excluded and removed.issuperset(own):
         raise errors.error(errors.SYNTAX, "EXCLUDE cannot remove all columns")

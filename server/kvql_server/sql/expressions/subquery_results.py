@@ -186,7 +186,9 @@ class Members:
                 if type(ends[1]) not in (str, datetime):
                     if self._notice is None:
                         message = f"keys are TEXT, but the subquery after IN returns {type_of(ends[1]).name}"
-                        self._notice = WarningNotice(message, "cast the subquery's result to text: key IN (SELECT id::text …)")
+                        self._notice = WarningNotice(
+                            message, "cast the subquery's result to text: key IN (SELECT id::text …)"
+                        )
                     notices += [self._notice] * (self._notice not in notices)
                     return None
         return found

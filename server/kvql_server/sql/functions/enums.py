@@ -36,7 +36,9 @@ def _range(labels: Sequence[str], *ends: str | None) -> Json:
 
 
 def _without_enum(*values: Any) -> Any:
-    raise errors.error(errors.UNKNOWN_FUNCTION, "this function requires an enum argument", hint="add a cast, as in NULL::size")
+    raise errors.error(
+        errors.UNKNOWN_FUNCTION, "this function requires an enum argument", hint="add a cast, as in NULL::size"
+    )
 
 
 def _translate(compute: Callable[..., Any], builder: Builder, function: Scalar, operands: list[Item]) -> Item:

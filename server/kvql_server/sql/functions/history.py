@@ -33,8 +33,7 @@ STATE_FUNCTIONS: Final[set[str]] = set()
 def _check_place(builder: Builder, name: str, example: str) -> None:
     if AFFECTED_BY not in builder.variables:
         message = (
-            f"{name} can be used only in the WHERE clause of SHOW HISTORY, "
-            "SHOW DIFF REVISION and RESTORE REVISION"
+            f"{name} can be used only in the WHERE clause of SHOW HISTORY, SHOW DIFF REVISION and RESTORE REVISION"
         )
         raise errors.error(errors.NOT_SUPPORTED, message, hint=f"for example: SHOW HISTORY WHERE {example}")
 

@@ -261,7 +261,9 @@ def _number(items: list[Any]) -> Decimal:
 
 def _truth(items: list[Any]) -> Any:
     if len(items) != 1 or not isinstance(items[0], bool | None):
-        raise errors.error(errors.SYNTAX, "a JSON path filter must be a boolean condition", hint="for example @.qty > 1")
+        raise errors.error(
+            errors.SYNTAX, "a JSON path filter must be a boolean condition", hint="for example @.qty > 1"
+        )
     return items[0]
 
 

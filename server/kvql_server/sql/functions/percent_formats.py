@@ -106,7 +106,9 @@ def _tokens(format: str) -> Sequence[_Token]:
         else:
             message = f"unrecognized specifier {shorten(text)} in format {shorten(format)}"
             raise errors.error(
-                errors.INVALID, message, hint="use %% for a percent sign; to list the specifiers, run help strftime in the shell"
+                errors.INVALID,
+                message,
+                hint="use %% for a percent sign; to list the specifiers, run help strftime in the shell",
             )
     return tokens
 

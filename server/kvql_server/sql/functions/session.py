@@ -145,7 +145,9 @@ def notify(call: Call, channel: str | None, payload: str | None) -> str:
     if channels is None:
         raise errors.error(errors.NOT_SUPPORTED, "pg_notify is supported only on the PostgreSQL port")
     if call.lane.transaction is None and not call.statement.HasField("select"):  # it may be repeated after a conflict
-        raise errors.error(errors.NOT_SUPPORTED, "a data-modifying statement can call pg_notify only inside a transaction block")
+        raise errors.error(
+            errors.NOT_SUPPORTED, "a data-modifying statement can call pg_notify only inside a transaction block"
+        )
     channels.add("NOTIFY", channel or "", payload or "")
     return ""
 

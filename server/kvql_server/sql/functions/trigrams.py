@@ -51,7 +51,9 @@ def _is_in_word(character: str) -> bool:
 
 def _words(text: str) -> list[str]:
     if len(text) > _LENGTH_MAX:
-        raise errors.error(errors.LIMIT, f"string is too long for trigram matching (the limit is {_LENGTH_MAX:,} characters)")
+        raise errors.error(
+            errors.LIMIT, f"string is too long for trigram matching (the limit is {_LENGTH_MAX:,} characters)"
+        )
     if text.isascii():
         return _ASCII_WORD.findall(text.lower())
     gaps = {ord(one): " " for one in set(text) if not _is_in_word(one)}
@@ -147,7 +149,9 @@ def _best_parts(wanted: frozenset[str], series: list[str], starts: set[int] | No
             continue
         steps += high - low
         if steps > _STEPS_MAX:
-            raise errors.error(errors.LIMIT, "the strings are too long for word_similarity", hint="use similarity() instead")
+            raise errors.error(
+                errors.LIMIT, "the strings are too long for word_similarity", hint="use similarity() instead"
+            )
         best, start = _best_start(wanted, series, starts, last, range(low, high + 1), shared)
         for at in range(low, start):
             if last[series[at]] == at:

@@ -34,7 +34,9 @@ def _check_cost(text: str, form: Any) -> None:
     check_length(sum(map(len, map(parts.__getitem__, text))))
     kinds = {ord(one): "m" if unicodedata.combining(own[0]) else " " for one, own in parts.items()}
     if "m" * (_MARKS_MAX + 1) in text.translate(kinds):
-        raise errors.error(errors.LIMIT, f"cannot normalize a string with more than {_MARKS_MAX} consecutive combining marks")
+        raise errors.error(
+            errors.LIMIT, f"cannot normalize a string with more than {_MARKS_MAX} consecutive combining marks"
+        )
 
 
 define(

@@ -80,8 +80,7 @@ def doubt(engine: ManagedEngine, record: Namespace) -> Notice | None:
     if keep_us * base.HISTORY_BYTES <= _LONG_US * bytes_max:
         return None
     message = (
-        f"the history may be shorter than {period}: "
-        f"this store keeps at most {bytes_max:,} bytes of history in memory"
+        f"the history may be shorter than {period}: this store keeps at most {bytes_max:,} bytes of history in memory"
     )
     return Notice(message, "increase the history_bytes option, or use an on-disk store")
 

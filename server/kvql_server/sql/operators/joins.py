@@ -653,7 +653,8 @@ class KeyJoin(Join):
         notes[:] = [notice for notice in notes if notice not in self._notices]
         self._notices = [
             WarningNotice(
-                f"{counted(rows, 'row')} did not match any key in {self.scan.table.namespace}: {shown} is {kind.name}", hint
+                f"{counted(rows, 'row')} did not match any key in {self.scan.table.namespace}: {shown} is {kind.name}",
+                hint,
             )
             for kind, rows in sorted(self._others.items())
         ]
@@ -691,7 +692,9 @@ class Expand(Join):
             builder.compared.add(sql.text(function.node.children[0]))
             builder.skipped.note(arguments[0], object())
             if function.node.name == "json_each":  # in SQLite and DuckDB, it also takes an array
-                builder.unquoted[Type.JSON] = "json_each works only on objects; for an array, use json_array_elements(array)"
+                builder.unquoted[Type.JSON] = (
+                    "json_each works only on objects; for an array, use json_array_elements(array)"
+                )
             return ()
         return zip(rows) if len(function.added) == 1 else rows
 

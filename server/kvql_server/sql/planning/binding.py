@@ -59,7 +59,10 @@ _REFUSED: Final = {
 }
 _HINTS: Final = {
     (AGGREGATE, "WHERE"): "use HAVING for conditions on aggregates",
-    (WINDOW, "WHERE"): "move the window function into a subquery: SELECT * FROM (SELECT …, rank() OVER (…) AS n FROM …) WHERE n = 1",
+    (
+        WINDOW,
+        "WHERE",
+    ): "move the window function into a subquery: SELECT * FROM (SELECT …, rank() OVER (…) AS n FROM …) WHERE n = 1",
 }
 
 
@@ -115,7 +118,9 @@ class Binder:
         self._check()
         self._steps_left -= steps
         if self._steps_left < 0:
-            raise errors.error(errors.TOO_COMPLEX, "the expression is too long", hint="split the statement into smaller ones")
+            raise errors.error(
+                errors.TOO_COMPLEX, "the expression is too long", hint="split the statement into smaller ones"
+            )
 
     def bind(
         self,
@@ -221,7 +226,9 @@ class Binder:
         elif step.op == pb.OP_EACH_VALUE and children[0].identity in self._nodes.rows:
             # PostgreSQL would read (t.*) as the row itself
             message = "expanding a row with .* is supported only in a select list or a function argument"
-            raise errors.error(errors.NOT_SUPPORTED, message, hint="to refer to the whole row, use the table name without .*")
+            raise errors.error(
+                errors.NOT_SUPPORTED, message, hint="to refer to the whole row, use the table name without .*"
+            )
         elif step.op in QUERIES:
             return self._subquery(node, names)
         elif step.op == pb.OP_ANY and len(children) == 2 and children[1].op == pb.OP_ROWS:

@@ -133,8 +133,7 @@ def _check_aggregates(nodes: Sequence[Node], nest: Nest) -> None:
         refuse(node.children, WINDOW | ROWS, "aggregates")
         if node.slots and node.slots <= frozenset(nest.slots):
             hint = (
-                "aggregate a column from the subquery's own FROM clause, "
-                "as in (SELECT max(x.total) FROM orders AS x)"
+                "aggregate a column from the subquery's own FROM clause, as in (SELECT max(x.total) FROM orders AS x)"
             )
             message = "an aggregate in a subquery cannot refer only to columns of the outer query"
             raise blamed(errors.error(errors.NOT_SUPPORTED, message, hint=hint), node)
@@ -296,7 +295,9 @@ def _check_arguments(node: Node, arguments: Sequence[Node]) -> None:
         if not function.takes(len(arguments)) or stars or flags & (DISTINCT | FILTER):
             raise errors.error(errors.UNKNOWN_FUNCTION, f"{message}, and does not support *, DISTINCT or FILTER")
     elif stars and (function.least or len(arguments) > 1 or flags & DISTINCT):
-        raise errors.error(errors.UNKNOWN_FUNCTION, f"{node.name}(*) does not exist", hint="only count accepts * as its argument")
+        raise errors.error(
+            errors.UNKNOWN_FUNCTION, f"{node.name}(*) does not exist", hint="only count accepts * as its argument"
+        )
     elif not function.takes(len(arguments) - stars) or (flags & DISTINCT and not arguments):
         raise errors.error(errors.UNKNOWN_FUNCTION, message)
 
@@ -317,7 +318,9 @@ def _sorted(flow: Flow, node: Node, arguments: list[Node], order: list[Node]) ->
         order = order or [flow.context.nodes.operator(pb.OP_SORT, arguments[:1])]  # PostgreSQL sorts to find duplicates
     is_within = bool(node.step.flags & WITHIN_GROUP)
     if aggregate is not None and aggregate.sorts_first_argument and not needs_within:
-        raise errors.error(errors.UNKNOWN_FUNCTION, f"{takes(node.name, function.least, function.most)}, and does not support ORDER BY")
+        raise errors.error(
+            errors.UNKNOWN_FUNCTION, f"{takes(node.name, function.least, function.most)}, and does not support ORDER BY"
+        )
     is_sorted = aggregate is not None and aggregate.is_sorted
     if is_within is not is_sorted or (is_within and len(order) != 1):
         what = "requires WITHIN GROUP (ORDER BY x)" if is_sorted else "does not support WITHIN GROUP"
@@ -337,7 +340,9 @@ def _parts(flow: Flow, node: Node) -> tuple[list[Node], Node | None, list[Node]]
     _check_arguments(node, arguments)
     if node.kind & WINDOW and order:
         hint = "put ORDER BY inside OVER (…), or join the rows with a subquery that has GROUP BY"
-        raise errors.error(errors.NOT_SUPPORTED, f"{node.name} cannot sort its arguments when used as a window function", hint=hint)
+        raise errors.error(
+            errors.NOT_SUPPORTED, f"{node.name} cannot sort its arguments when used as a window function", hint=hint
+        )
     arguments = [one for one in arguments if one.op != pb.OP_STAR]
     if node.name == "group_concat":
         separator = arguments[1] if len(arguments) > 1 else nodes.constant(",")

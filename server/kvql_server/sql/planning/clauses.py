@@ -400,7 +400,9 @@ class ClauseBinder:
             qualifier = "value" if found.path and len(self._names.members) == 1 else sql_table(owner.name)
             written = f"{qualifier}.{sql_path([name])}"
             hint = f"to refer to the field, use {written}; to avoid this notice, choose a different alias"
-            notice = WarningNotice(f"{name} in {clause} refers to the output column, not to the field with the same name", hint)
+            notice = WarningNotice(
+                f"{name} in {clause} refers to the output column, not to the field with the same name", hint
+            )
             if not owner.has_documents or any(one.identity == field.identity for one in walk([alias], bool)):
                 note(context.builder, notice.message, hint)
             elif isinstance(owner, Pairs):
@@ -589,7 +591,9 @@ def _check(command: pb.SelectCommand) -> None:
         raise errors.error(errors.INVALID, "LIMIT and OFFSET must be 64-bit integers")
     if command.HasField("write"):
         raise errors.error(
-            errors.NOT_SUPPORTED, "a data-modifying WITH query can be referenced only if it has RETURNING and appears earlier in the top-level WITH clause"
+            errors.NOT_SUPPORTED,
+            "a data-modifying WITH query can be referenced only if it has RETURNING and appears earlier in the "
+            "top-level WITH clause",
         )
     if not command.projections:
         raise errors.error(errors.INVALID, "SELECT requires at least one column")

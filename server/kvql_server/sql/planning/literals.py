@@ -71,7 +71,9 @@ def casts_in_sides(context: Context, sides: Sequence[Side], *, is_recursive: boo
 
 def _other_type_overall(column: int, name: str) -> errors.Error:
     message = f"recursive query column {column} has type {name} in non-recursive term but a different type overall"
-    return errors.error(errors.TYPE_MISMATCH, message, hint="cast the output of the non-recursive term to the correct type")
+    return errors.error(
+        errors.TYPE_MISMATCH, message, hint="cast the output of the non-recursive term to the correct type"
+    )
 
 
 def casts_to_subtract(context: Context, first: Sequence[Slot], second: Sequence[Slot]) -> list[SqlType | None]:

@@ -682,9 +682,9 @@ class Names:
             found = [one for one in self.members if own_name(one.name) == exact(name)]
             if len(found) > 1:
                 message = f'table reference "{name}" is ambiguous'
-                raise errors.error(errors.AMBIGUOUS_COLUMN, message, hint="qualify the table name with its schema").about(
-                    specific_sqlstate="42P09"
-                )
+                raise errors.error(
+                    errors.AMBIGUOUS_COLUMN, message, hint="qualify the table name with its schema"
+                ).about(specific_sqlstate="42P09")
         # with one source of documents, a name in another case is its field
         if not found and (self.outer is not None or sum([one.has_documents for one in self.members]) != 1):
             found = [one for one in self.members if own_name(one.name).lower() == name.lower()]

@@ -91,7 +91,9 @@ class Query(NamedTuple):
 def queries_of(request: pb.Request) -> Sequence[pb.SelectCommand]:
     queries = request.queries or request.assertion.subqueries
     if len(queries) > SUBQUERIES_MAX:
-        raise errors.error(errors.TOO_COMPLEX, f"too many subqueries in one statement (the limit is {SUBQUERIES_MAX:,})")
+        raise errors.error(
+            errors.TOO_COMPLEX, f"too many subqueries in one statement (the limit is {SUBQUERIES_MAX:,})"
+        )
     return queries
 
 
@@ -165,11 +167,15 @@ async def opened(
                 query = out[index] = query._replace(sources=[*query.sources[:at], defined, *query.sources[at + 1 :]])
         named = [(at, source) for at, source in enumerate(query.sources) if source.name or source.kind in READ]
         if (one.history or one.HasField("as_of")) and not any(source.kind in READ for _, source in named):
-            raise errors.error(errors.INVALID, "AS OF and HISTORY OF require a namespace", hint="SELECT … FROM ns AS OF …")
+            raise errors.error(
+                errors.INVALID, "AS OF and HISTORY OF require a namespace", hint="SELECT … FROM ns AS OF …"
+            )
         for item, (at, source) in enumerate(named, 1):
             await call.work.turn()
             if (count := count + 1) > SUBQUERIES_MAX:
-                raise errors.error(errors.TOO_COMPLEX, f"too many table references in one statement (the limit is {SUBQUERIES_MAX:,})")
+                raise errors.error(
+                    errors.TOO_COMPLEX, f"too many table references in one statement (the limit is {SUBQUERIES_MAX:,})"
+                )
             try:
                 if source.kind not in READ:
                     continue
@@ -189,7 +195,9 @@ async def opened(
                     raise errors.error(errors.WRONG_OBJECT, f"{name} is not a namespace, so it has no collections")
                 elif source.kind == pb.Source.HISTORY or one.HasField("as_of"):
                     raise errors.error(
-                        errors.NOT_SUPPORTED, f"{name} has no history", hint="use AS OF or HISTORY OF on a table instead"
+                        errors.NOT_SUPPORTED,
+                        f"{name} has no history",
+                        hint="use AS OF or HISTORY OF on a table instead",
                     )
                 else:
                     others[at] = found if isinstance(found, Computed) else _view(found, commands, sights)

@@ -128,7 +128,9 @@ class Planner:
     def _bind(self, index: int, nest: Nest, outer: Names | None) -> ClauseBinder:
         query = self.queries.get(index)
         if query is None and len(self.queries) == 1:
-            raise errors.error(errors.NOT_SUPPORTED, "the request refers to a subquery, but does not include a list of queries")
+            raise errors.error(
+                errors.NOT_SUPPORTED, "the request refers to a subquery, but does not include a list of queries"
+            )
         if query is None:
             raise malformed("a subquery is missing")
         if self._depth > NESTED_MAX:

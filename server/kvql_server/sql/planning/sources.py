@@ -199,12 +199,16 @@ class From:
         table = side.members[0]
         if at - 1 not in self._query.tables or not isinstance(table, Pairs) or table.table.of_members:
             message = "TABLESAMPLE clause can only be applied to tables and materialized views"
-            raise errors.error(errors.NOT_SUPPORTED, message, hint="to sample a view or subquery, use WHERE random() < 0.1")
+            raise errors.error(
+                errors.NOT_SUPPORTED, message, hint="to sample a view or subquery, use WHERE random() < 0.1"
+            )
         arguments = self._bind(source, self._names())
         refuse(arguments, AGGREGATE | WINDOW | ROWS, "TABLESAMPLE")
         if any(one.contains & VOLATILE for one in arguments):  # each row would get other values
             message = "TABLESAMPLE arguments cannot call volatile functions such as random()"
-            raise errors.error(errors.NOT_SUPPORTED, message, hint="to get a different sample each time, omit REPEATABLE")
+            raise errors.error(
+                errors.NOT_SUPPORTED, message, hint="to get a different sample each time, omit REPEATABLE"
+            )
         if len(arguments) == 1:
             arguments.append(nodes.constant(int.from_bytes(os.urandom(4))))
             self._context.builder.constants.is_reusable = False  # the next execution needs another seed

@@ -51,7 +51,9 @@ class FieldsNeeded(NeedsRows):
                 names |= dict.fromkeys(chain.from_iterable(_objects("\n".join(texts))))
                 if len(names) > FIELDS_MAX:
                     message = f"the values have more than {FIELDS_MAX:,} different fields"
-                    raise errors.error(errors.TOO_COMPLEX, message, hint="list the fields explicitly, or filter the rows with WHERE")
+                    raise errors.error(
+                        errors.TOO_COMPLEX, message, hint="list the fields explicitly, or filter the rows with WHERE"
+                    )
         return Fields(list(names), has_others)
 
 

@@ -110,7 +110,9 @@ class Target:
         if scope.members:
             if self.column not in ("", "value", SCORE):
                 hint = "you can only set a member's value, a field of its value, or its score"
-                raise errors.error(errors.INVALID, f"column {self.column} of a collection member cannot be set", hint=hint)
+                raise errors.error(
+                    errors.INVALID, f"column {self.column} of a collection member cannot be set", hint=hint
+                )
             return
         if self.column and self.column not in _SETTABLE:
             raise _not_settable(self.column)
@@ -131,14 +133,18 @@ class Target:
 def not_removable(field: Field) -> errors.Error:
     name = sql_name(field.name)
     hint = f"use SET {name} = NULL, or drop it from all rows with ALTER TABLE … DROP COLUMN {name}"
-    return errors.error(errors.INVALID, f"column {name} is part of the table definition and cannot be removed", hint=hint)
+    return errors.error(
+        errors.INVALID, f"column {name} is part of the table definition and cannot be removed", hint=hint
+    )
 
 
 def _check_removable(found: Found) -> None:
     if found.declared is not None:
         raise not_removable(found.declared)
     if not found.path:
-        hint = "use SET key.ttl = NULL" if found.column in (TTL, EXPIRES_AT) else "to remove whole pairs, use DELETE FROM"
+        hint = (
+            "use SET key.ttl = NULL" if found.column in (TTL, EXPIRES_AT) else "to remove whole pairs, use DELETE FROM"
+        )
         raise errors.error(errors.INVALID, f"column {found.column} cannot be removed", hint=hint)
 
 

@@ -360,7 +360,9 @@ class WriteBinder:
     def _star(self, written: Sequence[str], names: Names) -> Sequence[Named]:
         parts = names.with_source(written)
         if len(parts) > 1:
-            raise errors.error(errors.NOT_SUPPORTED, "expanding fields into columns with .* is supported only in SELECT")
+            raise errors.error(
+                errors.NOT_SUPPORTED, "expanding fields into columns with .* is supported only in SELECT"
+            )
         if parts:
             return names.star(parts[0])
         columns = names.members[0].star(is_alone=True)

@@ -147,7 +147,11 @@ class Commits:
             ended = [(table, oldest) for table, oldest in ended if table.storage in self._storages or table.reach]
         if ended:
             names = listed([table.name for table, _ in ended])
-            notices.append(WarningNotice(f"some namespaces were not compared, because their history does not go back that far: {names}"))
+            notices.append(
+                WarningNotice(
+                    f"some namespaces were not compared, because their history does not go back that far: {names}"
+                )
+            )
         return notices
 
     def states(self, closing: ExitStack) -> Iterator[States]:

@@ -68,7 +68,9 @@ def _check_form(command: pb.ShowDiffCommand) -> None:
     has_commits = command.HasField("first") or command.HasField("where")
     has_states = command.HasField("old_state") or command.HasField("pattern")
     if (command.transaction and (has_commits or has_states)) or (command.HasField("where") and has_states):
-        raise errors.error(errors.INVALID, "SHOW DIFF accepts only one of the following: two states, a set of commits, or TRANSACTION")
+        raise errors.error(
+            errors.INVALID, "SHOW DIFF accepts only one of the following: two states, a set of commits, or TRANSACTION"
+        )
 
 
 async def _of_transaction(transaction: Transaction, call: Call, closing: ExitStack) -> _Found:
@@ -210,5 +212,7 @@ def _slips(command: pb.ShowDiffCommand, old: Table, new: Table) -> list[Notice]:
         hint = "add AS OF TIMESTAMP '1 hour ago', or use TO to specify another namespace"
         return [Notice(f"{old.record.noun} {old.namespace} is being compared with itself", hint, errors.DOUBT)]
     if resembles_glob(command.pattern):
-        return [Notice("* and ? are ordinary characters in LIKE", "use % to match any sequence of characters", errors.DOUBT)]
+        return [
+            Notice("* and ? are ordinary characters in LIKE", "use % to match any sequence of characters", errors.DOUBT)
+        ]
     return []

@@ -49,7 +49,9 @@ async def purge(transaction: Transaction, call: Call) -> Result:
     before; the caller adds those that the statement deletes."""
     request = call.request
     if not request.purge_rows.HasField("where"):
-        raise errors.error(errors.INVALID, "PURGE requires a WHERE clause", hint="to erase all rows, run: DROP TABLE name PURGE")
+        raise errors.error(
+            errors.INVALID, "PURGE requires a WHERE clause", hint="to erase all rows, run: DROP TABLE name PURGE"
+        )
     name = call.namespace(request.purge_rows.namespace)
     record = await call.access.existing(transaction, call.principal, name, ADMIN)
     if record.view is not None:
@@ -74,8 +76,7 @@ def _engine(transaction: Transaction, call: Call) -> management.Erasing:
     engine = management.erasing(call.engine)
     if engine is None:
         message = (
-            "PURGE FROM is not supported on this store, "
-            "because the underlying database keeps old copies of the data"
+            "PURGE FROM is not supported on this store, because the underlying database keeps old copies of the data"
         )
         raise errors.error(errors.NOT_SUPPORTED, message, hint="use DELETE, and wait for the table's history to expire")
     if call.request.mode in (pb.MODE_RUN, pb.MODE_EXPLAIN_ANALYZE):
@@ -146,7 +147,9 @@ class _Purge:
         if await self._call.access.find(self._transaction, self._call.principal, name, ADMIN) is None:
             message = f"permission denied: another table references, or used to reference, rows in {self._name}"
             raise errors.error(
-                errors.PERMISSION_DENIED, message, hint="PURGE requires the ADMIN privilege on every table that it affects"
+                errors.PERMISSION_DENIED,
+                message,
+                hint="PURGE requires the ADMIN privilege on every table that it affects",
             )
 
     # ── finding the rows ──────────────────────────────────────────────────────────────────────────────────────
@@ -314,7 +317,11 @@ class _Purge:
                 notices.append(Notice(f"{counted(count, 'deleted row')} of {name} {verb} erased from the history"))
             if count := plan.changed_rows:
                 verb = "would be" if is_dry else "are"
-                notices.append(Notice(f"references to purged rows {verb} erased from the history of {counted(count, 'row')} of {name}"))
+                notices.append(
+                    Notice(
+                        f"references to purged rows {verb} erased from the history of {counted(count, 'row')} of {name}"
+                    )
+                )
             notices += _doubts(plan)
         names = {plan.past.name for plan in plans}
         dropped = set()
@@ -325,7 +332,10 @@ class _Purge:
         for name in sorted(dropped):
             message = f"a dropped table named {name} may still contain these rows, or references to them"
             notices.append(
-                WarningNotice(message, f"to purge that table too, first restore it: RESTORE NAMESPACE {sql_table(name)} AS another_name")
+                WarningNotice(
+                    message,
+                    f"to purge that table too, first restore it: RESTORE NAMESPACE {sql_table(name)} AS another_name",
+                )
             )
         if copies := self._engine.repair_copies():
             message = f"files left by an earlier repair may still contain these rows: {listed(copies)}"
@@ -340,8 +350,7 @@ def _doubts(plan: Plan) -> Iterator[Notice]:
         places = listed([f"key {short(life.key)} before revision {life.end}" for life in lives[:_NAMED_MAX]])
         rows = counted(len(lives), "deleted row")
         message = (
-            f"the history of {name} still contains {rows} that may be earlier versions of the purged "
-            f"data: {places}"
+            f"the history of {name} still contains {rows} that may be earlier versions of the purged data: {places}"
         )
         yield WarningNotice(message, _LOOK)
     if revisions := sorted(plan.unsure - {life.end for life in lives})[:_NAMED_MAX]:

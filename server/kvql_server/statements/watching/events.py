@@ -190,7 +190,9 @@ def _check_timeless(where: pb.Expression, scope: Scope) -> None:
         if node.op == pb.OP_COLUMN and (found := scope.find(node.parts)).clock not in SESSION_NAMES:
             if scope.members and found.column == "key.expires_at":
                 message = "key.expires_at is not available when watching collection members"
-                raise errors.error(errors.NOT_SUPPORTED, message, hint="to see expiry times, watch the namespace itself")
+                raise errors.error(
+                    errors.NOT_SUPPORTED, message, hint="to see expiry times, watch the namespace itself"
+                )
             shown = "key.ttl" if found.column == "key.ttl" else found.clock
         elif (
             node.op == pb.OP_CALL and (function := functions.find(node.name)) and function.reads_clock(node.step.arity)

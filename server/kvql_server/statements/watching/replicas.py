@@ -90,7 +90,7 @@ def named_columns(namespace: str, record: Namespace, builder: Builder, more: Mor
     if not _has_unique_keys(record):
         raise errors.error(
             errors.NOT_SUPPORTED,
-            f"table {namespace} cannot be replicated, because its column \"key\" is not a unique text column",
+            f'table {namespace} cannot be replicated, because its column "key" is not a unique text column',
             hint="declare the column as text PRIMARY KEY, or as text NOT NULL UNIQUE",
         )
     return NamedColumns(builder, more) if _named_fields(record) else None

@@ -44,9 +44,15 @@ def _hash(text: str) -> str:
 def check_change(namespace: str, before: Prefixes, keys: Keys | None, *, ends_on_grant: bool) -> None:
     """Raise 72000 if ``keys`` lacks one of the earlier prefixes; with ``ends_on_grant``, also if it has more."""
     if keys is not None and not _covers(keys, before):
-        raise errors.error(errors.COMPACTED, f"you no longer have permission to read some keys in namespace {namespace}", hint=_HINT)
+        raise errors.error(
+            errors.COMPACTED, f"you no longer have permission to read some keys in namespace {namespace}", hint=_HINT
+        )
     if ends_on_grant:
-        raise errors.error(errors.COMPACTED, f"the watch ended because you were granted access to more keys in namespace {namespace}", hint=_HINT)
+        raise errors.error(
+            errors.COMPACTED,
+            f"the watch ended because you were granted access to more keys in namespace {namespace}",
+            hint=_HINT,
+        )
 
 
 def _covers(keys: Keys, prefixes: Prefixes) -> bool:

@@ -139,7 +139,9 @@ class Watches:
         if self._of_user[user] >= settings.watches_per_user_max:
             raise errors.busy(f"too many watches for this user (the limit is {settings.watches_per_user_max:,})")
         if self._of_group[id(group)] >= settings.watches_per_session_max:
-            raise errors.error(errors.LIMIT, f"too many watches in this session (the limit is {settings.watches_per_session_max:,})")
+            raise errors.error(
+                errors.LIMIT, f"too many watches in this session (the limit is {settings.watches_per_session_max:,})"
+            )
 
     def enter(self, watcher: Watcher) -> None:
         self._running.add(watcher)

@@ -27,7 +27,9 @@ if TYPE_CHECKING:
 def stored(value: Any) -> Any:
     """Return a value as that of a pair, which has NULL for JSON's null. Raise 22023 for an interval."""
     if isinstance(value, timedelta):
-        raise errors.error(errors.INVALID, "an interval cannot be stored", hint="store a timestamp instead, such as now() + 5m")
+        raise errors.error(
+            errors.INVALID, "an interval cannot be stored", hint="store a timestamp instead, such as now() + 5m"
+        )
     return None if is_json_null(value) else value
 
 

@@ -60,7 +60,9 @@ def check(call: Call, command: Command | pb.RestoreCommand) -> None:
         )
     if call.request.mode == pb.MODE_EXPLAIN_ANALYZE:
         raise errors.error(
-            errors.NOT_SUPPORTED, "EXPLAIN ANALYZE is not supported with BATCHES", hint="remove either ANALYZE or BATCHES"
+            errors.NOT_SUPPORTED,
+            "EXPLAIN ANALYZE is not supported with BATCHES",
+            hint="remove either ANALYZE or BATCHES",
         )
     if call.lane.transaction is not None and call.request.mode == pb.MODE_RUN:
         raise errors.error(
@@ -84,8 +86,7 @@ def suggest(call: Call, command: Command | pb.RestoreCommand, record: Namespace,
     table = sql_table(command.namespace)
     if isinstance(command, pb.RestoreCommand):
         error.hint = (
-            f"to restore the {record.item_noun}s in several smaller commits, "
-            f"use RESTORE FROM {table} … BATCHES"
+            f"to restore the {record.item_noun}s in several smaller commits, use RESTORE FROM {table} … BATCHES"
         )
     elif isinstance(command, pb.UpdateRowsCommand):
         error.hint = f"to update the {record.item_noun}s in several smaller commits, use UPDATE {table} SET … BATCHES"

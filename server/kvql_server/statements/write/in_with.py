@@ -48,7 +48,10 @@ async def run(function_of: Callable[[str | None], Statement], transaction: Trans
             kind, source = "writing_select", pb.Source(kind=pb.Source.NAMED, query=index)
             own.writing_select.CopyFrom(pb.SelectCommand(projections=[STAR], sources=[source]))
         elif not properties_of(query.write).is_planned or getattr(command_of(query.write), "batch_size", None):
-            raise errors.error(errors.NOT_SUPPORTED, "a data-modifying statement in WITH must be INSERT, UPDATE, DELETE or MERGE, and cannot use BATCHES")
+            raise errors.error(
+                errors.NOT_SUPPORTED,
+                "a data-modifying statement in WITH must be INSERT, UPDATE, DELETE or MERGE, and cannot use BATCHES",
+            )
         else:
             command = command_of(query.write)
             getattr(own, kind).CopyFrom(command)

@@ -387,7 +387,8 @@ class Values:
         width = command.width or columns
         if not self._values or len(self._values) % width or width != columns:
             raise errors.error(
-                call.dialect.row_width_code, "the number of values in each row of INSERT must match the number of columns"
+                call.dialect.row_width_code,
+                "the number of values in each row of INSERT must match the number of columns",
             )
         self.shown = counted(len(self._values) // width, "row")
 
@@ -672,7 +673,9 @@ def _columns(command: pb.InsertCommand, record: Namespace, width: int, dialect: 
             item=max(out.index(TTL), out.index(EXPIRES_AT)) + 1,
         )
     if VALUE in out and set(out) & set(fields):
-        raise errors.error(errors.SYNTAX, "INSERT cannot set both the whole value and individual fields", part=pb.PART_COLUMN, item=1)
+        raise errors.error(
+            errors.SYNTAX, "INSERT cannot set both the whole value and individual fields", part=pb.PART_COLUMN, item=1
+        )
     if not fields and KEY not in out:
         raise errors.error(
             errors.INVALID,

@@ -96,7 +96,10 @@ def _check(clauses: Sequence[pb.MergeClause]) -> None:
         if clause.action == "NOTHING":
             continue
         if clause.action not in (("UPDATE", "DELETE") if clause.matched else ("INSERT",)):
-            raise errors.error(errors.SYNTAX, "invalid MERGE action: use UPDATE or DELETE with WHEN MATCHED, and INSERT with WHEN NOT MATCHED")
+            raise errors.error(
+                errors.SYNTAX,
+                "invalid MERGE action: use UPDATE or DELETE with WHEN MATCHED, and INSERT with WHEN NOT MATCHED",
+            )
         if not all(one.HasField("condition") for one in clauses[:at] if one.matched == clause.matched):
             raise errors.error(errors.SYNTAX, "unreachable WHEN clause specified after unconditional WHEN clause")
 

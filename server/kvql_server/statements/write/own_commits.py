@@ -37,7 +37,9 @@ class Constrained(Exception):
 
 
 def outdated() -> Error:
-    return errors.error(errors.CONFLICT, "could not serialize access: the namespace or the user's privileges have changed")
+    return errors.error(
+        errors.CONFLICT, "could not serialize access: the namespace or the user's privileges have changed"
+    )
 
 
 async def checked(call: Call, run: Run) -> Batch:

@@ -272,7 +272,11 @@ class _Restoring:
             out.append(Notice(keys, f"to undo this, {'run ROLLBACK' if self.call.lane.transaction else undo}"))
         if renewed:
             pairs = "1 pair has" if renewed == 1 else f"{renewed:,} pairs have"
-            out.append(Notice(f"{pairs} expired since then, so the TTL was restarted", "to stop a pair from expiring, use PERSIST"))
+            out.append(
+                Notice(
+                    f"{pairs} expired since then, so the TTL was restarted", "to stop a pair from expiring, use PERSIST"
+                )
+            )
         if figures["returned"]:
             from kvql_server.collections.restoring import returned_notice
 

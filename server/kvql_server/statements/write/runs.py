@@ -121,7 +121,9 @@ def _read(call: Call) -> Run:
     if mode not in (PUT, UPDATE, UPSERT):
         raise errors.error(errors.INVALID, f"unknown write mode {mode}")
     if len(keys) != len(values):
-        raise errors.error(errors.INVALID, f"the number of keys ({len(keys)}) does not match the number of values ({len(values)})")
+        raise errors.error(
+            errors.INVALID, f"the number of keys ({len(keys)}) does not match the number of values ({len(values)})"
+        )
     if not keys:
         raise errors.error(errors.INVALID, "at least one key is required")
     sizes = None if command.each else list(command.statement_sizes) or [len(keys)]

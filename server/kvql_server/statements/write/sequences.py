@@ -302,7 +302,9 @@ async def run(statement: Callable[..., Awaitable[Result]], transaction: Transact
                 transaction.statement_writes.clear()
             transaction.guards.forget_since(reads)
             call.lane.taken = dict(taken)
-        raise errors.error(errors.CONFLICT, "could not serialize access due to repeated concurrent updates to a sequence")
+        raise errors.error(
+            errors.CONFLICT, "could not serialize access due to repeated concurrent updates to a sequence"
+        )
     finally:
         call.lane.numbers = None
         transaction.writes.forget()

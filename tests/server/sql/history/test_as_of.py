@@ -88,7 +88,12 @@ def test_invalid_times_and_revisions(store: TimedStore, inside: bool) -> None:
         ("REVISION ?", ["1"], "a revision must be INTEGER, not TEXT", "revision"),
         ("REVISION ?", [None], "a revision must be INTEGER, not NULL", "revision"),
         ("REVISION ?", [True], "a revision must be INTEGER, not BOOLEAN", "revision"),
-        ("TIMESTAMP now() + 1s", [], "2026-01-02T02:50:46Z is in the future", "the current time is 2026-01-02T02:50:45Z"),
+        (
+            "TIMESTAMP now() + 1s",
+            [],
+            "2026-01-02T02:50:46Z is in the future",
+            "the current time is 2026-01-02T02:50:45Z",
+        ),
         ("TIMESTAMP ?", [None], "AS OF TIMESTAMP requires a TIMESTAMP, not NULL", "5 minutes ago"),
         ("TIMESTAMP 5", [], "AS OF TIMESTAMP requires a TIMESTAMP, not INTEGER", "5 minutes ago"),
         ("TIMESTAMP ?", [timedelta(minutes=5)], "AS OF TIMESTAMP requires a TIMESTAMP, not INTERVAL", "5 minutes ago"),

@@ -88,7 +88,9 @@ def test_check_access_reports_that_referencing_tables_are_not_checked(con):
     answer = con.execute("CHECK ACCESS AS clerk PURGE FROM people WHERE id = 'bob'")
     assert [row[:3] for row in answer] == [(True, "ADMIN", "people")]
     [notice] = answer.notices
-    assert notice.message == "PURGE also requires the ADMIN privilege on every table that it affects through a foreign key"
+    assert (
+        notice.message == "PURGE also requires the ADMIN privilege on every table that it affects through a foreign key"
+    )
     for other in ("PURGE FROM people", "AS clerk DELETE FROM people"):
         assert not con.execute(f"CHECK ACCESS {other} WHERE id = 'bob'").notices
 

@@ -77,7 +77,10 @@ def test_unrelated_work_is_no_reason_for_a_notice(store: Store, commits: list[st
             ["!UPDATE t SET price = 0 WHERE id = 1", IN_CENTS, "!UPDATE t SET name = '' WHERE id = 2"],
             "1 row had changes in columns that were dropped later: price",
         ),
-        (["!UPDATE t SET price = price * 100", "INSERT INTO t VALUES (4, 'jar', 4000)"], "inserted 1 row after revision"),
+        (
+            ["!UPDATE t SET price = price * 100", "INSERT INTO t VALUES (4, 'jar', 4000)"],
+            "inserted 1 row after revision",
+        ),
         (["!UPDATE t SET price = 0", REBUILT], "table t has since been renamed to old, so the changes are undone"),
         (["!" + REBUILT, "DELETE FROM t WHERE id < 3"], "later commits deleted 2 rows"),
     ],

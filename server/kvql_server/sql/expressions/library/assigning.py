@@ -61,7 +61,9 @@ def adapter(source: SqlType, field: Field, rules: Rules) -> Conversion | None:
         return types.of(target, rules).adapter(types.of(source, rules))
     if not _may_fit(source, target, rules):
         message = _type_mismatch(field.name, target, source.title)
-        raise errors.error(errors.TYPE_MISMATCH, message, hint=f"you might need an explicit cast: CAST(… AS {target.title})")
+        raise errors.error(
+            errors.TYPE_MISMATCH, message, hint=f"you might need an explicit cast: CAST(… AS {target.title})"
+        )
     return None
 
 

@@ -194,7 +194,9 @@ class Function:
         if Type.NULL in types and not (self.name == "|" and Type.TEXT in types):
             return _null
         if not misfits:
-            raise no_function(self.name, arguments, f"to see the function's arguments, run help {self.name} in the shell")
+            raise no_function(
+                self.name, arguments, f"to see the function's arguments, run help {self.name} in the shell"
+            )
         for hint in filter(None, [_MEANT.get((self.name, kind)) for kind in types]):
             raise no_function(self.name, arguments, hint)
         wanted = next(iter(min(misfits, key=len)[0].accepts))

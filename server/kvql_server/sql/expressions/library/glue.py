@@ -66,7 +66,9 @@ def unglued(new: Glued, old: Any, path: Sequence[str | int]) -> Any:
             return new.value
         cast = "jsonb" if type(before) is dict or new.value.lstrip()[0] == "[" else "text[]"
         hint = f"to store JSON, use '…'::{cast}; to store a string, use '…'::text"
-        raise errors.error(errors.BAD_CAST, f"{name} is JSON, and the constant would replace it with a string", hint=hint)
+        raise errors.error(
+            errors.BAD_CAST, f"{name} is JSON, and the constant would replace it with a string", hint=hint
+        )
     if type(new.value) is Json:
         if (inside := _lost(before, json_python(new.value))) is None:
             return new.value

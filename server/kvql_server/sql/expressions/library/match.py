@@ -198,7 +198,9 @@ def _invalid(error: Exception) -> Error:
 
 def _too_large() -> Error:
     return errors.error(
-        errors.INVALID_REGEX, "invalid regular expression: the pattern is too large", hint="use smaller repetition counts in {n,m}"
+        errors.INVALID_REGEX,
+        "invalid regular expression: the pattern is too large",
+        hint="use smaller repetition counts in {n,m}",
     )
 
 

@@ -261,7 +261,9 @@ def _exact(compute: Callable[[Context], Decimal]) -> Decimal:
         result = check_decimal(compute(EXACT))
         return result or result.copy_abs()  # as in PostgreSQL, no result is a negative zero
     except DecimalException:
-        raise errors.error(errors.OVERFLOW, f"decimal value has too many digits (the limit is {DECIMAL_DIGITS_MAX:,})") from None
+        raise errors.error(
+            errors.OVERFLOW, f"decimal value has too many digits (the limit is {DECIMAL_DIGITS_MAX:,})"
+        ) from None
 
 
 def add(a: Any, b: Any) -> Any:

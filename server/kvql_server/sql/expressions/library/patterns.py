@@ -41,7 +41,9 @@ def of_similar(pattern: str, escape: str, has_part: bool) -> str:
     """Return the regular expression for a pattern of SIMILAR TO. Without ``has_part``, an escaped double quote is that
     character, and only a backslash escapes inside brackets."""
     if len(escape) > 1:
-        error = errors.error(errors.INVALID, "invalid escape string", hint="the escape string must be empty or one character")
+        error = errors.error(
+            errors.INVALID, "invalid escape string", hint="the escape string must be empty or one character"
+        )
         raise error.about(specific_sqlstate=errors.INVALID_ESCAPE)
     signs = {"%": ".*", "_": ".", "(": "(?:", ".": r"\.", "^": r"\^", "$": r"\$", "\\": r"\\"}
 

@@ -53,7 +53,9 @@ def _array(value: Any) -> Json:
     if array is None:
         if type(value) is Json:
             raise errors.error(errors.INVALID, "expected an array, but got an object")
-        raise errors.error(errors.BAD_CAST, f"malformed array literal: {shorten(value)}", hint="use an array literal such as '{a,b}'")
+        raise errors.error(
+            errors.BAD_CAST, f"malformed array literal: {shorten(value)}", hint="use an array literal such as '{a,b}'"
+        )
     return array
 
 

@@ -179,7 +179,11 @@ def _suits_vectors(new: Item, old: Item) -> bool:
 
 
 def _no_operator(left: str, sign: str, right: str) -> Error:
-    return errors.error(errors.UNKNOWN_FUNCTION, f"operator does not exist: {left} {sign} {right}", hint="you might need to add explicit type casts")
+    return errors.error(
+        errors.UNKNOWN_FUNCTION,
+        f"operator does not exist: {left} {sign} {right}",
+        hint="you might need to add explicit type casts",
+    )
 
 
 def _compared(builder: Builder, operands: list[Item], sign: str = "=", *, is_list: bool = False) -> list[Item]:

@@ -60,7 +60,11 @@ class Dotted(Slip):
 
     def message(self, count: int) -> str:
         start = f"{shorten(self.text)} is treated as a single field name, not a path"
-        return f"{start}, so it does not match the nested field in {counted(count)}" if count else f"{start}, and no document has that field"
+        return (
+            f"{start}, so it does not match the nested field in {counted(count)}"
+            if count
+            else f"{start}, and no document has that field"
+        )
 
     def advice(self) -> str:
         return f"remove the quotes from the path: {name_of(steps_in(self.text))}"

@@ -122,7 +122,9 @@ _RIGHTS: Final = {
 
 def _check_own_user(call: Call, arguments: tuple[Any, ...]) -> None:
     if arguments[2:] and schema_of(call).role_names.get(arguments[0], arguments[0]) != call.principal.name:
-        raise errors.error(errors.NOT_SUPPORTED, "checking another user's privileges is not supported", hint="SHOW GRANTS")
+        raise errors.error(
+            errors.NOT_SUPPORTED, "checking another user's privileges is not supported", hint="SHOW GRANTS"
+        )
 
 
 def _least_right(call: Call, arguments: tuple[Any, ...], rights: Mapping[str, int] = _RIGHTS) -> int:

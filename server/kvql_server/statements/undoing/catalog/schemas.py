@@ -112,7 +112,9 @@ class SchemaUndo:
             if not (user.is_admin or last.belongs_to(user)):
                 message = f"permission denied to undo {self._commits.title}"
                 raise errors.error(
-                    errors.PERMISSION_DENIED, message, hint="the undo would change a schema or type that belongs to another user"
+                    errors.PERMISSION_DENIED,
+                    message,
+                    hint="the undo would change a schema or type that belongs to another user",
                 )
 
     # ── before the tables ─────────────────────────────────────────────────────────────────────────────────────

@@ -189,7 +189,9 @@ class Commits:
                 f"no history was found for {counted(len(gaps), 'revision')} in this range (logins, "
                 "for example, leave none)"
             )
-            self.notices.append(Notice(message, f"any changes to {listed(sorted({*doubtful}))} in those revisions are not undone"))
+            self.notices.append(
+                Notice(message, f"any changes to {listed(sorted({*doubtful}))} in those revisions are not undone")
+            )
         await self._keep_inserted(movers)
 
     def _is_known(self, name: str) -> bool:
@@ -232,7 +234,9 @@ class Commits:
                 self.staying[storage] = keys
         if count := sum(map(len, self.staying.values())):
             message = f"kept {counted(count, 'inserted row')}, which may have been moved out of a skipped table"
-            self.lost_changes.append(Notice(message, "if you have other copies of these rows, you can remove them with DELETE"))
+            self.lost_changes.append(
+                Notice(message, "if you have other copies of these rows, you can remove them with DELETE")
+            )
 
     def check_numbers(self) -> None:
         newest = self.transaction.revision

@@ -378,9 +378,7 @@ class Report:
             message = f"the undone change was subtracted from values of {table}.{short(name)} that were set later"
             message += f", in {counted(tally.count, noun)}: {tally.places}"
             if (table, name) in self.added_counters:
-                hint = (
-                    "these values may have been corrected already; to keep them, use MERGE without COUNTERS"
-                )
+                hint = "these values may have been corrected already; to keep them, use MERGE without COUNTERS"
                 notices.append(WarningNotice(message, hint))
             else:
                 notices.append(Notice(message))

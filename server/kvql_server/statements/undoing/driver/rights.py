@@ -56,7 +56,9 @@ async def _check_need(commits: Commits, need: Need) -> None:
     if rights.reach is not None:
         async for page in Trails(commits, relation.storage).episodes():
             if not all(rights.reach.may_write(key) for key, _ in page):
-                raise refused(name, f"the undo requires the {NAMES[WRITE]} privilege on keys that your grants do not cover")
+                raise refused(
+                    name, f"the undo requires the {NAMES[WRITE]} privilege on keys that your grants do not cover"
+                )
 
 
 async def _rights(commits: Commits, relation: Relation) -> Rights:

@@ -328,8 +328,7 @@ class Selection:
         if self._shortened:
             names = listed(sorted(self._shortened))
             message = (
-                f"the history of {names} does not go back to revision {self._first}, "
-                "so older changes are not undone"
+                f"the history of {names} does not go back to revision {self._first}, so older changes are not undone"
             )
             if not self._has_range:
                 message = f"the history of {names} has partly expired, so any older commits that match are not undone"

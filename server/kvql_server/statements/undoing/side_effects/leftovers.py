@@ -86,7 +86,9 @@ def outdated_views(commits: Commits, target: Mapping[Id, Relation]) -> dict[Hash
             message = f"{table.title} may be out of date: it was last refreshed before this undo"
             found[table.id] = Notice(message, f"REFRESH MATERIALIZED VIEW {sql_table(name)}", DOUBT)
         else:
-            found[None] = Notice("another user's materialized view may be out of date", "ask an administrator to refresh it", DOUBT)
+            found[None] = Notice(
+                "another user's materialized view may be out of date", "ask an administrator to refresh it", DOUBT
+            )
     return found
 
 
@@ -109,7 +111,9 @@ def _replaced(commits: Commits, table: Relation, target: Mapping[Id, Relation]) 
     if not any(other.name == then.name and commits.may_read(other) for other in target.values()):
         return None
     message = f"{then.title} has since been renamed to {target[table.id].name}, so the changes are undone there"
-    return Notice(message, f"{then.name} is now a different table, and any rows that were copied to it are not restored")
+    return Notice(
+        message, f"{then.name} is now a different table, and any rows that were copied to it are not restored"
+    )
 
 
 async def _missed_updates(commits: Commits, table: Relation, returned: Counter[int]) -> Notice | None:
@@ -156,7 +160,10 @@ async def _newer_than_scaling(commits: Commits, table: Relation) -> Notice | Non
                     f"later commits inserted {counted(count, 'row')} after revision {revision} rescaled "
                     f"{write.scaled[0]}"
                 )
-                return Notice(f"{table.title}: {message}", "the undo does not change these rows, so check that their values use the right unit")
+                return Notice(
+                    f"{table.title}: {message}",
+                    "the undo does not change these rows, so check that their values use the right unit",
+                )
     return None
 
 

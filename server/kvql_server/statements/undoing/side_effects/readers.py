@@ -132,7 +132,9 @@ async def affected_by(
     search = _Search(commits)
     readers = await search.readers()
     if not await search.has_mistake():
-        return [], [Notice(f"the history contains no changes for {commits.title}, so no commit is known to be affected")]
+        return [], [
+            Notice(f"the history contains no changes for {commits.title}, so no commit is known to be affected")
+        ]
     doubtful = [one.revision for one in readers if one.reading is Reading.POSSIBLE]
     found = []
     if doubtful:

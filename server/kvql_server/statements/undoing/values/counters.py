@@ -43,7 +43,9 @@ async def resolve(
             raise await commits.call.access.no_such(commits.transaction, commits.call.principal, one.namespace)
         table = tables[0]
         if table.record.view is not None:
-            raise errors.error(errors.INVALID, f"{table.title} cannot have a counter", hint="specify the underlying table instead")
+            raise errors.error(
+                errors.INVALID, f"{table.title} cannot have a counter", hint="specify the underlying table instead"
+            )
         records = [side.record for catalog in catalogs if (side := catalog.stored(table.id))]
         counter = _column(table.name, records, one.column).number if table.record.fields else one.column
         found.setdefault(table.id, set()).add(counter)

@@ -52,7 +52,9 @@ def score_of(value: Any) -> float:
 def string_of(value: Any, kind: str) -> bytes:
     """Return a value as a set or a hash stores it: as the string that Redis clients read."""
     if value is None:
-        raise errors.error(errors.INVALID, f"a {NOUNS[kind]} cannot contain NULL", hint="to store NULL members, use a list")
+        raise errors.error(
+            errors.INVALID, f"a {NOUNS[kind]} cannot contain NULL", hint="to store NULL members, use a list"
+        )
     if rules.is_head(value):
         raise rules.head_error()
     return bytes_of(value)
@@ -233,4 +235,8 @@ class _Renamed:
 
 def _changed_twice(key: str) -> errors.Error:
     message = f"a write in WITH has already removed members of key {quote(key)} that this statement changes"
-    return errors.error(errors.MORE_THAN_ONE_ROW, message, hint="make sure that each member is changed by only one part of the statement")
+    return errors.error(
+        errors.MORE_THAN_ONE_ROW,
+        message,
+        hint="make sure that each member is changed by only one part of the statement",
+    )

@@ -65,7 +65,9 @@ async def insert(transaction: Transaction, call: Call) -> Result:
     command = call.request.insert
     if not _HANDLED.covers(command) or command.resolution not in ("", "REPLACE"):
         message = "INSERT INTO MEMBERS OF supports only VALUES, SELECT, TTL and OR REPLACE"
-        raise errors.error(errors.NOT_SUPPORTED, message, hint="existing members are updated automatically with the new score or value")
+        raise errors.error(
+            errors.NOT_SUPPORTED, message, hint="existing members are updated automatically with the new score or value"
+        )
     if command.ttl_ms:
         rules.check_ttl(command.ttl_ms)
     namespace = call.namespace(command.namespace)
@@ -110,7 +112,9 @@ def _columns(command: pb.InsertCommand) -> list[str]:
 def _check_width(given: int, wanted: int) -> None:
     if given != wanted:
         more = "expressions than target columns" if given > wanted else "target columns than expressions"
-        raise errors.error(errors.SYNTAX, f"INSERT has more {more}", hint=f"the available columns are {listed(_COLUMNS)}")
+        raise errors.error(
+            errors.SYNTAX, f"INSERT has more {more}", hint=f"the available columns are {listed(_COLUMNS)}"
+        )
 
 
 async def _listed(transaction: Transaction, call: Call, width: int) -> list[Sequence[Any]]:
@@ -224,7 +228,9 @@ def _kind(row: _Row, present: Any) -> str:
         return LIST
     if type(row.type) is not str or row.type.lower() not in CLASSES:
         message = f"key.type must be one of {', '.join(CLASSES).upper()}"
-        raise errors.error(errors.INVALID, message, hint="for example: (key, key.type, member) VALUES ('tags', 'SET', 'new')")
+        raise errors.error(
+            errors.INVALID, message, hint="for example: (key, key.type, member) VALUES ('tags', 'SET', 'new')"
+        )
     return row.type.lower()
 
 

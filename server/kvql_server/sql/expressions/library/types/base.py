@@ -194,7 +194,9 @@ class DataType:
         """Return the text form of any value."""
         text = self.text(self.exact(value))
         if "\0" in text:  # clients would cut the text there
-            raise errors.error("22021", "cannot send a string that contains a NUL character (0x00)", hint="cast the value to bytea")
+            raise errors.error(
+                "22021", "cannot send a string that contains a NUL character (0x00)", hint="cast the value to bytea"
+            )
         return text.encode()
 
     def send_texts(self, values: Sequence[Any]) -> list[bytes] | None:

@@ -201,7 +201,9 @@ class Numeric(Number):
     def parse(self, text: str) -> Decimal:
         digits = text.strip()
         if _LONG_NUMBER.fullmatch(digits):
-            raise errors.error(errors.OVERFLOW, f"decimal value has too many digits (the limit is {DECIMAL_DIGITS_MAX:,})")
+            raise errors.error(
+                errors.OVERFLOW, f"decimal value has too many digits (the limit is {DECIMAL_DIGITS_MAX:,})"
+            )
         if len(digits) > _LONG or not digits.isascii() or "_" in digits:
             raise invalid("decimal", text)
         try:
