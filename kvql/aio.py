@@ -145,8 +145,8 @@ class Connection(AsyncConnection):
         try:
             yield AsyncConnection(client, autocommit=True)
             if client.transaction_state != "none":
-                message = "the script ended inside a transaction: nothing since BEGIN was kept"
-                raise errors.error(errors.ACTIVE_TRANSACTION, message, hint="write COMMIT at the end")
+                message = "the script ended inside a transaction, so everything since BEGIN was rolled back"
+                raise errors.error(errors.ACTIVE_TRANSACTION, message, hint="add COMMIT at the end of the script")
         except BaseException:
             client.give_up()
             raise
@@ -404,7 +404,9 @@ def open(
     """
     coding = coding_for(type, encoder, decoder, pickle=pickle, floats=floats)
     if options.pop("replica", False):
-        raise TypeError("kvql.aio.open has no replica: use kvql.open(replica=True), whose reads need no await")
+        raise TypeError(
+            "kvql.aio.open does not support replica=True; use kvql.open(replica=True), which reads from memory"
+        )
 
     async def opening() -> Store[Any]:
         parsed = parse_target(target)

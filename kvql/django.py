@@ -42,14 +42,16 @@ class Cache(BaseCache):  # type: ignore[misc]  # Django has no annotations
     def __init__(self, location: str | os.PathLike[str], params: Mapping[str, Any]) -> None:
         super().__init__(params)
         if not isinstance(location, str | os.PathLike) or not location:
-            raise ImproperlyConfigured("the LOCATION of kvql.django.Cache must be one folder, one URL or :memory:")
+            raise ImproperlyConfigured(
+                "the LOCATION of kvql.django.Cache must be a single folder, a single URL or :memory:"
+            )
         self._location = location
         self._options: dict[str, Any] = dict(params.get("OPTIONS", {}))
         if not parse_target(location).namespace:  # otherwise kvql.Cache uses that one, and warns if it creates it
             self._options.setdefault("namespace", "django")
         for name in ("MAX_ENTRIES", "CULL_FREQUENCY"):
             if self._options.pop(name, None) is not None:
-                warn_of_no_effect(name, "in kvql.django.Cache; set max_bytes")
+                warn_of_no_effect(name, "in kvql.django.Cache; set max_bytes instead")
         self._settings = repr((location, sorted(self._options.items())))
         self.__stale = _stale_keys.setdefault(self._settings, StaleKeys())
 

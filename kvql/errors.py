@@ -419,7 +419,7 @@ class Error(Exception):
 
 def setting_note(setting: str) -> str:
     """Return what ``Error.limited_by`` adds to a hint."""
-    return f" ({setting} is the setting)"
+    return f" (see the {setting} setting)"
 
 
 def _rebuild(cls: type[Error], message: str, state: dict[str, object]) -> Error:
@@ -554,7 +554,7 @@ class _OutOfMemory(OperationalError, MemoryError):
 def out_of_memory(cause: BaseException, hint: str = "") -> Error:
     """Create the error for a process that has got no more memory (53200), and free what the failed calls have held."""
     cause.__traceback__ = cause.__context__ = None
-    hint = hint or "let the process have more memory (ulimit -v), or work on fewer rows at a time"
+    hint = hint or "give the process more memory (ulimit -v), or work on fewer rows at a time"
     return _OutOfMemory("out of memory", sqlstate=OUT_OF_MEMORY, hint=hint)
 
 
@@ -581,7 +581,7 @@ def overdue() -> Error:
 
 def skipped() -> Error:
     """Create the error for a request that is not carried out, because an earlier one in its lane has failed."""
-    made = error(CANCELLED, "not carried out: a statement before it failed")
+    made = error(CANCELLED, "statement was skipped because an earlier statement failed")
     made.skipped = True
     return made
 

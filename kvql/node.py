@@ -87,7 +87,7 @@ class Node(_Typed):
     def find_all(self, *classes: type[_T]) -> list[_T]:
         """Return the nodes of these classes, in the order of ``walk``."""
         if not classes or not all(isinstance(one, type | UnionType) for one in classes):
-            raise TypeError("name the classes to find, such as kvql.ast.Column")
+            raise TypeError("specify the node classes to find, such as kvql.ast.Column")
         return [node for node in self.walk() if isinstance(node, classes)]
 
     def find(self, *classes: type[_T]) -> _T | None:
@@ -146,7 +146,9 @@ def applied(function: Callable[[Node], Node], node: Node) -> Any:
     """Call the function of ``transform`` for one node."""
     made: object = function(node)
     if not isinstance(made, Node):
-        raise TypeError(f"the function must return a node, not {type(made).__name__}; return its argument to keep it")
+        raise TypeError(
+            f"the function must return a node, not {type(made).__name__}; to leave a node unchanged, return it"
+        )
     return made
 
 

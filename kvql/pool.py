@@ -310,8 +310,8 @@ class ConnectionPool:
             if (left_s := ends - time.monotonic()) <= 0:
                 raise errors.error(
                     errors.LIMIT,
-                    f"all {self._max_size} connections of the pool are in use",
-                    hint="return connections earlier, or increase max_size",
+                    f"all {self._max_size} connections in the pool are in use",
+                    hint="return connections to the pool sooner, or increase max_size",
                 )
             if self._returned.__class__ is not queue.SimpleQueue:  # gevent has patched since
                 self._returned = queue.SimpleQueue()
@@ -344,7 +344,7 @@ class ConnectionPool:
         if connection is None or connection.closed:
             return
         try:
-            connection._end_blocks("the connection went back to its pool without a commit")
+            connection._end_blocks("the connection was returned to its pool without a commit")
         finally:  # a program can turn the warning into an exception
             self._take_back(loan, connection)
 

@@ -132,8 +132,8 @@ class Call:
             return 0
         if wait.is_long(now_s):
             name = self._function.keys.name
-            message = f"a call of {name} has waited {waiting.WARN_S:g} s for another caller that computes its result"
-            self._function.warn("waiting", f"{message}; to limit this, pass memoize(wait=seconds)")
+            message = f"a call to {name} has waited {waiting.WARN_S:g} s for another caller to compute the result"
+            self._function.warn("waiting", f"{message}; to limit the wait, use memoize(wait=seconds)")
         return wait.pause(now_s, holder)
 
     @contextmanager
@@ -175,7 +175,7 @@ class Call:
             self._store(results.encode(function.coding, result))
         except results.Refused as refusal:
             function.refused_key = self._key
-            function.warn("refusal", f"a result of {function.keys.name} is not cached: {refusal}")
+            function.warn("refusal", f"a result of {function.keys.name} was not cached: {refusal}")
         else:
             if self._key == function.refused_key:
                 function.refused_key = ""

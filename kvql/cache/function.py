@@ -144,7 +144,9 @@ class Function:
             return MISSING
         except Exception as e:  # noqa: BLE001 - a decoder can raise anything, and the warning reports it
             reason = results.reason_of(e)
-            self.warn("decoding", f"a result of {self.keys.name} cannot be read, so it is computed again: {reason}")
+            self.warn(
+                "decoding", f"a cached result of {self.keys.name} cannot be read and will be recomputed: {reason}"
+            )
             return MISSING
 
     def _read_by_override(self, key: str) -> Any:
@@ -165,11 +167,14 @@ class Function:
         name = self.keys.name
         is_named = identity.rule is Rule.CHANGE_WARNS
         if is_named and records.replace(identity.record, identity.text) != identity.text:
-            message = f"the name {name} was last used with other code, captured data or coders, whose results remain"
-            self.warn("identity", f"{message}; if they differ, pass a new name=")
+            message = (
+                f"the name {name} was last used with different code, captured data or encoders, "
+                "and those results are still cached"
+            )
+            self.warn("identity", f"{message}; if they are no longer valid, pass a new name=")
         elif unknown := identity.unknown or self._assigned_later():
             message = f"memoize cannot tell whether the {unknown} that {name} uses is the same in other runs"
-            self.warn("identity", f"{message}; pass a name= that contains what its results depend on")
+            self.warn("identity", f"{message}; pass a name= that identifies everything the results depend on")
         elif self._may_be_first and records.has_unshared_results(identity.record, f"{name}("):
             message = f"memoize cannot record the code of {name}, so other users' results and invalidations don't apply"
             self.warn("identity", f"{message}; pass name=, or ask for the READ privilege on {records.table}")

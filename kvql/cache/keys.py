@@ -18,7 +18,7 @@ LENGTH_MAX: Final = 400
 SPELLING: Final = "/"
 _POSITIONAL: Final = (inspect.Parameter.POSITIONAL_ONLY, inspect.Parameter.POSITIONAL_OR_KEYWORD)
 _STARRED: Final = (inspect.Parameter.VAR_POSITIONAL, inspect.Parameter.VAR_KEYWORD)
-_CHOOSE: Final = "pass key= with a function that returns what identifies a call"
+_CHOOSE: Final = "pass a key= function that returns a unique key for the arguments"
 
 
 class SpeltKey(str):
@@ -105,7 +105,7 @@ class CallKeys:
         try:
             return text_of(value, shows, with_models=not is_default)
         except NoText as e:
-            reason = f"an object of type {e} has no value that is the same in every process"
+            reason = f"an object of type {e} has no representation that is stable across processes"
         except RecursionError:
             reason = "it contains itself, or is nested too deeply"
         if self._choose is not None:
@@ -118,7 +118,7 @@ class CallKeys:
     def _spelt(self, usual: str, args: tuple[Any, ...], kwargs: Mapping[str, Any]) -> str:
         spelling = self._spelling(args, kwargs)
         if spelling and self.is_fixed:
-            self._doubt("two calls with the same values are the same")
+            self._doubt("two calls with the same values are equivalent")
             return usual
         key = SpeltKey(f"{usual}{SPELLING}{digest(repr(spelling))[:24]}" if spelling else usual)
         key.usual = usual

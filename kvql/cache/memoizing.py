@@ -39,7 +39,7 @@ class Decorator(Protocol):
 
 def wrap(compute: Callable[..., Any], function: Function) -> Any:
     if inspect.isgeneratorfunction(compute) or inspect.isasyncgenfunction(compute):
-        raise TypeError(f"cannot memoize the generator {function.keys.name}: return a list")
+        raise TypeError(f"cannot memoize the generator {function.keys.name}; return a list instead")
     if inspect.iscoroutinefunction(compute):
         wrapper = _awaiting(compute, function)  # it registers in its first call, which does not block the event loop
     else:

@@ -72,8 +72,8 @@ class Namespace:
             example = "" if self._plain_name in ("cache", "django") else f", such as {SEPARATE_NAMESPACE}"
             raise errors.error(
                 errors.INVALID,
-                f"namespace {self._plain_name} exists, and does not evict",
-                hint=f"pass another namespace{example}, or allow the loss of its pairs: "
+                f"namespace {self._plain_name} exists, but does not have eviction enabled",
+                hint=f"pass another namespace{example}, or allow its data to be evicted: "
                 f"ALTER NAMESPACE {self._name} SET (max_bytes = {limit}, evict = TRUE)",
             )
         if max_bytes is None:
@@ -109,7 +109,7 @@ class Namespace:
             access = cast("WireTransport", connection._client._transport)._access
             for place in access.places:  # a thread now probes each, until it answers
                 self._silence.note_login(place, plain=access.plain)
-            raise errors.error(errors.CONNECTION_LOST, f"the server has not answered in {timeout_s:g} s") from e
+            raise errors.error(errors.CONNECTION_LOST, f"the server did not respond within {timeout_s:g} s") from e
         return rows[0][0] if rows else MISSING
 
     def recover(self, error: errors.Error) -> bool:
@@ -154,9 +154,9 @@ class Namespace:
     def absence(self) -> str:
         """Return the reason not to ask the store now, or an empty text."""
         if time.monotonic() < self._paused_until_s:
-            return "it has just failed"
+            return "a recent request failed"
         if self._silence is not None and all(map(self._silence.is_silent, self._backend.target.places)):
-            return "the server does not answer"
+            return "the server is not responding"
         return ""
 
     def warning_for(self, reason: str) -> str:
@@ -168,7 +168,7 @@ class Namespace:
         self._has_reported_damage = self.is_damaged
         if is_repeated or now_s - last_s < _OUTAGE_S:
             return ""
-        return f"the cache in {self._backend.target.address} has failed, so results are computed again: {reason}"
+        return f"the cache in {self._backend.target.address} has failed, so results will be recomputed: {reason}"
 
     def warn(self, reason: str) -> None:
         """Emit the warning for a failure, unless this outage has had one."""

@@ -61,9 +61,7 @@ class FunctionNames:
 
     def of(self, function: Callable[..., Any], traits: Traits | None = None) -> str:
         if not hasattr(function, "__qualname__"):
-            raise TypeError(
-                f"a {type(function).__name__} has no name of its own: pass one, as in memoize(name='price')"
-            )
+            raise TypeError(f"a {type(function).__name__} has no name; specify one, as in memoize(name='price')")
         traits = traits or Traits(function)
         first = self._first.setdefault(traits.lambda_code + traits.plain_name, traits)
         if self._has_first_objects(traits) and first.matches(traits):

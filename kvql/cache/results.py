@@ -14,7 +14,7 @@ from kvql.values.types import from_python, to_python
 
 _OTHER_TYPES: Final = "pass its class as memoize(type=…), or open the cache with pickle=True or with an encoder"
 _TOO_LARGE: Final = (
-    "return less, or compress it with an encoder. The limits are max_bytes, max_value_bytes, "
+    "return less data, or compress it with an encoder. The limits are max_bytes, max_value_bytes, "
     "a server's message_bytes_max, and 1 MiB for a dict or a list without an encoder"
 )
 
@@ -38,7 +38,7 @@ def encode(coding: Coding, result: Any) -> Any:
     except Exception as e:
         raise Refused(reason_of(e) if coding.encoding else f"{reason_of(e)}; {_OTHER_TYPES}") from e
     if isinstance(value, timedelta) or not _is_same(result, read):
-        raise Refused(f"this {type(result).__name__} would not come back with its types; {_OTHER_TYPES}")
+        raise Refused(f"this {type(result).__name__} would be read back with different types; {_OTHER_TYPES}")
     return value
 
 

@@ -106,7 +106,10 @@ class Cache(Store[V, K]):
         coding_for(type, encoder, decoder, pickle=pickle, floats=False)  # fail before a folder is created
         self._max_bytes = _checked_size(max_bytes)
         if "max_size" in options and max_bytes is None:
-            warn_of_no_effect("max_size", "on the data: it limits the connections; pass max_bytes, too")
+            warn_of_no_effect(
+                "max_size",
+                "on the size of the cache, only on the number of connections; use max_bytes to limit the size",
+            )
         warn_of_unused(parse_target(target), options)
         url_namespace = None if namespace else parse_target(target).namespace
         namespace = namespace or url_namespace or "cache"
@@ -255,13 +258,13 @@ class Cache(Store[V, K]):
         has changed.
         """
         if callable(cast(object, ttl)):
-            raise TypeError("memoize needs parentheses: @cache.memoize()")
+            raise TypeError("memoize requires parentheses: @cache.memoize()")
         period = duration(ttl)
         if period is not None and period < timedelta(milliseconds=1):
             raise errors.error(errors.INVALID, f"invalid ttl={ttl!r}", hint="pass at least a millisecond, or None")
         ignored = frozenset([ignore] if isinstance(ignore, str) else ignore)
         if key is not None and (not callable(cast(object, key)) or inspect.iscoroutinefunction(key)):
-            raise TypeError(f"key must be a plain function of the arguments, not {key!r}")
+            raise TypeError(f"key must be a regular (non-async) function, not {key!r}")
         if key is not None and ignored:
             raise TypeError("pass only one of key= and ignore=")
         wait_s = limit_of(wait)
@@ -280,7 +283,7 @@ class Cache(Store[V, K]):
     def _coding_of_results(self, kind: object) -> Coding:
         # the dict could not read such results
         if kind is not None and self._has_decoder and self._value_encoding in ("", PICKLE):
-            raise TypeError("memoize(type=…) needs a cache without pickle=True, encoder= and decoder=")
+            raise TypeError("memoize(type=…) cannot be used on a cache opened with pickle=True, encoder= or decoder=")
         return self._kvql_coding_for(kind).at(Place(Holder.RESULT, self._namespace))
 
     def close(self) -> None:
@@ -308,7 +311,7 @@ def _checked_size(max_bytes: int | str | None) -> int | None:
         return None
     limit = parse_size(max_bytes) if type(max_bytes) is str else max_bytes
     if type(limit) is not int or limit <= 0:
-        hint = 'pass a whole number above 0, or a text such as "100MB"'
+        hint = 'pass a positive integer, or a string such as "100MB"'
         raise errors.error(errors.INVALID, f"invalid max_bytes={max_bytes!r}", hint=hint)
     return limit
 
@@ -317,7 +320,7 @@ def _warn_of_takeover(namespace: str) -> None:
     """Warn that the URL's namespace is now a cache, because applications often use one URL for all their data."""
     if "cache" in namespace.lower():
         return
-    message = f"namespace {namespace}, which the URL names, is now a cache, so anything stored in it can be evicted"
+    message = f"namespace {namespace} (from the URL) is now a cache, so anything stored in it can be evicted"
     hint = (
         f'if you intended this, pass namespace="{namespace}"; otherwise, pass {SEPARATE_NAMESPACE}, '
         f"and stop the eviction with: ALTER NAMESPACE {in_quotes(namespace)} SET (evict = FALSE)"

@@ -149,16 +149,16 @@ class Store(AsyncPairs[V, K]):
         return overrides.found(value, key)
 
     def __setitem__(self, key: K, value: V) -> NoReturn:
-        raise TypeError("an assignment cannot be awaited: write await store.set(key, value)")
+        raise TypeError("an async store does not support item assignment; use await store.set(key, value)")
 
     def __delitem__(self, key: K) -> NoReturn:
-        raise TypeError("del cannot be awaited: write await store.delete(key)")
+        raise TypeError("an async store does not support 'del'; use await store.delete(key)")
 
     def __contains__(self, key: object) -> NoReturn:
-        raise TypeError("in cannot be awaited: write await store.contains(key)")
+        raise TypeError("an async store does not support 'in'; use await store.contains(key)")
 
     def __iter__(self) -> NoReturn:
-        raise TypeError("the keys must be awaited: write async for key in store")
+        raise TypeError("an async store does not support 'for'; use async for key in store")
 
     def __aiter__(self) -> AsyncIterator[K]:
         return self._keys()

@@ -141,7 +141,7 @@ def _literal(key: Any, classes: list[type]) -> str:
         return _literal(number, classes)
     raise TypeError(
         f"a key cannot be or contain {type(key).__name__}: "
-        "any_keys=True takes strings, numbers, bytes, None, UUIDs, dates, datetimes and timedeltas, "
+        "any_keys=True supports strings, numbers, bytes, None, UUIDs, dates, datetimes and timedeltas, "
         "and tuples and frozensets of them"
     )
 

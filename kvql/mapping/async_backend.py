@@ -286,8 +286,9 @@ class _Block:
         except TimeoutError:
             raise errors.error(
                 errors.LOCK_NOT_AVAILABLE,
-                f"another task has used this transaction for more than {WAIT_S:g} seconds",
-                hint="inside a nested store.transaction(), do not wait for a task of the outer one",
+                f"another task has been using this transaction for more than {WAIT_S:g} seconds",
+                hint="inside a nested store.transaction(), do not wait for a task that belongs to the outer "
+                "transaction",
             ) from None
 
 

@@ -345,7 +345,9 @@ class AsyncPairs(ABC, OfTypes[V, K]):
             from kvql.support.warning import emit
 
             emit(
-                errors.ResultWarning(f"pop() has deleted the whole collection {shorten(text)}; pull() takes one value")
+                errors.ResultWarning(
+                    f"pop() deleted the whole collection {shorten(text)}; use pull() to remove one value"
+                )
             )
         return [self._value_for(text, value) for (value,) in rows]
 
@@ -396,7 +398,9 @@ class AsyncPairs(ABC, OfTypes[V, K]):
         except errors.DataError as e:
             if self._value_encoding:
                 await self._rows("PUSH ? ?", [text, rows[0][1]])
-                e.hint = "the item is now the last of its list; to take it, open the store without type= or pickle="
+                e.hint = (
+                    "the item was moved to the end of its list; to pull it, open the store without type= or pickle="
+                )
             raise
 
     # ── many pairs ────────────────────────────────────────────────────────────────────────────────────────────────
@@ -404,13 +408,15 @@ class AsyncPairs(ABC, OfTypes[V, K]):
     async def get_many(self, keys: Iterable[K]) -> dict[K, V]:
         """Return a dict of the keys that exist, in the given order. They are read from one snapshot, in one request."""
         if isinstance(keys, str | bytes):
-            raise TypeError(f"get_many needs a list of keys, not one {type(keys).__name__}")
+            raise TypeError(f"get_many requires a list of keys, not a single {type(keys).__name__}")
         wanted: dict[K, str] = {}
         for key in keys:
             text = self._stored_key(key)
             if wanted.setdefault(key, text) != text:
                 both = f"both {self._listed_key(wanted[key])!r} and {key!r}"
-                raise ValueError(f"get_many cannot return {both}, which are one key in a dict; read them separately")
+                raise ValueError(
+                    f"get_many cannot return {both}, because a dict treats them as the same key; read them separately"
+                )
         found = await self._stored_many(list(wanted.values())) if wanted else {}
         return {key: self._value_for(text, found[text]) for key, text in wanted.items() if text in found}
 
@@ -446,7 +452,7 @@ class AsyncPairs(ABC, OfTypes[V, K]):
         input. With ``order_by``, all results are read into memory at once, from one snapshot.
         """
         if not isinstance(condition, str):
-            raise TypeError(f"a condition must be str, not {type(condition).__name__}")
+            raise TypeError(f"condition must be str, not {type(condition).__name__}")
         check_condition(condition)
         check_limit(limit)
         if self._value_encoding not in ("", PICKLE):
@@ -572,7 +578,7 @@ class AsyncPairs(ABC, OfTypes[V, K]):
                 raise
             from kvql.support.warning import advise
 
-            advise(errors.DoubtWarning(f"{e.message}; history() returns it as it is stored"))
+            advise(errors.DoubtWarning(f"{e.message}; history() returns the raw value instead"))
             return to_python(stored)
 
     async def undo(
@@ -595,15 +601,15 @@ class AsyncPairs(ABC, OfTypes[V, K]):
         """
         if where is None:
             if not isinstance(revision, int) or isinstance(revision, bool):
-                raise TypeError(f"a revision must be int, not {type(revision).__name__}")
+                raise TypeError(f"revision must be int, not {type(revision).__name__}")
             if parameters is not None:
-                raise TypeError("parameters need a condition in where")
+                raise TypeError("parameters can only be used together with where=")
             statement = "RESTORE REVISION ?"
             parameters = [revision]
         elif revision is not None:
             raise TypeError("pass either a revision or where, but not both")
         elif not isinstance(where, str):
-            raise TypeError(f"a condition must be str, not {type(where).__name__}")
+            raise TypeError(f"condition must be str, not {type(where).__name__}")
         else:
             check_condition(where)
             statement = f"RESTORE REVISION WHERE ({where}\n)"  # the condition may end with a comment
@@ -671,7 +677,7 @@ async def _exactly(connection: AsyncConnection, read: Callable[..., Awaitable[T]
 
 def _warn_of_absent_fields(notices: Iterable[Notice]) -> None:
     """Explain an empty or unsorted result of ``find``. The objects can have a field that their stored values lack."""
-    hint = "SQL sees neither the default of a new field, nor the inside of a pickle"
+    hint = "SQL cannot see the Python default of a new field, or the contents of a pickled value"
     absent = [one for one in notices if one.reason == Reason.ABSENT_FIELD and one.severity == "NOTICE"]
     warn([Notice(one.message, hint, errors.DOUBT) for one in absent], None)
 
@@ -733,12 +739,14 @@ def _warn_of_loss(key: str, value: object, encoder: object) -> None:
         from kvql.support.warning import advise
 
         advise(
-            errors.DoubtWarning("a tuple comes back as a list; to keep it, open the store with type= or pickle=True")
+            errors.DoubtWarning(
+                "a tuple will be read back as a list; to preserve tuples, open the store with type= or pickle=True"
+            )
         )
     elif resembles_summary(value):
         from kvql.support.warning import emit
 
-        message = f"{shorten(key)} now has only the summary of a collection"
+        message = f"{shorten(key)} now contains only the summary of a collection"
         emit(errors.ResultWarning(f"{message}; to copy the members, use INSERT INTO MEMBERS OF or `kvql copy`"))
 
 

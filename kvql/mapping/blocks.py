@@ -24,18 +24,18 @@ if TYPE_CHECKING:
     from kvql.pool import ConnectionPool
 
 _JOINED: Final = (
-    "this task has joined the open transaction of another task, and its writes are lost if that one rolls back\n"
+    "this task has joined another task's open transaction, so its writes will be lost if that task rolls back\n"
     "HINT: do not await inside store.transaction(), or use kvql.aio"
 )
 OUTLIVED: Final = (
-    "this block was not atomic: it was part of another transaction, which has ended before it\n"
+    "this block was not atomic: it was part of another transaction, which ended before the block did\n"
     "HINT: do not yield inside a nested store.transaction()"
 )
-CLOSED: Final = ("the store is closed", "open it again; the end of its with block closes it, too")
+CLOSED: Final = ("the store is closed", "reopen the store; it is closed automatically at the end of a with block")
 """The message and the hint of the error."""
 _NOT_UNDONE: Final = (
-    "the rollback has not undone the writes of tasks that were started outside its block\n"
-    "HINT: if they belong to the transaction, start these tasks inside store.transaction()"
+    "the rollback did not undo writes made by tasks that were started outside the transaction block\n"
+    "HINT: to include these tasks in the transaction, start them inside store.transaction()"
 )
 _ENTERED: Final[ContextVar[tuple[Block, ...]]] = ContextVar("kvql_blocks", default=())
 """The blocks that cover the running task, and some that have ended."""
@@ -172,7 +172,7 @@ class Held:
         if any(held is not connection and _has_lock(held) for held in self.blocks.values()):
             raise errors.error(
                 errors.LOCK_NOT_AVAILABLE,
-                "could not obtain the lock for writing: another task of this thread holds it",
+                "could not obtain the write lock: it is held by another task in this thread",
                 hint="do not await while a transaction holds a lock, or use kvql.aio",
             )
 
@@ -186,7 +186,8 @@ def warn(message: str, category: type[Warning] = errors.TransactionWarning) -> N
 def undone_error() -> errors.Error:
     return errors.error(
         errors.CONFLICT,
-        "the transaction was rolled back: it began inside that of another task, which has gone on or ended",
+        "the transaction was rolled back: it was nested in the transaction of another task, "
+        "which has since resumed or finished",
         hint="do not await inside store.transaction(), or use kvql.aio",
     )
 

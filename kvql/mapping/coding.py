@@ -21,7 +21,7 @@ PICKLE: Final = "pickle"
 _PROTOCOL: Final = 5
 """Fixed, so that programs on all supported Pythons can share a store."""
 _ANY_KEYS: Final = "open the store with any_keys=True"
-_OBJECTS: Final = "open the store with type= and the class of its values, or with pickle=True for any object"
+_OBJECTS: Final = "open the store with type= set to the class of its values, or with pickle=True to store any object"
 
 
 is_reading_result: Final = ContextVar("kvql_reading_result", default=False)
@@ -66,7 +66,7 @@ class Place(NamedTuple):
     def subject(self, key: str) -> str:
         """Name a value in a message. In a queue, ``key`` is the ID of the job."""
         if self.holder is Holder.QUEUE:
-            return f"job {key} of queue {self.name}"
+            return f"job {key} in queue {self.name}"
         return f"the value of {quote(key)}" if key else "a stored value"
 
 
@@ -98,7 +98,7 @@ def coding_for(kind: Any, encoder: Coder | None, decoder: Coder | None, *, pickl
     if kind is None and not pickle:
         return Coding(encoder or unchanged, decoder_for(decoder, floats=floats))
     if encoder or decoder or (pickle and kind is not None):
-        raise TypeError("pass only one of type=, pickle=True, and encoder= with decoder=")
+        raise TypeError("type=, pickle=True and encoder=/decoder= are mutually exclusive")
     if floats:
         warn_of_no_effect("floats", "with type= or pickle=True")
     if pickle:
@@ -122,7 +122,7 @@ def unpickled(stored: Any, key: str = "") -> Any:
     except Exception as e:
         subject = f"the value of {quote(key)}" if key else "a stored value"
         reason = f"{type(e).__name__}: {e}" if type(stored) is bytes else "it was stored without pickle"
-        hint = "replace or delete it; without pickle=True, you can read it as it is"
+        hint = "replace or delete the value, or open the store without pickle=True to read the raw data"
         raise errors.error(errors.BAD_CAST, f"cannot unpickle {subject}: {reason}", hint=hint) from e
 
 
@@ -141,7 +141,7 @@ def explain(error: errors.Error, parameters: Sequence[Any], *, is_encoded: bool)
     elif not all(map(_is_parameter, parameters)):
         error.hint = _OBJECTS
     elif error.part == pb.PART_VALUE:
-        error.hint = f"{error.hint}; with pickle=True, a new namespace takes any object of up to 16 MiB"
+        error.hint = f"{error.hint}; with pickle=True, a new namespace accepts any object of up to 16 MiB"
 
 
 def _is_parameter(value: Any) -> bool:

@@ -105,7 +105,7 @@ def inequalities(given: Any, read: Any, path: str = "$", *, allows_excluded: boo
     before = _state(given)
     after = _state(read)
     if not before:
-        yield f"{type(given).__name__} would come back changed - at `{path}`"
+        yield f"{type(given).__name__} would be read back with a different value - at `{path}`"
     excluded = [f".{name}" for name in _excluded(given)] if allows_excluded else []
     for step in before | after:
         if step in excluded:
@@ -113,7 +113,7 @@ def inequalities(given: Any, read: Any, path: str = "$", *, allows_excluded: boo
         if step in before and step in after:
             yield from inequalities(before[step], after[step], path + step, allows_excluded=allows_excluded)
         else:
-            yield f"a part would be {'lost' if step in before else 'added'} - at `{path}{step}`"
+            yield f"a field or item would be {'lost' if step in before else 'added'} - at `{path}{step}`"
 
 
 def field_differences(given: Any, read: Any, path: str = "$") -> Iterator[str]:
@@ -149,7 +149,7 @@ def _unparameterized(cls: type) -> type:
 
 
 def _other_type(given: Any, read: Any, path: str) -> str:
-    return f"{type(given).__name__} would come back as {type(read).__name__} - at `{path}`"
+    return f"{type(given).__name__} would be read back as {type(read).__name__} - at `{path}`"
 
 
 def _is_equivalent(given: Any, read: Any) -> bool:

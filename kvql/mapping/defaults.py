@@ -36,7 +36,7 @@ def dump_with_defaults(
         differences = set(field_differences(value, load(document)))
         # a field such as a timestamp from ``__post_init__`` differs in every copy, whichever defaults are stored
         if differences and not differences.issubset(field_differences(value, load(dump(value)))):
-            raise ValueError("a default would come back changed")
+            raise ValueError("a default would be read back with a different value")
         return document
 
     groups = _inherited_defaults(value, columns)

@@ -88,7 +88,7 @@ class Msgspec:
         self._decode = msgspec.json.Decoder(kind, dec_hook=_load_other, float_hook=_number).decode
         self._shape = shapes.type_info(kind)
         if isinstance(self._shape, shapes.CustomType) and not issubclass(self._shape.cls, (PurePath, date)):
-            raise TypeError("it is not a dataclass, a TypedDict, or a class of attrs, msgspec or pydantic")
+            raise TypeError("it is not a dataclass, a TypedDict, or an attrs, msgspec or pydantic class")
         parts = _shapes_in(self._shape)
         self._classes: list[Any] = [part.cls for part in parts if isinstance(part, _CLASS_SHAPES)]
         self._has_bytes = any(isinstance(part, _BINARY_SHAPES) for part in parts)

@@ -578,9 +578,12 @@ class Store(Pairs[V, K], MutableMapping[K, V]):
         ``loop.call_soon_threadsafe`` if you need to reach an event loop.
         """
         if not callable(function):
-            raise TypeError(f"on_change needs a function, not {type(function).__name__}")
+            raise TypeError(f"on_change requires a function, not {type(function).__name__}")
         if inspect.iscoroutinefunction(function):
-            raise TypeError("on_change cannot await a function: pass one that calls loop.call_soon_threadsafe")
+            raise TypeError(
+                "on_change does not support async functions; pass a regular function that calls "
+                "loop.call_soon_threadsafe"
+            )
         self._kvql_backend.check_open()
         if self._local is not threading.local:  # gevent has replaced threads by greenlets, which need another lock
             self._local = threading.local

@@ -174,7 +174,7 @@ class TableRows:
 
     def _zone_warning(self, name: str) -> str:
         naive_type = "pydantic.NaiveDatetime" if self._is_pydantic else "Annotated[datetime, msgspec.Meta(tz=False)]"
-        message = f"the time in {in_quotes(name)} has no time zone, but will come back in UTC"
+        message = f"the time in {in_quotes(name)} has no time zone, but will be read back as UTC"
         return f"{message}\nHINT: give it a time zone, or declare its type as {naive_type}"
 
     def _field(self, value: Any, name: str) -> Any:

@@ -31,7 +31,7 @@ from kvql.values.scalars import plain_scalar
 
 _PLAIN: Final = frozenset({str, int, bool, type(None)})
 _FLOAT: Final = frozenset({float})
-_MISFIT_HINT: Final = "correct it with UPDATE, or give a new field a default; without type=, you can read it as it is"
+_MISFIT_HINT: Final = "fix the value with UPDATE, give any new fields a default, or omit type= to read the raw value"
 _NOWHERE: Final = Place(Holder.HISTORY, "")
 
 
@@ -79,7 +79,7 @@ class Converter:
             raise errors.error(
                 errors.INVALID,
                 f"cannot store this {type(value).__name__} as {self._name}: {reason_of(e)}",
-                hint="pass a value that fits type=; to store any object, use pickle=True instead",
+                hint="pass a value that matches type=; to store any object, use pickle=True instead",
             ) from None
         if self._rows is None or type(stored) is not Json:
             return stored
@@ -97,8 +97,8 @@ class Converter:
         with suppress(*MISFITS):  # the fields that == leaves out may be impossible to compare
             reason = next(field_differences(value, read), "")
         if reason:
-            hint = "declare the type that the field really has; to store any object, use pickle=True instead"
-            self._doubt(f"this {type(value).__name__} loses data as {self._name}: {reason}\nHINT: {hint}")
+            hint = "declare the field's actual type; to store any object, use pickle=True instead"
+            self._doubt(f"this {type(value).__name__} loses data when stored as {self._name}: {reason}\nHINT: {hint}")
         return stored
 
     def _doubt(self, message: str) -> None:
@@ -132,7 +132,7 @@ class Converter:
                 with suppress(errors.DataError):
                     return self.at(_NOWHERE).decode(nested, key)
             migration = self._monitor().hint_for_error(stored, key) if type(stored) is Json else None
-            message = f"{self.place.subject(key)} does not fit {self._name}: {reason_of(e)}"
+            message = f"{self.place.subject(key)} does not match type {self._name}: {reason_of(e)}"
             raise errors.error(errors.BAD_CAST, message, hint=migration or _MISFIT_HINT) from e
         drift = self._drift or self._monitor()
         try:

@@ -101,7 +101,7 @@ def checked_namespace(namespace: object) -> str:
     if not isinstance(namespace, str):
         raise TypeError(f"a namespace must be str, not {type(namespace).__name__}")
     if not namespace:
-        raise ValueError("the name of a namespace must not be empty")
+        raise ValueError("namespace name must not be empty")
     return namespace
 
 
@@ -135,7 +135,7 @@ def check_order(order: str) -> None:
         query = parse_statement(f"SELECT 1 ORDER BY {order}\n, key")
         if isinstance(query, ast.Select) and query == ast.Select(query.items, order_by=query.order_by):
             return
-    hint = 'write what follows ORDER BY, such as "total DESC, name", and pass a limit as limit='
+    hint = 'pass only the sort expressions, such as "total DESC, name", and use limit= to limit the results'
     raise errors.error(errors.SYNTAX, f"invalid order_by: {shorten(order)}", hint=hint)
 
 

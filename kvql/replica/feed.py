@@ -92,7 +92,7 @@ class Feed:
             address = transport.address
             await self._recover(call, errors.CONNECTION_LOST)
             if not may_be_slow:
-                raise errors.error(errors.CONNECTION_LOST, f"the server at {address} does not answer") from None
+                raise errors.error(errors.CONNECTION_LOST, f"the server at {address} is not responding") from None
         except Error as e:
             if not await self._can_go_on(call, e):
                 raise

@@ -104,7 +104,7 @@ class Listeners:
             try:
                 function(change)
             except (Exception, SystemExit):
-                LOG.exception("a function of on_change has failed")
+                LOG.exception("an on_change callback raised an exception")
 
 
 class Notices:
@@ -174,7 +174,7 @@ class Notices:
 
     def _fail(self, error: Error) -> None:
         if error.sqlstate == errors.LOGIN_FAILED:  # more attempts would be counted as guesses
-            LOG.error("on_change has ended: %s", error.message)
+            LOG.error("on_change has stopped watching for changes: %s", error.message)
             self._is_stopped = True
         elif error.sqlstate in (errors.COMPACTED, errors.INVALID, errors.NO_SUCH_NAMESPACE) and self._position:
             self._position = None

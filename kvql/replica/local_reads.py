@@ -181,12 +181,12 @@ class Replica:
         if not is_refused and (self._has_warned or (self._outage is None and age_s <= WARNS_S)):
             return
         why = "the server has reported nothing newer" if self._outage is None else self._outage.message
-        old = f"the replica of namespace {self._namespace} is at revision {self._revision}, and {age_s:.1f} s old"
+        old = f"the replica of namespace {self._namespace} is at revision {self._revision} and is {age_s:.1f} s old"
         if is_refused:
-            hint = f"max_stale is {self.options.max_stale_s:g} s; reads go on when the server is back"
+            hint = f"max_stale is {self.options.max_stale_s:g} s; reads will resume when the server is available again"
             raise errors.error(errors.CONNECTION_LOST, f"{old}: {why}", hint=hint)
         self._has_warned = True
-        self._news.append(f"{old}: {why}; reads go on with these pairs")
+        self._news.append(f"{old}: {why}; reads may return stale data")
 
     def _update_calm(self) -> None:
         has_news = self._news or (self._outage is not None and not self._has_warned)
@@ -219,7 +219,7 @@ class Replica:
         is_answered = self._wait_for_server(insists=False) if process.may_have_threads() else self._poll()
         self._is_behind = False
         if not is_answered and not has_answer:
-            raise copy.copy(self._outage or errors.error(errors.CONNECTION_LOST, "the server does not answer"))
+            raise copy.copy(self._outage or errors.error(errors.CONNECTION_LOST, "the server is not responding"))
 
     def _poll(self) -> bool:
         """Catch up with the server in the caller's thread. Return false if the attempt fails."""
@@ -275,7 +275,7 @@ class Replica:
         with self.lock:
             self._news.append(
                 f"revision {committed} was committed, but has not reached the replica of namespace {self._namespace}; "
-                "reads show this write when the server is back"
+                "the write will become visible when the server is available again"
             )
             self._update_calm()
 
@@ -359,7 +359,7 @@ class Replica:
             self._miss(error)
             return _BUSY_S if error.sqlstate == errors.LIMIT else self._feed.pause_s or reconnecting.pause_s()
         else:
-            LOG.error("the replica of namespace %s has failed, and is loaded again", self._namespace, exc_info=error)
+            LOG.error("the replica of namespace %s failed and will be reloaded", self._namespace, exc_info=error)
             self._feed.position = None
             self._miss(errors.error(errors.INTERNAL, f"the replica has failed with {type(error).__name__}"))
             return _BUSY_S
@@ -388,7 +388,7 @@ class Replica:
             self._calm_s = -math.inf
             self._failure = error.with_traceback(None)
             if self._asks_server and not did_ask_server:
-                self._news.append(f"{error.message}; reads go to the server")
+                self._news.append(f"{error.message}; reading from the server instead")
             if self.listeners is not None and self._copy.complete:
                 self.listeners.put(self._revision, self._copy.pairs, reloaded=True)
             self._copy.clear()
@@ -447,8 +447,8 @@ class Replica:
         self._lacks_pairs = False
         self._restores += 1
         self._news = [
-            f"the server has a restored or another store: the replica of namespace {self._namespace} "
-            f"has left its revision {self._revision}, and shows revision {revision} of that store"
+            f"the server's store was restored or replaced: the replica of namespace {self._namespace} "
+            f"has switched from revision {self._revision} to revision {revision} of the new store"
         ]
         if self.listeners is not None:
             self.listeners.put(revision, keys, reloaded=True, restored=True)

@@ -21,8 +21,8 @@ def checked_options(max_stale: float | timedelta | None, max_bytes: int) -> Opti
     if seconds is None:
         seconds = float("inf")
     if isinstance(seconds, bool) or not isinstance(seconds, int | float) or not seconds > 0:
-        hint = "pass a number of seconds above 0, or None"
+        hint = "pass a positive number of seconds, or None"
         raise errors.error(errors.INVALID, f"invalid max_stale={max_stale!r}", hint=hint)
     if isinstance(max_bytes, bool) or not isinstance(max_bytes, int) or max_bytes <= 0:
-        raise errors.error(errors.INVALID, f"invalid max_bytes={max_bytes!r}", hint="pass a whole number above 0")
+        raise errors.error(errors.INVALID, f"invalid max_bytes={max_bytes!r}", hint="pass a positive integer")
     return Options(seconds, max_bytes)

@@ -32,7 +32,7 @@ def install_hint(*packages: str) -> str:
     """Return advice that ends with the command that installs ``packages``, such as ``run: pip install pandas``."""
     names = " ".join(packages)
     if getattr(sys, "frozen", False):
-        return f"build this program again after running: pip install {names}"
+        return f"rebuild this application after running: pip install {names}"
     return f"run: {_installer()} {names}"
 
 
@@ -66,11 +66,13 @@ def needed_for(purpose: str) -> Iterator[None]:
         package = package_of(e)
         if package is None:
             raise
-        raise ModuleNotFoundError(f"{purpose} needs the package {package}; {_advice(package)}", name=e.name) from None
+        raise ModuleNotFoundError(
+            f"{purpose} requires the {package} package; {_advice(package)}", name=e.name
+        ) from None
 
 
 def _advice(package: str) -> str:
-    return f"install KVQL again without --no-deps, or {install_hint(package)}"
+    return f"reinstall KVQL without --no-deps, or {install_hint(package)}"
 
 
 def report_missing(command: str, error: ModuleNotFoundError) -> int:

@@ -74,7 +74,7 @@ class _RecordType(type):
 
     def __new__(cls, name: str, bases: tuple[type, ...], body: dict[str, Any]) -> Any:
         if len(bases) > 1 or "__annotations__" not in body:
-            raise TypeError(f"{name} needs typing.NamedTuple, because it has another base class or no annotations")
+            raise TypeError(f"{name} must use typing.NamedTuple, because it has another base class or no annotations")
         fields = tuple(body["__annotations__"])
         defaults = {field: body[field] for field in fields if field in body}
         if tuple(defaults) != fields[len(fields) - len(defaults) :]:

@@ -29,4 +29,4 @@ def step(work: Coroutine[Any, Any, T]) -> T:
         pass
     finally:
         work.close()
-    raise Suspended("a statement waited for an event loop, which a store in process does not have")
+    raise Suspended("a statement waited for an event loop, which is not available in embedded mode")

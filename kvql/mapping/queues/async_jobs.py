@@ -40,7 +40,7 @@ from kvql.values import to_python
 
 _ERROR_MAX: Final = 2_000
 """The number of characters of an error that a job keeps."""
-_OBJECTS: Final = "name the class of the values in store.queue(name, type=…), or open the store with pickle=True"
+_OBJECTS: Final = "specify the class of the values with store.queue(name, type=…), or open the store with pickle=True"
 _OWN: Final = " WHERE id = ? AND tries = ?"
 _DONE: Final = "DELETE FROM {}" + _OWN
 _EXTEND: Final = "UPDATE {} SET due = now() + ?" + _OWN
@@ -374,7 +374,7 @@ class AsyncJob(Generic[V]):
             if e.sqlstate not in (errors.LIMIT, errors.DISK_FULL) or self._table.backend.is_in_transaction:
                 raise
             # the store has no room for the text, and the retry matters more
-            LOG.warning("could not store the error of job %s of queue %s: %s", self.id, self._table.name, e)
+            LOG.warning("could not store the error message for job %s in queue %s: %s", self.id, self._table.name, e)
         return await self._settle(_RETRY, pause)
 
     async def _has_error_column(self) -> bool:
@@ -390,7 +390,7 @@ class AsyncJob(Generic[V]):
         try:
             await self.__settle_once(_GIVE_BACK, ())
         except errors.Error as e:
-            LOG.warning("could not settle job %s of queue %s: %s", self.id, self._table.name, e)
+            LOG.warning("could not record the outcome of job %s in queue %s: %s", self.id, self._table.name, e)
 
     async def extend(self, lease: float | timedelta) -> None:
         """Renew the lease so that it expires ``lease`` seconds from now."""
@@ -467,9 +467,13 @@ class AsyncJob(Generic[V]):
         if connection.transaction_state == "open":
             with suppress(errors.Error):  # abort the transaction, because the caller might catch our error
                 await connection.execute("ASSERT FALSE")
-        cause = "done() or retry() was called" if self._is_settled else "it was taken again or deleted"
-        message = f"job {self.id} of queue {self._table.name} is no longer this worker's: {cause}"
-        hint = None if self._is_settled else "pass a longer lease, or work inside `async with job:`, which extends it"
+        cause = "done() or retry() was already called" if self._is_settled else "it was taken again or deleted"
+        message = f"this worker no longer holds job {self.id} in queue {self._table.name}: {cause}"
+        hint = (
+            None
+            if self._is_settled
+            else "pass a longer lease, or work inside `async with job:`, which renews the lease"
+        )
         raise errors.error(errors.NOT_READY, message, hint=hint)
 
     async def _execute(
@@ -509,13 +513,13 @@ class AsyncJob(Generic[V]):
                 await self.done()
             return False
         if isinstance(e, Exception):
-            LOG.error("job %s of queue %s failed in try %s", self.id, self._table.name, self.tries, exc_info=e)
+            LOG.error("job %s in queue %s failed on attempt %s", self.id, self._table.name, self.tries, exc_info=e)
         try:
             await self._end(e)
         except errors.Error as failure:
             if e is None and not self._may_ignore(failure):
                 raise
-            LOG.warning("could not settle job %s of queue %s: %s", self.id, self._table.name, failure)
+            LOG.warning("could not record the outcome of job %s in queue %s: %s", self.id, self._table.name, failure)
         return isinstance(e, Exception)
 
     def _may_ignore(self, failure: errors.Error) -> bool:
@@ -537,7 +541,9 @@ class AsyncJob(Generic[V]):
 
 
 def _log_death(queue: str, number: int, tries: int, reason: str) -> None:
-    LOG.error("job %s of queue %s has used its last attempt (%s), and is dead: %s", number, queue, tries, reason)
+    LOG.error(
+        "job %s in queue %s has used its last attempt (%s) and will not be retried: %s", number, queue, tries, reason
+    )
 
 
 def _text_of(error: object) -> str:

@@ -82,7 +82,7 @@ def checked_delay(given: float | timedelta, name: str = "delay") -> timedelta:
 
 def checked_lease(given: float | timedelta) -> timedelta:
     if not (lease := checked_delay(given, "lease")):
-        raise ValueError("lease must be longer than 0")
+        raise ValueError("lease must be greater than 0")
     return lease
 
 

@@ -66,13 +66,13 @@ class Outage:
             raise error
         if not self._failures:
             problem = "is waiting for the write lock" if is_locked else "cannot reach its server"
-            LOG.warning("queue %s %s, and keeps trying: %s", self._queue, problem, error.message)
+            LOG.warning("queue %s %s and will keep trying: %s", self._queue, problem, error.message)
         self._failures += 1
         return 0 if is_locked else min(self._failures, _STEPS_MAX)  # waiting for the lock is a pause in itself
 
     def note_success(self) -> None:
         if self._failures:
-            news = "has reached its server again" if self._is_remote else "has obtained the write lock"
+            news = "has reconnected to its server" if self._is_remote else "has obtained the write lock"
             LOG.warning("queue %s %s", self._queue, news)
         self._failures = 0
 

@@ -24,7 +24,7 @@ class JobTable(Generic[B]):
 
     def __init__(self, store: Host[B], name: str, coding: Coding, timeout_s: float = math.inf) -> None:
         if not isinstance(name, str):
-            raise TypeError(f"the name of a queue must be str, not {type(name).__name__}")
+            raise TypeError(f"queue name must be str, not {type(name).__name__}")
         self.store = store
         self.backend = store._kvql_backend
         self.name = name

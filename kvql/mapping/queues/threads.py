@@ -91,10 +91,10 @@ class Keeper:
         self._changed = threading.Condition()
         try:
             if not process.may_have_threads():
-                raise RuntimeError("this process cannot have threads")
+                raise RuntimeError("this process cannot start threads")
             threading.Thread(target=self._run, name="kvql-lease", daemon=True).start()
         except RuntimeError as e:
-            LOG.warning("the lease of a job is not extended: %s; call job.extend", e)
+            LOG.warning("cannot extend the job's lease automatically: %s; call job.extend() yourself", e)
 
     def _run(self) -> None:
         while not self._stopped.wait(self._lease.extend_in_s) and not self._backend.is_closed:

@@ -40,7 +40,9 @@ def wrapped(value: Any) -> Any:
         case Json() if _wrapper_in(stored) is not None:
             return {"$json": stored.text}
         case timedelta():
-            raise errors.error(errors.INVALID, "a duration cannot be stored", hint="push its seconds, or pass type=")
+            raise errors.error(
+                errors.INVALID, "a duration cannot be stored", hint="push the number of seconds instead, or pass type="
+            )
     return stored
 
 

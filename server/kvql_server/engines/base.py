@@ -474,7 +474,7 @@ class Snapshot(Protocol):
     def commits(self, namespace: str, after: int, until: int) -> AsyncIterator[list[Summary]]:
         """Return the commits after the revision ``after`` and up to ``until`` that changed the namespace, the newest
         one first, as far as they are kept. A page may be empty. In the system namespace, only ``definitions`` count."""
-        raise Compacted("the store keeps no history", self.revision)
+        raise Compacted("this store does not keep a history", self.revision)
 
     def commits_until(self, namespace: str) -> int:
         """Return a revision after which ``commits`` finds none. This reads no file."""
@@ -488,14 +488,14 @@ class Snapshot(Protocol):
     def changes(self, namespace: str, after: int, until: int) -> AsyncIterator[list[Change]]:
         """Return the pairs that differ between the revisions ``after`` and ``until``, in the order of their keys, with
         their entries at both. A page may be empty. Raises :class:`Compacted` if ``after`` is not kept."""
-        raise Compacted("the store keeps no history", self.revision)
+        raise Compacted("this store does not keep a history", self.revision)
 
     def facts(
         self, namespace: str, after: int, until: int, start: str = "", end: str | None = None
     ) -> AsyncIterator[list[RowFacts]]:
         """Return the facts of the puts to [start, end) between two revisions, as far as they are kept, ordered by key
         and then by revision. Puts without facts are left out. A page may be empty."""
-        raise Compacted("the store keeps no history", self.revision)
+        raise Compacted("this store does not keep a history", self.revision)
 
     def frame(self, namespace: str, start: str = "", end: str | None = None, *, always: bool = False) -> Frame | None:
         """Return the rows of the namespace for a scan of [start, end) on columns, or None if it must read the pairs.

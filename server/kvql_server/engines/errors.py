@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import ClassVar, Final
 
-CONVERTED: Final = "converted the store in %s from format %s to %s; releases that lack this format cannot open it"
+CONVERTED: Final = "converted the store in %s from format %s to %s; older releases can no longer open it"
 """The entry in the log for a change of the format."""
 
 
@@ -66,7 +66,7 @@ class NewerFormat(Corrupted):
 
     @classmethod
     def of(cls, what: str, found: object, newest: int) -> NewerFormat:
-        return cls(f"{what} has format {found}, this release reads up to {newest}; use a newer release")
+        return cls(f"{what} has format {found}, but this release only supports formats up to {newest}; upgrade KVQL")
 
 
 class Unusable(EngineError):
@@ -107,7 +107,7 @@ class Busy(EngineError):
     """Another program, with the id ``process``, has been writing for too long. Nothing was changed (SQLSTATE 55P03)."""
 
     def __init__(self, message: str, process: int | None = None) -> None:
-        super().__init__(message if process is None else f"{message}: process {process} holds it")
+        super().__init__(message if process is None else f"{message}: it is held by process {process}")
 
 
 class Compacted(EngineError):

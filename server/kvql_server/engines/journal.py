@@ -319,7 +319,7 @@ class Journal:
         elif time >= now:
             return lambda: revision
         raise base.Compacted(
-            f"the state at that time has been compacted: the history of namespace {self.namespace} begins at "
+            f"the state at that time is no longer in the history of namespace {self.namespace}, which begins at "
             f"revision {oldest}",
             oldest,
         )
@@ -455,8 +455,8 @@ class Journal:
     def check_kept(self, after: int, oldest: int = 0) -> None:
         """Raise :class:`base.Compacted` if the revision ``after`` is before ``floor``, or before ``oldest``."""
         if after < (oldest := max(oldest, self.floor)):
-            begins = f"the history of namespace {self.namespace} begins at revision {oldest}"
-            raise base.Compacted(f"revision {after} has been compacted: {begins}", oldest)
+            begins = f"of namespace {self.namespace}, which begins at revision {oldest}"
+            raise base.Compacted(f"revision {after} is no longer in the history {begins}", oldest)
 
     def recall(self, after: int) -> None:
         """Find the creations of pairs in the tables, if some after this revision have no record."""

@@ -95,7 +95,7 @@ def beside_others(
         return engine
     except CannotShare:
         if read_only:
-            raise base.Locked(f"the store in {path} is in use by another process; end it first") from None
+            raise base.Locked(f"the store in {path} is in use by another process; stop that process first") from None
         return in_folder(path, clock, is_brief=True, sync=sync)
 
 
@@ -128,9 +128,7 @@ def in_foreign_store(address: str, clock: Clock) -> tuple[ManagedEngine, Foreign
 
         package = (e.name or "").partition(".")[0]
         raise errors.error(
-            errors.NOT_SUPPORTED,
-            f"addresses with redis:// need the package {package}",
-            hint=install_hint("redis", "hiredis"),
+            errors.NOT_SUPPORTED, f"redis:// URLs require the {package} package", hint=install_hint("redis", "hiredis")
         ) from None
     return ForeignEngine(store, clock), store
 

@@ -165,9 +165,9 @@ class PeerEngine(ManagedEngine, Protocol):
 
 
 def too_large(bytes_max: int) -> errors.Error:
-    message = f"a commit in MongoDB has at most {bytes_max:,} bytes, with the values that it replaces"
+    message = f"commit is too large for MongoDB (the limit is {bytes_max:,} bytes, including the replaced values)"
     hint = (
-        "nothing was written; change fewer pairs at a time: UPDATE … SET, DELETE FROM and RESTORE FROM accept BATCHES"
+        "nothing was written; change fewer pairs at a time, or add BATCHES to UPDATE … SET, DELETE FROM or RESTORE FROM"
     )
     return errors.error(errors.LIMIT, message, hint=hint).about(is_large_commit=True)
 

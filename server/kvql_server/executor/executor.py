@@ -154,7 +154,9 @@ class Executor:
         lane = call.lane
         transaction = lane.transaction
         if call.request.language > LANGUAGE:
-            raise errors.error(errors.NOT_SUPPORTED, "the server is too old for this statement", hint="upgrade it")
+            raise errors.error(
+                errors.NOT_SUPPORTED, "the server is too old for this statement", hint="upgrade the server"
+            )
         lane.origin.follow(call.request)
         if transaction is not None:
             transaction.last_used_s = time.monotonic()
@@ -222,7 +224,7 @@ class Executor:
             return await self._write(call, command)  # it really purges, so it must wait for the erasure
         statement = on_demand.modes.applied(self.statement(command, mode), mode, command)
         if call.request.idempotency_key and writes:
-            raise errors.error(errors.NOT_SUPPORTED, "EXPLAIN and DRY RUN accept no idempotency key")
+            raise errors.error(errors.NOT_SUPPORTED, "EXPLAIN and DRY RUN cannot be used with an idempotency key")
         if mode == pb.MODE_EXPLAIN_ANALYZE and writes:
             return await self.autocommit(call, statement, on_demand.idempotency.Key.of(call))
         if mode == pb.MODE_DRY_RUN:
@@ -342,7 +344,7 @@ def _explained(error: Error, request: pb.Request, call: Call) -> Error:
     """Add the hint and the position for which the whole request is needed."""
     is_unhandled = error.sqlstate == errors.KEY_EXISTS and request.insert.HasField("on_conflict")
     if is_unhandled and error.hint and not dialect_of(request).conflicts_on_any_index:
-        error.hint = f"{error.hint}; to handle this, name its columns after ON CONFLICT"
+        error.hint = f"{error.hint}; to handle this conflict, list the constraint's columns after ON CONFLICT"
     if call.work.misspelling is not None:
         # the hint for an unknown column would explain how to create the misspelt table
         advice = None if error.sqlstate == errors.UNKNOWN_COLUMN else error.hint

@@ -117,19 +117,21 @@ class ForeignExecutor(Executor):
         if any(source.kind == source.HISTORY for sources in clauses for source in sources):
             raise self._unsupported("history")
         if any(source.kind == source.MEMBERS for sources in clauses for source in sources):
-            raise self._unsupported("members", "its lists and sets are JSON arrays: write FROM ns, unnest(value)")
+            raise self._unsupported(
+                "members", "lists and sets in this store are JSON arrays, so use FROM ns, unnest(value)"
+            )
         if command == "transaction" and message.action not in (
             pb.TransactionCommand.COMMIT,
             pb.TransactionCommand.ROLLBACK,
         ):
             raise self._unsupported("begin", "each statement is committed on its own")
         if command == "write" and message.mode == pb.WRITE_MODE_UPSERT:
-            raise self._unsupported("upsert", "PUT inserts a pair, UPDATE replaces its value")
+            raise self._unsupported("upsert", "use PUT to insert a pair, or UPDATE to replace its value")
         if command == "use" and message.namespace not in self.store.namespaces:
             raise errors.error(
                 errors.NO_SUCH_NAMESPACE,
                 f"namespace {message.namespace} does not exist",
-                hint=f"{self.store.name} has {', '.join(self.store.namespaces)}",
+                hint=f"the namespaces in {self.store.name} are: {', '.join(self.store.namespaces)}",
                 part=pb.PART_NAMESPACE,
             )
         writes = COMMANDS[command].writes and request.mode in (pb.MODE_RUN, pb.MODE_EXPLAIN_ANALYZE)
@@ -137,7 +139,7 @@ class ForeignExecutor(Executor):
             raise errors.error(
                 errors.READ_ONLY,
                 f"{self.store.name} was opened read-only",
-                hint="to write, add ?write=yes to its address; DRY RUN shows what a statement would change",
+                hint="add ?write=yes to the URL to allow writes, or use DRY RUN to see what a statement would change",
             )
 
     def _check_fields(self, message: Any, supported: set[str]) -> None:

@@ -233,7 +233,9 @@ async def _through_views(statement: Statement, transaction: Transaction, call: C
         if more or "written_view" not in e.facts:
             raise
     if on_demand.contents.writes_members(call.request):
-        raise errors.error(errors.WRONG_OBJECT, "a view has no collections", hint="name a namespace after MEMBERS OF")
+        raise errors.error(
+            errors.WRONG_OBJECT, "MEMBERS OF cannot be used with a view", hint="specify a namespace after MEMBERS OF"
+        )
     return await on_demand.through_views.write(transaction, call)
 
 

@@ -47,7 +47,7 @@ def engine_error(error: base.EngineError) -> Error:
         return errors.error(
             errors.OUTCOME_UNKNOWN,
             "could not write to the log; the latest writes may or may not have been saved",
-            hint="after the server restarts, check whether the data was written",
+            hint="once the store has been reopened or the server restarted, check whether the data was written",
         )
     if isinstance(error, base.Busy):
         hint = "wait for the other process to finish its statement or transaction, or resume it if it is suspended"

@@ -33,9 +33,9 @@ def conflict_error(conflict: Conflict, transaction: Transaction) -> Error:
     if guard.namespace == SYSTEM_NAMESPACE:
         what = "a namespace or a user changed"
     elif isinstance(guard, RangeUnchanged | IndexUnchanged | NoDuplicates):
-        what = f"pairs of namespace {namespace} changed"
+        what = f"pairs in namespace {namespace} changed"
     else:
-        what = f"key {guard.key!r} of namespace {namespace} changed"
+        what = f"key {guard.key!r} in namespace {namespace} changed"
     return changed_error(what, transaction)
 
 
@@ -43,4 +43,4 @@ def changed_error(what: str, transaction: Transaction) -> Error:
     hint = "nothing was applied; run the transaction again"
     if transaction.is_block and not transaction.reads_committed:
         hint += ", or choose READ COMMITTED (see --isolation, or isolation= in Python)"
-    return errors.error(errors.CONFLICT, f"could not serialize access: {what} meanwhile", hint=hint)
+    return errors.error(errors.CONFLICT, f"could not serialize access: {what} concurrently", hint=hint)

@@ -14,8 +14,8 @@ from kvql.result import Notice, WarningNotice
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Entry, Page, Snapshot
 
 _NOTICE: Final = WarningNotice(
-    "the statement has read a pair that has expired since the transaction began",
-    "end the transaction to see the present state; in Python, even a read begins one, unless autocommit is on",
+    "the statement read a pair that has expired since the transaction began",
+    "end the transaction to see the current data; in Python, even a read starts a transaction unless autocommit is on",
 )
 
 

@@ -304,12 +304,12 @@ class WriteSet:
         self.is_full = True
         moved = _NONE_MOVED if self.limits_spilled else self._moved
         if self._count - moved.writes > self.writes_max:
-            message = f"a transaction has at most {self.writes_max:,} writes"
+            message = f"too many writes in one transaction (the limit is {self.writes_max:,})"
             raise errors.error(errors.LIMIT, message, hint="commit more often").limited_by("transaction_writes_max")
         if self.bytes - moved.freed_bytes > self.bytes_max + moved.writes * _SPILLED_ENTRY_BYTES:
             setting = "statement_bytes_max" if self.writes_max == _NO_LIMIT else "transaction_bytes_max"
-            message = f"the writes of a transaction have at most {self.bytes_max:,} bytes"
-            raise errors.error(errors.LIMIT, message, hint="write less at a time").limited_by(setting)
+            message = f"transaction writes too much data (the limit is {self.bytes_max:,} bytes)"
+            raise errors.error(errors.LIMIT, message, hint="write less data at a time").limited_by(setting)
         if self.held is not None and (more := self.bytes - self._moved.freed_bytes - self._taken) > 0:
             more = max(_BLOCK_BYTES, more)
             self.held.take(more)
@@ -576,8 +576,8 @@ class WriteSet:
         if len(self._savepoints) >= self.savepoints_max:
             raise errors.error(
                 errors.LIMIT,
-                f"a transaction has at most {self.savepoints_max:,} savepoints",
-                hint="RELEASE those that are not needed any more",
+                f"too many savepoints in one transaction (the limit is {self.savepoints_max:,})",
+                hint="use RELEASE to remove savepoints that you no longer need",
             )
         self._savepoints.append((name.lower(), self.mark()))
 

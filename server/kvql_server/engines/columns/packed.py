@@ -74,7 +74,7 @@ class Packed(NamedTuple):
         text, packed, both = _decode(payload)
         pieces, codes = Lines(text + b"\n"), packed and unpack(packed, rows, np.int32)
         if len(pieces) != rows if codes is None else not 0 <= codes.min() <= codes.max() < len(pieces):
-            raise ValueError("a column lacks a piece")
+            raise ValueError("a column is missing a value")
         return cls(pieces, codes, both and (unpack(both[0], rows, np.int64), unpack(both[1], rows, np.uint8)))
 
     def encode(self) -> bytes:
@@ -133,7 +133,7 @@ def pack(numbers: Array) -> Numbers:
 def unpack(packed: Numbers, rows: int, kind: Any) -> Array:
     low, width, data = packed
     if len(data) != rows * width:
-        raise ValueError("a column has another number of rows")
+        raise ValueError("a column has the wrong number of rows")
     return np.frombuffer(data, f"<u{width}").astype(kind) + kind(low) if width else np.full(rows, low, kind)
 
 

@@ -14,7 +14,8 @@ from kvql.support.records import NamedTuple
 from kvql_server.engines import base
 from kvql_server.engines.store_lock import Lock
 
-SEE: Final = "run kvql-server verify to see what can be saved"
+SEE: Final = "run kvql-server verify to see what can be recovered"
+REBUILD: Final = "run kvql-server verify to check the store, and add --repair to recreate MANIFEST"
 """The advice at the end of each error message about a damaged file."""
 
 
@@ -132,7 +133,7 @@ def write_all(file: File, data: bytes, offset: int) -> None:
 
 
 def missing(path: str) -> base.Corrupted:
-    return base.Corrupted(f"{path} is missing, though MANIFEST names it; {SEE}")
+    return base.Corrupted(f"{path} is listed in MANIFEST but is missing; put the file back, or {SEE}")
 
 
 def cannot_open(path: str, error: OSError) -> base.EngineError:
@@ -147,9 +148,11 @@ def cannot_open(path: str, error: OSError) -> base.EngineError:
     if error.errno in (errno.EIO, None):
         file, reason = error.filename or "a file", error.strerror or error
         return base.DiskFailed(
-            f"cannot open the store in {path}: {file} cannot be used ({reason}); the disk is failing: copy the folder "
-            "to another one, and start there"
+            f"cannot open the store in {path}: {file} cannot be used ({reason}); the disk may be failing, so copy the "
+            "folder to another disk and open the copy"
         )
     file = f" ({error.filename})" if error.errno == errno.EACCES and error.filename not in (None, path) else ""
     reason = f"{error.strerror}{file}"
+    if error.errno in (errno.EACCES, errno.EROFS):
+        reason += "; check the file permissions, and that the file system is writable"
     return base.Unusable(f"cannot open the store in {path}: {reason}")

@@ -71,4 +71,4 @@ def _write(files: NewFiles, path: str, content: bytes) -> None:
         write_all(file, content, 0)
         file.sync()
         if file.read_at(len(content), 0) != content:
-            raise OSError(errno.EIO, "it does not contain what was written", path)
+            raise OSError(errno.EIO, "the data read back differs from the data written", path)

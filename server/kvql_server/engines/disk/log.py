@@ -89,7 +89,7 @@ class Segment:
 def _full(path: str, error: OSError) -> base.StoreFull:
     folder = os.path.dirname(path)
     return base.StoreFull(
-        f"no space left for the log in {folder} ({error.strerror}); free some space; reads still work"
+        f"no space left for the log in {folder} ({error.strerror}); writes will fail until you free some space"
     )
 
 
@@ -365,8 +365,8 @@ class Log:
         # again.
         unforeseen = error if isinstance(error, Exception) and not isinstance(error, OSError) else None
         self.failed = (
-            f"writing the log {self.segment.path} failed ({why}): commits that were not confirmed "
-            "may be lost; nothing is written until the store is opened again"
+            f"could not write to the log {self.segment.path} ({why}): unconfirmed commits "
+            "may be lost, and writes are disabled until the store is reopened"
         )
         if self.on_failure is not None:
             self.on_failure()
@@ -457,7 +457,7 @@ def _check_end(segment: Segment, offset: int, data: bytes) -> None:
     if found == expected + _NO_RECORD:
         return
     if not found.startswith(expected) or found[len(expected) :].strip(b"\0"):  # the file may end before a whole header
-        raise OSError(errno.ESTALE, f"it does not end at offset {offset}, so another process has changed it")
+        raise OSError(errno.ESTALE, f"another process has changed the file, which should end at offset {offset}")
 
 
 def _call(future: asyncio.Future[None], callback: Callable[..., None], *arguments: object) -> None:

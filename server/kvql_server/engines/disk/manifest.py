@@ -14,7 +14,7 @@ from zlib import crc32
 import msgspec
 
 from kvql_server.engines import base
-from kvql_server.engines.disk.files import SEE, File, Files, Reader, write_all
+from kvql_server.engines.disk.files import REBUILD, SEE, File, Files, Reader, write_all
 from kvql_server.engines.entries import Meta
 
 FORMAT: Final = 16
@@ -171,7 +171,7 @@ class Manifest(msgspec.Struct, frozen=True, kw_only=True):
 
     def __post_init__(self) -> None:
         if self.checkpoint is not None and self.layers:
-            raise ValueError("it names a checkpoint and layers")
+            raise ValueError("it lists both a checkpoint and layers")
 
     @property
     def saved(self) -> Sequence[Checkpoint | Layer]:
@@ -210,9 +210,9 @@ def decode(data: bytes, path: str) -> Manifest:
     """Decode the content of MANIFEST. Raises :class:`base.Corrupted` if it is damaged, or :class:`base.NewerFormat`."""
     body, _, tail = data.rstrip(b"\n").rpartition(b"\n")
     if not body:
-        raise base.Corrupted(f"{path} is empty or cut short; {SEE}")
+        raise base.Corrupted(f"{path} is empty or truncated; {REBUILD}")
     if tail != f"{crc32(body):08x}".encode():
-        raise base.Corrupted(f"{path} is damaged: its checksum does not match; {SEE}")
+        raise base.Corrupted(f"{path} is damaged: its checksum does not match; {REBUILD}")
     try:
         version = _decode_format(body).format
         if version > FORMAT:

@@ -161,7 +161,9 @@ class Mark:
     def check(self) -> None:
         # not from a mapping, which may not show the writes of another machine
         if self._file.fd >= 0 and native.read_at(self._file.fd, self._BYTES, self._offset) != self._value:
-            raise OSError(errno.ESTALE, "another process has opened the store, because file locks have no effect there")
+            raise OSError(
+                errno.ESTALE, "another process has opened the store, because file locks do not work in its folder"
+            )
 
 
 def locks_work(path: str) -> bool:
@@ -177,8 +179,8 @@ def locks_work(path: str) -> bool:
 
 def warn_of_locks(folder: str) -> None:
     message = (
-        f"file locks have no effect in {folder}: if a second program opens the store, the first one stops working\n"
-        "HINT: use one program at a time, or move the store to a local disk or a Docker volume"
+        f"file locks have no effect in {folder}: if a second process opens the store, the first will stop working\n"
+        "HINT: use one process at a time, or move the store to a local disk or a Docker volume"
     )
     warnings.warn(message, RuntimeWarning, stacklevel=1)
 
@@ -334,11 +336,11 @@ def _locked(folder: str, process: int | None, url: str | None, command: str) -> 
     who = "another process" if process is None else f"process {process}"
     if url is not None:
         return base.Served(
-            f"the store in {folder} is in use by {who}, a server; connect to it at {url} instead of opening the "
-            "folder, or stop it",
+            f"the store in {folder} is in use by a server ({who}); connect to it at {url} instead of opening the "
+            "folder, or stop the server",
             command,
         )
-    return base.Locked(f"the store in {folder} is in use by {who}; end it first")
+    return base.Locked(f"the store in {folder} is in use by {who}; stop that process first")
 
 
 def _space(path: str, fd: int | None = None) -> Space | None:

@@ -225,16 +225,16 @@ def decode_puts(read: Record) -> base.PutRun:
     """
     user, comment, namespace, keys, values, statements, origin = _decoded(_decode_run, _plain(read.payload))
     if not 0 < len(keys) == len(values):
-        raise ValueError("a run of puts needs as many values as keys")
+        raise ValueError("a batch of writes is empty or has different numbers of keys and values")
     if len(keys) != read.size:
-        raise ValueError(f"a run of {read.size} puts contains {len(keys)}")
+        raise ValueError(f"expected {read.size} writes in a batch, found {len(keys)}")
     return base.PutRun(namespace, keys, values, user, comment, statements, origin)
 
 
 def check_distinct(run: base.PutRun) -> None:
     """Raise ``ValueError`` if a key occurs twice in a bulk load."""
     if len(set(run.keys)) != len(run.keys):
-        raise ValueError("a run of puts contains a key twice")
+        raise ValueError("a batch of writes contains a duplicate key")
 
 
 def decode_payload(data: bytes | memoryview) -> base.Transaction:
@@ -243,7 +243,7 @@ def decode_payload(data: bytes | memoryview) -> base.Transaction:
         user, comment, key, *optional, writes = _decode(_plain(data))
         statements, origin = optional + [""] * (2 - len(optional))
         if type(statements) is not str or type(origin) is not str:
-            raise ValueError("the statements or the origin are not a text")
+            raise ValueError("a commit's statement text or origin is not a string")
         return base.Transaction((), [_write(fields) for fields in writes], user, comment, key, 0, statements, origin)
     except _UNREADABLE as e:
         raise ValueError(f"the payload cannot be read: {e}") from None
@@ -251,7 +251,7 @@ def decode_payload(data: bytes | memoryview) -> base.Transaction:
 
 def _write(fields: Any) -> Write:
     if type(fields) is not list:
-        raise ValueError("a write is not a list")
+        raise ValueError("a write entry is not encoded as a list")
     if len(fields) == 4:
         namespace, key, value, expires_at = fields
         if type(namespace) is type(key) is str and (expires_at is None or type(expires_at) is int):
@@ -266,7 +266,7 @@ def _write(fields: Any) -> Write:
             return Delete(namespace, key)
     elif len(fields) == 1 and type(fields[0]) is str:
         return Clear(fields[0])
-    raise ValueError("a field of a write has the wrong type")
+    raise ValueError("a write entry has a field of the wrong type")
 
 
 @lru_cache(maxsize=256)
@@ -360,15 +360,15 @@ def members(group: Record) -> Iterator[Record]:
     data, at, next_revision = bytearray(group.payload), 0, group.revision
     while at < len(data):
         if not data.startswith(_MEMBER_MAGIC, at):
-            raise ValueError("a group contains something else than records")
+            raise ValueError("a commit group contains data that is not a record")
         data[at : at + len(_MEMBER_MAGIC)] = RECORD_MAGIC
         read = read_record(data, at)
         if read is None or read.kind not in (COMMIT, EXPIRY, PUTS) or read.revision != next_revision:
-            raise ValueError("a record in a group is damaged")
+            raise ValueError("a record in a commit group is damaged")
         yield read
         at, next_revision = read.end, read.last + 1
     if next_revision != group.last + 1:
-        raise ValueError(f"a group of {group.size} commits contains {next_revision - group.revision}")
+        raise ValueError(f"expected {group.size} commits in a group, found {next_revision - group.revision}")
 
 
 def read_record(data: bytes | bytearray, offset: int) -> Record | None:
@@ -404,12 +404,12 @@ def why_not(data: bytes, offset: int) -> str:
     if head[:4] != RECORD_MAGIC[: len(head)]:
         return f"expected a record, found {bytes(head[:4])!r}"
     if len(head) < RECORD_HEADER_BYTES:
-        return f"the header of a record is cut short ({len(head)} of {RECORD_HEADER_BYTES} bytes)"
+        return f"a record header is truncated ({len(head)} of {RECORD_HEADER_BYTES} bytes)"
     whole, rest = _whole_length(head, 0), len(data) - offset
     if whole is None:
         return "the checksum of a record's header does not match"
     if whole > rest:
-        return f"a record is cut short ({rest} of {whole} bytes)"
+        return f"a record is truncated ({rest} of {whole} bytes)"
     return "the checksum of a record does not match"
 
 

@@ -45,7 +45,7 @@ class StagedFile:
     def allocate(self, offset: int, length: int) -> None: ...
 
     def truncate(self, length: int) -> None:
-        raise OSError(errno.ENOTSUP, "a staged file can only grow")
+        raise OSError(errno.ENOTSUP, "a staged file cannot be truncated")
 
     def sync(self) -> None: ...
 
@@ -80,7 +80,7 @@ class StagedFiles:
                     write_all(copy, staged.read_at(_CHUNK_BYTES, offset), offset)
                 copy.sync()
                 if _checksum(copy) != staged.checksum:
-                    raise OSError(errno.EIO, "it does not contain what was written", path)
+                    raise OSError(errno.EIO, "the data read back differs from the data written", path)
         except BaseException:
             with suppress(OSError):
                 files.remove(path)

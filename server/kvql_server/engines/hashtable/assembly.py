@@ -152,7 +152,10 @@ def join(files: Files, lock: ProgramLock, clock: Clock, sync: SyncMode = "always
 
     if sync != "always" and not lock.is_alone and manifest.read(files, lock.folder).format < manifest.FORMAT:
         # a program of that release takes all published commits for durable
-        raise base.Locked(f"the store in {lock.folder} has the format of an older release; close all its programs")
+        raise base.Locked(
+            f"the store in {lock.folder} is open in an older format; close all processes that are using it, "
+            "then reopen it"
+        )
     if lock.read_only or not lock.is_alone:
         following = Following(load(files, lock, clock, sync, is_new=True), lock)
     else:

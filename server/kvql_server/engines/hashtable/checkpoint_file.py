@@ -156,10 +156,10 @@ def read_header(file: File, path: str) -> tuple[Header, int]:
     """Return the header of a checkpoint, and its checksum."""
     data = file.read_at(_HEADER.size, 0)
     if len(data) < _HEADER.size:
-        raise Damaged(path, 0, f"it is cut short ({len(data)} bytes)")
+        raise Damaged(path, 0, f"the file is truncated ({len(data)} bytes)")
     magic, version, _, epoch, store, revision, time, crc = _HEADER.unpack(data)
     if magic != _MAGIC:
-        raise Damaged(path, 0, "it is not a checkpoint")
+        raise Damaged(path, 0, "the file is not a checkpoint")
     if version > FORMAT:
         raise base.NewerFormat.of(path, version, FORMAT)
     if crc != crc32(data[:-4]):
@@ -196,7 +196,7 @@ def read_blocks(file: File, path: str, header: Header, crc: int) -> Iterator[Blo
             raise Damaged(path, offset, "expected a block or the footer")
         kind, length, count, expected = _BLOCK.unpack(head)
         if offset + _BLOCK.size + length > size:
-            raise Damaged(path, offset, "a block runs beyond the end of the file")
+            raise Damaged(path, offset, "a block extends past the end of the file")
         payload = file.read_at(length, offset + _BLOCK.size)
         crc = crc32(payload, crc32(head[:-4], crc))
         if crc != expected:

@@ -242,7 +242,7 @@ def read_steps(payload: bytes) -> tuple[str, list[Step]]:
         facts = "" if columns.facts is None else columns.facts.at(len(steps))
         steps.append(Step(revision, columns.metas[number], key, entry, previous, bool(flags & _EXPIRED), facts))
     if next(states, None) is not None:
-        raise ValueError("there are more states than steps")
+        raise ValueError("the history has more row versions than changes")
     return columns.namespace, steps
 
 
@@ -254,7 +254,7 @@ def linked(steps: list[Step], present: Callable[[str], Entry | None]) -> list[St
         if step.entry is LATER:
             entry = after[step.key] if step.key in after else present(step.key)
             if entry is None:
-                raise ValueError(f"the state of revision {step.revision} is missing")
+                raise ValueError(f"the row version for revision {step.revision} is missing")
             out.append(Step(step.revision, step.meta, step.key, entry, step.previous, False, step.facts))
         else:
             out.append(step)

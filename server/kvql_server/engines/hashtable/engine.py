@@ -342,8 +342,8 @@ class HashTableEngine:
     def check_erasure(self) -> None:
         if self.sharing is not None and self._folder.manifest.format < manifest.FORMAT:
             raise base.Busy(
-                "rows cannot be erased, because the store still has the format of an older release; close all "
-                "programs that use the folder, and open it again"
+                "rows cannot be erased, because the store still uses the format of an older release; close all "
+                "processes that are using the store, then reopen it"
             )
 
     def former(self, namespace: str, until: int, start: str, end: str | None) -> AsyncIterator[base.Page]:

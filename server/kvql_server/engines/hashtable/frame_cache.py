@@ -92,7 +92,7 @@ def _import() -> None:
         for name in _Import.others:
             import_module(name)
     except ImportError as e:
-        logger("kvql.server").warning("large scans are slower: %s", e)
+        logger("kvql.server").warning("large scans will be slower: %s", e)
     else:
         _Import.made = lambda table: Frame(table) if table.in_layers is None else frame_of(table)
     finally:

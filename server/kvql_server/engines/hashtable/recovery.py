@@ -20,7 +20,7 @@ from msgspec import Struct
 
 from kvql_server.engines import base
 from kvql_server.engines.disk import manifest, record
-from kvql_server.engines.disk.files import SEE, File, Files, Reader, missing, write_all
+from kvql_server.engines.disk.files import REBUILD, SEE, File, Files, Reader, missing, write_all
 from kvql_server.engines.disk.manifest import Manifest, Segment
 from kvql_server.engines.entries import Meta
 from kvql_server.engines.hashtable import checkpoint_file
@@ -124,7 +124,8 @@ def _read_saved(files: Reader, folder: str, state: Recovered, store: Store) -> N
         header = checkpoint_file.load(files, os.path.join(folder, found.checkpoint.file), store)
         if header.store.hex() != found.store or header.revision != found.checkpoint.revision:
             raise base.Corrupted(
-                f"{found.checkpoint.file} in {folder} is not the checkpoint that MANIFEST names; {SEE}"
+                f"{found.checkpoint.file} in {folder} is not the checkpoint listed in MANIFEST; "
+                f"put the correct file back, or {SEE}"
             )
         state.revision, state.time = header.revision, header.time
         state.began = header.time
@@ -156,7 +157,7 @@ def _read_manifest(files: Files, folder: str, store: Store) -> Manifest:
     path = os.path.join(folder, manifest.NAME)
     if manifest.NAME not in names:
         if (orphan := _orphan(names)) is not None:
-            raise base.Corrupted(f"{path} is missing, though {orphan} is there; {SEE}")
+            raise base.Corrupted(f"{path} is missing, although {orphan} exists; {REBUILD}")
         new = Manifest(
             store=os.urandom(8).hex(), history_us=base.HISTORY_US if store.resident is None else base.FOLDER_HISTORY_US
         )
@@ -175,8 +176,8 @@ def _replay(files: Reader, folder: str, segment: Segment, state: Recovered, stor
     header = record.decode_segment_header(data, path)
     if (header.store.hex(), header.number, header.epoch) != (state.manifest.store, segment.number, segment.epoch):
         raise base.Corrupted(
-            f"{path} is not the segment that MANIFEST names: it is segment {header.number} of store "
-            f"{header.store.hex()}; {SEE}"
+            f"{path} is not the segment listed in MANIFEST: it is segment {header.number} of store "
+            f"{header.store.hex()}; put the correct file back, or {SEE}"
         )
     if segment.epoch != state.epoch:
         # This log file was created after the store was opened again. Each opening skips the revisions that were
@@ -218,8 +219,8 @@ def _replay(files: Reader, folder: str, segment: Segment, state: Recovered, stor
         at = not_a_crash(data[offset:], offset, segment.epoch, state.revision)
         if at is not None:
             raise base.Corrupted(
-                f"{path} is damaged at offset {offset}, and the record at offset {offset + at} after it is valid: a "
-                f"crash does not cause this; {SEE}"
+                f"{path} is damaged at offset {offset}, but a later record at offset {offset + at} is valid, so a "
+                f"crash was not the cause; restore a backup, or {SEE}"
             )
     return Scan(segment, crc_before, synced.sure, offset, commits, len(data), damaged)
 
@@ -304,7 +305,7 @@ def _carry_out_run(read: record.Record, state: Recovered, store: Store) -> int:
     meta = Meta(read.time, run.user, run.comment, run.statements, run.origin)
     if not store.keeps_removed(run):
         if not store.apply_puts(run, meta, read.revision):
-            raise ValueError("a run of puts contains a key twice, or one that exists")
+            raise ValueError("a batch of inserts contains a duplicate or existing key")
     else:  # apply the puts one by one: ``apply_puts`` would take the marks of removed keys for existing pairs
         record.check_distinct(run)
         for revision, (key, value) in enumerate(zip(run.keys, run.values, strict=True), read.revision):
@@ -365,8 +366,8 @@ def _judge_tails(folder: str, scans: list[Scan], whole: str | None = None) -> No
         if scan.damaged and whole is not None:
             path = os.path.join(folder, scan.segment.file)
             raise base.Corrupted(
-                f"{path} is damaged at offset {scan.end}, and {whole} after it is valid: a crash does not "
-                f"cause this; {SEE}"
+                f"{path} is damaged at offset {scan.end}, but {whole} after it is valid, so a crash was not "
+                f"the cause; restore a backup, or {SEE}"
             )
         if scan.end > record.SEGMENT_HEADER_BYTES:
             whole = scan.segment.file
@@ -384,8 +385,8 @@ def _cut_tails(files: Files, folder: str, state: Recovered) -> None:
             file.truncate(scan.end)
             file.sync()
         warning = (
-            f"a crash damaged the end of {path}: removed from offset {scan.end} on "
-            f"({scan.size - scan.end} bytes); a copy is in {path}.broken"
+            f"a crash damaged the end of {path}: truncated it at offset {scan.end} "
+            f"({scan.size - scan.end} bytes removed); a copy is in {path}.broken"
         )
         logger(__name__).warning("%s", warning)
         state.warnings.append(warning)
@@ -439,7 +440,7 @@ def _leftovers(files: Reader, folder: str, names: list[str], state: Recovered) -
         path = os.path.join(folder, name)
         why = why_unknown(files, path, found, state.revision)
         if why is not None:
-            raise base.Corrupted(f"{path} is not in MANIFEST: {why}; {SEE}")
+            raise base.Corrupted(f"{path} is not listed in MANIFEST: {why}; {REBUILD}")
         out.append(path)
     return out
 
@@ -453,11 +454,11 @@ def why_unknown(files: Reader, path: str, found: Manifest, revision: int) -> str
     match = OURS.fullmatch(os.path.basename(path))
     number, reached = (None, None) if match is None else match.groups()
     if number is not None and int(number) >= found.next_number and _has_records(files, path):
-        return "it contains newer commits; MANIFEST may be an older copy"
+        return "it contains newer commits, so MANIFEST may be out of date"
     is_bulk = path.endswith(".kvt") and revision == found.revision  # it gets its name before MANIFEST has it
     if reached is not None and int(reached) > revision + is_bulk:
         return (
-            f"it is newer than the rest of the store, which ends at revision {revision}; MANIFEST may be an older copy"
+            f"it is newer than the rest of the store, which ends at revision {revision}, so MANIFEST may be out of date"
         )
     return None
 

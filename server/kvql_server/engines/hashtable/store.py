@@ -739,7 +739,7 @@ class Store:
         if revision is None or revision == newest:
             return self.newest(now if time is None else time)
         if revision > newest:
-            raise base.Compacted(f"revision {revision} is in the future; the newest one is {newest}", newest)
+            raise base.Compacted(f"revision {revision} is in the future; the latest revision is {newest}", newest)
         from kvql_server.engines.hashtable.past import PastSnapshot
 
         return PastSnapshot(self, self.newest(ALWAYS if time is None else time), revision, now, pause)

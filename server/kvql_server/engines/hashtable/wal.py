@@ -113,7 +113,7 @@ class WriteAheadLog:
 
     def stop(self, error: type[BaseException]) -> None:
         """Accept no more commits, because this error has interrupted one."""
-        self.broken = f"the store failed while it applied a commit ({error.__name__}); open it again"
+        self.broken = f"the store failed while applying a commit ({error.__name__}) and must be reopened"
 
     # ── committing ────────────────────────────────────────────────────────────────────────────────────────────
 
@@ -354,7 +354,7 @@ class WriteAheadLog:
     def reserve(self, size: int, revisions: int) -> None:
         """Reserve ``size`` bytes in the log for so many revisions, or raise :class:`base.StoreFull`."""
         if self.write_lock is not None and not self.write_lock.holds:
-            raise RuntimeError("a commit needs the lock for writing")
+            raise RuntimeError("cannot commit without the write lock")
         try:
             self._reserve(size, revisions)
         except base.StoreFull:
@@ -370,7 +370,10 @@ class WriteAheadLog:
                 self._reserve_revisions(revisions)
             self.log.reserve(size, self.savable_growth if self.keeps_log_savable else None)
         except OSError as e:
-            raise base.StoreFull(f"no space could be reserved for the log: {e.strerror or e}") from None
+            raise base.StoreFull(
+                f"no space could be reserved for the log: {e.strerror or e}; "
+                "check that the disk is healthy and writable"
+            ) from None
 
     def _reserve_revisions(self, revisions: int) -> None:
         """Record the highest revision that may be used. Unless each commit is synced, a crash can lose commits whose

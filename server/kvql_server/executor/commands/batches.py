@@ -97,11 +97,11 @@ def _interrupted(error: Error, batches: Batches, command: str) -> Error:
     elif not batches.in_order:
         changed, rest = (
             "updated",
-            "to run the statement again would update them twice, unless its condition excludes them",
+            "running the statement again would update them twice, unless its condition excludes them",
         )
     else:
         after = batches.after.replace("'", "''")
-        changed, rest = "updated", f"to update only the rest, add to the condition: key > '{after}'"
+        changed, rest = "updated", f"to update only the rest, add this condition: key > '{after}'"
     hints = [error.hint] if command == "restore" and error.sqlstate == errors.COMPACTED else [error.hint, rest]
     return (
         errors.error(

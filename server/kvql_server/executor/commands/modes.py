@@ -47,9 +47,9 @@ def check(mode: int, command: str) -> None:
     known = COMMANDS[command]
     if mode == pb.MODE_DRY_RUN:
         if not (known.explain and known.writes) and not HANDLERS.get(command, NO_NEEDS).has_dry_run:
-            raise errors.error(errors.NOT_SUPPORTED, "DRY RUN is for statements that write data")
+            raise errors.error(errors.NOT_SUPPORTED, "DRY RUN can only be used with statements that write data")
     elif not known.explain:
-        raise errors.error(errors.NOT_SUPPORTED, "EXPLAIN is for statements that read or write data")
+        raise errors.error(errors.NOT_SUPPORTED, "EXPLAIN can only be used with statements that read or write data")
 
 
 def applied(statement: Statement, mode: int, command: str) -> Statement:

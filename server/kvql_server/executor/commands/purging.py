@@ -33,6 +33,8 @@ async def carry_out(call: Call, statement: Statement, autocommit: Autocommit) ->
         await engine.erase_rows(call.work.pause)
     except (base.DiskFailed, base.StoreFull) as e:
         message = f"the rows were purged, but their values are still in the files: {e}"
-        raise errors.error(errors.DISK_FULL, message, hint="remove the cause; the server then erases them") from e
+        raise errors.error(
+            errors.DISK_FULL, message, hint="the server will erase the values once the disk problem is fixed"
+        ) from e
     result.notices = notices
     return result

@@ -190,13 +190,14 @@ class Quotas:
 def _too_large(quota: Quota, pairs: int, size: int) -> Error:
     option = "max_bytes" if quota.allows(pairs, 0) else "max_keys"
     if option == "max_bytes":
-        room = f"{quota.max_bytes:,} bytes, and this write alone needs {size:,}"
+        room = f"{quota.max_bytes:,} bytes, but this write alone needs {size:,}"
     else:
-        room = f"{quota.max_keys:,} keys, and this write alone needs {pairs:,}"
+        room = f"{quota.max_keys:,} keys, but this write alone needs {pairs:,}"
     return errors.error(
         errors.LIMIT,
         phrases.NAMESPACE_HAS.format(quota.name) + f"room for {room}",
-        hint=f"write less at a time, or raise the limit: ALTER NAMESPACE {sql_table(quota.name)} SET ({option} = …)",
+        hint="write less data at a time, or raise the limit: "
+        f"ALTER NAMESPACE {sql_table(quota.name)} SET ({option} = …)",
         part=pb.PART_NAMESPACE,
     ).about(reason=Reason.NAMESPACE_QUOTA, subject=quota.name)
 

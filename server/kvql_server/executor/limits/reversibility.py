@@ -99,7 +99,7 @@ def check_request(call: Call, command: str) -> None:
     for action in message.actions if command == "alter" else ():
         if action.action == pb.Alteration.SET_SEQUENCE:
             if not (_OWNED_BY.covers(action.sequence) or _is_new_sequence(call, message.name)):
-                raise _forbidden(call, "change the numbers of a sequence")
+                raise _forbidden(call, "change a sequence's numbering")
         elif action.action not in _ACTIONS:
             name = pb.Alteration.Action.Name(action.action) if action.action in pb.Alteration.Action.values() else ""
             raise _forbidden(call, f"use ALTER … {name.replace('_', ' ')}")
@@ -144,7 +144,7 @@ def _objection_to(call: Call, effect: Effect) -> str:
         old_options = _options_before(effect)
         for name in sorted({*old_options, *after.options} - _OPTIONS):
             if old_options.get(name) != after.options.get(name):
-                return f"change the option {name} of {{}}"
+                return f"change the {name} option of {{}}"
         if before is not None and _privileges(before) != _privileges(after) and not effect.dropped:
             return "change the privileges on {}"
         if any(map(is_temporary, set(after.readers).difference(before.readers if before else ()))):
@@ -153,7 +153,7 @@ def _objection_to(call: Call, effect: Effect) -> str:
         return ""
     for record in effect.records:
         if EVICT in record.options:
-            return "change {}, which evicts"
+            return "change {}, which has eviction enabled"
         if not (call.engine.abilities.has_history and all(retention.of(record, call.engine.history_defaults))):
             return "change {}, which keeps no history"
     if effect.dropped is not None and not effect.dropped.until:
@@ -188,7 +188,7 @@ async def check_history_room(effects: CommitEffects) -> None:
         if storage == SYSTEM_NAMESPACE:
             raise _history_full("definitions", "try again later, or ask an administrator to make this change")
         title = await effects.title_of(effects.namespaces[storage.removesuffix(MEMBERS)])
-        raise _history_full(title, "ask an administrator to raise the namespace's option history_bytes")
+        raise _history_full(title, "ask an administrator to raise the namespace's history_bytes option")
 
 
 def _history_full(title: str, advice: str) -> errors.Error:

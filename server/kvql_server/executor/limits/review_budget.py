@@ -175,10 +175,15 @@ class Charge:
                 added.update(self._expiring_bytes)
             if whole.is_half_full(added, self._data_bytes):
                 message = (
-                    f"user {self._user} has {MAX_UNREVIEWED_ROWS}, and the history since their oldest unreviewed "
-                    f"commit would fill more than half of the room that {limit.name} allows"
+                    f"user {self._user} is limited by {MAX_UNREVIEWED_ROWS}, "
+                    "and the history since their oldest unreviewed "
+                    f"commit would fill more than half of the space that {limit.name} allows"
                 )
-                advice = _ASK_FOR_REVIEW if oldest else "ask an administrator to review this change and make more room"
+                advice = (
+                    _ASK_FOR_REVIEW
+                    if oldest
+                    else "ask an administrator to review this change and allow more space for the history"
+                )
                 raise _rejection(self._call, message, advice, Reason.HISTORY_FULL)
 
     async def _with_dropped(self, limit: HistoryLimit, newest: Transaction, after: int) -> HistoryLimit:

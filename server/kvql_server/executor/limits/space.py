@@ -191,13 +191,14 @@ class Space:
         if not self._was_full:
             self._was_full = True
             logger("kvql.server").warning(
-                "the store is full: its pairs take about %s bytes of max_bytes = %s; writes that add bytes are refused",
+                "the store is full: its data uses about %s bytes (max_bytes = %s), so writes that add data will fail",
                 f"{self._live:,}", f"{self._max_bytes:,}",
             )  # fmt: skip
         raise errors.error(
             errors.LIMIT,
-            f"{phrases.STORE_FULL}: its pairs take about {self._live:,} of {self._pairs_max:,} bytes",
-            hint="nothing was written; make space with DELETE, TRUNCATE or DROP NAMESPACE (max_bytes is the setting)",
+            f"{phrases.STORE_FULL}: this write would take the data above {self._pairs_max:,} bytes (80% of "
+            f"max_bytes; about {self._live:,} are in use)",
+            hint="nothing was written; free some space with DELETE, TRUNCATE or DROP NAMESPACE, or raise max_bytes",
         ).about(reason=Reason.STORE_FULL)
 
     def _has_room(self, growth: Growth) -> bool:
@@ -280,11 +281,13 @@ class Space:
             for name in self._histories.get(storage, ()):
                 self._engine.trim_history(name)
             return True
-        return await self._remove_early(storage, "max_bytes is reached")
+        return await self._remove_early(storage, "max_bytes has been reached")
 
     async def _remove_early(self, storage: str, why: str) -> bool:
         key = self._catalog.dropped_storages[storage]
         name = key.removeprefix(DROPPED).partition("/")[0]
-        logger("kvql.server").warning("%s: removing dropped namespace %s of %s early", why, name, self._owner(storage))
+        logger("kvql.server").warning(
+            "%s: removing dropped namespace %s (owned by %s) early", why, name, self._owner(storage)
+        )
         heappush(self._catalog.ends, (0, key))
         return await on_demand.dropped.remove_due(self._engine, self._catalog)

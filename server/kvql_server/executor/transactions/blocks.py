@@ -477,7 +477,7 @@ class Serializable(Block):
             if len(keys) > MANY_ROWS:
                 guards = [RangeUnchanged(storage, "", None, transaction.revision)]
             if not await transaction.guards.hold(work.turn, [guards]):
-                raise changed_error(f"pairs of namespace {transaction.name(storage)} changed", transaction)
+                raise changed_error(f"pairs in namespace {transaction.name(storage)} changed", transaction)
 
     async def before_commit(self, call: Call) -> None:
         if self.locker is not None and self.locker.is_overtaken:

@@ -29,8 +29,8 @@ from kvql_server.transaction.read_digest import ReadDigest
 
 NONE_OPEN: Final = Notice("there is no transaction in progress", sqlstate=errors.NO_TRANSACTION)
 _ONLY_SERIALIZABLE: Final = WarningNotice(
-    "a store in MongoDB has no READ COMMITTED, so the transaction is serializable",
-    "repeat it if it fails with 40001",
+    "READ COMMITTED is not supported on MongoDB; using SERIALIZABLE instead",
+    "retry the transaction if it fails with 40001",
     sqlstate=errors.WARNING,
 )
 TRANSACTION_BYTES: Final = 4096
@@ -68,7 +68,7 @@ async def _act(call: Call) -> Result:
     if command.action in _SAVEPOINTS:
         return await _savepoint(call, command.action, command.name)
     if command.name:
-        raise errors.error(errors.INVALID, "only a savepoint has a name")
+        raise errors.error(errors.INVALID, "only savepoint commands accept a name")
     if command.action == pb.TransactionCommand.BEGIN:
         return await _begin(call, command)
     if command.action == pb.TransactionCommand.COMMIT:
@@ -87,7 +87,7 @@ async def _act(call: Call) -> Result:
 
 def _start_preview(transaction: Transaction | None) -> Result:
     if transaction is None:
-        raise errors.error(errors.NO_TRANSACTION, "a preview needs an open transaction", hint="start one with BEGIN")
+        raise errors.error(errors.NO_TRANSACTION, "a preview requires an open transaction", hint="start one with BEGIN")
     transaction.is_preview = True
     return Result(revision=transaction.revision)
 
@@ -249,8 +249,8 @@ async def _conflict(conflict: Conflict, transaction: Transaction, call: Call) ->
     if record is None or not record.fields:
         return conflict_error(conflict, transaction)
     if not isinstance(conflict.guard, Absent | Unchanged):
-        return changed_error(f"rows of table {name} changed", transaction)
-    return changed_error(f"row {_row_title(record, conflict.guard.key)} of table {name} changed", transaction)
+        return changed_error(f"rows in table {name} changed", transaction)
+    return changed_error(f"row {_row_title(record, conflict.guard.key)} in table {name} changed", transaction)
 
 
 async def _prefer_conflict(transaction: Transaction, call: Call) -> None:
@@ -294,10 +294,14 @@ def aborted(transaction: Transaction) -> errors.Error:
     """Return the error 25P02 for a statement in a failed transaction. If the server has ended the transaction, the
     message says why."""
     if transaction.failure:
-        return errors.error(errors.TRANSACTION_ABORTED, transaction.failure, hint="ROLLBACK, then begin again")
+        return errors.error(
+            errors.TRANSACTION_ABORTED, transaction.failure, hint="run ROLLBACK, then start a new transaction"
+        )
     hint = "an earlier statement failed; end the transaction with ROLLBACK"
     if transaction.writes.has_savepoints:
-        hint = "an earlier statement failed; ROLLBACK TO goes back to a savepoint, ROLLBACK ends the transaction"
+        hint = (
+            "an earlier statement failed; use ROLLBACK TO to return to a savepoint, or ROLLBACK to end the transaction"
+        )
     return errors.error(
         errors.TRANSACTION_ABORTED, "current transaction is aborted, commands ignored until ROLLBACK", hint=hint
     ).about(postgres_message=common_errors.TRANSACTION_ABORTED)

@@ -126,8 +126,10 @@ def open_folder(
             if sync != "always":
                 _expect_exit()
         elif found.sync_mode != sync:
-            message = f"this program has opened the store in {place} with sync={found.sync_mode!r}"
-            raise errors.error(errors.CANNOT_CONNECT, message, hint="pass the same sync to all its connections")
+            message = f"this process has already opened the store in {place} with sync={found.sync_mode!r}"
+            raise errors.error(
+                errors.CANNOT_CONNECT, message, hint="use the same sync setting for all connections to this store"
+            )
         found.users += 1
         if found.users == 1 and found.sharing is not None:
             _watch_layers(found, found.sharing)
@@ -156,7 +158,7 @@ def _watch_layers(shared: Shared, sharing: Sharing) -> None:
 def _open_engine(place: str, clock: SystemClock, read_only: bool, sync: str, timeout: float) -> ManagedEngine:
     hint: str | None
     if os.path.isfile(place):
-        hint = "name a folder; to move an SQLite database into it, load the output of its .dump with kvql run"
+        hint = "specify a folder; to import an SQLite database, load the output of its .dump with kvql run"
         raise errors.error(
             errors.CANNOT_CONNECT, f"cannot open the store in {place}: it is a file, not a folder", hint=hint
         )
@@ -169,7 +171,7 @@ def _open_engine(place: str, clock: SystemClock, read_only: bool, sync: str, tim
         if isinstance(e, base.Served):
             hint = f"to connect, run: {e.command}" if e.command else "connect to the server as one of its users"
         elif isinstance(e, base.Opening):
-            hint = "try again or pass a longer timeout; continue that process if it is suspended"
+            hint = "try again or pass a longer timeout; if the other process is suspended, resume it"
         raise errors.error(errors.CANNOT_CONNECT, str(e), hint=hint) from e
     except base.Nested as e:
         raise errors.error(errors.CANNOT_CONNECT, str(e), hint=_namespace_hint(place, e.outer)) from e
@@ -192,7 +194,7 @@ def _namespace_hint(place: str, outer: str) -> str | None:
     folder, name = os.path.split(place)
     if folder != outer or not (name.isascii() and name.isalnum()):
         return None
-    return f"for the namespace {name} of that store write kvql+file:{quote(outer)}?ns={name}"
+    return f"to open namespace {name} in that store, use kvql+file:{quote(outer)}?ns={name}"
 
 
 class LocalStore:

@@ -39,7 +39,9 @@ def chosen(given: Mapping[str, Any]) -> dict[str, Any]:
 
 def _value(name: str, given: Any, shown: str) -> float:
     if name not in NAMES:
-        raise errors.error(errors.INVALID, f"there is no limit {name!r}", hint=f"the limits are {', '.join(NAMES)}")
+        raise errors.error(
+            errors.INVALID, f"unknown limit {name!r}", hint=f"the available limits are {', '.join(NAMES)}"
+        )
     is_size, is_time = "bytes" in name, name.endswith("_s")
     try:
         text = str(int(given) if type(given) is float and given.is_integer() else given)
@@ -48,7 +50,13 @@ def _value(name: str, given: Any, shown: str) -> float:
             return value
     except ValueError:
         pass
-    what = "bytes, such as 1000000 or 256MB" if is_size else "seconds above 0" if is_time else "writes above 0"
+    what = (
+        "bytes, such as 1000000 or 256MB"
+        if is_size
+        else "seconds greater than 0"
+        if is_time
+        else "writes greater than 0"
+    )
     raise errors.error(errors.INVALID, f"invalid value for {shown}: {given!r} is not a number of {what}")
 
 

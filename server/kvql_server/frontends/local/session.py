@@ -642,7 +642,7 @@ class LocalSession:
             if is_timed_out:
                 raise self._with_lock_reason(turn.timeout_error(), waits)
             if not is_patient:
-                raise turn.refusal("could not obtain the lock for writing")
+                raise turn.refusal("could not obtain the write lock")
             turn.wait(work, partial(self._pause if waits else _give_way, work))
 
     def _with_lock_reason(self, error: errors.Error, blocks_thread: bool) -> errors.Error:
@@ -689,7 +689,7 @@ class LocalSession:
             writes = commits = bool(request.idempotency_key or request.repeat_key)
         sharing = self._shared.sharing
         if writes and sharing is not None and sharing.read_only and not sharing.allow_writes():
-            hint = "open it without read_only or --read-only, in a folder that you may write to"
+            hint = "open it without read_only or --read-only, and make sure that the folder is writable"
             raise errors.error(errors.READ_ONLY, "cannot write: the store was opened read-only", hint=hint)
         return commits
 
@@ -788,7 +788,7 @@ class LocalSession:
                 result.rows = rows
             elif isinstance(result.rows, Pages):
                 result.rows.close()
-                raise errors.error(errors.NOT_SUPPORTED, "a watch in process is begun by watch()")
+                raise errors.error(errors.NOT_SUPPORTED, "in embedded mode, use watch() to start a watch")
             elif result.rows and isinstance(result.rows, list):
                 result.rows = with_plain_intervals(result.rows)
         return results
@@ -811,7 +811,9 @@ class LocalSession:
                 if page is None:
                     return
                 yield with_plain_intervals(page)
-            raise errors.InterfaceError("the query began before this process was forked", sqlstate="08003")
+            raise errors.InterfaceError(
+                "cannot continue a query that was started before this process was forked", sqlstate="08003"
+            )
         finally:
             process.notice()
             if not self._shared.is_inherited:

@@ -114,7 +114,7 @@ class WriteTurn:
         return work.left_s is not None and work.left_s < _SPARE_S and self.is_overdue(work)
 
     def timeout_error(self) -> errors.Error:
-        return self.refusal(f"could not obtain the lock for writing in {WAIT_S:g} seconds")
+        return self.refusal(f"could not obtain the write lock within {WAIT_S:g} seconds")
 
     def _has_earlier(self, work: Work) -> bool:
         words = self._words
@@ -132,10 +132,14 @@ class WriteTurn:
 
     def refusal(self, message: str) -> errors.Error:
         holder = self._words[HOLDER]
-        who = f"process {holder & PROCESS_BITS}" if holder else "another program"
+        who = f"process {holder & PROCESS_BITS}" if holder else "another process"
         if holder == self._program:
-            who = "another connection of this program"
-        return errors.error(errors.LOCK_NOT_AVAILABLE, f"{message}: {who} holds it", hint="end its transaction first")
+            who = "another connection in this process"
+        return errors.error(
+            errors.LOCK_NOT_AVAILABLE,
+            f"{message}: it is held by {who}",
+            hint="commit or roll back the transaction that holds the lock",
+        )
 
     def take(self, lane: Lane | None, work: Work) -> bool:
         """Give the turn to a lane, or to nobody for a single commit. The caller needs WRITE, which makes this atomic.

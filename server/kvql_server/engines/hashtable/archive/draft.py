@@ -185,7 +185,7 @@ class Draft:
                 write_all(file, content, 0)
                 file.sync()
                 if file.read_at(len(content), 0) != content:
-                    raise Damaged(path, 0, "it does not contain what was written")
+                    raise Damaged(path, 0, "the data read back differs from the data written")
         except OSError:
             self._remove(self.names.pop())
             raise

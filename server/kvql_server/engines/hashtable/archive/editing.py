@@ -85,7 +85,13 @@ class Edit:
         if isinstance(error.__cause__, OSError):
             raise error
         if not isinstance(error, GivenUp):
-            logger(__name__).error("the history of namespace %s up to revision %d is lost: %s", name, revision, error)
+            logger(__name__).error(
+                "the history of namespace %s up to revision %d has been lost (check the store with kvql-server "
+                "verify): %s",
+                name,
+                revision,
+                error,
+            )
             self._damaged.add((name, revision))
         self.raise_floor(name, revision, time)
 

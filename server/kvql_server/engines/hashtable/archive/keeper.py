@@ -189,7 +189,10 @@ class Keeper:
             return
         if name != DEFINITIONS and not name.endswith(base.READS) and not self.store.unsettled:
             self._warn_at[name] = now + _WARN_US
-            message = "the history of namespace %s in %s is shorter than was set, for lack of space: it begins at %s"
+            message = (
+                "the history of namespace %s in %s was shortened for lack of space and now begins at %s; "
+                "increase its history_bytes or shorten its retention period"
+            )
             logger(__name__).warning(message, name, self.folder.path, timestamp_text(from_micros(began)))
 
 

@@ -127,6 +127,6 @@ class Archive:
                 except OSError as failure:
                     raise base.DiskFailed(f"cannot read the history in {self.folder}: {failure.strerror}") from None
                 if self.of(namespace) == history:
-                    raise Damaged(e.filename, 0, "it is missing, though MANIFEST names it") from None
+                    raise Damaged(e.filename, 0, "the file is listed in MANIFEST but is missing") from None
         history, volumes = old.in_memory(namespace)
         return function(Volumes(history, volumes.__getitem__, hidden))

@@ -48,8 +48,8 @@ class Volumes:
 
     def check_kept(self, after: int) -> None:
         if after < (floor := self.history.floor):
-            begins = f"the history of namespace {self.history.namespace} begins at revision {floor}"
-            raise base.Compacted(f"revision {after} has been compacted: {begins}", floor)
+            begins = f"of namespace {self.history.namespace}, which begins at revision {floor}"
+            raise base.Compacted(f"revision {after} is no longer in the history {begins}", floor)
 
     def between(self, after: int, until: int, *, reverse: bool = False) -> Iterator[Volume]:
         listed = self.history.between(after, until)

@@ -86,7 +86,10 @@ class Space:
     def report(self, namespace: str) -> None:
         if namespace not in self._reported:
             self._reported.add(namespace)
-            message = "the disk of %s is full, so the oldest history of namespace %s is removed early"
+            message = (
+                "the disk containing %s is full, so the oldest history of namespace %s is being removed early; "
+                "free some disk space"
+            )
             logger(__name__).warning(message, self._archive.folder, namespace)
 
     def _files(self) -> set[str]:

@@ -125,13 +125,13 @@ def read_bytes(files: Reader, folder: str, listed: manifest.Volume, offset: int,
                 return data
             if file.size() == len(MAGIC):
                 raise GivenUp(listed)
-            raise Damaged(path, file.size(), "it is cut short")
+            raise Damaged(path, file.size(), "the file is truncated")
     except FileNotFoundError:
         raise
     except OSError as e:
         if e.errno in (errno.EMFILE, errno.ENFILE, errno.ENOMEM):  # the file is not the cause
             raise base.DiskFailed(f"cannot read {path}: {e.strerror}") from None
-        raise Damaged(path, listed.offset + offset, f"it cannot be read ({e.strerror})") from e
+        raise Damaged(path, listed.offset + offset, f"the file cannot be read ({e.strerror})") from e
 
 
 class Volume:
@@ -175,7 +175,7 @@ class Volume:
         try:
             return decode(zlib.decompress(data) if data.startswith(_COMPRESSED) else data)
         except (*UNREADABLE, zlib.error) as e:
-            raise Damaged(self._path, self.listed.offset + offset, f"a piece cannot be read ({e})") from None
+            raise Damaged(self._path, self.listed.offset + offset, f"a section cannot be decoded ({e})") from None
 
     def length_of(self, piece: int) -> int:
         return self._ends[piece + 1] - self._ends[piece]

@@ -109,14 +109,14 @@ class PartRows:
             return self._kept(name, lambda: self._layer.decoded(offset, decode)) if self._has_columns else None
         except Damaged as e:
             self._has_columns = False
-            logger(__name__).warning("the pairs are read instead of their columns: %s", e)
+            logger(__name__).warning("cannot read the columnar data, falling back to a row scan: %s", e)
             return None
 
     def _listing(self) -> Listing | None:
         def decode(payload: Any) -> tuple[Listing, int]:
             listing = _decode_listing(payload)
             if sum(listing.counts) != self.size:
-                raise ValueError("the columns have another number of rows")
+                raise ValueError("the columns have the wrong number of rows")
             return listing, 10 * len(payload)
 
         return self._optional("list", self.part.columns, decode)
@@ -261,4 +261,4 @@ def check(layer: Layer, part: Part, blocks: Sequence[tuple[list[str], list[Entry
             raise Damaged(layer.path, offset, f"the column {'.'.join(('value', *steps))} does not match the pairs")
     for steps in listing.complete:
         if any((*steps, name) not in found for name in members(found.get(steps, [NO_PIECE]), lambda _: 1 << 30)[0]):
-            raise Damaged(layer.path, part.columns, "the list of columns lacks a field of the pairs")
+            raise Damaged(layer.path, part.columns, "a stored field is missing from the list of columns")

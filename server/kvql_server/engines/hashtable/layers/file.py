@@ -282,7 +282,7 @@ class Pieces:
         """The stack sets this."""
         data = file.read_at(HEADER_BYTES, 0)
         if len(data) < HEADER_BYTES or not data.startswith(MAGIC):
-            raise Damaged(path, 0, "it is not a layer")
+            raise Damaged(path, 0, "the file is not a layer")
         _, version, _, *fields = HEADER.unpack_from(data)
         if version > FORMAT:
             raise base.NewerFormat.of(path, version, FORMAT)
@@ -303,11 +303,11 @@ class Pieces:
             length, expected = PIECE.unpack_from(data) if len(data) >= PIECE.size else (0, 0)
             end = PIECE.size + length
             if not length or offset + end > self.size:
-                raise Damaged(self.path, offset, "a piece is missing or runs beyond the end of the file")
+                raise Damaged(self.path, offset, "a section is missing or extends past the end of the file")
             if end > len(data):
                 data = read_at(self.file, end, offset)
         except OSError as e:
-            raise Damaged(self.path, offset, f"it cannot be read ({e.strerror})") from None
+            raise Damaged(self.path, offset, f"the file cannot be read ({e.strerror})") from None
         payload = memoryview(data)[PIECE.size : end]
         if checksum(payload, self.header.salt, offset) != expected:
             raise Damaged(self.path, offset, "a checksum does not match")
@@ -317,7 +317,7 @@ class Pieces:
         try:
             return decode(self.piece(offset, guess))
         except UNREADABLE as e:
-            raise Damaged(self.path, offset, f"a piece cannot be read ({e})") from None
+            raise Damaged(self.path, offset, f"a section cannot be decoded ({e})") from None
 
     def find(self, part: Part, key: str, hashed: int, recent: Recent | None = None) -> Entry | None:
         """Look a key up in the hash table of a part. ``hashed`` is its CRC. Return ``GONE`` if the key was removed,
@@ -355,7 +355,7 @@ class Layer(Pieces):
         self.directory = self.decoded(self.directory_at, _decode_directory)
         self.sections = {section.namespace: section for section in self.directory.sections}
         if self.name != layer_name(self.directory.revision, self.header.salt):
-            raise Damaged(path, 0, "it has the name of another layer")
+            raise Damaged(path, 0, "the file's name does not match its contents")
         self.parts = {part.offset: part for section in self.directory.sections for part in section.parts}
         self.outlines: dict[int, Outline] = {}
         """By the offsets of their parts, as far as they were read."""
@@ -387,7 +387,7 @@ class Layer(Pieces):
         firsts, offsets = self.decoded(part.list_at, _decode_list)
         offsets.append(part.buckets_at)
         if firsts[:1] != [part.first] or len(firsts) + 1 != len(offsets) or offsets != sorted(offsets):
-            raise Damaged(self.path, part.list_at, "the list of blocks does not fit its part")
+            raise Damaged(self.path, part.list_at, "the block index is inconsistent")
         return firsts, offsets
 
     def keys(self, offset: int, length: int) -> tuple[list[str], list[int]]:

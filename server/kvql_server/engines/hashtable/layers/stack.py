@@ -123,7 +123,9 @@ class Stack:
                 ]
                 self.put(section.name, Stored(section.totals, section.revision, levels))
         except LookupError:
-            raise Damaged(holder.path, holder.directory_at, "the map names a part that does not exist") from None
+            raise Damaged(
+                holder.path, holder.directory_at, "the layer's directory refers to a part that does not exist"
+            ) from None
 
     def _slice(self, mapped: MappedSlice) -> Slice:
         layer = self.layers[mapped.layer]
@@ -189,7 +191,9 @@ class Stack:
             layer = opened.get(named.file) or Layer.open(files, os.path.join(folder, named.file))
             why = why_not_named(layer, found, at)
             if why is not None:
-                raise base.Corrupted(f"{layer.path} is not the layer that MANIFEST names: {why}; {SEE}")
+                raise base.Corrupted(
+                    f"{layer.path} is not the layer listed in MANIFEST: {why}; put the correct file back, or {SEE}"
+                )
             layers.append(layer)
         return cls(layers)
 
@@ -250,7 +254,7 @@ def _batches(layers: Sequence[Layer], after: int) -> Iterator[list[Layer]]:
         batch.append(layer)
         if layer.is_old or layer.directory.before is not None:
             if layer.directory.after != after:
-                raise Damaged(layer.path, layer.directory_at, f"it does not follow revision {after}")
+                raise Damaged(layer.path, layer.directory_at, f"the layer does not continue from revision {after}")
             yield batch
             batch, after = [], layer.directory.revision
 
@@ -275,10 +279,10 @@ def why_not_named(layer: Layer, found: Manifest, at: int) -> str | None:
     if layer.header.store.hex() != found.store:
         return f"it belongs to store {layer.header.store.hex()}"
     if directory.revision != found.layers[at].revision:
-        return f"it has the changes after revision {directory.after}, up to {directory.revision}"
+        return f"it contains the changes after revision {directory.after}, up to {directory.revision}"
     is_last = at == len(found.layers) - 1
     if is_last and not layer.is_old and directory.before != [one.file for one in found.layers[:at]]:
-        return "it was written after other layers"
+        return "it was written on top of a different set of layers"
     return None
 
 

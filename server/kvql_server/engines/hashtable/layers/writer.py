@@ -112,7 +112,7 @@ class Writer:
         for at in range(self._checked, self._written, _BUFFER_BYTES):
             crc = crc32(self.file.read_at(min(_BUFFER_BYTES, self._written - at), at), crc)
         if crc != self._crc:
-            raise Damaged(self.path, self._checked, "it does not contain what was written")
+            raise Damaged(self.path, self._checked, "the data read back differs from the data written")
         self._checked, self._crc = self._written, 0
 
     def finish(self, directory: Directory) -> None:

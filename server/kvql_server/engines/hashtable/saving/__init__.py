@@ -42,7 +42,9 @@ class Attempts:
     def postpone(self, wal: WriteAheadLog, error: Exception) -> None:
         """Log a failure of upkeep, unless it repeats the last one, and let the next attempt wait."""
         if str(error) != self.error:
-            logger(__name__).error("the upkeep of %s failed, and is tried again later: %s", wal.folder.path, error)
+            logger(__name__).error(
+                "background maintenance of %s failed and will be retried: %s", wal.folder.path, error
+            )
         self.retry_at = wal.clock.steady() + RETRY_US
         self.error = str(error)
 

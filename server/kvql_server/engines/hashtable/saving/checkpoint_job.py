@@ -45,7 +45,7 @@ class Job:
             written = self._write_file(beside)
             length = checkpoint_file.verify(files, beside)
             if length != written:
-                raise base.Corrupted(f"{beside} has {length} bytes instead of {written}")
+                raise base.Corrupted(f"{beside} has {length} bytes instead of {written}; the disk may be failing")
             # it may replace an older checkpoint of the same revision
             files.rename(beside, path)
             files.sync_folder(folder.path)

@@ -32,7 +32,7 @@ class NoRoom(OSError):
     """Layers cannot be written, because so many bytes are ``missing`` on the disk."""
 
     def __init__(self, missing: int) -> None:
-        super().__init__(errno.ENOSPC, f"writing the layers needs at least {mebibytes(missing)} more disk space")
+        super().__init__(errno.ENOSPC, f"writing the layers requires at least {mebibytes(missing)} more disk space")
 
 
 def mebibytes(size: int) -> str:
@@ -124,7 +124,9 @@ class Room:
             self._proven = size
         except OSError as e:
             self._quota = size // 2, self._clock.steady() + self._interval_us
-            raise OSError(e.errno, f"converting the layers needs {mebibytes(size)} of disk space: {e.strerror}") from e
+            raise OSError(
+                e.errno, f"converting the layers requires {mebibytes(size)} of disk space: {e.strerror}"
+            ) from e
         finally:
             recovery.remove_leftovers(files, [path])
 
@@ -135,7 +137,7 @@ class Room:
         """Report once that the conversion lacks so many bytes, if it lacks any."""
         if missing > 0 and not self._has_reported_conversion:
             self._has_reported_conversion = True
-            message = "the store in %s keeps the files of its older format: converting them needs %s more disk space"
+            message = "the store in %s still has files in an older format: converting them requires %s more disk space"
             logger(__name__).warning(message, self._folder.path, mebibytes(missing))
 
     @property
@@ -149,7 +151,7 @@ class Room:
         if self._has_reported and self.erasure_waits:
             return
         self._has_reported = True
-        message = "erasure waits for room in %s, so removed values are still in the files: %s"
+        message = "erasure is waiting for disk space in %s, so removed values are still in the files: %s"
         logger(__name__).warning(message, self._folder.path, why.strerror)
         try:
             self._folder.files.create(self._marker).close()
@@ -159,6 +161,6 @@ class Room:
     def end_delay(self) -> None:
         if self.erasure_waits:
             self._has_reported = self._lacks_marker = False
-            logger(__name__).info("erasure in %s no longer waits", self._folder.path)
+            logger(__name__).info("erasure in %s is no longer waiting for disk space", self._folder.path)
             with suppress(OSError):
                 self._folder.files.remove(self._marker)

@@ -30,8 +30,8 @@ class SharedAccess:
     def changing(self, *, saves: bool, waits: bool = False) -> Iterator[bool]:
         if self.has_older_programs and not self._sharing.read_only:
             raise base.Busy(
-                "the files cannot be rewritten, because the store still has the format of an older release; close all "
-                "programs that use the folder, and open it again"
+                "the files cannot be rewritten, because the store still uses the format of an older release; close all "
+                "processes that are using the store, then reopen it"
             )
         if not self.lock(saves=saves, waits=waits):
             if waits:

@@ -83,7 +83,7 @@ class ProgramHost:
         new = layer.finish()
         found = saver.folder.manifest
         if not self._sharing.holds or saver.store.revision != found.revision:
-            raise RuntimeError("another commit has come before a bulk commit")
+            raise RuntimeError("another commit was made while a bulk commit was being prepared")
         # leave out the number of a log file, so that other programs cannot follow the log past this commit
         saver.switch_to(replace(new, next_number=found.next_number + 1))
         self._following.publish_end()

@@ -305,7 +305,10 @@ def _read(published: Published, folder: str, store: Store, *, is_alone: bool) ->
     for scan in state.scans:  # all of it was published, so no crash explains a damaged end
         if scan.damaged or (scan.segment.number == number and scan.end != offset):
             path = os.path.join(folder, scan.segment.file)
-            raise base.Corrupted(f"{path} is damaged at offset {scan.end}: confirmed commits are missing; {SEE}")
+            raise base.Corrupted(
+                f"{path} is damaged at offset {scan.end}: confirmed commits are missing; "
+                f"stop all processes that are using the store, then {SEE}"
+            )
     return state
 
 

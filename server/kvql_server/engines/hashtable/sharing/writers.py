@@ -291,7 +291,7 @@ class Sharing:
             began_s = began_s or time.monotonic()
             waited_s = time.monotonic() - began_s
             if waited_s >= WAIT_S:
-                raise base.Busy(f"could not obtain the lock for writing in {WAIT_S:g} seconds", words[WRITER])
+                raise base.Busy(f"could not obtain the write lock within {WAIT_S:g} seconds", words[WRITER])
             if waited_s > PATIENT_S:
                 words[WANTED] = 1
             pause(POLL_S / 8 if waited_s > PATIENT_S else POLL_S)
@@ -475,7 +475,8 @@ class Sharing:
         applied = segment.end - start
         if not _is_whole(data, applied):  # later records would turn a lost end into damage that recovery refuses
             raise base.Corrupted(
-                f"the disk has lost commits in {segment.path}; close all programs, and open the folder again"
+                f"the disk has lost commits in {segment.path}; close all processes that are using the store, "
+                "then reopen it"
             )
         at = applied + following.whole_records(data[applied:])
         # write the records again, because a failed sync may have marked their pages as clean
@@ -495,7 +496,10 @@ class Sharing:
                 self.lock.words[END] = word
         following.catch_up(word)
         if following.seen != word:
-            raise base.Corrupted(f"{segment.path} is damaged at offset {segment.end}: the log cannot go on; {SEE}")
+            raise base.Corrupted(
+                f"{segment.path} is damaged at offset {segment.end}: cannot append to the log; "
+                f"stop all processes that are using the store, then {SEE}"
+            )
         following.chain()
         following.publish_end()
 

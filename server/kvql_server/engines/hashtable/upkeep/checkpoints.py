@@ -59,7 +59,7 @@ class CheckpointRunner:
             wal.expire_all(wal.clock.now())
         if not (self._saver.is_current or self._worker.attempt(self._save)):
             wal.check()
-            raise base.EngineError(f"the checkpoint failed: {self._saver.attempts.error}")
+            raise base.EngineError(f"the checkpoint failed, but no data was lost: {self._saver.attempts.error}")
 
     async def vacuum(self, pause: base.Pause) -> None:
         await self._worker.vacuum(self._worker.drive, pause)
@@ -69,7 +69,7 @@ class CheckpointRunner:
             self.rewrite()
 
     async def erase_rows(self, pause: base.Pause) -> None:
-        raise base.EngineError("etcd keeps old copies of the files, so single rows cannot be erased")
+        raise base.EngineError("etcd keeps old copies of the files, so individual rows cannot be erased")
 
     def before_commit(self, transactions: Sequence[base.Transaction]) -> Sequence[base.Transaction]:
         return transactions
