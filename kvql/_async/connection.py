@@ -92,7 +92,9 @@ class AsyncConnection:
     def autocommit(self, value: bool) -> None:
         if self.transaction_state != "none":
             raise errors.error(
-                errors.ACTIVE_TRANSACTION, "autocommit cannot change inside a transaction", hint="commit or roll back"
+                errors.ACTIVE_TRANSACTION,
+                "cannot change autocommit inside a transaction",
+                hint="commit or roll back first",
             )
         self._autocommit = value
         if self._isolation_level is None:
@@ -508,7 +510,7 @@ class AsyncConnection:
             raise errors.error(
                 errors.ACTIVE_TRANSACTION,
                 "a block inside an open transaction cannot be read-only",
-                hint="pass read_only=True to the outermost block, or commit before this one",
+                hint="pass read_only=True to the outermost block, or commit before starting this block",
             )
         self._savepoints += 1
         savepoint = ast.Name(f"kvql_{self._savepoints}")
@@ -582,7 +584,7 @@ class AsyncConnection:
 _FIND: Final = "SELECT value WHERE key = ?"
 _TRY: Final = "DRY RUN UPSERT ? 0"
 _NOTHING_TO_UNDO: Final = (
-    "rollback() has nothing to undo: with isolation_level = None, each statement is committed at once\n"
+    "rollback() has nothing to undo: with isolation_level = None, each statement is committed immediately\n"
     "HINT: execute BEGIN first, or use con.transaction()"
 )
 _BEGIN: Final = ast.Begin()

@@ -125,7 +125,9 @@ class AsyncCursor:
         """All rows of the result. Raises ``InterfaceError`` if the result is large: iterate over the cursor instead."""
         if self._stream is not None or self._before:
             raise InterfaceError(
-                "a large result has no rows attribute", sqlstate="HY010", hint="iterate over it, or call fetchall()"
+                "the rows attribute is not available for large results",
+                sqlstate="HY010",
+                hint="iterate over the cursor, or call fetchall()",
             )
         return self._rows
 
@@ -296,7 +298,7 @@ class AsyncCursor:
         names = [column.name for column in self.columns or ()]
         if twice := [name for at, name in enumerate(names) if name in names[:at]]:
             raise errors.error(
-                errors.AMBIGUOUS_COLUMN, f'two columns have the name "{twice[0]}"', hint="rename one with AS"
+                errors.AMBIGUOUS_COLUMN, f'more than one column is named "{twice[0]}"', hint="rename one with AS"
             )
         while self._index < len(self._rows) or await self._more():
             self._index += 1

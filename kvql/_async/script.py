@@ -226,9 +226,9 @@ class _Runner(Runner):
         folder = self.client.files
         if folder is None:
             hint = "connect with files=FOLDER"
-            raise errors.error(errors.NOT_SUPPORTED, "SOURCE is not supported without a folder for files", hint=hint)
+            raise errors.error(errors.NOT_SUPPORTED, "SOURCE requires a connection with file access", hint=hint)
         if "\0" in name:
-            raise errors.error(errors.INVALID, "the name of a file cannot contain U+0000")
+            raise errors.error(errors.INVALID, "a file name cannot contain U+0000")
         path = self.text.beside(name) if self.text.name else os.path.join(folder, os.path.expanduser(name))
         confined(folder).check(path, name)
         return path

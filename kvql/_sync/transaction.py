@@ -24,12 +24,12 @@ _DOUBLED_MAX: Final = 8
 _REPEATED: Final = frozenset({errors.CONFLICT, errors.DEADLOCK, errors.CONNECTION_LOST})
 """After these errors, nothing of the transaction was committed."""
 _LEFT: Final = (
-    "the transaction was not committed: it met a conflict (40001) or lost the connection (08006), and return or break "
-    "ended the loop that repeats it; remove the return or break, or use .run(function)"
+    "the transaction was not committed: return or break exited the retry loop after a conflict (40001) or a lost "
+    "connection (08006); remove the return or break, or use .run(function)"
 )
 _NOT_REPEATED: Final = (
-    "`with` repeats nothing, so retries cannot save this transaction from a conflict (40001)\n"
-    "HINT: write for attempt in transaction(retries=5), or use .run(function)"
+    "a `with` block runs only once, so this transaction will not be retried after a conflict (40001)\n"
+    "HINT: use for attempt in transaction(retries=5), or use .run(function)"
 )
 
 
@@ -214,14 +214,14 @@ class Attempts(Generic[C]):
             if well:
                 raise errors.error(
                     errors.TRANSACTION_ABORTED,
-                    "the changes of the block were undone because a statement in it failed",
-                    hint="do not catch the error inside the block, but around it",
+                    "the block was rolled back because a statement in it failed",
+                    hint="catch the error outside the block, not inside it",
                 )
 
     def _again(self, failure: Error) -> bool:
         if self._savepoint is None and failure.sqlstate in _REPEATED:
             if not self._looped and failure.sqlstate == errors.CONFLICT:
-                failure.hint = "repeat the transaction: for attempt in con.transaction(retries=5)"
+                failure.hint = "retry the transaction: for attempt in con.transaction(retries=5)"
                 if self._needs_turn and self._connection is not None and self._connection._client.is_local:
                     _warn_not_repeated()  # the block has lost the turn
             elif self._looped and self._left > 0:
@@ -242,5 +242,5 @@ def _aborted() -> Error:
     return errors.error(
         errors.TRANSACTION_ABORTED,
         "the transaction was rolled back because a statement in it failed",
-        hint="do not catch the error inside the block, or catch it around a nested con.transaction()",
+        hint="catch the error outside the block, or wrap the statement in a nested con.transaction()",
     )

@@ -70,8 +70,8 @@ class BaseClient:
             try:
                 self._transport.check_known(pb.Request(language=4))
             except Error as e:  # it would drop the comment in silence
-                message = "the server is too old for the comment of a session"
-                raise errors.error(e.sqlstate, message, hint="upgrade it, or write COMMENT after each write") from None
+                message = "the server is too old to support session comments"
+                raise errors.error(e.sqlstate, message, hint="upgrade it, or add COMMENT to each write") from None
         self._lane.claims = claims if any(claims) else NO_CLAIMS
 
     @property
@@ -354,7 +354,7 @@ def _checked(key: bytes | str) -> bytes:
         raise errors.InterfaceError(
             f"an idempotency key must be str or bytes, not {type(key).__name__}",
             sqlstate=errors.INVALID,
-            hint="pass str(…)",
+            hint="convert the key with str()",
         )
     if not key:
         raise errors.error(errors.INVALID, "an idempotency key must not be empty")

@@ -59,7 +59,7 @@ def in_doubt(error: errors.Error) -> errors.Error:
     """Return the error of a POP that ``close`` has ended, and that may have taken an item."""
     if error.sqlstate == errors.OUTCOME_UNKNOWN:
         return error
-    return outcome_unknown("the connection broke before it was closed")
+    return outcome_unknown("the connection was lost before it could be closed")
 
 
 class CancelledPops:
@@ -115,7 +115,7 @@ class CancelledPops:
                 await self._undo(popped, client)
         except errors.Error as e:
             for key, _ in popped.rows:
-                message = f"a cancelled POP could not put back its item of {shorten(key)}: {e.message}"
+                message = f"a cancelled POP could not return its item to {shorten(key)}: {e.message}"
                 emit(errors.ResultWarning(message))
             return e.sqlstate == errors.NO_TRANSACTION  # see ``fence``
         else:

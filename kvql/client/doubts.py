@@ -32,7 +32,7 @@ def doubts(notices: Sequence[Notice], statement: str | ast.Statement | None) -> 
         if notice.severity == "WARNING":
             yield ResultWarning(notice.message + (f"\nHINT: {notice.hint}" if notice.hint else ""))
         elif meant is not None and statement is not None and _is_bare(name, statement):
-            advice = f"write {meant} for the metadata of the pair, or {VALUE}.{name} for the field"
+            advice = f"use {meant} for the key's metadata, or {VALUE}.{name} for the field"
             yield MetadataWarning(f"{notice.message}: {advice}")
 
 

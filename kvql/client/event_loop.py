@@ -75,7 +75,7 @@ class Loop(asyncio.SelectorEventLoop):
     def _run(self, work: Coroutine[Any, Any, T]) -> T:
         if self.is_running():
             work.close()
-            hint = "use a second connection for other threads, and for a generator that feeds executemany"
+            hint = "use a separate connection in each thread, and in any generator passed to executemany"
             raise errors.InterfaceError("another call is in progress on this connection", sqlstate="HY010", hint=hint)
         self._task = task = asyncio.Task(work, loop=self)
         if self.shield.pending is not None:

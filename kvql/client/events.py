@@ -217,7 +217,7 @@ def as_watch(statement: ast.Statement, source: str | None) -> ast.Watch:
         return ast.Watch(table.namespace, statement.where, members=table.members, span=statement.span)
     raise errors.error(
         errors.NOT_SUPPORTED,
-        "only WATCH, and SELECT * with FROM and WHERE alone, can be watched",
+        "watch() requires a WATCH statement, or a SELECT * with only FROM and WHERE clauses",
         hint="WATCH [ns] [WHERE e] [WITH INITIAL] [FROM REVISION n]",
         span=statement.span,
         source=source,

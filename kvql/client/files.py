@@ -35,8 +35,8 @@ T = TypeVar("T")
 def confined(folder: str) -> Folder:
     """Return the rule for a connection that was opened with ``files=folder``."""
     user = "this connection"
-    rule = f"{user} uses only files in {folder}"
-    return Folder(folder, rule, "connect with another files=…", user, creates_settings=True)
+    rule = f"{user} can only access files in {folder}"
+    return Folder(folder, rule, "pass a different files= folder to connect()", user, creates_settings=True)
 
 
 class Call:
@@ -52,7 +52,7 @@ class Call:
         key: bytes | str | None,
     ) -> None:
         if key is not None:
-            raise errors.error(errors.NOT_SUPPORTED, "a statement with files takes no idempotency key")
+            raise errors.error(errors.NOT_SUPPORTED, "statements that use files do not support idempotency keys")
         self._folder = confined(folder)
         self._statement, self._parameters, self._source = statement, parameters, source
         self._ends = None if timeout is None else time.monotonic() + deadline_ms(timeout) / 1000

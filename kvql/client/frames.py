@@ -29,7 +29,9 @@ def parameter_sets(statement: ast.Statement, rows: Iterable[Given]) -> Iterable[
     names = list(rows.columns)
     if len(set(names)) < len(names):
         raise errors.error(
-            errors.AMBIGUOUS_COLUMN, "two columns of the DataFrame have the same name", hint="rename one, or write ?"
+            errors.AMBIGUOUS_COLUMN,
+            "the DataFrame has duplicate column names",
+            hint="rename the columns, or use ? placeholders",
         )
     return (dict(zip(names, row, strict=True)) for row in _tuples(rows))
 
@@ -49,7 +51,7 @@ def load_pandas() -> Any:
             raise
         from kvql.support.packages import install_hint
 
-        raise ModuleNotFoundError(f"df() needs pandas; {install_hint('pandas')}", name="pandas") from None
+        raise ModuleNotFoundError(f"df() requires pandas; {install_hint('pandas')}", name="pandas") from None
 
 
 def as_frame(

@@ -83,7 +83,7 @@ class Lane:
             raise errors.error(
                 errors.TRANSACTION_ABORTED,
                 "the connection was lost and the transaction was rolled back; commands are ignored until ROLLBACK",
-                hint="ROLLBACK, then begin again",
+                hint="run ROLLBACK, then retry the transaction",
             )
         if self.unsent and not _is_rollback(request):
             raise transaction_aborted("run ROLLBACK; an earlier statement failed before it was sent")
@@ -123,7 +123,7 @@ class Lane:
         if isinstance(statement, ast.Commit):
             raise errors.error(
                 errors.CONNECTION_LOST,
-                "the connection was lost and the transaction was rolled back; nothing is committed",
+                "the connection was lost and the transaction was rolled back; nothing was committed",
                 hint="run the whole transaction again",
             )
         return Result()
@@ -202,7 +202,7 @@ def deadline_ms(timeout: float) -> int:
             f"a timeout must be a number of seconds, not {type(timeout).__name__}", sqlstate=errors.INVALID
         ) from None
     if not lasts:
-        raise errors.error(errors.INVALID, f"a timeout must be longer than 0 seconds, not {timeout}")
+        raise errors.error(errors.INVALID, f"a timeout must be greater than 0 seconds, not {timeout}")
     return round(min(max(1, timeout * 1000), 2**32 - 1))
 
 

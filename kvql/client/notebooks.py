@@ -50,7 +50,7 @@ def _count(shown: int, before: int, total: int | None) -> str:
     if shown == total:
         return counted(shown, "row")
     if not shown:
-        return "no row has arrived yet"
+        return "no rows received yet"
     return f"rows {before + 1:,} to {before + shown:,}" + ("" if total is None else f" of {total:,}")
 
 

@@ -132,14 +132,16 @@ def check_folder_options(target: Target, read_only: bool, sync: str, limits: obj
     if limits is not None and not isinstance(limits, Mapping):
         raise errors.error(errors.INVALID, "limits must be a dict", hint='pass limits={"memory_bytes": "1GB"}')
     if limits and target.remote:
-        hint = "a server has settings of the same names; to limit the time of a statement, pass its timeout"
-        raise errors.error(errors.NOT_SUPPORTED, "limits are only for a store in this process", hint=hint)
+        hint = "use the server settings with the same names, or pass timeout= to limit a statement's run time"
+        raise errors.error(errors.NOT_SUPPORTED, "limits= is only supported in embedded mode", hint=hint)
     if sync not in ("always", "interval", "checkpoint"):
         raise errors.error(errors.INVALID, f"invalid sync={sync!r}", hint='pass "always", "interval" or "checkpoint"')
     if sync != "always" and target.kind not in ("folder", "memory"):
-        raise errors.error(errors.NOT_SUPPORTED, "sync is only for folders", hint="start the server with --sync")
+        raise errors.error(
+            errors.NOT_SUPPORTED, "sync= is only supported for folders", hint="start the server with --sync"
+        )
     if read_only and target.kind != "folder":
-        hint = "on a server, log in as a user who may only read"
+        hint = "on a server, log in as a user with read-only privileges"
         raise errors.error(errors.NOT_SUPPORTED, "only a folder can be opened read-only", hint=hint)
 
 

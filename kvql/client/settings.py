@@ -14,7 +14,7 @@ from kvql.support.warning import emit
 SQLITE_LEVELS: Final = ("", "DEFERRED", "IMMEDIATE", "EXCLUSIVE")
 _SETTINGS: Final = ("autocommit", "isolation_level", "row_factory")
 _ADVICE: Final = {
-    "text_factory": "texts are always str; to convert them, set row_factory",
+    "text_factory": "text is always returned as str; to convert it, set row_factory",
     "cursor_factory": "to convert rows, set row_factory",
     "read_only": "pass read_only=True to connect() or transaction()",
     "declared_types": "pass declared_types=True to connect()",

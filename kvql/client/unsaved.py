@@ -102,7 +102,7 @@ def _warn(place: _Place, reason: str) -> None:
     if place.generation != process.current():  # the parent of a forked child may still commit
         return
     message = (
-        f"the writes of this transaction() block were rolled back, because {reason}. The block was only a savepoint "
+        f"the writes in this transaction() block were rolled back, because {reason}. The block was only a savepoint "
         "in an open transaction; without autocommit, even a read opens one\n"
         "HINT: call commit() after the block, or connect with autocommit=True"
     )

@@ -204,7 +204,7 @@ async def test_on_a_server(server):
         async with other_task(store):
             with pytest.warns(TransactionWarning, match="another task"):
                 store["undone"] = 2
-        with pytest.warns(TransactionWarning, match="repeats nothing"), store.transaction(retries=3):
+        with pytest.warns(TransactionWarning, match="runs only once"), store.transaction(retries=3):
             store["kept"] += 1
         assert store.transaction(retries=3).run(lambda _: dict(store)) == {"kept": 2}
         await asyncio.gather(count(store, 2), count(store, 1), count(store, 3))
@@ -239,11 +239,11 @@ def test_retries_warn_where_the_turn_cannot_help(tmp_path):
             store["n"] = 0
         with (
             store.transaction(),
-            pytest.warns(TransactionWarning, match="repeats nothing"),
+            pytest.warns(TransactionWarning, match="runs only once"),
             store.transaction(retries=3),
         ):
             store["n"] = 1
-        warns = pytest.warns(TransactionWarning, match="repeats nothing")
+        warns = pytest.warns(TransactionWarning, match="runs only once")
         doubts = pytest.warns(kvql.DoubtWarning, match="not part of the open transaction")
         with doubts, warns, pytest.raises(kvql.Error) as caught, store.transaction(retries=3):
             store["n"] += other.incr("n")

@@ -22,7 +22,7 @@ def test_rows_as_dicts(con: kvql.Connection) -> None:
     cursor = con.execute("SELECT key, n AS number, value")
     cursor.fetchone()
     assert list(cursor.dicts()) == [{"key": f"k{n:04}", "number": n, "value": {"n": n}} for n in range(1, 2500)]
-    with pytest.raises(kvql.ProgrammingError, match='two columns have the name "a"'):
+    with pytest.raises(kvql.ProgrammingError, match='more than one column is named "a"'):
         next(con.execute("SELECT 1 AS a, 2 AS a").dicts())
     with pytest.raises(kvql.ProgrammingError, match="returned no rows"):
         next(con.execute("PUT a 1").dicts())

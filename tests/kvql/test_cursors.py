@@ -114,7 +114,7 @@ def test_a_block_ends_its_transaction_after_an_error_that_it_caught(auto: dbapi.
     assert auto.transaction_state == "none"
     with auto.transaction():
         auto.execute("PUT b 1")
-        with pytest.raises(kvql.InternalError, match="the changes of the block were undone"), auto.transaction():
+        with pytest.raises(kvql.InternalError, match="the block was rolled back because"), auto.transaction():
             auto.execute("PUT c 1")
             read()
     assert auto.execute("SELECT key LIMIT 2").fetchall() == [("b",), ("k00000",)]

@@ -132,7 +132,7 @@ def test_a_bare_name_warns(target: dict[str, Any]) -> None:
             for statement in (text, text, kvql.parse(text)[0]):  # the second one reuses the plan
                 with warnings.catch_warnings(record=True, action="always") as caught:
                     con.cursor().execute(statement)
-                assert f"write {meant} " in only_warning(caught, "execute(statement)"), text
+                assert f"use {meant} " in only_warning(caught, "execute(statement)"), text
         with warnings.catch_warnings(record=True, action="always") as caught:
             con.executemany("DELETE FROM main WHERE key = ? AND version = 1", [["a"], ["b"]])
         assert "key.version" in only_warning(caught, "executemany")
@@ -147,7 +147,7 @@ async def test_a_bare_name_warns_with_asyncio(target: dict[str, Any]) -> None:
         for text, meant in BARE.items():
             with warnings.catch_warnings(record=True, action="always") as caught:
                 await con.execute(text)
-            assert f"write {meant} " in only_warning(caught, "await con.execute(text)"), text
+            assert f"use {meant} " in only_warning(caught, "await con.execute(text)"), text
 
 
 def test_a_large_result_warns_after_its_last_row(target: dict[str, Any]) -> None:

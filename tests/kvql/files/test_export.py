@@ -355,7 +355,7 @@ def test_formulas(client: Client, tmp_path: Path, form: str, mark: str) -> None:
         ("TO 'a.csv' WITH (skip = 1)", "22023", "unknown option skip"),
         ("TO 'a.json' WITH (escape_formulas = false)", "22023", "does not apply to the json format"),
         ("TO 'none/a.csv'", "58P01", "a.csv: No such file or directory"),
-        ("TO '../a.csv'", "42501", "this connection uses only files in"),
+        ("TO '../a.csv'", "42501", "this connection can only access files in"),
         ("TO '.a.csv'", "42501", "not .a.csv, which is hidden"),
         ("TO '.cache/a.csv'", "42501", "not .cache/a.csv, which is hidden"),
         ("TO '../.a.csv'", "42501", "not ../.a.csv(?!, which)"),

@@ -111,7 +111,7 @@ def test_a_transaction_that_idled_while_the_server_restarted(faulty: FaultyServe
     assert error.sqlstate == "08006" and client.transaction_state == "failed"
     with pytest.raises(errors.Error) as caught:
         client.run(ast.Commit())
-    assert caught.value.sqlstate == "08006" and "nothing is committed" in caught.value.message
+    assert caught.value.sqlstate == "08006" and "nothing was committed" in caught.value.message
     assert client.transaction_state == "none" and client.run(ast.Count()).rows == [(0,)]
 
 

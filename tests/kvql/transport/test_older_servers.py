@@ -67,7 +67,7 @@ async def test_tasks_get_the_same_error(faulty: FaultyServer) -> None:
 def test_the_comment_of_a_session_is_not_dropped_in_silence(faulty: FaultyServer) -> None:
     with kvql.connect(faulty.url, password="secret", insecure=True, autocommit=True, application_name="shop") as con:
         assert con.execute("PUT a 1").rowcount == 1
-        with pytest.raises(kvql.NotSupportedError, match="too old for the comment of a session"):
+        with pytest.raises(kvql.NotSupportedError, match="too old to support session comments"):
             con.set_origin(comment="why")
         with pytest.raises(kvql.NotSupportedError, match=TOO_OLD):
             con.execute("SHOW HISTORY VERBOSE")
