@@ -114,7 +114,7 @@ async def test_an_open_transaction_does_not_wait_for_the_lock_of_a_task(store, n
     writer = asyncio.create_task(write())
     async with other_task(store, LOCK):
         is_locked.set()
-        with pytest.raises(kvql.Error, match="another task of this thread"):
+        with pytest.raises(kvql.Error, match="another task in this thread"):
             await writer
     assert not store
 

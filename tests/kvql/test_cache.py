@@ -57,7 +57,7 @@ def test_opening_a_cache_with_its_present_limit_writes_nothing(tmp_path):
 def test_a_namespace_that_does_not_evict_is_refused(tmp_path):
     with kvql.open(tmp_path, namespace="cache") as store:
         store["order"] = 1
-        with pytest.raises(kvql.DataError, match="namespace cache exists, and does not evict"):
+        with pytest.raises(kvql.DataError, match="namespace cache exists, but does not have eviction enabled"):
             kvql.Cache(tmp_path)
         assert dict(store) == {"order": 1}
 
@@ -77,7 +77,7 @@ def test_following_the_hint_about_a_takeover_keeps_the_data(tmp_path):
         with store.connection() as con:
             con.execute(str(caught[0].message).partition(" with: ")[2])
         assert dict(store) == {"o1": 5}
-    with pytest.raises(kvql.DataError, match="does not evict"):
+    with pytest.raises(kvql.DataError, match="does not have eviction enabled"):
         kvql.Cache(url)
 
 

@@ -215,7 +215,7 @@ def test_update_warns_that_it_does_not_copy_the_items_of_a_queue(store, pairs_of
     store["a"] = 1
     store.push("jobs", 1, 2)
     with kvql.open(":memory:") as copy:
-        with pytest.warns(kvql.ResultWarning, match="jobs.? now has only the summary"):
+        with pytest.warns(kvql.ResultWarning, match="jobs.? now contains only the summary"):
             copy.update(pairs_of(store))
         assert copy["a"] == 1
 
@@ -224,5 +224,5 @@ def test_update_warns_that_it_does_not_copy_the_items_of_a_queue(store, pairs_of
 def test_assigning_the_summary_of_a_queue_warns_also_with_a_codec(key):
     with kvql.open(":memory:", encoder=pickle.dumps, decoder=pickle.loads) as store:
         store.push("jobs", 1, 2)
-        with pytest.warns(kvql.ResultWarning, match=f"{key}.? now has only the summary"):
+        with pytest.warns(kvql.ResultWarning, match=f"{key}.? now contains only the summary"):
             store[key] = store["jobs"]

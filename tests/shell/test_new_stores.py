@@ -103,9 +103,7 @@ def test_no_store_inside_another_one(kvql: Kvql, tmp_path: Path) -> None:
         done = kvql(*arguments)
         assert done.returncode == 2
         assert f"it is inside the store in {tmp_path}/monday;" in done.stderr
-        assert (
-            f"HINT: for the namespace builds of that store write kvql+file:{tmp_path}/monday?ns=builds" in done.stderr
-        )
+        assert f"HINT: to open namespace builds in that store, use kvql+file:{tmp_path}/monday?ns=builds" in done.stderr
     with pytest.raises(kvql_module.OperationalError, match="it is inside the store"):
         kvql_module.connect(tmp_path / "monday" / "deeper" / "builds")
     server = subprocess.run(

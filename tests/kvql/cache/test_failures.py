@@ -240,7 +240,7 @@ def test_a_cache_on_a_server(server, monkeypatch):
             function(1)
         assert round_trips(lambda: function(1)) == 1
         monkeypatch.setattr("kvql.cache.namespace.PAUSE_S", 0)
-        with monkeypatch.context() as patch, pytest.warns(kvql.CacheWarning, match="has not answered"):
+        with monkeypatch.context() as patch, pytest.warns(kvql.CacheWarning, match="did not respond"):
             patch.setattr(cache._pool, "_timeout", 1)
             os.kill(server.process.pid, signal.SIGSTOP)
             try:

@@ -164,7 +164,7 @@ def test_an_ignored_position_behind_a_decorator_counts_and_warns(cache):
 
 
 def test_a_name_keeps_its_keys_behind_a_decorator_and_warns(cache):
-    with pytest.warns(kvql.CacheWarning, match="pass key="):
+    with pytest.warns(kvql.CacheWarning, match="pass a key="):
         cache.memoize(name="f")(with_size(lambda size=1: size))()
     assert list(cache) == ["f(1)"]
 
@@ -246,7 +246,7 @@ def test_stored_bytes_are_never_unpickled(program):
 
 def test_a_name_for_other_code_warns_once(program):
     program("def f(): return 1", "f")
-    with pytest.warns(kvql.CacheWarning, match="last used with other code"):
+    with pytest.warns(kvql.CacheWarning, match="last used with different code"):
         assert program("def f(): return 2", "f") == (1, 1)
     assert program("def f(): return 2", "f") == (1, 1)
 

@@ -80,7 +80,9 @@ def test_a_refusal_names_the_parameter_and_the_type():
         pass
 
     for argument, kind in ((Session(1), "Session"), (Local, "type"), (Local(), "Local")):
-        with pytest.raises(TypeError, match=rf"argument b of f .* of type {kind} has no value .*ignore=\['b'\]"):
+        with pytest.raises(
+            TypeError, match=rf"argument b of f .* of type {kind} has no representation .*ignore=\['b'\]"
+        ):
             key_of(lambda a, b=UNSET: 0, 1, argument)
 
 

@@ -68,7 +68,9 @@ def test_nobody_must_wait_for_a_result_that_was_refused_last_time(cache, sql, me
         claims.append(len(sql("SELECT key FROM cache_claims")))
         return () if len(claims) == 1 else 1
 
-    with pytest.warns(kvql.CacheWarning, match="a result of f is not cached: this tuple would not come back"):
+    with pytest.warns(
+        kvql.CacheWarning, match="a result of f was not cached: this tuple would be read back with different types"
+    ):
         function()
     function()
     del cache["f()"]
@@ -90,7 +92,9 @@ def test_a_refused_result_does_not_abort_a_transaction(cache, sql):
 )
 def test_a_result_that_the_decoder_changes_is_not_kept(result, decoded):
     with kvql.Cache(":memory:", encoder=repr, decoder=lambda _: decoded) as cache:
-        with pytest.warns(kvql.CacheWarning, match=f"this {type(result).__name__} would not come back"):
+        with pytest.warns(
+            kvql.CacheWarning, match=f"this {type(result).__name__} would be read back with different types"
+        ):
             assert cache.memoize()(lambda: result)() is result
         assert not cache
 
@@ -118,11 +122,11 @@ def test_a_wrong_use_is_named(cache):
     for generator in (stream, lambda: (yield)):
         with pytest.raises(TypeError, match="cannot memoize the generator f"):
             cache.memoize(name="f")(generator)
-    with pytest.raises(TypeError, match="memoize needs parentheses"):
+    with pytest.raises(TypeError, match="memoize requires parentheses"):
         cache.memoize(len)
     with pytest.raises(TypeError, match="cannot ignore self: f has no such parameter"):
         cache.memoize(name="f", ignore="self")(len)
-    with pytest.raises(TypeError, match="a partial has no name of its own"):
+    with pytest.raises(TypeError, match="a partial has no name; specify one"):
         cache.memoize()(functools.partial(len))
     with pytest.raises(kvql.DataError, match="invalid ttl=0") as caught:
         cache.memoize(0)

@@ -152,7 +152,7 @@ def test_an_option_without_an_effect_warns(options):
 
 
 def test_max_size_is_not_the_size_of_a_cache(tmp_path):
-    with pytest.warns(kvql.DoubtWarning, match="pass max_bytes"):
+    with pytest.warns(kvql.DoubtWarning, match="use max_bytes"):
         kvql.Cache(tmp_path, max_size=5).close()
 
 

@@ -223,7 +223,7 @@ def test_the_error_for_a_renamed_required_field_has_the_statement():
     with kvql.open(":memory:", type=(cls := make("dataclass", n=int, mobile=str))) as store:
         with store.connection() as con:
             con.execute("PUT a ?", [{"n": 1, "phone": "5"}])
-        with pytest.raises(kvql.DataError, match="does not fit") as caught:
+        with pytest.raises(kvql.DataError, match="does not match type") as caught:
             store["a"]
         run_advice(store, caught.value.hint)
         assert store["a"] == cls(1, "5")
@@ -364,9 +364,9 @@ class Event:
     ("kind", "value", "reason"),
     [
         (Account, Account(id=1, password="x"), "`$.password"),
-        (list[Entity], [Entity(1), Admin(2)], "Admin would come back as Entity - at `$[1]`"),
-        (set[Entity], {Admin(2)}, "Admin would come back as Entity"),
-        (dict[str, Event], {"a": Event(datetime.now(UTC))}, "datetime would come back as str"),
+        (list[Entity], [Entity(1), Admin(2)], "Admin would be read back as Entity - at `$[1]`"),
+        (set[Entity], {Admin(2)}, "Admin would be read back as Entity"),
+        (dict[str, Event], {"a": Event(datetime.now(UTC))}, "datetime would be read back as str"),
     ],
 )
 def test_a_write_does_not_trust_equality(kind, value, reason):

@@ -94,7 +94,7 @@ def test_options_are_not_inherited(orders):
     assert dict(anything) == {(1, 2): {3}}
     with pytest.raises(TypeError, match="any_keys"):
         anything.open("plain")[1] = 2
-    with pytest.raises(TypeError, match="only one"):
+    with pytest.raises(TypeError, match="mutually exclusive"):
         orders.open("x", type=int, pickle=True)
     with pytest.raises(ValueError, match="empty"):
         orders.open("")

@@ -144,13 +144,13 @@ def test_a_stored_value_that_does_not_fit_stays(tmp_path, kind):
         plain["a"] = {"total": 1, "counts": []}
         plain["a"] = wrong
         for read in (store.get, store.pop, store.setdefault, lambda _: list(store.values())):
-            with pytest.raises(kvql.DataError, match=r"22P02: the value of 'a' does not fit .*`\$.counts\[1\]`"):
+            with pytest.raises(kvql.DataError, match=r"22P02: the value of 'a' does not match type .*`\$.counts\[1\]`"):
                 read("a")
         plain.push("list", wrong)
-        with pytest.raises(kvql.DataError, match="'list' does not fit"):
+        with pytest.raises(kvql.DataError, match="'list' does not match type"):
             store.pull("list")
         assert plain["a"] == plain.pull("list") == wrong
-        with pytest.warns(kvql.DoubtWarning, match="as it is stored"):
+        with pytest.warns(kvql.DoubtWarning, match="returns the raw value"):
             store.undo(store.history("a")[-1].revision)
         assert store["a"].counts == []
         with pytest.warns(kvql.DoubtWarning):
@@ -185,12 +185,12 @@ def test_a_new_field_needs_only_a_default():
 @pytest.mark.parametrize(
     ("kind", "value", "reason"),
     [
-        (Order, {"total": 1}, "dict would come back as Order"),
-        (Order, type("Rush", (Order,), {})(Decimal(1)), "Rush would come back as Order"),
+        (Order, {"total": 1}, "dict would be read back as Order"),
+        (Order, type("Rush", (Order,), {})(Decimal(1)), "Rush would be read back as Order"),
         (Order, Order(Decimal(1), ["1"]), "got `str` - at `$.counts[0]`"),
-        (Order, Order(0.1), "float would come back as Decimal - at `$.total`"),
+        (Order, Order(0.1), "float would be read back as Decimal - at `$.total`"),
         (Order, Order(Decimal("NaN")), "cannot contain NaN - at `$.total`"),
-        (list[Any], [NOON], "datetime would come back as str - at `$[0]`"),
+        (list[Any], [NOON], "datetime would be read back as str - at `$[0]`"),
         (CLASSES["TypedDict"]({"a": int}), {"a": 1, "b": 2}, "lost - at `$['b']`"),
         (secret := CLASSES["pydantic"]({"a": pydantic.SecretStr}), secret(a="x"), "changed - at `$.a"),
         (int, object(), "an object of type object"),

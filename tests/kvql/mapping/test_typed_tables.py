@@ -262,5 +262,5 @@ def test_an_object_that_release_0_7_nested_in_the_value_column_is_readable():
         settings["new"] = setting("new", "flat")
         assert list(settings.values()) == [setting("new", "flat"), setting("old", "nested")]
         con.execute("INSERT INTO kv VALUES ('bad', ?)", [{"other": 1}])
-        with pytest.raises(kvql.DataError, match="does not fit Setting"):
+        with pytest.raises(kvql.DataError, match="does not match type Setting"):
             settings["bad"]

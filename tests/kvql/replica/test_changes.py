@@ -75,7 +75,7 @@ def test_a_dropped_namespace_is_reported(store: kvql.Store) -> None:
 
 def test_in_memory_a_function_can_close_the_store() -> None:
     with kvql.open(":memory:", replica=True) as store:
-        with pytest.raises(TypeError, match="needs a function, not str"):
+        with pytest.raises(TypeError, match="requires a function, not str"):
             store.on_change("print")
         is_closed = threading.Event()
         store.on_change(lambda change: (store.close(), is_closed.set()))

@@ -73,7 +73,7 @@ def test_a_killed_server(own: Server, admin: Any, warned: list[Any]) -> None:
         own.kill()
         own.stop()
         wait_until(lambda: store["a"] == 1 and warned)
-        assert "reads go on" in str(warned[0].message) and warned[0].filename == __file__
+        assert "reads may return stale data" in str(warned[0].message) and warned[0].filename == __file__
         wait_for_pairs(store, {"a": 1, "b": 2})
         wait_until(lambda: store.age > 1 and strict.age > 1)
         assert (len(warned), len(store), store.get("soon"), store.revision) == (1, 2, None, revision)

@@ -164,7 +164,7 @@ def test_a_table_without_a_copy_is_read_on_the_server(shared: Server, script: st
     with shared.connect() as admin:
         admin.executescript(script)
     with opened(shared, "shop") as replica, opened(shared, "shop", replica=False) as plain:
-        with pytest.warns(kvql.ReplicaWarning, match="reads go to the server") as caught:
+        with pytest.warns(kvql.ReplicaWarning, match="reading from the server instead") as caught:
             agree(replica, plain, ["a", "1"])
         assert len(caught) == 1 and replica.age == 0
 

@@ -28,7 +28,7 @@ def test_an_environment_without_pip_gets_uv(monkeypatch):
 
 def test_a_frozen_program_must_be_built_again(monkeypatch):
     monkeypatch.setattr(sys, "frozen", True, raising=False)
-    assert packages.install_hint("lupa") == "build this program again after running: pip install lupa"
+    assert packages.install_hint("lupa") == "rebuild this application after running: pip install lupa"
 
 
 def test_a_missing_module_is_explained_by_the_name_of_its_package():

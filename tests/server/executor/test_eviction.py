@@ -65,7 +65,7 @@ def test_the_oldest_unread_pair_leaves(store: TimedStore, statements: str, left:
 
 def test_a_write_that_fails_evicts_nothing(store: TimedStore) -> None:
     error = store.first.refusal("PUT d 4, e 5, f 6, g 7")
-    assert (error.sqlstate, error.message) == ("53400", "namespace s has room for 3 keys, and this write alone needs 4")
+    assert (error.sqlstate, error.message) == ("53400", "namespace s has room for 3 keys, but this write alone needs 4")
     store("ALTER NAMESPACE s SET (max_bytes = 1000); CREATE UNIQUE INDEX one ON s (value)")
     assert "room for 1,000 bytes" in store.first.refusal("PUT d ?", ["x" * 1000]).message
     assert store.first.refusal("PUT d 2").sqlstate == "23505"

@@ -105,7 +105,7 @@ def test_errors_are_bounded_but_never_prevent_a_retry(store, caplog):
     for job in list(iter(queue.take, None)):
         job.retry(error="x" * 5000)
     assert run(store, "SELECT count(*), count(error) FROM jobs WHERE due <= now()") == [(12, 1)]
-    assert "could not store the error of job 2" in caplog.text
+    assert "could not store the error message for job 2" in caplog.text
 
 
 @pytest.mark.long

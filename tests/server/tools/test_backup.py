@@ -256,7 +256,7 @@ def test_a_stopped_store_and_its_copy_can_both_be_used(open_folder: Opener, stor
     engine.close_now()
     # each store refuses the other's files
     (store / log_of(store).name).write_bytes((to / log_of(store).name).read_bytes())
-    with pytest.raises(base.Corrupted, match="is not the segment that MANIFEST names"):
+    with pytest.raises(base.Corrupted, match="is not the segment listed in MANIFEST"):
         open_folder(store)
 
 

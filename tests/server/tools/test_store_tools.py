@@ -289,7 +289,7 @@ def test_a_running_server(tmp_path: Path) -> None:
             wait_until(lambda: all(confirmed[writer] > n for writer, n in seen[-1].items()))
         assert server.process is not None
         done = run("verify", server.data)
-        assert done.exit_code == exits.LOCKED and f"in use by process {server.process.pid}" in done.output
+        assert done.exit_code == exits.LOCKED and f"in use by a server (process {server.process.pid})" in done.output
         shown = run("status", "--data", server.data, "--format", "json").output
         assert json.loads(shown)["state"] == "running" and json.loads(shown)["process"] == server.process.pid
         assert json.loads(shown)["url"] == f"kvql://localhost:{server.port}"

@@ -203,7 +203,7 @@ def test_every_byte_of_the_last_records_cut(store: Path) -> None:
         else:
             (finding,) = done.findings
             assert (finding.file, finding.offset, finding.effect) == (log.name, good, Effect.CUT)
-            assert "cut short" in finding.reason
+            assert "truncated" in finding.reason
         assert done.revision == 1 + sum(end <= cut for end in bounds)
         log.write_bytes(data)
 

@@ -26,4 +26,4 @@ def test_the_title_of_a_row(tmp_path, kind, value, columns, title):
         bob.execute("INSERT INTO other VALUES (1)")
         with pytest.raises(kvql.Error) as failure:
             bob.commit()
-    assert failure.value.message == f"could not serialize access: row {title} of table t changed meanwhile"
+    assert failure.value.message == f"could not serialize access: row {title} in table t changed concurrently"

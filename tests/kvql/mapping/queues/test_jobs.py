@@ -82,7 +82,7 @@ def test_typed_and_pickled_values(store, tmp_path):
     store.queue("mail").push({"to": 5})
     with typed.take() as job:
         pytest.fail(job.value)
-    assert "does not fit Mail" in sql(store, "SELECT error FROM mail WHERE id = ?", job.id)[0][0]
+    assert "does not match type Mail" in sql(store, "SELECT error FROM mail WHERE id = ?", job.id)[0][0]
     with kvql.open(tmp_path, pickle=True) as other:
         other.queue("sets").push({1, 2})
         copy = pickle.loads(pickle.dumps(other.queue("sets")))  # noqa: S301 - our own
@@ -167,7 +167,7 @@ def test_a_failing_job_stays_with_its_error(store, mail, caplog, monkeypatch):
         end_leases(store)
     assert [round(pause.total_seconds()) for (pause,) in pauses] == [1, 4, 0]
     assert sql(store, "SELECT error FROM mail") == [("ValueError: no\\0\\udc80 3",)]
-    assert caplog.text.count("job 1 of queue mail failed") == 3
+    assert caplog.text.count("job 1 in queue mail failed") == 3
 
 
 @pytest.mark.parametrize(("kind", "returns"), [(KeyboardInterrupt, True), (SystemExit, False)])

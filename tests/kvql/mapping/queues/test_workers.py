@@ -165,7 +165,7 @@ def test_loops_wait_out_an_outage(server, place, mail, threads, monkeypatch, cap
         loops = [threads.submit(work, queue, done, kill_once) for queue in queues]
         loops.append(threads.submit(asyncio.run, main()))
         try:
-            wait_until(lambda: sum("keeps trying" in message for message in caplog.messages) == 4)
+            wait_until(lambda: sum("will keep trying" in message for message in caplog.messages) == 4)
             queues[2].stop()
             loops[2].result(WAIT_S)
             monkeypatch.undo()

@@ -98,8 +98,8 @@ def test_a_failed_write_of_the_log_stops_the_server(folder: Path, call: str, how
     assert refusal.sqlstate in ("40003", "08006"), refusal
     assert server.process is not None and server.process.wait(WAIT_S) == exits.STOPPED
     said = server.logs[-1].read_text()
-    assert "kvql-server: stopped: writing the log " in said and ".kvl failed (" in said and reason in said
-    assert "nothing is written until the store is opened again" in said and "Traceback" not in said
+    assert "kvql-server: stopped: could not write to the log " in said and ".kvl (" in said and reason in said
+    assert "writes are disabled until the store is reopened" in said and "Traceback" not in said
     judge_after(folder, confirmed, f"k{len(confirmed)}")
 
 
@@ -145,7 +145,7 @@ def test_a_log_that_fails_in_the_background_stops_the_server(mode: Any) -> None:
             service.close()
             await engine.close()
 
-    assert "writing the log /store/log-00000002.kvl failed (Input/output error)" in asyncio.run(main())
+    assert "could not write to the log /store/log-00000002.kvl (Input/output error)" in asyncio.run(main())
 
 
 @pytest.mark.long
@@ -385,7 +385,8 @@ def test_an_unreadable_file_refuses_the_start_and_is_kept(folder: Path, which: s
     )
     assert done.returncode == exits.DISK, done.stderr
     assert (
-        f"cannot open the store in {data}: {path} cannot be used ({os.strerror(errno.EIO)}); the disk is" in done.stderr
+        f"cannot open the store in {data}: {path} cannot be used ({os.strerror(errno.EIO)}); the disk may be"
+        in done.stderr
     )
     assert "Traceback" not in done.stderr
     assert {file.name: file.read_bytes() for file in data.iterdir() if file.name != "LOCK"} == before

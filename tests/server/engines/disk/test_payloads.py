@@ -13,5 +13,5 @@ def payload(write):
 @pytest.mark.parametrize("write", [{"a": 1}, {"a": 1, "b": 2}, "a", "ab"])
 def test_a_write_that_is_no_list_is_damage(write):
     assert decode_payload(payload(["a"])).writes == [Clear("a")]
-    with pytest.raises(ValueError, match="a write is not a list"):
+    with pytest.raises(ValueError, match="a write entry is not encoded as a list"):
         decode_payload(payload(write))

@@ -40,7 +40,7 @@ def test_a_program_in_another_container(tmp_path, monkeypatch, process):
         with kvql.connect(tmp_path, autocommit=True) as con:
             with monkeypatch.context() as patch:
                 patch.setattr(write_turn, "IDLE_NS", 10**12)
-                with pytest.raises(kvql.Error, match="holds it"):
+                with pytest.raises(kvql.Error, match="it is held by"):
                     con.execute("SELECT key FROM main FOR UPDATE NOWAIT")
             assert not is_gone(con)
         child.kill()

@@ -422,7 +422,7 @@ async def test_a_newer_store_is_refused() -> None:
     etcd = FakeEtcd()
     await opened(etcd).close()
     etcd.keys[b"store/format"].value = b"99"
-    with pytest.raises(base.NewerFormat, match="use a newer release"):
+    with pytest.raises(base.NewerFormat, match="upgrade KVQL"):
         opened(etcd)
 
 

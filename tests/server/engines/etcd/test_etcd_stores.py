@@ -262,6 +262,6 @@ def test_a_standby_of_an_older_release_goes_on_until_it_should_lead(
     assert not errors
     engine.close_now()
     standby.join(WAIT_S)
-    refusal = f"has format {manifest.FORMAT + 1}, this release reads up to {manifest.FORMAT}; use a newer release"
+    refusal = f"has format {manifest.FORMAT + 1}, but this release only supports formats up to {manifest.FORMAT}; upgrade KVQL"
     assert len(errors) == 1 and f"MANIFEST {refusal}" in errors[0]
     assert caplog.text.count("this server cannot take over") == 1

@@ -226,7 +226,7 @@ def test_a_scan_can_be_cancelled(store: Redis) -> None:
 def test_the_package_redis_is_missing() -> None:
     program = "import sys; sys.modules['redis'] = None; import kvql; kvql.connect('redis://localhost')"
     done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=False)
-    assert "0A000: addresses with redis:// need the package redis" in done.stderr
+    assert "0A000: redis:// URLs require the redis package" in done.stderr
     assert "HINT: run: pip install redis hiredis" in done.stderr
 
 

@@ -204,7 +204,7 @@ def test_a_busy_namespace_loses_its_own_history_first(
     last = churn(engine, 24)
     assert 0 == oldest(engine, "b") < oldest(engine) < last - 4
     assert len(history_bytes(tmp_path)) <= 4 * MIB
-    assert caplog.text.count("the history of namespace a in") == 1 and "shorter than was set" in caplog.text
+    assert caplog.text.count("the history of namespace a in") == 1 and "shortened for lack of space" in caplog.text
     engine.close_now()
 
 
@@ -250,7 +250,7 @@ def test_history_gives_way_before_a_write_fails(
         for n in range(3):
             commit(engine, Put("c", f"k{n}", bytes(MIB)))
             tend(engine, clock)
-    assert "is full, so the oldest history of namespace a is removed early" in caplog.text
+    assert "is full, so the oldest history of namespace a is being removed early" in caplog.text
     assert 0 == oldest(engine, "b") < oldest(engine) < last
     engine.close_now()
     assert not examine(OsReader(), str(tmp_path)).findings

@@ -377,7 +377,9 @@ def test_a_checkpoint_is_read_back(open_folder: Opener) -> None:
             disk.names_now[path].data[50] ^= 1
 
     disk.on_call = lie
-    with pytest.raises(base.EngineError, match=r"the checkpoint failed: .*\.kvc\.tmp is damaged at offset"):
+    with pytest.raises(
+        base.EngineError, match=r"the checkpoint failed, but no data was lost: .*\.kvc\.tmp is damaged at offset"
+    ):
         engine.checkpoint()
     abandon(engine)
     again = open_folder("/store", files=disk.killed())
@@ -402,7 +404,9 @@ def test_a_layer_is_read_back(open_folder: Opener, job: str) -> None:
             disk.names_now[path].data[50] ^= 1
 
     disk.on_call = lie
-    with pytest.raises(base.Corrupted, match=r"\.kvt is damaged at offset 0: it does not contain what was written"):
+    with pytest.raises(
+        base.Corrupted, match=r"\.kvt is damaged at offset 0: the data read back differs from the data written"
+    ):
         {"save": save, "merge": merge}[job](engine)
     assert before <= set(disk.names_now)
     assert sum(path.endswith(".kvt") for path in disk.names_now) == 4

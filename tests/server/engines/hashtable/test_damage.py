@@ -67,7 +67,7 @@ def test_the_tail_cut_at_every_byte_of_the_last_three_records(store: Path) -> No
         if cut in bounds:
             assert not engine.warnings
         else:
-            assert f"{log.name}: removed from" in engine.warnings[0] and str(bounds[whole - 1]) in engine.warnings[0]
+            assert f"{log.name}: truncated it at" in engine.warnings[0] and str(bounds[whole - 1]) in engine.warnings[0]
             assert (copy.parent / f"{log.name}.broken").read_bytes() == data[:cut]
         commit(engine, Put("a", "after", 1))
         engine.close_now()
@@ -190,7 +190,7 @@ def test_a_segment_of_another_store_is_refused(open_folder: Opener, store: Path,
     commit(engine, Put("a", "k", 1))
     engine.close_now()
     shutil.copy(log_of(other), log_of(store))
-    with pytest.raises(base.Corrupted, match="is not the segment that MANIFEST names"):
+    with pytest.raises(base.Corrupted, match="is not the segment listed in MANIFEST"):
         open_folder(store)
 
 
@@ -208,7 +208,7 @@ def test_an_older_copy_over_a_newer_checkpoint_is_refused(open_folder: Opener, t
     engine.lock.release()
     shutil.copytree(copy, folder, dirs_exist_ok=True)
     before = stored_bytes(folder)
-    why = f"{saved_file(folder).name} is not in MANIFEST: it is newer than the rest of the store, "
+    why = f"{saved_file(folder).name} is not listed in MANIFEST: it is newer than the rest of the store, "
     why += "which ends at revision 1; MANIFEST may"
     with pytest.raises(base.Corrupted, match=why):
         open_folder(folder)
@@ -228,7 +228,7 @@ def test_a_refused_start_does_not_cut_off_a_torn_end(open_folder: Opener, store:
     stray = store / "log-00000077.kvl"
     stray.write_bytes(log.read_bytes())
     before = stored_bytes(store)
-    with pytest.raises(base.Corrupted, match=r"log-00000077.kvl is not in MANIFEST: it contains newer commits"):
+    with pytest.raises(base.Corrupted, match=r"log-00000077.kvl is not listed in MANIFEST: it contains newer commits"):
         open_folder(store)
     assert before == stored_bytes(store)
 
@@ -240,7 +240,9 @@ def test_a_newer_format_is_refused(open_folder: Opener, store: Path) -> None:
     data[8] = 2
     good = log.read_bytes()
     log.write_bytes(data)
-    with pytest.raises(base.Corrupted, match="has format 2, this release reads up to 1; use a newer release"):
+    with pytest.raises(
+        base.Corrupted, match="has format 2, but this release only supports formats up to 1; upgrade KVQL"
+    ):
         open_folder(store)
     log.write_bytes(good)
     body = manifest.read_bytes().rpartition(b"\n")[0].rpartition(b"\n")[0].replace(b'"format": 16', b'"format": 99')
@@ -455,10 +457,10 @@ def test_a_run_longer_than_a_record(tmp_path: Path) -> None:
 def test_invalid_runs_of_puts_are_refused(tmp_path: Path) -> None:
     good = msgspec.msgpack.encode(("ann", "", "a", ["k", "l"], [1, 2]))
     bad = {
-        "a run of 3 puts contains 2": (good, 3),
-        "as many values as keys": (msgspec.msgpack.encode(("ann", "", "a", ["k"], [])), 1),
+        "expected 3 writes in a batch, found 2": (good, 3),
+        "different numbers of keys and values": (msgspec.msgpack.encode(("ann", "", "a", ["k"], [])), 1),
         "Expected `str`": (msgspec.msgpack.encode(("ann", "", "a", [1], [1])), 1),
-        "a key twice": (msgspec.msgpack.encode(("ann", "", "a", ["k", "k"], [1, 1])), 2),
+        "a duplicate key": (msgspec.msgpack.encode(("ann", "", "a", ["k", "k"], [1, 1])), 2),
         "cannot be read": (msgspec.msgpack.encode(("ann", "")), 1),
     }
     for number, (why, (payload, size)) in enumerate(bad.items()):
@@ -470,7 +472,7 @@ def test_a_run_of_puts_over_existing_keys_is_refused(tmp_path: Path) -> None:
     engine = as_server(tmp_path)
     step(engine.commit_puts(base.PutRun("a", ["k", "l"], [1, 2])))
     payload = msgspec.msgpack.encode(("ann", "", "a", ["l", "m"], [3, 4]))
-    assert not refused(engine, record.PUTS, payload, 2, "or one that exists")
+    assert not refused(engine, record.PUTS, payload, 2, "or existing key")
 
 
 @both_ways

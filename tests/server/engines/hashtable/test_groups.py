@@ -89,9 +89,9 @@ def test_a_failure_in_a_group_does_not_damage_the_store(open_folder: Opener, tmp
 def test_damaged_groups_are_refused(tmp_path: Path) -> None:
     for number, (why, payload, size) in enumerate(
         (
-            ("something else than records", b"x" * 60, 1),
-            ("a record in a group is damaged", b"KVQg" + bytes(60), 1),
-            ("a group of 2 commits contains 0", b"", 2),
+            ("data that is not a record", b"x" * 60, 1),
+            ("a record in a commit group is damaged", b"KVQg" + bytes(60), 1),
+            ("expected 2 commits in a group, found 0", b"", 2),
         )
     ):
         assert refused(as_server(tmp_path / str(number)), record.GROUP, payload, size, why)
@@ -105,5 +105,5 @@ def test_verify_says_that_a_start_refuses_damage_after_the_first_member(tmp_path
     payload = record.encode_group(engine._log.end_group())
     abandon(engine)
     engine.lock.release()
-    assert refused(as_server(tmp_path), record.GROUP, payload[:-1], 2, "a record in a group is damaged")
+    assert refused(as_server(tmp_path), record.GROUP, payload[:-1], 2, "a record in a commit group is damaged")
     assert examine(OsFiles(), str(tmp_path)).effect is Effect.REFUSED

@@ -115,7 +115,7 @@ def test_programs_share_one_reservation_and_sync_no_commit(tmp_path):
 def test_it_is_refused_beside_an_older_release(tmp_path, monkeypatch):
     programs = Mixed(tmp_path / "store", 0)
     monkeypatch.setattr(manifest, "FORMAT", manifest.FORMAT + 1)
-    with pytest.raises(base.Locked, match="format of an older release; close all its programs"):
+    with pytest.raises(base.Locked, match="open in an older format; close all processes"):
         programs.join(1)
     programs.run(0)
 
@@ -149,7 +149,7 @@ def test_nothing_is_written_behind_commits_that_the_system_has_dropped(tmp_path)
     fail_the_late_sync(programs, first)
     [inode] = [inode for path, inode in programs.disk.names_now.items() if path.endswith(".kvl")]
     inode.data[512:1024] = bytes(512)  # an unwritten page counts as clean, so it can leave the memory
-    with pytest.raises(base.Corrupted, match="close all programs"):
+    with pytest.raises(base.Corrupted, match="close all processes"):
         programs.commit(second)
     programs.check()
     programs.run(0)

@@ -250,7 +250,7 @@ def test_batches_fit_into_commits(two):
     undo = f"RESTORE FROM {name} AS OF REVISION {revision}"
     for change in (f"TRUNCATE NAMESPACE {name}", f"UPDATE {name} SET value = 1 BATCHES", f"DELETE FROM {name} BATCHES"):
         one.execute(change)
-        assert "RESTORE FROM accept BATCHES" in fails("53400", other, undo).hint
+        assert "add BATCHES to UPDATE" in fails("53400", other, undo).hint
         assert other.execute(f"{undo} BATCHES").rowcount == 200
         assert rows(one, "SELECT count(*) WHERE length(value) = 100000") == [(200,)]
 

@@ -132,7 +132,7 @@ def test_a_cascade_cannot_reach_a_table_without_history(admin, ports):
 def test_redis_commands_cannot_write_a_cache(admin, ports):
     admin.execute("ALTER NAMESPACE main SET (max_keys = 100, evict = TRUE)")
     for command in ("SET a 1", "DEL k1", "INCR k1", "LPOP short"):
-        with pytest.raises(redis.ResponseError, match="which evicts"):
+        with pytest.raises(redis.ResponseError, match="which has eviction enabled"):
             ports.redis.execute_command(*command.split())
     assert ports.redis.get("k1") == b"1"
 

@@ -338,7 +338,7 @@ def test_tasks_run_while_a_write_waits(program: Program, folder: Path, monkeypat
                     await asyncio.wait_for(waiting, 0.02)
             with pytest.raises(kvql.Error, match="cancel"):
                 await connection.execute("PUT never 1", timeout=0.02)
-            with monkeypatch.context() as patch, pytest.raises(kvql.Error, match="holds it"):
+            with monkeypatch.context() as patch, pytest.raises(kvql.Error, match="it is held by"):
                 patch.setattr(writers, "WAIT_S", 0.02)
                 await connection.execute("PUT never 1")
             rows = [(n,) for n in range(50)]

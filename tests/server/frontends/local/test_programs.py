@@ -215,7 +215,7 @@ def test_a_stopped_writer_blocks_only_writers(program: Program, folder: Path, mo
         assert os.WIFSTOPPED(os.waitpid(child, os.WUNTRACED)[1])
         assert one.get("a") == program().get("a") == program(read_only=True).get("a") == "old"
         error = refusal(one.execute, "PUT b 1")
-        assert (error.sqlstate, f"process {child} holds it" in error.message) == ("55P03", True)
+        assert (error.sqlstate, f"held by process {child}" in error.message) == ("55P03", True)
         one.execute("BEGIN")
         one.execute("PUT b 1")
         assert (refusal(one.commit).sqlstate, one.transaction_state) == ("55P03", "none")

@@ -64,7 +64,7 @@ def test_many_keys_are_guarded_together(most: int, monkeypatch: pytest.MonkeyPat
     store("PUT mine 1")
     if most == 1:
         error = store.first.refusal("COMMIT")
-        assert error.sqlstate == "40001" and error.message.endswith("pairs of namespace users changed meanwhile")
+        assert error.sqlstate == "40001" and error.message.endswith("pairs in namespace users changed concurrently")
     else:
         store("COMMIT")
 

@@ -217,7 +217,7 @@ def test_a_manifest_that_lacks_a_layer_is_refused() -> None:
     filled(disk).close_now()
     found = manifest.read(disk, "/store")
     manifest.write(disk, "/store", msgspec.structs.replace(found, layers=found.layers[1:]))
-    with pytest.raises(base.Corrupted, match="it was written after other layers"):
+    with pytest.raises(base.Corrupted, match="it was written on top of a different set of layers"):
         opened(disk)
 
 
@@ -229,7 +229,7 @@ def test_a_layer_of_another_store_is_refused(open_folder: Opener) -> None:
     engine.close_now()
     layer = engine._saver.stack.layers[0]
     disk.open(layer.path).write_at(layer.header._replace(store=bytes(8)).encode(), 0)
-    with pytest.raises(base.Corrupted, match="is not the layer that MANIFEST names: it belongs to store 0000"):
+    with pytest.raises(base.Corrupted, match="is not the layer listed in MANIFEST: it belongs to store 0000"):
         open_folder("/store", files=disk)
 
 

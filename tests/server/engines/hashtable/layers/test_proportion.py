@@ -283,7 +283,7 @@ def test_no_layer_is_written_beside_an_older_release(tmp_path, monkeypatch):
         older = as_program(tmp_path)
     with kvql.connect(tmp_path, autocommit=True) as con:
         con.execute("PUT k ?", [bytes(FILE_BYTES)])
-        with pytest.raises(kvql.Error, match="still has the format of an older release"):
+        with pytest.raises(kvql.Error, match="still uses the format of an older release"):
             con.execute("VACUUM")
     assert not list(tmp_path.glob("*.kvt"))
     older.close_now()

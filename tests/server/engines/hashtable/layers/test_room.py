@@ -145,8 +145,8 @@ def test_erasure_waits_for_room_and_writes_go_on(half, caplog):
     assert half.disk.written < 6 * MIB and half.disk.peak < 17 * MIB
     assert half.manifest.revision > saved, "the other upkeep has stopped"
     assert has_secret(half.folder) and says_it_waits(half.folder) and half.engine.status()["erasure_waits"]
-    assert caplog.text.count("erasure waits for room") == 1
-    assert re.search(r"older format: converting them needs \d MiB more disk space", caplog.text)
+    assert caplog.text.count("erasure is waiting for disk space") == 1
+    assert re.search(r"older format: converting them requires \d MiB more disk space", caplog.text)
     half.disk.size = 40 * MIB
     half.tend(20)
     assert not (has_secret(half.folder) or says_it_waits(half.folder) or half.engine.status()["erasure_waits"])
@@ -287,7 +287,7 @@ def test_a_server_on_a_half_full_disk(tmp_path):
             purge_without_room(con)
         assert server.stop() == 0
         with server.start().connect() as con:
-            wait_until(lambda: "erasure waits for room" in server.logs[1].read_text())
+            wait_until(lambda: "erasure is waiting for disk space" in server.logs[1].read_text())
             for n in range(24):
                 con.execute("INSERT INTO large VALUES (?, ?)", [f"new{n}", VALUE])
             assert has_secret(server.data) and says_it_waits(server.data)

@@ -117,7 +117,7 @@ def _without_one(values, complete):
     [
         (_other_number, "the column value.n does not match the pairs"),
         (_other_text, "the column value.at.city does not match the pairs"),
-        (_without_one, "the list of columns lacks a field of the pairs"),
+        (_without_one, "a stored field is missing from the list of columns"),
     ],
 )
 def test_verify_compares_columns_with_pairs(tmp_path, monkeypatch, fault, reason):
