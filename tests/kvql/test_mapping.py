@@ -75,7 +75,7 @@ def test_values_keep_their_types_and_are_never_pickled(store: kvql.Store) -> Non
     for value in (True, 1, 1.5, Decimal("1.10"), "1", b"\xff", datetime(2026, 1, 2, tzinfo=UTC), [1.5], {}, None):
         store["a"] = value
         assert repr(store["a"]) == repr(value) == repr(store.pop("a"))
-    with pytest.raises(kvql.DataError, match="parameters of type .* are not supported"):
+    with pytest.raises(kvql.DataError, match=r"parameters of type .* are not supported"):
         store["a"] = {1, 2}
 
 

@@ -76,7 +76,8 @@ def unglued(new: Glued, old: Any, path: Sequence[str | int]) -> Any:
     raise errors.error(
         errors.BAD_CAST,
         f"{name} is JSON, and || would replace it with a string",
-        hint=f'to add to the value, use an object or array, as in || {{"a": 1}} or || ["a"]; to store a string, use {name}::text',
+        hint=f'to add to the value, use an object or array, as in || {{"a": 1}} or || ["a"]; '
+        f"to store a string, use {name}::text",
     )
 
 
