@@ -161,4 +161,4 @@ def test_without_the_server_folders_are_refused_by_name(monkeypatch: pytest.Monk
     monkeypatch.setattr(local, "SERVER", "kvql_nothing")
     with pytest.raises(kvql.NotSupportedError, match="needs the module kvql_nothing") as caught:
         kvql.connect(":memory:")
-    assert "reinstall KVQL" in caught.value.hint
+    assert "install KVQL again" in caught.value.hint

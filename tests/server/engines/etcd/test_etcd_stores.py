@@ -262,6 +262,7 @@ def test_a_standby_of_an_older_release_goes_on_until_it_should_lead(
     assert not errors
     engine.close_now()
     standby.join(WAIT_S)
-    refusal = f"has format {manifest.FORMAT + 1}, but this release only supports formats up to {manifest.FORMAT}; upgrade KVQL"
+    newest = manifest.FORMAT
+    refusal = f"has format {newest + 1}, but this release only supports formats up to {newest}; upgrade KVQL"
     assert len(errors) == 1 and f"MANIFEST {refusal}" in errors[0]
     assert caplog.text.count("this server cannot take over") == 1

@@ -312,7 +312,7 @@ def test_falling_behind_is_an_error(store: Watched) -> None:
         watch.next(WAIT_S)
     assert caught.value.sqlstate == "72000" and "WITH INITIAL" in str(caught.value.hint)
     error = failure(store, f"WATCH main FROM REVISION {revision}")
-    assert error.sqlstate == "72000" and "compacted" in error.message and "fallen" not in error.message
+    assert error.sqlstate == "72000" and "no longer in the history" in error.message and "fallen" not in error.message
 
 
 OF_KEYS = {
