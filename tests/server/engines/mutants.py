@@ -26,6 +26,7 @@ from tests.openers import BOTH
 from tests.server.engines.damage import harm
 from tests.server.engines.disk.test_held_files import test_written_files_survive_a_power_loss
 from tests.server.engines.disk.test_log_ends import test_data_that_a_failed_sync_left_in_the_cache_is_written_again
+from tests.server.engines.disk.test_staged_files import test_a_copied_file_survives_a_power_loss
 from tests.server.engines.hashtable.layers import test_layers, test_proportion, test_served, test_stored_indexes
 from tests.server.engines.hashtable.test_crash import (
     test_a_checkpoint_is_read_back,
@@ -45,6 +46,7 @@ from tests.server.engines.hashtable.test_power_loss import STEPS, WORKLOADS
 from tests.server.engines.hashtable.test_shared import (
     AFTERWARDS,
     test_a_writer_is_killed_at_each_change_of_the_disk,
+    test_the_folder_is_synced_before_abandoned_layers_are_removed,
     test_the_last_program_syncs_the_folder_before_it_removes_files,
 )
 from tests.server.engines.hashtable.test_shared_late import test_the_interval_and_a_durable_reader_each_sync
@@ -426,6 +428,11 @@ MUTANTS: Final = (
     ),
     # ── layers ────────────────────────────────────────────────────────────────────────────────────────────────────
     Mutant("a layer is not synced", "hashtable.layers.writer", "Writer.sync", "self.file.sync()", "pass", "layers"),
+    Mutant("a staged layer is not synced", "disk.staged_files", "StagedFiles.copy_to", "copy.sync()", "pass",
+           "index builds"),
+    Mutant("abandoned layers are removed before MANIFEST is durable", "hashtable.sharing.access",
+           "SharedAccess._remove_abandoned_layers", "saver.folder.files.sync_folder(saver.folder.path)", "pass",
+           "index builds"),
     Mutant("a layer is not finished on the disk", "hashtable.layers.writer", "Writer.finish", "self.sync()",
            "self.flush()", "layers"),
     Mutant("the name of a layer is not synced", "hashtable.layers.output", "Output.finish",
@@ -611,6 +618,10 @@ def judges(seeds: int) -> dict[str, list[Callable[[], object]]]:
         partial(test_a_writer_is_killed_at_each_change_of_the_disk, on, False) for on in AFTERWARDS[::-1]
     ]
     found["shared"].insert(0, test_the_last_program_syncs_the_folder_before_it_removes_files)
+    found["index builds"] = [
+        test_a_copied_file_survives_a_power_loss,
+        test_the_folder_is_synced_before_abandoned_layers_are_removed,
+    ]
     found["late"] = [test_written_files_survive_a_power_loss, test_the_interval_and_a_durable_reader_each_sync]
     found["bulk"] = [partial(test_a_writer_is_killed_at_each_change_of_the_disk, on, True) for on in AFTERWARDS[2::-1]]
     return found

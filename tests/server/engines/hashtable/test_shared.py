@@ -287,6 +287,25 @@ def test_the_last_program_syncs_the_folder_before_it_removes_files() -> None:
     assert "sync_folder" in calls[: calls.index("remove")]
 
 
+def test_the_folder_is_synced_before_abandoned_layers_are_removed() -> None:
+    """A power loss could otherwise bring back an older MANIFEST that lists them."""
+    with tempfile.TemporaryDirectory() as folder:
+        programs = Programs(Path(folder, "store"), 0)
+        first = programs.engines[0]
+        programs.commit(first)
+        first.checkpoint()
+        layer = first.sharing._following.saver.stack.layers[0].path
+        programs.disk.create(layer.replace("layer-0", "layer-9")).close()
+        newcomer = programs.join(1)
+        calls = []
+        programs.disk.on_call = lambda name, _: calls.append(name)
+        newcomer.tick()
+        programs.disk.heal()
+        newcomer.close_now()
+        first.close_now()
+    assert "sync_folder" in calls[: calls.index("remove")]
+
+
 def test_a_program_that_joins_after_a_checkpoint_continues_the_checksums(tmp_path: Path) -> None:
     programs = Programs(tmp_path / "store", 0)
     first = programs.engines[0]
