@@ -124,7 +124,7 @@ class Builder(CodeWriter):
         """The request, for functions that read the session or the catalog. A stored expression has none."""
         self._in_conditions: set[str] = set()
         self.clause = "an expression"
-        if shared is not None:
+        if shared is not None and shared.is_for_function:
             shared.builders.append(self)
         self.skipped: operators.Skipped = self.variables.setdefault("skipped", operators.Skipped())
         self._foldable = _FOLDED_BYTES_MAX if shared is None else _PREPARED_BYTES_MAX

@@ -12,7 +12,7 @@ Each entry (``Statement``) also counts its executions, and asks ``policy`` when 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
-from contextlib import closing
+from contextlib import ExitStack, closing
 from copy import copy
 from dataclasses import dataclass
 from hashlib import blake2b
@@ -347,6 +347,12 @@ def pairs_max(builders: Iterable[Builder], tables: int, *, is_shared: bool) -> i
     return policy.pairs_max(steps, tables, is_shared=is_shared)
 
 
+def _release_builders(call: Call) -> None:
+    """Break the reference cycle between the constants and their builders, which would keep the request alive."""
+    if (constants := sql_context(call).constants) is not None:
+        constants.builders.clear()
+
+
 def _prepared(given: Call, changing: Sequence[int], ties: bool, is_shared: bool, is_lenient: bool) -> Prepared:
     from kvql_server.statements.prepared.codegen import Code, need, need_handled
     from kvql_server.statements.prepared.codegen_keys import ByKeys
@@ -360,7 +366,8 @@ def _prepared(given: Call, changing: Sequence[int], ties: bool, is_shared: bool,
     command = request.WhichOneof("command") or ""
     need_handled(request)
     need(request.ByteSize() <= BYTES_MAX or not is_shared)
-    with closing(Transaction(call.engine, call.principal.name)) as transaction:
+    with closing(Transaction(call.engine, call.principal.name)) as transaction, ExitStack() as cleanup:
+        cleanup.callback(_release_builders, call)
         reading = _CatalogReading(
             transaction.names, transaction.snapshots, transaction.writes, transaction.guards, transaction.user
         )
