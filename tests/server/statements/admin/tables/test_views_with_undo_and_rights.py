@@ -11,7 +11,7 @@ import pytest
 from kvql.client import connect
 from kvql.parser import parse
 from tests.rights.people import add_user
-from tests.server.statements.undoing.twins import Store
+from tests.server.statements.undoing.twins import Store, findings_of
 from tests.server.timed import Session
 
 SETUP = """
@@ -92,7 +92,7 @@ def test_an_undo_never_mixes_two_refreshes(store: Store, refresh: str) -> None:
     second = store.happen(f"INSERT INTO sale VALUES (4, 'mug', 9); {refresh}")
     newest = store(TOTALS)
     for ending in ("", " ON CONFLICT DO UPDATE", " ON CONFLICT DO NOTHING"):
-        assert [one.hint for one in store.first.result(first + ending).notices] == [REFRESHES[0]]
+        assert [one.hint for one in findings_of(store.first.result(first + ending))] == [REFRESHES[0]]
         assert store(TOTALS) == newest
     assert store(f"{second}; {TOTALS}") == NEW
     assert store(f"{first}; {TOTALS}") == OLD
@@ -118,7 +118,7 @@ def test_an_undo_names_the_view_that_it_leaves_outdated(store: Store, refresh: s
     store("GRANT WRITE ON NAMESPACE sale TO ann")
     [notice] = ann.result(f"DRY RUN {undo}").notices
     assert notice.message == "computed from the mistake: another user's materialized view may be out of date"
-    store("; ".join([one.hint for one in store.first.result(undo).notices]))
+    store("; ".join([one.hint for one in findings_of(store.first.result(undo))]))
     assert (store(TOTALS), store("SELECT * FROM top")) == (NEW, [(25,)])
 
 
