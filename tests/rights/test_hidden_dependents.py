@@ -37,4 +37,4 @@ def test_a_drop(ann, statement, dependent):
 
 def test_a_change_of_type(ann):
     ann.store("CREATE VIEW secret AS SELECT n FROM t")
-    assert "because a view of another user depends" in ann.refusal("ALTER TABLE t ALTER n TYPE text").message
+    assert "because another user's view depends" in ann.refusal("ALTER TABLE t ALTER n TYPE text").message

@@ -60,10 +60,10 @@ async def test_no_kind_takes_a_value_above_the_limit(rig):
 async def test_a_stream_refuses_wrong_rows(rig):
     await insert(rig, "STREAM", """'5-1', NULL, {"f": 1}""")
     for row, message in (
-        ("""'5-1', NULL, {"f": 2}""", "must be higher than all earlier ids"),
-        ("""6, NULL, {"f": 2}""", "must be an id"),
-        ("""'6-18446744073709551616', NULL, {"f": 2}""", "must be an id"),
-        ("""NULL, NULL, {"f": {"$base64": "!"}}""", "invalid text after"),
+        ("""'5-1', NULL, {"f": 2}""", "must be greater than all previous IDs"),
+        ("""6, NULL, {"f": 2}""", "must be a valid entry ID"),
+        ("""'6-18446744073709551616', NULL, {"f": 2}""", "must be a valid entry ID"),
+        ("""NULL, NULL, {"f": {"$base64": "!"}}""", "invalid Base64 data after"),
         ("""NULL, NULL, ["f", 1, "g"]""", "must be a JSON object"),
         ("NULL, NULL, 7", "must be a JSON object"),
     ):

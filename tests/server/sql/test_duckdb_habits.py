@@ -116,7 +116,7 @@ def test_a_column_of_quoted_empty_cells_gets_a_notice(con, tmp_path):
 
 def test_a_subscript_that_may_count_from_one_gets_a_notice(con, tmp_path):
     (tmp_path / "f.jsonl").write_text('{"tags": ["a", "b"]}\n' * 2)
-    assert notices(con, "SELECT tags[1] FROM 'f.jsonl'") == ["subscripts count from 0, so [1] is the second item"]
+    assert notices(con, "SELECT tags[1] FROM 'f.jsonl'") == ["subscripts start at 0, so [1] is the second item"]
     assert notices(con, "SELECT tags[0], tags[1] FROM 'f.jsonl'") == []
     assert notices(con, "SELECT tags -> 1 FROM 'f.jsonl'") == []
 

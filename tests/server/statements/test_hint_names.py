@@ -178,7 +178,7 @@ def test_a_corrected_grant_keeps_its_names(name):
     [
         ("GRANT SELECT ON log TO agent", "", "READ"),
         ("GRANT SELECT, INSERT, UPDATE, DELETE ON log TO agent; GET a", "", "READ, WRITE"),
-        ("GRANT INSERT ON log TO agent", "separate rights for INSERT, UPDATE and DELETE are not supported", "WRITE"),
+        ("GRANT INSERT ON log TO agent", "separate INSERT, UPDATE and DELETE privileges are not supported", "WRITE"),
         ("GRANT SELECT, INSERT, UPDATE ON log TO agent", "WRITE covers all three", "READ, WRITE"),
         ("REVOKE DELETE ON log FROM agent", "WRITE covers all three", "WRITE"),
         ("GRANT INSERT, UPDATE, DELETE ON log TO agent", "WRITE also covers reading", "WRITE"),

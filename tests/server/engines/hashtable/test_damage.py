@@ -209,7 +209,7 @@ def test_an_older_copy_over_a_newer_checkpoint_is_refused(open_folder: Opener, t
     shutil.copytree(copy, folder, dirs_exist_ok=True)
     before = stored_bytes(folder)
     why = f"{saved_file(folder).name} is not listed in MANIFEST: it is newer than the rest of the store, "
-    why += "which ends at revision 1; MANIFEST may"
+    why += "which ends at revision 1, so MANIFEST may"
     with pytest.raises(base.Corrupted, match=why):
         open_folder(folder)
     assert before == stored_bytes(folder), "a refusal changes nothing"

@@ -83,7 +83,7 @@ def test_not_even_a_limited_administrator_may(admin, ports, port):
 def test_an_undo_cannot_shorten_the_history(admin, ports):
     admin.execute("ALTER NAMESPACE notes SET (history = '1s')")
     admin.execute("ALTER NAMESPACE notes SET (history = '1d')")
-    assert "the option history" in ports.run("grpc", f"RESTORE REVISION {newest(admin)}")
+    assert "the history option" in ports.run("grpc", f"RESTORE REVISION {newest(admin)}")
 
 
 @pytest.mark.long
@@ -92,7 +92,7 @@ def test_a_restore_cannot_hide_a_change_of_options(admin, ports, ending):
     admin.execute("ALTER NAMESPACE notes SET (history = '1h', public = TRUE)")
     assert ports.run("grpc", "DROP TABLE notes") is None
     shorten = f"BEGIN; RESTORE NAMESPACE notes; ALTER NAMESPACE notes SET (history = '1s'); {ending}"
-    assert "the option history" in (ports.run("grpc", shorten) or "")
+    assert "the history option" in (ports.run("grpc", shorten) or "")
     assert ports.run("grpc", f"BEGIN; RESTORE NAMESPACE notes; {ending}") is None
 
 

@@ -76,9 +76,9 @@ def test_the_catalog_suits_tools(con):
 
 
 def test_an_array_of_json_has_one_dimension(con):
-    with fails("0A000", "several dimensions"):
+    with fails("0A000", "multidimensional"):
         con.execute("SELECT '{{1},{2}}'::jsonb[]")
-    with fails("0A000", "several dimensions"):
+    with fails("0A000", "multidimensional"):
         con.execute("SELECT '{{1},{2}}'::text[]::jsonb[]")
 
 

@@ -133,7 +133,7 @@ def test_compacted_history_cannot_be_read(store: TimedStore) -> None:
         "to keep more, run ALTER NAMESPACE s SET (history = …, history_bytes = …)"
     )
     error = store.first.refusal("SELECT * FROM s AS OF TIMESTAMP ?", [at])
-    assert (error.sqlstate, error.message) == ("72000", "the state at 2026-01-02T02:50:45Z has been compacted")
+    assert (error.sqlstate, error.message) == ("72000", "the state at 2026-01-02T02:50:45Z is no longer in the history")
     assert store("SELECT * FROM s AS OF TIMESTAMP now() - 10m") == [("a", 2)]
 
 

@@ -121,7 +121,7 @@ def has_secret(folder):
 def says_it_waits(folder):
     shown = CliRunner().invoke(commands.status, [str(folder)])
     assert shown.exit_code == 0, shown.output
-    return "erasure:    waits for room" in shown.output
+    return "erasure:    waiting for disk space" in shown.output
 
 
 @pytest.fixture(params=["program", "server"])

@@ -60,7 +60,7 @@ def test_an_array_is_cast_in_the_zone_of_the_session():
 
 
 def test_a_name_in_place_of_an_oid_has_no_binary_form():
-    with pytest.raises(Error, match="regclass cannot be sent in binary form"):
+    with pytest.raises(Error, match="regclass cannot be sent in binary format"):
         types.of(named("regclass")).pack("orders")
 
 
