@@ -306,7 +306,7 @@ def as_process(arguments: list[str], stdin: str, environment: dict[str, str] | N
 
 _PLACE = re.compile(r"^(ERROR \w{5}) at .*?:\d+:\d+: ", re.MULTILINE)
 _LINE = re.compile(r"^(LINE )(\d+)(: .*)\n( *)(\^+)", re.MULTILINE)
-_SUMMARY = re.compile(r"^\d+ statements? carried out.*\n\Z", re.MULTILINE)
+_SUMMARY = re.compile(r"^\d+ statements? executed(?! before).*\n\Z", re.MULTILINE)
 
 
 def as_statement(printed: str) -> str:
