@@ -73,13 +73,13 @@ def has_time(*constants: Any) -> bool:
 
 
 def doubted(constants: Iterable[Any]) -> list[Any]:
-    """Return the twins of constants, and the usual other spellings of times and whole floats."""
+    """Return the twins of constants, and the usual other spellings of times and of decimals such as 7.0."""
     return [one for constant in constants for one in (*twins_of(constant), *_spellings(constant))]
 
 
 def _spellings(constant: Any) -> list[str]:
-    if type(constant) is float and constant.is_integer():
-        return [str(int(constant))]
+    if type(constant) is Decimal and "." in (text := display(constant)) and text.endswith("0"):
+        return [text.rstrip("0").removesuffix(".")]
     if (time := time_of(constant)) is None:
         return []
     plain = time.replace(tzinfo=None)
