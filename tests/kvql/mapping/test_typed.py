@@ -192,7 +192,7 @@ def test_a_new_field_needs_only_a_default():
         (Order, Order(Decimal("NaN")), "cannot contain NaN - at `$.total`"),
         (list[Any], [NOON], "datetime would be read back as str - at `$[0]`"),
         (CLASSES["TypedDict"]({"a": int}), {"a": 1, "b": 2}, "lost - at `$['b']`"),
-        (secret := CLASSES["pydantic"]({"a": pydantic.SecretStr}), secret(a="x"), "changed - at `$.a"),
+        (secret := CLASSES["pydantic"]({"a": pydantic.SecretStr}), secret(a="x"), "different value - at `$.a"),
         (int, object(), "an object of type object"),
     ],
 )
@@ -225,9 +225,9 @@ def test_a_strict_model_with_an_alias_inside_a_dataclass():
 @pytest.mark.parametrize(
     ("options", "message"),
     [
-        ({"type": Order, "pickle": True}, "only one of"),
-        ({"type": Order, "decoder": str}, "only one of"),
-        ({"pickle": True, "encoder": str}, "only one of"),
+        ({"type": Order, "pickle": True}, "mutually exclusive"),
+        ({"type": Order, "decoder": str}, "mutually exclusive"),
+        ({"pickle": True, "encoder": str}, "mutually exclusive"),
         ({"pickle": "false"}, "True or False"),
         ({"type": "Order"}, "must be a class"),
         ({"type": random.Random}, "pickle=True"),

@@ -116,7 +116,10 @@ def test_writes_at_the_limit(engine: Any, way: str) -> None:
     connection.execute("BEGIN")
     with pytest.raises(kvql.Error) as caught:
         write(11)
-    assert caught.value.sqlstate == "53400" and "at most 10 writes" in caught.value.message
+    assert (
+        caught.value.sqlstate == "53400"
+        and "too many writes in one transaction (the limit is 10)" in caught.value.message
+    )
     assert connection.transaction_state == "failed"
     assert refused(connection, "COUNT") == "25P02"
     connection.execute("ROLLBACK")

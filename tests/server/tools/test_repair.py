@@ -260,7 +260,7 @@ def test_a_newer_format_is_left_alone(store: Path) -> None:
     log.write_bytes(data)
     done = examine(OsReader(), str(store))
     assert "has format 2, but this release only supports formats up to 1; upgrade KVQL" in done.findings[0].reason
-    with pytest.raises(repair.Unrepairable, match="upgrade KVQL"):
+    with pytest.raises(repair.Unrepairable, match="newer release"):
         repair.plan(OsReader(), done)
 
 

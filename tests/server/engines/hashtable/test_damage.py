@@ -460,7 +460,7 @@ def test_invalid_runs_of_puts_are_refused(tmp_path: Path) -> None:
         "expected 3 writes in a batch, found 2": (good, 3),
         "different numbers of keys and values": (msgspec.msgpack.encode(("ann", "", "a", ["k"], [])), 1),
         "Expected `str`": (msgspec.msgpack.encode(("ann", "", "a", [1], [1])), 1),
-        "a duplicate key": (msgspec.msgpack.encode(("ann", "", "a", ["k", "k"], [1, 1])), 2),
+        "contains a duplicate": (msgspec.msgpack.encode(("ann", "", "a", ["k", "k"], [1, 1])), 2),
         "cannot be read": (msgspec.msgpack.encode(("ann", "")), 1),
     }
     for number, (why, (payload, size)) in enumerate(bad.items()):
