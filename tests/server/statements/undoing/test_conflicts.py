@@ -20,7 +20,7 @@ OF_VALUES = [
         "DELETE FROM tickets WHERE id = 1; INSERT INTO tickets (id, body) VALUES (1, 'other')",
         "tickets (id)=(1): its key is in use again",
     ),
-    ("UPDATE s2 2", "UPDATE s2 3", "main key s2: it was changed later"),
+    ("UPDATE s2 2", "UPDATE s2 3", "key 's2' in namespace main was changed again in revision "),
     ("EXPIRE s2 1h", "EXPIRE s2 2h", "main key s2: its time to live was changed later"),
     ('UPDATE doc {"a": 2}', 'UPDATE doc {"a": 3}', "main key doc: member a was changed later"),
     ("ALTER TABLE orders ALTER total TYPE int", "UPDATE orders SET total = 1 WHERE id = 2", "(2): column total was"),

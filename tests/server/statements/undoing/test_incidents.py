@@ -82,7 +82,8 @@ def check_loud(seed: int, folder: Path, length: int = 30) -> None:
             try:
                 result = store.first.result(form)
             except Error as e:
-                assert e.sqlstate == "55000" and re.search(r"because of \d+ conflict", e.message), e
+                assert (e.sqlstate, e.reason) == ("55000", "undo_conflict"), e
+                assert re.search(r"because of \d+ conflict|: key '\w+' .* was changed again in", e.message), e
                 assert not form.endswith(("NOTHING", "LATER", "MERGE")), e
                 assert e.hint
                 result = store.first.result(f"ROLLBACK; BEGIN; {e.hint}")

@@ -13,16 +13,18 @@ from kvql.errors import Error, Reason
 from kvql.language.full_names import own_name
 from kvql.language.names import counted, sql_name, sql_table
 from kvql.values import NAMESPACE_LENGTH_MAX
+from kvql.values.texts import shorten
 from kvql_server.catalog.records import NAMESPACE, TYPE
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Entry
 from kvql_server.model.facts import Kind
 from kvql_server.sql.expressions.text import text
 from kvql_server.statements.undoing.catalog.catalogs import Relation
 from kvql_server.statements.undoing.driver.commits import Commits
-from kvql_server.statements.undoing.driver.report import NAMED_MAX, Conflict, Report
+from kvql_server.statements.undoing.driver.report import NAMED_MAX, Conflict, Report, Tally
 from kvql_server.statements.undoing.side_effects import together
 from kvql_server.statements.undoing.values import cells, counters
 from kvql_server.statements.undoing.values.trails import Trails
+from kvql_server.statements.undoing.values.value_merge import CHANGED_LATER
 
 _COMPARED_MAX: Final = 1_000
 """The number of rows and commits up to which a column is compared with the size of other tables."""
@@ -34,18 +36,28 @@ async def refusal(commits: Commits, report: Report) -> Error:
     tally = report.skipped
     unexplained = [conflict for conflict in tally.first if not any(conflict.revisions)]
     revisions = tally.revisions | await _later_definitions(commits, unexplained)
-    message = f"cannot undo {commits.title} because of {counted(tally.count, 'conflict')}"
-    if revisions:
-        named = ", ".join(map(str, sorted(revisions)[:NAMED_MAX]))
-        rest = " and others" if len(revisions) > NAMED_MAX else ""
-        message += f" with {'revision' if len(revisions) == 1 else 'revisions'} {named}{rest}"
-    message += f"{tally.by_column}: {tally}"
+    message = _message(commits.title, tally, revisions)
     if report.is_stuck:
         return errors.error(errors.NOT_READY, message, hint="undo the later commits first").about(
             reason=Reason.UNDO_CONFLICT
         )
     remedy = beside(commits, report) or await _fitting(commits, report)
     return errors.error(errors.NOT_READY, message, hint=remedy).about(reason=Reason.UNDO_CONFLICT, suggestion=remedy)
+
+
+def _message(title: str, tally: Tally, revisions: set[int]) -> str:
+    """Describe the conflicts. ``title`` names the commits to undo, and ``revisions`` are the later ones."""
+    summary = f"cannot undo {title} because of {counted(tally.count, 'conflict')}"
+    if not revisions:
+        return f"{summary}{tally.by_column}: {tally}"
+    named = ", ".join(map(str, sorted(revisions)[:NAMED_MAX]))
+    rest = " and others" if len(revisions) > NAMED_MAX else ""
+    later = f"{'revision' if len(revisions) == 1 else 'revisions'} {named}{rest}"
+    first = tally.first[0]
+    if tally.count == 1 and first.reason == CHANGED_LATER and first.key is not None and not first.row:
+        pair = f"key {shorten(first.key)} in namespace {first.namespace}"
+        return f"cannot undo {title}: {pair} was changed again in {later}"
+    return f"{summary} with {later}{tally.by_column}: {tally}"
 
 
 async def _later_definitions(commits: Commits, conflicts: Iterable[Conflict]) -> set[int]:

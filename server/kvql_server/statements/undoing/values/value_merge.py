@@ -34,7 +34,7 @@ from kvql_server.statements.undoing.values.cells import VALUE, Cast, Cell, Cells
 from kvql_server.statements.undoing.values.later import Later
 from kvql_server.statements.write import sequences
 
-_CHANGED_LATER: Final = "it was changed later"
+CHANGED_LATER: Final = "it was changed later"
 STAYS_CONVERTED: Final = "its column stays converted by USING"
 _NUMERIC: Final = Field("counter", "numeric")
 
@@ -134,7 +134,7 @@ class Documents:
         if cells.is_document(after.value) and cells.is_document(now.value):
             written, current = cells.of_document(after.value), cells.of_document(now.value)
             names = [name for name in written | current if written.get(name) != current.get(name)]
-        return Merged(None, _CHANGED_LATER, names)
+        return Merged(None, CHANGED_LATER, names)
 
     def checked(self, value: Any, now: Entry | None) -> Any:
         """Return the result of drafts, if it satisfies the constraints."""
@@ -157,7 +157,7 @@ class Documents:
         sides = Sides(*map(cells.as_part, values))
         part, clashes = await paths.merged((), sides, later)
         names = list(map(cells.name_of, clashes))
-        conflict = _CHANGED_LATER if () in clashes else _changed_later("member", names)
+        conflict = CHANGED_LATER if () in clashes else _changed_later("member", names)
         return Merged(values.now if part is sides.now else cells.as_value(part), conflict, names)
 
     async def as_created_later(self, after: Entry, now: Entry, later: Later) -> Merged | None:
