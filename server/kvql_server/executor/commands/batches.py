@@ -103,15 +103,7 @@ def _interrupted(error: Error, batches: Batches, command: str) -> Error:
         after = batches.after.replace("'", "''")
         changed, rest = "updated", f"to update only the rest, add this condition: key > '{after}'"
     hints = [error.hint] if command == "restore" and error.sqlstate == errors.COMPACTED else [error.hint, rest]
-    return (
-        errors.error(
-            error.sqlstate,
-            f"{error.message}; before that, {pairs} {changed} in {commits}",
-            hint="; ".join(filter(None, hints)) or None,
-            item=error.item,
-            part=error.part,
-        )
-        .about(**error.facts)
-        .about(postgres_message="")
-        .about(postgres_message="")
-    )
+    message = f"{error.message}; before that, {pairs} {changed} in {commits}"
+    hint = "; ".join(filter(None, hints)) or None
+    extended = errors.error(error.sqlstate, message, hint=hint, item=error.item, part=error.part)
+    return extended.about(**error.facts).about(postgres_message="")

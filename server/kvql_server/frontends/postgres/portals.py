@@ -110,7 +110,8 @@ class Portal:
             except errors.Error as e:
                 if e.sqlstate == errors.READ_ONLY and session.is_read_only and not statement.is_query:
                     verb = statement.tag.rstrip(" 0{}")  # a command tag such as "INSERT 0 {}" ends with counts
-                    e.about(postgres_message=f"cannot execute {verb} in a read-only transaction")
+                    if verb != "SELECT":  # CREATE TABLE AS has this tag too
+                        e.about(postgres_message=f"cannot execute {verb} in a read-only transaction")
                 if one.request.insert.namespace and e.sqlstate in _WRONG_ROW:  # the cause may be a missing table
                     await table(session, one.request.insert.namespace)
                 raise

@@ -302,9 +302,7 @@ class Waiters:
         rank = call.request.repeat_sequence, getattr(call.lane.group, "since_s", time.time())
         if name in self._copies:
             other_rank, other = self._copies[name]
-            replaced = errors.error(
-                errors.CANCELLED, "this request was replaced by a retry with the same idempotency key"
-            )
+            replaced = errors.error(errors.CANCELLED, "this request was replaced by a retry with the same repeat_key")
             if other_rank > rank:
                 raise replaced
             other.cancel(replaced)

@@ -172,7 +172,7 @@ class Schema:
         if call.request.HasField("drop"):
             common_errors.as_missing(error, short(written.lower()), own_name(name))
         else:
-            common_errors.as_missing(error, "relation", name).about(specific_sqlstate=errors.UNKNOWN_TABLE)
+            common_errors.as_missing(error, "relation", name)
         self.skip(error, allowed=if_exists)
         return ""
 

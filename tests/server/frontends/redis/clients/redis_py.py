@@ -131,4 +131,4 @@ show("scripts", answer_of(shop.eval, "return 1", 0))
 # the server closes the connection; the client connects again by itself
 print("CUT THE CONNECTIONS", flush=True)
 input()
-show("reconnected", shop.get("hits"))
+show("connected again", shop.get("hits"))
