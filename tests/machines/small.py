@@ -51,7 +51,7 @@ def minimal_installation(wheel, venv):
     uv("pip", "install", "--python", python, "--no-deps", wheel, "msgspec", floor("protobuf"))
     check_program(python, "-P", PROGRAM)
     connecting = run_in_new_folder(python, "-c", "import kvql.transport.wire")
-    assert "connecting to a server needs the package grpcio" in connecting.stderr, connecting.stderr
+    assert "connecting to a server requires the grpcio package" in connecting.stderr, connecting.stderr
     serving = run_in_new_folder(venv / "bin/kvql-server", "--version")
     assert serving.stderr.startswith("kvql-server: the package"), serving.stderr
 
