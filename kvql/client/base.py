@@ -26,6 +26,7 @@ from kvql.v1 import kvql_pb2 as pb
 if TYPE_CHECKING:
     from kvql.client.shield import Shield
     from kvql.compiler.single_keys import SingleKeyStatement
+    from kvql.transport.prepared import PreparedStatements
 
 
 class BaseClient:
@@ -277,6 +278,9 @@ class BaseClient:
         try:
             if lane.lost and lane.answer_after_loss(statement):
                 return None
+            if key is None and not self.is_local and (call := self._prepared_call(statement, parameters, source)):
+                lane.prepare(call, timeout)
+                return call
             request = self._texts.request(statement, parameters, source)
             lane.prepare(request, timeout)
             if key is not None:
@@ -286,6 +290,25 @@ class BaseClient:
         except Error as e:
             raise self.explained(e, source) from None
         return request
+
+    def _prepared_call(self, statement: ast.Statement, parameters: Given, source: str | None) -> pb.Request | None:
+        """Return a call of the statement if the session has prepared it. Otherwise, offer it if it is repeated."""
+        lane = self._lane
+        template = self._texts.template(statement, source)
+        statements: PreparedStatements | None = getattr(self._transport, "prepared", None)
+        if template is None or statements is None or lane.exports or lane.dialect is not KVQL:
+            return None
+        key = template, lane.namespace, lane.claims, lane.tells_expiry, lane.tells_changed, lane.needs_namespace
+        prepared = statements.find(key)
+        if prepared is None:
+            definition = pb.Request()
+            definition.CopyFrom(template.request)
+            lane.prepare(definition)
+            mark_parameters(definition, parameters)
+            statements.offer(key, template, definition)
+        elif prepared.number in statements.confirmed and (values := template.values(parameters)) is not None:
+            return prepared.call(values)
+        return None
 
     def _ahead(self, request: pb.Request) -> Iterator[Any]:
         """Yield the statements that must bring the rows of large files to a server before this request."""

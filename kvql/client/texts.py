@@ -71,6 +71,12 @@ class Texts:
                 self._single_keys[text] = shape
             return shape
 
+    def template(self, statement: ast.Statement, text: str | None) -> Template | None:
+        """Return the template of a statement, if it was compiled from the same ``text`` repeatedly."""
+        if statement is GET:
+            return self.templates.get(GET_TEXT)
+        return self.templates.get(text) if text is not None and self._known.get(text) is statement else None
+
     def request(self, statement: ast.Statement, parameters: Given, text: str | None) -> pb.Request:
         """Compile a statement. If it was parsed from the same ``text`` before, only insert the parameters."""
         if statement is GET:

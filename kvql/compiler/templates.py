@@ -93,26 +93,22 @@ class Template:
         )
         self.command = self.request.WhichOneof("command") or ""
         self.writes = COMMANDS[self.command].writes
-        self.changing: list[int] = []
+        self.binder = holes.Binder()
+        self.changing = self.binder.numbers
         self.is_lenient = False
         """Whether a GET of a missing key may return no rows, instead of failing."""
         self.prepared: dict[str, Any] = {}
         """The functions that a store in this process has prepared for the statement, by the namespace in use."""
         self._width = -1 if is_named else len(marks)
         self._parameters: list[tuple[Callable[[Any], Any], Any]] = []
-        self._places: list[tuple[holes.Place, list[Any], list[int]]] = []
-        """The places with parameters, each with its values and the indexes of those to replace."""
         self._names = set(marks)
-        first = 0
         for place in holes.places(self.request):
             values, convert = place.read(), _CONVERT[place.name]
             found = [at for at, one in enumerate(values) if type(one) in (int, str, timedelta) and one in marks.names]
             for at in found:
                 is_time = place.name == "values" and type(values[at]) is timedelta  # for the column key.ttl
                 self._parameters.append((_constant if is_time else convert, marks.names[values[at]]))
-            self.changing += [first + at for at in found]
-            self._places += [(place, values, found)] * bool(found)
-            first += len(values)
+            self.binder.add(place, values, found)
 
     def values(self, given: Any) -> list[Any] | None:
         """Return the values for the changing holes. Return None if the parameters are wrong or unusual."""
@@ -139,13 +135,9 @@ class Template:
 
     def bind(self, values: list[Any]) -> pb.Request:
         """Return the request for a result of ``values``."""
-        request, rest = pb.Request(), iter(values)
+        request = pb.Request()
         request.CopyFrom(self.request)
-        for place, own, found in self._places:
-            own = own.copy()
-            for at in found:
-                own[at] = next(rest)
-            place.write(own, request)
+        self.binder.fill(request, values)
         return request
 
 

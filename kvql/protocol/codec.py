@@ -54,6 +54,10 @@ def encode_values(values: Sequence[Any], into: pb.Values | None = None) -> pb.Va
     The message contains a type code for each value, and one list of values for each type. JSON's null is sent as NULL.
     """
     out = pb.Values() if into is None else into
+    if len(values) == 1 and type(values[0]) is str:  # such as the key of a GET
+        out.types += _ONE_TEXT
+        out.texts.append(values[0])
+        return out
     kinds = set(map(type, values))
     if kinds == {str}:
         out.types += b"\x06" * len(values)
@@ -125,7 +129,9 @@ def encode_rows(rows: Sequence[tuple[Any, ...]], width: int, into: pb.Rows | Non
         add = out.columns.add
         for value in rows[0]:
             if type(value) is str:
-                add(types=_ONE_TEXT, texts=(value,))
+                column = add()  # keyword arguments would be slower
+                column.types = _ONE_TEXT
+                column.texts.append(value)
             else:
                 encode_values((value,), add())
         return out
@@ -160,6 +166,7 @@ _INFINITY_FOR: Final = {FIRST: MINUS_INFINITY, LAST: INFINITY}
 _CONSTANTS: Final = {NULL: None, FALSE: False, TRUE: True}
 _ALIKE: Final = _READERS.keys() - {INTERVAL, EXPRESSION}
 """The types with payloads that every caller of ``decode_values`` allows."""
+_COMMON: Final = bytes([INTEGER, TEXT, JSON])
 _PART: Final = 4_096
 _MANY: Final = 8
 """From this number on, JSON values are read together."""
@@ -188,10 +195,12 @@ def decode_values(
         payloads = getattr(values, name)
         if len(payloads) == count and len(values.ListFields()) == 2:
             if convert is None:
-                return [payloads[0]] if count == 1 else in_parts(payloads)
+                return [payloads[0]] if count == 1 else payloads[:] if count < _MANY else in_parts(payloads)
             if kind == JSON and trusted:
                 return list(map(Json, payloads))
             return list(Json.parse_many(payloads) if kind == JSON and count >= _MANY else map(convert, payloads))
+    if count < _MANY and not types.translate(None, _COMMON) and (few := _decode_few(values, trusted)):
+        return few
     kinds = set(types)
     if count >= _MANY and kinds <= {INTEGER, TEXT, *_CONSTANTS}:
         sources: dict[int, Iterator[Any]] = {kind: repeat(value) for kind, value in _CONSTANTS.items()}
@@ -215,6 +224,25 @@ def decode_values(
         if at >= count or types[at] != TIMESTAMP or out[at] not in _INFINITY_FOR:
             raise _malformed("an infinite value that is not the first or last timestamp")
         out[at] = _INFINITY_FOR[out[at]]
+    return out
+
+
+def _decode_few(values: pb.Values, trusted: bool) -> list[Any] | None:
+    """Decode a short mix of integers, strings and JSON. Return None if the payloads don't match the types."""
+    types = values.types
+    integers = values.integers[:]
+    texts = values.texts[:]
+    if len(integers) != types.count(INTEGER) or len(integers) + len(texts) != len(types):
+        return None
+    if len(values.ListFields()) != 1 + bool(integers) + bool(texts):
+        return None
+    out: list[Any] = []
+    for kind in types:
+        if kind == JSON:
+            text = texts.pop(0)
+            out.append(Json(text) if trusted else Json.parse(text))
+        else:
+            out.append(texts.pop(0) if kind == TEXT else integers.pop(0))
     return out
 
 
@@ -292,7 +320,8 @@ def decode_rows(rows: pb.Rows, *, trusted: bool = False) -> list[tuple[Any, ...]
     """Return the rows of a result, or of a part of it, that a protobuf message contains.
 
     A client passes ``trusted``, because its server has checked each JSON value."""
-    return list(zip(*[decode_values(c, intervals=True, trusted=trusted) for c in rows.columns], strict=True))
+    columns = rows.columns[:]  # iterating over the field itself ends with a costly IndexError
+    return list(zip(*[decode_values(c, intervals=True, trusted=trusted) for c in columns], strict=True))
 
 
 # ── positions of watches ──────────────────────────────────────────────────────────────────────────────────────────
@@ -396,7 +425,7 @@ def encode_changes(changes: Changes) -> bytes:
 
 def decode_changes(done: pb.Done) -> Changes:
     changes: Changes = ()
-    for one in done.changes:
+    for one in done.changes[:]:
         changes += of_table(one.table, one.inserted, one.updated, one.deleted, one.upserted)
     return changes
 

@@ -6,16 +6,26 @@ all requests that differ only in their holes. Both number the holes in the order
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from functools import cache
+from collections.abc import Callable, Sequence
+from functools import cache, partial
+from operator import attrgetter
 from typing import Any, Final
 
-from kvql.protocol.codec import EXPRESSION, decode_values, encode_values
+from kvql import errors
+from kvql.protocol.codec import EXPRESSION, JSON, decode_values, encode_values
 from kvql.support.records import NamedTuple
 from kvql.v1 import kvql_pb2 as pb
+from kvql.values import Json
+from kvql.values.json_text import JSON_NULL
 
+PREPARED_MAX: Final = 256
+"""The number of statements that one session can prepare."""
+PREPARED_BYTES_MAX: Final = 4096
+PARAMETER_BYTES_MAX: Final = 65_536
 NUMBERS: Final = frozenset({"limit", "offset", "ttl_ms", "lease_ms", "job_wait_ms"})
 _HOLES: Final = NUMBERS | {"keys", "key", "values"}
+_SLOTS_MAX: Final = 32
+"""Finding the slots takes quadratic time, so longer lists are always encoded again."""
 _FIXED: Final = frozenset({"steps", "target"})
 _KINDS: Final = bytes([code if code == EXPRESSION else 0 for code in range(256)])
 
@@ -34,15 +44,14 @@ class Place(NamedTuple):
             return decode_values(held, expressions=self.name == "values", intervals=True)
         return list(held) if self.name == "keys" else [held]
 
+    def name_of(self, index: int) -> str:
+        """Return the name of a hole in ``pb.Request.placeholders``."""
+        return ".".join(map(str, (*self.path, self.name, index)))
+
     def write(self, values: Sequence[Any], copy: pb.Request | None = None) -> None:
         """Replace the values of the holes, or those at the same place in a ``copy`` of the request. Leave the
         expressions among them as they are."""
-        message = self.message
-        if copy is not None:
-            part: Any = copy
-            for step in self.path:
-                part = part[step] if isinstance(step, int) else getattr(part, step)
-            message = part
+        message = self.message if copy is None else _follow(self.path, copy)
         held = getattr(message, self.name)
         if self.name == "keys":
             held[:] = values
@@ -56,6 +65,125 @@ class Place(NamedTuple):
             made = encode_values(values)
             made.ClearField("expressions")
             held.MergeFrom(made)
+
+
+def _follow(path: Sequence[str | int], part: Any) -> Any:
+    for step in path:
+        part = part[step] if isinstance(step, int) else getattr(part, step)
+    return part
+
+
+class _Slot(NamedTuple):
+    """Where a request stores a string or an integer: at ``offset`` in the repeated ``field`` of a nested message."""
+
+    kind: type
+    message_of: Callable[[pb.Request], Any]
+    field: str
+    offset: int
+    position: int
+    """The index among the values of all types."""
+
+
+def _slot(place: Place, values: list[Any], at: int) -> _Slot | None:
+    """Return the slot of a key, or of a constant that is a string or an integer. Return None for any other hole."""
+    kind = type(values[at])
+    if place.name == "keys":
+        return _Slot(kind, _getter(place.path), "keys", at, at)
+    if place.name not in ("constants", "values") or kind not in (str, int):
+        return None
+    field = "texts" if kind is str else "integers"
+    offset = len(getattr(encode_values(values[:at]), field))
+    return _Slot(kind, _getter((*place.path, place.name)), field, offset, at)
+
+
+def _getter(path: Sequence[str | int]) -> Callable[[pb.Request], Any]:
+    has_index = int in map(type, path)
+    return partial(_follow, path) if has_index else attrgetter(".".join(map(str, path)))
+
+
+class Binder:
+    """Puts parameters into the chosen holes of a request, or of its copies."""
+
+    def __init__(self) -> None:
+        self.names: list[str] = []
+        self.numbers: list[int] = []
+        """The positions of the chosen holes among all holes."""
+        self._values: list[Any] = []
+        self._places: list[tuple[Place, list[Any], list[int]]] = []
+        self._slots: list[_Slot | None] = []
+        self._typed: list[tuple[int, type]] = []
+        """The parameters that are keys or numbers, each with the type that it needs."""
+
+    @classmethod
+    def by_names(cls, request: pb.Request, names: Sequence[str]) -> Binder:
+        """Choose holes by their names. Raise error 22023 unless the request has all of them, in this order."""
+        binder = cls()
+        wanted = set(names)
+        for place in places(request):
+            try:
+                values = place.read()
+            except AttributeError:  # some commands have a field `values` that is not a pb.Values
+                raise errors.error(errors.INVALID, "this statement cannot be prepared") from None
+            plain = [at for at, value in enumerate(values) if not isinstance(value, pb.Expression)]
+            binder.add(place, values, [at for at in plain if place.name_of(at) in wanted])
+        if binder.names != list(names):
+            raise errors.error(errors.INVALID, "the placeholders don't match the statement")
+        return binder
+
+    def add(self, place: Place, values: list[Any], chosen: list[int]) -> None:
+        """Add the next place of the request, with its values and the indexes of those that parameters replace."""
+        for at in chosen:
+            if place.name not in ("constants", "values"):
+                self._typed.append((len(self.names), int if place.name in NUMBERS else str))
+            self._slots.append(_slot(place, values, at) if len(values) <= _SLOTS_MAX else None)
+            self.names.append(place.name_of(at))
+            self.numbers.append(len(self._values) + at)
+        if chosen:
+            self._places.append((place, values, chosen))
+        self._values += values
+
+    def fill(self, request: pb.Request, parameters: Sequence[Any]) -> None:
+        """Put parameters into a fresh copy of the request. If all of them fit their slots, nothing is encoded again."""
+        for slot, value in zip(self._slots, parameters, strict=True):
+            if slot is None:
+                break
+            kind, message_of, field, offset, position = slot
+            message = message_of(request)
+            if type(value) is kind:
+                getattr(message, field)[offset] = value
+            elif type(value) is Json and field == "texts" and value.text != JSON_NULL.text:
+                message.texts[offset] = value.text
+                types = bytearray(message.types)
+                types[position] = JSON
+                message.types = bytes(types)
+            else:
+                break
+        else:
+            return
+        rest = iter(parameters)
+        for place, values, chosen in self._places:
+            values = values.copy()
+            for at in chosen:
+                values[at] = next(rest)
+            place.write(values, request)
+
+    def all_values(self, parameters: list[Any]) -> list[Any] | None:
+        """Return what ``taken`` would find after ``fill``, or None if protobuf could convert or omit a parameter."""
+        for at, kind in self._typed:
+            if type(parameters[at]) is not kind or not parameters[at]:
+                return None
+        if len(parameters) == len(self._values):
+            return parameters
+        values = self._values.copy()
+        for at, number in enumerate(self.numbers):
+            values[number] = parameters[at]
+        return values
+
+
+def clear_prepared(request: pb.Request) -> None:
+    """Remove the fields that refer to a prepared statement."""
+    for name in ("prepared", "parameters", "placeholders"):
+        request.ClearField(name)
 
 
 def _clear(values: pb.Values) -> None:

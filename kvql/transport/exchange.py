@@ -19,6 +19,7 @@ from kvql.transport.failures import GRACE_S, transaction_lost
 from kvql.v1 import kvql_pb2 as pb
 
 if TYPE_CHECKING:
+    from kvql.transport.prepared import PreparedStatement
     from kvql.transport.reconnecting import Reconnector
     from kvql.transport.session import Conversation
 
@@ -32,7 +33,7 @@ class Outgoing(ABC):
 
     __slots__ = (
         "abandoned", "answered", "bytes", "ended", "given_up", "key", "kind", "lost_at", "owns_key", "quick",
-        "reconnector", "refused", "request", "sent", "stopped", "waits_since_s",
+        "reconnector", "refused", "request", "sent", "statement", "stopped", "waits_since_s",
     )  # fmt: skip
 
     def __init__(self, request: pb.Request) -> None:
@@ -40,6 +41,8 @@ class Outgoing(ABC):
         self.kind = request.WhichOneof("command") or ""
         self.bytes = request.ByteSize()
         self.quick = True
+        self.statement: PreparedStatement | None = None
+        """The prepared statement by whose number the request was sent, if any."""
         self.key = b""
         self.owns_key = False
         """Whether ``key`` is a repeat key that the connection has lent to this request."""
@@ -186,8 +189,12 @@ class SessionExchange(Outgoing):
     # ── for the conversation ──────────────────────────────────────────────────────────────────────────────────────
 
     def receive(self, response: pb.Response) -> None:
-        if response.HasField("rows_header"):
+        if response.same_header and self.statement is not None:
+            self._result.columns = self.statement.columns
+        elif response.HasField("rows_header"):
             self._result.columns = columns_of(response.rows_header)
+            if self.statement is not None and response.last:
+                self.statement.columns = self._result.columns
         if response.HasField("rows") and not self.abandoned:
             self._chunks.append(response.rows)
             self._conversation.buffered += 1

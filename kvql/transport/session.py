@@ -38,6 +38,7 @@ from kvql.transport.failures import (
     transaction_lost,
 )
 from kvql.transport.own_writes import OwnWrites
+from kvql.transport.prepared import PreparedStatements
 from kvql.transport.repeats import Repeats, changes_nothing
 from kvql.transport.single_keys import SingleKeyQueue, Waiting
 from kvql.v1 import kvql_pb2 as pb
@@ -65,6 +66,7 @@ class Conversation:
         self.token = ""
         """A new access token to send with the next batch, or an empty string."""
         self.repeats = Repeats()
+        self.prepared = PreparedStatements()
         self.batches = 0
         """Number of batches (messages with requests) that were sent. Tests use it to count round trips."""
         self.wants_to_move = False
@@ -303,7 +305,10 @@ class Conversation:
             exchange.sent = True
             request = exchange.request
             size += exchange.bytes
-            batch.requests.append(request)
+            if request.prepared:
+                exchange.statement = self.prepared.send_call(request, batch)
+            else:
+                batch.requests.append(request)
             self._flight[request.id] = exchange
             if not exchange.quick:
                 self._slow_lanes[request.lane] += 1
@@ -314,6 +319,8 @@ class Conversation:
                 break
             if exchange.kind in ("pop", "update_rows") and exchange.is_wait:
                 exchange.waits_since_s = time.monotonic()
+        if self.prepared.has_changes and size <= BATCH_BYTES_MAX:  # a larger request may need the whole message
+            self.prepared.send_changes(batch)
 
     def unsend(self, batch: pb.ClientBatch) -> None:
         """Put the requests of ``batch`` back into the queue, because the message could not be sent."""
@@ -330,9 +337,11 @@ class Conversation:
         self._is_movable = batch.is_movable
         if batch.write_revision:  # before any caller learns that its write has ended
             self.own_writes.advance(batch.write_revision)
+        if batch.prepared:
+            self.prepared.confirm(batch)
         if batch.waiting_lanes:
             self._stop_awaiting(set(batch.waiting_lanes))
-        for response in batch.responses:
+        for response in batch.responses[:]:  # a slice is faster to iterate over
             exchange = self._flight.get(response.id)
             if exchange is None:
                 continue
@@ -402,6 +411,7 @@ class Conversation:
         ``untouched`` means that the server refused the gRPC stream, so it has executed none of the requests.
         """
         self._is_movable = False
+        self.prepared.clear()
         self._lose_ending(cause)
         flight = list(self._flight.values())
         changing = {e.request.lane for e in flight if not (e.key or changes_nothing(e.request))}

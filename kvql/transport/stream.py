@@ -20,6 +20,7 @@ from kvql.result import Result
 from kvql.transport import cancelled, core, repeats
 from kvql.transport.exchange import SessionExchange, columns_of, finish, is_one_key
 from kvql.transport.failures import GRACE_S, no_answer
+from kvql.transport.prepared import expand
 from kvql.transport.reconnecting import Reconnector, Wait
 from kvql.transport.status import connection_lost, error_of
 from kvql.v1 import kvql_pb2 as pb
@@ -173,6 +174,7 @@ class StreamExchange(OwnStream):
     async def _begin(self, metadata: Any) -> None:
         self._result = Result()
         self.complete = False
+        expand(self._request)  # only the session has prepared statements
         self._call = self._stub.Select(self._request, metadata=metadata)
         rows = await self.more()
         # a small result is returned whole or not at all, so that it can be read again after a lost connection

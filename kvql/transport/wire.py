@@ -66,6 +66,7 @@ class WireTransport:
         self._group = silence.Group.current()
         self._channel = Channel(access, self._group)
         self._conversation = conversation = Conversation(own_writes.of(access.places))
+        self.prepared = conversation.prepared
         self._has_temporary = False
         """Whether queries must stay in the session, because a stream of their own cannot see its temporary tables."""
         self._streams: set[OwnStream] = set()

@@ -635,6 +635,8 @@ class ClientBatch(_message.Message):
     WAITED_MS_FIELD_NUMBER: _builtins.int
     WANTS_TO_MOVE_FIELD_NUMBER: _builtins.int
     MIN_REVISION_FIELD_NUMBER: _builtins.int
+    DEALLOCATE_FIELD_NUMBER: _builtins.int
+    PREPARE_FIELD_NUMBER: _builtins.int
     access_token: _builtins.str
     """A new access token of the same user. Without one, the session ends when its token expires."""
     sends_during_waits: _builtins.bool
@@ -669,6 +671,16 @@ class ClientBatch(_message.Message):
 
     @_builtins.property
     def requests(self) -> _containers.RepeatedCompositeFieldContainer[Global___Request]: ...
+    @_builtins.property
+    def deallocate(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
+        """The numbers of prepared statements that the client no longer needs."""
+
+    @_builtins.property
+    def prepare(self) -> _containers.RepeatedCompositeFieldContainer[Global___Request]:
+        """Statements to keep for this session: requests with a new number in `prepared`, and with `placeholders`. They are not
+        executed. Use a number only after it has appeared in ServerBatch.prepared. Older servers never confirm one.
+        """
+
     def __init__(
         self,
         *,
@@ -681,10 +693,12 @@ class ClientBatch(_message.Message):
         waited_ms: _builtins.int = ...,
         wants_to_move: _builtins.bool = ...,
         min_revision: _builtins.int = ...,
+        deallocate: _abc.Iterable[_builtins.int] | None = ...,
+        prepare: _abc.Iterable[Global___Request] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["access_token", b"access_token", "cancel", b"cancel", "discard", b"discard", "error_seen", b"error_seen", "min_revision", b"min_revision", "requests", b"requests", "sends_during_waits", b"sends_during_waits", "waited_ms", b"waited_ms", "wants_to_move", b"wants_to_move"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["access_token", b"access_token", "cancel", b"cancel", "deallocate", b"deallocate", "discard", b"discard", "error_seen", b"error_seen", "min_revision", b"min_revision", "prepare", b"prepare", "requests", b"requests", "sends_during_waits", b"sends_during_waits", "waited_ms", b"waited_ms", "wants_to_move", b"wants_to_move"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -701,6 +715,7 @@ class ServerBatch(_message.Message):
     WAITING_LANES_FIELD_NUMBER: _builtins.int
     IS_MOVABLE_FIELD_NUMBER: _builtins.int
     WRITE_REVISION_FIELD_NUMBER: _builtins.int
+    PREPARED_FIELD_NUMBER: _builtins.int
     renew_token: _builtins.bool
     """The key that signed the access token was replaced. Send a new token within a second, or the session ends."""
     is_movable: _builtins.bool
@@ -719,6 +734,10 @@ class ServerBatch(_message.Message):
         them may have to commit first.
         """
 
+    @_builtins.property
+    def prepared(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
+        """The statements of ClientBatch.prepare that the server has kept. It ignores those that are invalid or exceed a limit."""
+
     def __init__(
         self,
         *,
@@ -727,10 +746,11 @@ class ServerBatch(_message.Message):
         waiting_lanes: _abc.Iterable[_builtins.int] | None = ...,
         is_movable: _builtins.bool = ...,
         write_revision: _builtins.int = ...,
+        prepared: _abc.Iterable[_builtins.int] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["is_movable", b"is_movable", "renew_token", b"renew_token", "responses", b"responses", "waiting_lanes", b"waiting_lanes", "write_revision", b"write_revision"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["is_movable", b"is_movable", "prepared", b"prepared", "renew_token", b"renew_token", "responses", b"responses", "waiting_lanes", b"waiting_lanes", "write_revision", b"write_revision"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -774,6 +794,9 @@ class Request(_message.Message):
     MAY_HAND_OVER_FIELD_NUMBER: _builtins.int
     TICKET_FIELD_NUMBER: _builtins.int
     HAS_BUILT_JSON_FIELD_NUMBER: _builtins.int
+    PREPARED_FIELD_NUMBER: _builtins.int
+    PARAMETERS_FIELD_NUMBER: _builtins.int
+    PLACEHOLDERS_FIELD_NUMBER: _builtins.int
     WRITE_FIELD_NUMBER: _builtins.int
     GET_FIELD_NUMBER: _builtins.int
     HAS_FIELD_NUMBER: _builtins.int
@@ -938,6 +961,10 @@ class Request(_message.Message):
     """Set by IMPORT if it has built the JSON texts of a write itself. A store in the same process then doesn't check them
     again. Servers ignore this field.
     """
+    prepared: _builtins.int
+    """In a Session: execute the statement with this number; see ClientBatch.prepare. Such a call may only set `parameters`,
+    id, lane, deadline_ms, on_error, repeat_key, repeat_sequence and may_hand_over. The statement supplies the rest.
+    """
     @_builtins.property
     def queries(self) -> _containers.RepeatedCompositeFieldContainer[Global___SelectCommand]:
         """The queries inside the command: subqueries, those after FROM and WITH, and the operands of UNION. Steps and sources
@@ -952,6 +979,17 @@ class Request(_message.Message):
     @_builtins.property
     def in_public(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """The names that the statement has written after `public.`. A temporary table that hides one of them causes a notice."""
+
+    @_builtins.property
+    def parameters(self) -> Global___Values:
+        """With `prepared`: one value for each placeholder, at most 64 KiB in total."""
+
+    @_builtins.property
+    def placeholders(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """In ClientBatch.prepare: the values that each call replaces, in the order of their field numbers. Each is the path of
+        a field and an index in it, such as get.keys.0, select.where.constants.1 or select.limit.0. The field must be set,
+        and be named key, keys, values, constants, limit, offset, ttl_ms, lease_ms or job_wait_ms.
+        """
 
     @_builtins.property
     def write(self) -> Global___WriteCommand: ...
@@ -1116,6 +1154,9 @@ class Request(_message.Message):
         may_hand_over: _builtins.bool = ...,
         ticket: _builtins.bytes = ...,
         has_built_json: _builtins.bool = ...,
+        prepared: _builtins.int = ...,
+        parameters: Global___Values | None = ...,
+        placeholders: _abc.Iterable[_builtins.str] | None = ...,
         write: Global___WriteCommand | None = ...,
         get: Global___GetCommand | None = ...,
         has: Global___HasCommand | None = ...,
@@ -1175,9 +1216,9 @@ class Request(_message.Message):
         pop: Global___PopCommand | None = ...,
         show_diff: Global___ShowDiffCommand | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["_resume", b"_resume", "accept_changes", b"accept_changes", "access_list", b"access_list", "alter", b"alter", "alter_namespace", b"alter_namespace", "alter_user", b"alter_user", "assertion", b"assertion", "cancel", b"cancel", "check_access", b"check_access", "command", b"command", "comment_on", b"comment_on", "create_index", b"create_index", "create_namespace", b"create_namespace", "create_role", b"create_role", "create_schema", b"create_schema", "create_sequence", b"create_sequence", "create_type", b"create_type", "create_user", b"create_user", "create_view", b"create_view", "delete", b"delete", "delete_rows", b"delete_rows", "describe", b"describe", "drop", b"drop", "drop_index", b"drop_index", "drop_namespace", b"drop_namespace", "drop_role", b"drop_role", "drop_user", b"drop_user", "expire", b"expire", "get", b"get", "grant", b"grant", "grant_schema", b"grant_schema", "has", b"has", "insert", b"insert", "list", b"list", "lock", b"lock", "merge", b"merge", "namespaces", b"namespaces", "pop", b"pop", "purge_rows", b"purge_rows", "push", b"push", "refresh_view", b"refresh_view", "rename", b"rename", "restore", b"restore", "restore_namespace", b"restore_namespace", "restore_revision", b"restore_revision", "resume", b"resume", "rotate_key", b"rotate_key", "select", b"select", "set_constraints", b"set_constraints", "show_create", b"show_create", "show_diff", b"show_diff", "show_history", b"show_history", "text", b"text", "transaction", b"transaction", "truncate", b"truncate", "update_rows", b"update_rows", "use", b"use", "vacuum", b"vacuum", "watch", b"watch", "write", b"write", "writing_select", b"writing_select"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_resume", b"_resume", "accept_changes", b"accept_changes", "access_list", b"access_list", "alter", b"alter", "alter_namespace", b"alter_namespace", "alter_user", b"alter_user", "assertion", b"assertion", "cancel", b"cancel", "check_access", b"check_access", "command", b"command", "comment_on", b"comment_on", "create_index", b"create_index", "create_namespace", b"create_namespace", "create_role", b"create_role", "create_schema", b"create_schema", "create_sequence", b"create_sequence", "create_type", b"create_type", "create_user", b"create_user", "create_view", b"create_view", "delete", b"delete", "delete_rows", b"delete_rows", "describe", b"describe", "drop", b"drop", "drop_index", b"drop_index", "drop_namespace", b"drop_namespace", "drop_role", b"drop_role", "drop_user", b"drop_user", "expire", b"expire", "get", b"get", "grant", b"grant", "grant_schema", b"grant_schema", "has", b"has", "insert", b"insert", "list", b"list", "lock", b"lock", "merge", b"merge", "namespaces", b"namespaces", "parameters", b"parameters", "pop", b"pop", "purge_rows", b"purge_rows", "push", b"push", "refresh_view", b"refresh_view", "rename", b"rename", "restore", b"restore", "restore_namespace", b"restore_namespace", "restore_revision", b"restore_revision", "resume", b"resume", "rotate_key", b"rotate_key", "select", b"select", "set_constraints", b"set_constraints", "show_create", b"show_create", "show_diff", b"show_diff", "show_history", b"show_history", "text", b"text", "transaction", b"transaction", "truncate", b"truncate", "update_rows", b"update_rows", "use", b"use", "vacuum", b"vacuum", "watch", b"watch", "write", b"write", "writing_select", b"writing_select"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_resume", b"_resume", "accept_changes", b"accept_changes", "access_list", b"access_list", "alter", b"alter", "alter_namespace", b"alter_namespace", "alter_user", b"alter_user", "application", b"application", "assertion", b"assertion", "cancel", b"cancel", "check_access", b"check_access", "command", b"command", "comment", b"comment", "comment_on", b"comment_on", "create_index", b"create_index", "create_namespace", b"create_namespace", "create_role", b"create_role", "create_schema", b"create_schema", "create_sequence", b"create_sequence", "create_type", b"create_type", "create_user", b"create_user", "create_view", b"create_view", "day_first", b"day_first", "deadline_ms", b"deadline_ms", "delete", b"delete", "delete_rows", b"delete_rows", "describe", b"describe", "drop", b"drop", "drop_index", b"drop_index", "drop_namespace", b"drop_namespace", "drop_role", b"drop_role", "drop_user", b"drop_user", "escapes_bytes", b"escapes_bytes", "exact_values", b"exact_values", "expire", b"expire", "export", b"export", "get", b"get", "grant", b"grant", "grant_schema", b"grant_schema", "has", b"has", "has_built_json", b"has_built_json", "has_parameters", b"has_parameters", "id", b"id", "idempotency_key", b"idempotency_key", "in_public", b"in_public", "inputs", b"inputs", "insert", b"insert", "iso_intervals", b"iso_intervals", "lane", b"lane", "language", b"language", "list", b"list", "lock", b"lock", "locks_rows", b"locks_rows", "may_hand_over", b"may_hand_over", "merge", b"merge", "mode", b"mode", "namespace", b"namespace", "namespaces", b"namespaces", "needs_namespace", b"needs_namespace", "on_error", b"on_error", "pop", b"pop", "postgres", b"postgres", "purge_rows", b"purge_rows", "push", b"push", "queries", b"queries", "refresh_view", b"refresh_view", "rename", b"rename", "repeat_key", b"repeat_key", "repeat_sequence", b"repeat_sequence", "resolves", b"resolves", "restore", b"restore", "restore_namespace", b"restore_namespace", "restore_revision", b"restore_revision", "resume", b"resume", "rotate_key", b"rotate_key", "select", b"select", "session_comment", b"session_comment", "set_constraints", b"set_constraints", "show_create", b"show_create", "show_diff", b"show_diff", "show_history", b"show_history", "standalone", b"standalone", "tell_changed", b"tell_changed", "tell_expiry", b"tell_expiry", "text", b"text", "ticket", b"ticket", "time_zone", b"time_zone", "transaction", b"transaction", "truncate", b"truncate", "update_rows", b"update_rows", "use", b"use", "vacuum", b"vacuum", "watch", b"watch", "write", b"write", "writing_select", b"writing_select"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_resume", b"_resume", "accept_changes", b"accept_changes", "access_list", b"access_list", "alter", b"alter", "alter_namespace", b"alter_namespace", "alter_user", b"alter_user", "application", b"application", "assertion", b"assertion", "cancel", b"cancel", "check_access", b"check_access", "command", b"command", "comment", b"comment", "comment_on", b"comment_on", "create_index", b"create_index", "create_namespace", b"create_namespace", "create_role", b"create_role", "create_schema", b"create_schema", "create_sequence", b"create_sequence", "create_type", b"create_type", "create_user", b"create_user", "create_view", b"create_view", "day_first", b"day_first", "deadline_ms", b"deadline_ms", "delete", b"delete", "delete_rows", b"delete_rows", "describe", b"describe", "drop", b"drop", "drop_index", b"drop_index", "drop_namespace", b"drop_namespace", "drop_role", b"drop_role", "drop_user", b"drop_user", "escapes_bytes", b"escapes_bytes", "exact_values", b"exact_values", "expire", b"expire", "export", b"export", "get", b"get", "grant", b"grant", "grant_schema", b"grant_schema", "has", b"has", "has_built_json", b"has_built_json", "has_parameters", b"has_parameters", "id", b"id", "idempotency_key", b"idempotency_key", "in_public", b"in_public", "inputs", b"inputs", "insert", b"insert", "iso_intervals", b"iso_intervals", "lane", b"lane", "language", b"language", "list", b"list", "lock", b"lock", "locks_rows", b"locks_rows", "may_hand_over", b"may_hand_over", "merge", b"merge", "mode", b"mode", "namespace", b"namespace", "namespaces", b"namespaces", "needs_namespace", b"needs_namespace", "on_error", b"on_error", "parameters", b"parameters", "placeholders", b"placeholders", "pop", b"pop", "postgres", b"postgres", "prepared", b"prepared", "purge_rows", b"purge_rows", "push", b"push", "queries", b"queries", "refresh_view", b"refresh_view", "rename", b"rename", "repeat_key", b"repeat_key", "repeat_sequence", b"repeat_sequence", "resolves", b"resolves", "restore", b"restore", "restore_namespace", b"restore_namespace", "restore_revision", b"restore_revision", "resume", b"resume", "rotate_key", b"rotate_key", "select", b"select", "session_comment", b"session_comment", "set_constraints", b"set_constraints", "show_create", b"show_create", "show_diff", b"show_diff", "show_history", b"show_history", "standalone", b"standalone", "tell_changed", b"tell_changed", "tell_expiry", b"tell_expiry", "text", b"text", "ticket", b"ticket", "time_zone", b"time_zone", "transaction", b"transaction", "truncate", b"truncate", "update_rows", b"update_rows", "use", b"use", "vacuum", b"vacuum", "watch", b"watch", "write", b"write", "writing_select", b"writing_select"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__resume: _TypeAlias = _typing.Literal["resume"]  # noqa: Y015
     _WhichOneofArgType__resume: _TypeAlias = _typing.Literal["_resume", b"_resume"]  # noqa: Y015
@@ -4800,12 +4841,17 @@ class Response(_message.Message):
     PROGRESS_FIELD_NUMBER: _builtins.int
     CHANGED_FIELD_NUMBER: _builtins.int
     TICKET_FIELD_NUMBER: _builtins.int
+    SAME_HEADER_FIELD_NUMBER: _builtins.int
     id: _builtins.int
     last: _builtins.bool
     statement: _builtins.int
     ticket: _builtins.bytes
     """For Request.may_hand_over: the result is too large for the session. This Response is the last, and has no outcome.
     If you don't want the rows, put the id of the request into ClientBatch.cancel.
+    """
+    same_header: _builtins.bool
+    """For a call of a prepared statement, instead of rows_header: the columns are those of the most recent Response to this
+    statement that had both rows_header and `last`.
     """
     @_builtins.property
     def rows_header(self) -> Global___RowsHeader: ...
@@ -4836,10 +4882,11 @@ class Response(_message.Message):
         progress: Global___Progress | None = ...,
         changed: Global___Changed | None = ...,
         ticket: _builtins.bytes = ...,
+        same_header: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["changed", b"changed", "done", b"done", "error", b"error", "outcome", b"outcome", "progress", b"progress", "rows", b"rows", "rows_header", b"rows_header"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["changed", b"changed", "done", b"done", "error", b"error", "id", b"id", "last", b"last", "outcome", b"outcome", "progress", b"progress", "rows", b"rows", "rows_header", b"rows_header", "statement", b"statement", "ticket", b"ticket"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["changed", b"changed", "done", b"done", "error", b"error", "id", b"id", "last", b"last", "outcome", b"outcome", "progress", b"progress", "rows", b"rows", "rows_header", b"rows_header", "same_header", b"same_header", "statement", b"statement", "ticket", b"ticket"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType_outcome: _TypeAlias = _typing.Literal["done", "error"]  # noqa: Y015
     _WhichOneofArgType_outcome: _TypeAlias = _typing.Literal["outcome", b"outcome"]  # noqa: Y015

@@ -14,12 +14,12 @@ NULL_MARKERS: Final = frozenset(
 )
 """The cells of a file that mean NULL in a column of numbers or booleans, or in one that is declared as a time."""
 
-_SUM: Final = r"(?:value)?\s*([-+*/%])=?\s*(\d[\d_.]*)"
+_SUM: Final = lazy_pattern(r"(?i)(?:value)?\s*([-+*/%])=?\s*(\d[\d_.]*)")
 
 
 def sum_in(text: str) -> re.Match[str] | None:
     """Return a match if a text looks like a calculation without brackets, such as ``+1`` or ``value+1``; else None."""
-    return re.fullmatch(_SUM, text, re.IGNORECASE)
+    return _SUM.fullmatch(text)
 
 
 def quote(text: str) -> str:

@@ -14,6 +14,8 @@ from tests.servers import PASSWORD
 JUST_BEFORE, DURING, AFTER = range(3)
 GOES_ON, ONCE, LOST = "goes on", "once", "08006"
 INCREMENT = "UPDATE n (value + 1)"
+UNTIL_PREPARED = 3
+"""After this many executions, the client sends a statement by its number."""
 LARGE_BYTES = 3_000_000
 ROWS = {}
 Row = namedtuple("Row", "wait after_failure after_disturbance")
@@ -87,6 +89,8 @@ def error_of(function):
 @row("a read", GOES_ON)
 def read(program):
     connection = program.connection
+    for _ in range(UNTIL_PREPARED):
+        connection.get("n")
     yield DURING
     call = aside(connection.get, "n")
     yield AFTER
@@ -97,6 +101,9 @@ def read(program):
 @row("a write", ONCE)
 def write(program):
     connection = program.connection
+    for _ in range(UNTIL_PREPARED):
+        connection.execute(INCREMENT)
+    program.put("n", 0)
     yield DURING
     call = aside(connection.execute, INCREMENT)
     yield AFTER

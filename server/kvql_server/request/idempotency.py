@@ -465,14 +465,16 @@ def _hash(call: Call) -> bytes:
         # the client library numbers its requests, so a look at the keys is enough; a whole run would take milliseconds
         return blake2b(f"{len(keys)} {keys[0]} {keys[-1]}".encode(), digest_size=16).digest()
     asked = call.request
-    if kind != "write":
+    is_copy = kind != "write" or len(keys) == 1
+    if is_copy:
         asked = pb.Request()
         asked.CopyFrom(call.request)
+    if kind != "write":
         asked.ClearField("in_public")  # clients before 0.7.0 do not send it
     if kind in ("create_user", "alter_user"):
         getattr(asked, kind).ClearField("password")
-    # a large write is not copied, because that takes milliseconds
-    before = {field: getattr(asked, field) for field in ("namespace", *_UNSENT)}
+    # a write of many pairs is not copied, because that takes milliseconds
+    before = {} if is_copy else {field: getattr(asked, field) for field in ("namespace", *_UNSENT)}
     for field in _UNSENT:
         asked.ClearField(field)
     asked.namespace = call.request.namespace or call.lane.namespace

@@ -20,6 +20,7 @@ from kvql_server.system.settings import Settings
 from kvql_server.transaction import Transaction
 
 if TYPE_CHECKING:
+    from kvql_server.request.binding import Binding
     from kvql_server.request.scheduler import Scheduler
 
 T = TypeVar("T")
@@ -74,6 +75,7 @@ class Work:
         "_is_new",
         "arrived_s",
         "begun_s",
+        "binding",
         "cancelled",
         "computed_s",
         "discarded",
@@ -137,6 +139,8 @@ class Work:
         the statement succeeds or fails."""
         self.fingerprint: bytes | None = None
         """The fingerprint of ``request`` in the plan cache, once it has been computed."""
+        self.binding: Binding | None = None
+        """Set if the request came as a call of a prepared statement."""
         self.waited_ms = 0
         """For a repeated POP … WAIT, the part of its wait that has passed before it arrived."""
         self.page_limit_s = 0.0

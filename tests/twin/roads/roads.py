@@ -11,6 +11,7 @@ from kvql_server.engines.hashtable.layers import bulk_indexes, outlines
 from kvql_server.engines.hashtable.wal import WriteAheadLog
 from kvql_server.executor.prepared import bound_statements, cache_lookup, embedded, fast_path, in_transaction
 from kvql_server.executor.transactions import groups
+from kvql_server.frontends.grpc.prepared import SessionStatements
 from kvql_server.frontends.local.session import LocalSession
 from kvql_server.frontends.postgres import copy_formats, repeating
 from kvql_server.request import memory
@@ -137,7 +138,7 @@ SENDING = (
     ),
     Road(
         "prepared, server",
-        ((templates.Template, "bind"), _IN_TRANSACTION, _KEPT_WRITES, _SHORT_COMMIT),
+        ((templates.Template, "bind"), (SessionStatements, "bind"), _IN_TRANSACTION, _KEPT_WRITES, _SHORT_COMMIT),
         doors.Remote,
         changes=_PREPARED,
     ),

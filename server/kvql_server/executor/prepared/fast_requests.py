@@ -79,6 +79,12 @@ async def carry_out(
     if io is None:
         return None
     call = executor.call(request, lane, principal, work)
+    binding = work.binding
+    if binding is not None and binding.values is not None and binding.types in binding.memo.fingerprints:
+        fingerprint, is_one_pair = binding.memo.fingerprints[binding.types]
+        if is_one_pair:
+            return await run(executor, call, io, command, fingerprint, binding.values)
+        return await _by_fingerprint(executor, call, io, command, backoff or Backoff(), (fingerprint, binding.values))
     try:
         found = _of_one_pair(call, command) if command in ("get", "write", "push", "pop") else None
     except Error:
@@ -86,6 +92,8 @@ async def carry_out(
     if found is None:
         return await _by_fingerprint(executor, call, io, command, backoff or Backoff())
     fingerprint, values = found
+    if binding is not None and binding.values == list(values):
+        binding.remember(fingerprint, is_one_pair=True)
     return await run(executor, call, io, command, fingerprint, values)
 
 
@@ -113,20 +121,30 @@ def _of_one_pair(call: Call, command: str) -> tuple[bytes, Sequence[Any]] | None
     return f"write {given.mode} with {len(values)} in {namespace}".encode(), values
 
 
-async def _by_fingerprint(executor: Executor, call: Call, io: Reader, command: str, backoff: Backoff) -> Result | None:
+async def _by_fingerprint(
+    executor: Executor,
+    call: Call,
+    io: Reader,
+    command: str,
+    backoff: Backoff,
+    known: tuple[bytes, list[Any]] | None = None,
+) -> Result | None:
+    """Run any other request. ``known`` is the result of ``fingerprint_of``, if a prepared statement has it."""
     request = call.request
     if command == "get" or is_run(request.write):
         return None
     if backoff.skips:
         backoff.skips -= 1
         return None
-    if not HANDLED.covers(request) or request.ByteSize() > BYTES_MAX:
+    if known is None and (not HANDLED.covers(request) or request.ByteSize() > BYTES_MAX):
         return None
     computed_s = thread_time()
     try:
-        fingerprint, values = fingerprint_of(request, call.lane.namespace)
+        fingerprint, values = known or fingerprint_of(request, call.lane.namespace)
     except Error:
         return None
+    if known is None and call.work.binding is not None:
+        call.work.binding.remember(fingerprint, is_one_pair=False)
     result = await run(executor, call, io, command, fingerprint, values)
     if result is None:
         backoff.skips = backoff.next_skips

@@ -53,6 +53,8 @@ class Budget:
 
     def __init__(self, most: int, wait_s: float, account: Account) -> None:
         self.reading = asyncio.Semaphore(READ_AT_ONCE_MAX)
+        self.prepared_bytes = 0
+        """The memory of the user's prepared statements, which has a limit of its own."""
         self._most = most
         self._wait_s = wait_s
         self._account = account

@@ -26,6 +26,7 @@ from kvql import errors
 from kvql.errors import Error
 from kvql.protocol.codec import encode_header
 from kvql.protocol.commands import COMMANDS, properties_of
+from kvql.protocol.holes import PREPARED_BYTES_MAX
 from kvql.result import Result
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog.throttle import host_of
@@ -47,6 +48,7 @@ from kvql_server.frontends.grpc.lanes import (
 )
 from kvql_server.frontends.grpc.large_messages import AT_ONCE_BYTES, batches
 from kvql_server.frontends.grpc.messages import Unfinished
+from kvql_server.frontends.grpc.prepared import PARSED_FACTOR, SessionStatements
 from kvql_server.frontends.shared import text
 from kvql_server.frontends.shared.answers import (
     ANSWER_BYTES,
@@ -105,6 +107,7 @@ class Session(OpenSession):
         self._works: dict[int, Work] = {}
         self._unsent = Held(self.account)  # counts the memory of responses that the client has not read yet
         self._unfinished = Unfinished(service.budget(claims.user))
+        self._statements = SessionStatements(service.budget(claims.user))
         self._out: deque[pb.ServerBatch] = deque()
         self._filling = pb.ServerBatch()
         self._filling_bytes = 0
@@ -224,6 +227,7 @@ class Session(OpenSession):
         writer.cancel()
         self._stop_lanes()
         self._unfinished.close()
+        self._statements.close()
         self._unsent.free()
         for state in self._lanes.values():
             state.lane.rollback()
@@ -257,11 +261,11 @@ class Session(OpenSession):
             stop(self._works, batch)
         if self._parked.by_request:
             self._parked.drop([*batch.cancel, *batch.discard])
-        for number in batch.error_seen:
+        for number in batch.error_seen or ():
             if (state := self._lanes.get(number)) is not None:
                 state.stopped = False
         turn_ends_s = time.monotonic() + TURN_S
-        for request in batch.requests:
+        for request in batch.requests[:]:  # a slice is faster to iterate over
             if time.monotonic() > turn_ends_s:
                 self._wake_writer.set()
                 await self._scheduler.wait(first=False)
@@ -270,10 +274,24 @@ class Session(OpenSession):
             if not self._room.is_set():
                 self._wake_writer.set()
                 await self._room.wait()
+        if batch.prepare or batch.deallocate:
+            await self._prepare(batch)
         forget_many(self._lanes)
         self._wake_writer.set()
         if self._filling_bytes:
             self._scheduler.answer_first()
+
+    async def _prepare(self, batch: pb.ClientBatch) -> None:
+        for number in batch.deallocate:
+            self._statements.deallocate(number)
+        for at, definition in enumerate(batch.prepare):
+            if at:
+                await self._scheduler.pause()
+            if self._statements.prepare(definition):
+                self._filling.prepared.append(definition.prepared)
+                self._filled(ANSWER_BYTES)
+        self._wake_writer.set()
+        await self._room.wait()
 
     def ask_for_token(self) -> None:
         """Ask the client for a new access token."""
@@ -288,8 +306,14 @@ class Session(OpenSession):
         self.claims, self.principal = claims, claims.principal
 
     async def _accept(self, request: pb.Request, waited_ms: int, *, is_large: bool) -> None:
+        try:
+            binding = self._statements.bind(request) if request.prepared else None
+        except Error as e:
+            binding, invalid = None, e
+        else:
+            invalid = None
         if request.may_hand_over:
-            if (refusal := not_detachable(request, len(self._parked.by_request), self._settings)) is not None:
+            if refusal := invalid or not_detachable(request, len(self._parked.by_request), self._settings):
                 self._refuse(request, refusal)
                 return
             request.may_hand_over = False  # so that the executor and its plan cache see an ordinary query
@@ -308,7 +332,12 @@ class Session(OpenSession):
         if self._service.stopping:
             self._refuse(request, errors.error(errors.SHUTTING_DOWN, "the server is shutting down"))
             return
+        if invalid is not None:
+            self._refuse(request, invalid)
+            state.refused(request)
+            return
         work = self._executor.work(request.deadline_ms, self.account)
+        work.binding = binding
         work.freshness = self._freshness
         if state.task is None and not is_large and await self._answer_at_once(state, request, work):
             return
@@ -331,6 +360,13 @@ class Session(OpenSession):
             state.refused(request)
             return
         work.share(self._scheduler, self.account)
+        if binding is not None and self._works:
+            try:  # a few bytes of the message have become a whole request, and many of them may queue up
+                work.take(PARSED_FACTOR * min(request.ByteSize(), PREPARED_BYTES_MAX))
+            except Error as e:
+                self._refuse(request, e)
+                state.refused(request)
+                return
         work.on_wait = partial(self._tell_waiting, request.lane)
         self._works[request.id] = work
         self._unfinished.queue(request.id)
@@ -491,11 +527,19 @@ class Session(OpenSession):
             size = ANSWER_BYTES
             if columns is not None:
                 try:
-                    response.rows_header.CopyFrom(encode_header(columns))
                     size += fill_rows(response, rows, len(columns), self._settings.message_bytes_max)  # type: ignore[arg-type]  # a list
                 except Error:
                     del self._filling.responses[-1]
                     raise
+                memo = work.binding.memo if work.binding is not None and last else None
+                header = memo.header if memo and memo.header and memo.columns is columns else encode_header(columns)
+                if memo is not None and memo.header is header:
+                    response.same_header = True
+                else:
+                    response.rows_header.CopyFrom(header)
+                if memo is not None:
+                    memo.header = header
+                    memo.columns = columns
                 response = self._in_its_own(response, size)
             fill_done(response, result, result.row_count, state.lane.transaction_state)
             self._filled(size)
