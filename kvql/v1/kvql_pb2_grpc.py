@@ -75,7 +75,7 @@ class KvqlServicer(object):
     """Missing associated documentation comment in .proto file."""
 
     def Login(self, request, context):
-        """Log in with user and password. An unknown user and a wrong password give the same error (28P01).
+        """Log in with a user name and password. An unknown user and a wrong password produce the same error (28P01).
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -104,19 +104,19 @@ class KvqlServicer(object):
         raise NotImplementedError('Method not implemented!')
 
     def Execute(self, request, context):
-        """Execute one request and return the whole result in one message. A result that is too large fails with 54001; use
-        Select or Session for it. A transaction must begin and end in the same text: otherwise, the call fails with 0A000
-        before anything is executed. If a statement of a text fails, the call fails, and Error.statement says how many
-        statements before it remain in effect. Their results are not returned; use Session if you need them. (Older servers
-        returned the error of a later statement in the last Response, with status OK.)
+        """Execute one request and return the whole result in a single message. If the result is too large, the call fails
+        with 54001; use Select or Session instead. A transaction must begin and end within one TextCommand, or the call
+        fails with 0A000 before anything is executed. If any statement fails, so does the call, and Error.statement gives
+        the number of earlier statements that remain in effect. Their results are not returned; use Session if you need
+        them. (Older servers returned status OK, and put a later statement's error in the last Response.)
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def Select(self, request, context):
-        """Execute one statement that only reads, as a command or as text, and return its rows in chunks. If the client reads
-        them slowly, only this call waits.
+        """Execute a single read-only statement, given as a command or as text, and stream its rows in chunks. A slow reader
+        delays only its own call.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -125,7 +125,7 @@ class KvqlServicer(object):
     def Watch(self, request, context):
         """Execute one WATCH, as a command or as text, and return its events until the client cancels the call. Errors:
         28000  the token expired: log in, and continue from the last Progress
-        57P01  the server shuts down: reconnect, and continue from the last Progress
+        57P01  the server is shutting down: reconnect, and continue from the last Progress
         3F000  the namespace was dropped
         72000  the client reads too slowly, and the history it needs is no longer kept
         """
