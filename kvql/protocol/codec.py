@@ -217,7 +217,7 @@ def decode_values(
     if any(len(getattr(values, name)) != number for name, number in used.items()):
         raise _malformed("more payloads than types")
     if EXPRESSION in kinds and not expressions:
-        raise _malformed("an expression where only constants may stand")
+        raise _malformed("expected a constant, but got an expression")
     if INTERVAL in kinds and not intervals:
         raise errors.error(errors.INVALID, "an interval cannot be stored", hint="store a timestamp: now() + 5m")
     for at in values.infinite:

@@ -63,10 +63,9 @@ class Input:
         for piece in self.pieces if present else ():
             for packed in _packed([piece.values(message.columns[at]) for at in present]):
                 if (size := size + len(packed)) > SENT_BYTES_MAX:
-                    text = (
-                        f"{message.name} is too large for a server: over {SENT_BYTES_MAX >> 20} MiB after compression"
-                    )
-                    hint = "name fewer columns, or IMPORT the file; a folder or :memory: reads files of any size"
+                    limit = SENT_BYTES_MAX >> 20
+                    text = f"{message.name} is too large to send to a server: over {limit} MiB after compression"
+                    hint = "select fewer columns, or IMPORT the file; this limit does not apply in embedded mode"
                     raise errors.error(errors.TOO_COMPLEX, text, hint=hint)
                 message.pieces.append(packed)
 

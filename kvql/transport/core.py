@@ -72,7 +72,7 @@ def _refuse_eventlet() -> None:
     if patcher is not None and patcher.is_monkey_patched("thread"):
         raise errors.error(
             errors.NOT_SUPPORTED,
-            "cannot connect to a server under eventlet, because gRPC would stop the process",
+            "cannot connect to a server under eventlet, because gRPC would block the process",
             hint="use gevent or threads, or a driver for the server's PostgreSQL or Redis port",
         )
 

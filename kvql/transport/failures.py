@@ -17,7 +17,7 @@ def too_long(size: int, most: int) -> Error:
     error = errors.error(
         errors.LIMIT,
         f"statement too long: {size:,} bytes; the maximum is {most:,}",
-        hint="split it into several statements, or raise the server's setting message_bytes_max",
+        hint="split it into several statements, or increase the server's message_bytes_max setting",
     )
     error.unsent = True
     return error
@@ -25,7 +25,9 @@ def too_long(size: int, most: int) -> Error:
 
 def too_old(feature: str) -> Error:
     """Create the error for a watch whose server ignores changes of rights."""
-    error = errors.error(errors.NOT_SUPPORTED, f"the server is too old for {feature}", hint="upgrade it to 0.5.0")
+    error = errors.error(
+        errors.NOT_SUPPORTED, f"the server is too old for {feature}", hint="upgrade the server to 0.5.0 or later"
+    )
     error.unsent = True
     return error
 
@@ -35,8 +37,8 @@ def outcome_unknown(why: str, count: int = 1) -> Error:
     subject = "the statement was" if count == 1 else f"this and the {count - 1:,} statements after it were"
     return errors.error(
         errors.OUTCOME_UNKNOWN,
-        f"{why}; whether {subject} carried out is unknown",
-        hint="check the data before you repeat it",
+        f"{why}; it is unknown whether {subject} executed",
+        hint="check the data before retrying",
     ).about(cause=why)
 
 
@@ -64,7 +66,7 @@ def rolled_back() -> Error:
     """Create the error of a request that got no answer in a transaction. The client rolls this transaction back."""
     return errors.error(
         errors.CANCELLED,
-        "the server did not answer within the timeout; the open transaction is rolled back",
+        "the server did not answer within the timeout; the open transaction will be rolled back",
         hint=f"{ROLLBACK_FIRST}run the whole transaction again",
     )
 
@@ -82,7 +84,7 @@ def commit_unknown(request: pb.Request, cause: Error) -> Error | None:
     if request.HasField("transaction") and request.transaction.action == pb.TransactionCommand.COMMIT:
         return errors.error(
             errors.OUTCOME_UNKNOWN,
-            f"{cause.message}; whether the transaction was committed is unknown",
-            hint="check the data before you repeat it",
+            f"{cause.message}; it is unknown whether the transaction was committed",
+            hint="check the data before retrying",
         )
     return None

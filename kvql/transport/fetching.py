@@ -61,7 +61,7 @@ class Position(str):
             if last:
                 revision, key = int(last), bytes.fromhex(last_key).decode()
         except (ValueError, TypeError, msgspec.MsgspecError):
-            raise errors.error(errors.INVALID, "invalid position of a watch") from None
+            raise errors.error(errors.INVALID, "invalid watch position") from None
         return _Fields(store, since, revision, key, initial), namespace
 
     def __getattr__(self, name: str) -> Any:

@@ -51,7 +51,9 @@ def closed(*, forked: bool) -> Error:
     """
     if forked:
         return errors.InterfaceError(
-            "the connection was made before this process was forked", sqlstate="08003", hint="connect in each process"
+            "the connection was opened before this process was forked",
+            sqlstate="08003",
+            hint="open a separate connection in each process",
         )
     return errors.InterfaceError("the connection is closed", sqlstate="08003", hint="connect again")
 

@@ -90,11 +90,11 @@ def _missing(cause: ModuleNotFoundError) -> Error:
     from kvql.support import packages
 
     if package := packages.package_of(cause):
-        message = f"embedded mode needs the package {package}"
+        message = f"embedded mode requires the {package} package"
         hint = packages.install_hint(package)
     else:
-        message = f"embedded mode needs the module {cause.name}, which is missing from this installation of KVQL"
-        hint = "install KVQL again; a bundled program must include the whole package kvql_server"
+        message = f"embedded mode requires the {cause.name} module, which is missing from this KVQL installation"
+        hint = "reinstall KVQL; a bundled application must include the whole kvql_server package"
     return errors.error(errors.NOT_SUPPORTED, message, hint=hint)
 
 
@@ -363,7 +363,7 @@ class LocalTransport:
     def dropped(self) -> None:
         if self._closed or self._generation != process.current():
             return
-        warn_unclosed("a store in process", self)
+        warn_unclosed("an embedded store", self)
         if not sys.is_finalizing():
             # close the store in another thread: this thread may hold the store's locks, because the garbage collector
             # can interrupt it anywhere

@@ -92,7 +92,7 @@ class Login:
     def __init__(self, access: Access) -> None:
         if not access.user:
             raise errors.error(
-                errors.LOGIN_FAILED, "no user name given", hint=f"write kvql://USER@{access.target.address}"
+                errors.LOGIN_FAILED, "no user name given", hint=f"use kvql://USER@{access.target.address}"
             )
         self._access = access
         self._user: str = access.user

@@ -56,9 +56,9 @@ def explain(target: Target, ca: str | None, *, plain: bool, timeout_s: float) ->
     except TimeoutError:
         return _cannot(target, f"no answer within {timeout_s:g} s", "check the host, the port and the firewall")
     except ConnectionRefusedError:
-        return _cannot(target, "nothing listens there", "start the server with: kvql-server start")
+        return _cannot(target, "connection refused", "start the server with: kvql-server start")
     except FileNotFoundError:
-        return _cannot(target, "there is no such socket", "start the server with: kvql-server start")
+        return _cannot(target, "the socket does not exist", "start the server with: kvql-server start")
     except OSError as e:
         return _cannot(target, (e.strerror or type(e).__name__).lower(), None)
     with raw:
@@ -134,7 +134,7 @@ def _literal(text: str) -> bytes:
 
 
 def still_silent(target: Target) -> Error:
-    return _cannot(target, "it still does not answer", "check the server, its host and the firewall")
+    return _cannot(target, "the server is still not responding", "check the server, its host and the firewall")
 
 
 def system_authorities(target: Target, timeout_s: float) -> bytes | None:
@@ -185,12 +185,12 @@ def _handshake(raw: socket.socket, target: Target, ca: str | None) -> Error:
         return _ended(target)
     except ssl.SSLError as e:
         if "ALERT" in (e.reason or ""):
-            why = f"it refused the TLS handshake ({e.reason.lower().replace('_', ' ')})"
-            return _cannot(target, why, "is this the port of kvql-server?")
-        hint = "is this the port of kvql-server, and does it serve with TLS?"
+            why = f"the server rejected the TLS handshake ({e.reason.lower().replace('_', ' ')})"
+            return _cannot(target, why, "check that kvql-server is listening on this port")
+        hint = "check that kvql-server is listening on this port, with TLS enabled"
         if target.loopback:
-            hint = "if it is a kvql-server without TLS, add --plain-text (in Python: insecure=True)"
-        return _cannot(target, "it does not speak TLS", hint)
+            hint = "if kvql-server is running without TLS, add --plain-text (in Python: insecure=True)"
+        return _cannot(target, "the server is not using TLS", hint)
     except TimeoutError:
         return busy(target)
     except OSError:
@@ -198,8 +198,8 @@ def _handshake(raw: socket.socket, target: Target, ca: str | None) -> Error:
 
 
 def _ended(target: Target) -> Error:
-    hint = "look into the log of the server, and of any proxy in front of it"
-    return _cannot(target, "it ended the connection during the TLS handshake", hint)
+    hint = "check the logs of the server and of any proxy in front of it"
+    return _cannot(target, "the server closed the connection during the TLS handshake", hint)
 
 
 def _untrusted(target: Target, ca: str | None, e: ssl.SSLCertVerificationError) -> Error:
@@ -208,26 +208,26 @@ def _untrusted(target: Target, ca: str | None, e: ssl.SSLCertVerificationError) 
     if e.verify_code in (62, 64):
         return _cannot(
             target,
-            f'its certificate is not made out to "{target.place}"',
-            f"connect by a name in the certificate, or make one: kvql-server certs --host {target.place}",
+            f'its certificate is not valid for "{target.place}"',
+            f"use a host name from the certificate, or create a new one: kvql-server certs --host {target.place}",
         )
     # OpenSSL's codes 9 and 10 mean that the certificate is not valid yet or has expired
     if e.verify_code in (9, 10):
         when = "is not valid yet" if e.verify_code == 9 else "has expired"
-        return _cannot(target, f"its certificate {when}", "make a new one with: kvql-server certs")
-    hint = "pass --ca FILE (ca=…, KVQL_CA) with the ca.pem of this server"
+        return _cannot(target, f"its certificate {when}", "create a new one with: kvql-server certs")
+    hint = "pass --ca FILE (ca=…, KVQL_CA) with this server's ca.pem"
     return _cannot(target, f"its certificate is not signed {trusted}", hint)
 
 
 def _cannot_speak(target: Target, *, plain: bool = False) -> Error:
-    hint = "is this the port of kvql-server?"
+    hint = "check that kvql-server is listening on this port"
     if plain and target.kind == "server":
-        hint += " If it serves with TLS, leave out --plain-text (insecure=True)"
-    return _cannot(target, "it does not speak the protocol of KVQL", hint)
+        hint += "; if it uses TLS, remove --plain-text (insecure=True)"
+    return _cannot(target, "the server is not using the KVQL protocol", hint)
 
 
 def busy(target: Target) -> Error:
-    return _cannot(target, "it did not answer in time", "the server is very busy, starting or stopping; try again")
+    return _cannot(target, "the server did not respond in time", "it may be busy, starting or stopping; try again")
 
 
 def _cannot(target: Target, why: str, hint: str | None) -> Error:
@@ -245,10 +245,12 @@ def check_ca(ca: str) -> bytes:
         raise errors.error(
             errors.CANNOT_CONNECT,
             f"cannot read the CA file {ca}: {(e.strerror or type(e).__name__).lower()}",
-            hint="kvql-server certs makes certs/ca.pem beside the server's certificate",
+            hint="kvql-server certs creates certs/ca.pem next to the server's certificate",
         ) from None
     except (ssl.SSLError, ValueError):
         raise errors.error(
-            errors.CANNOT_CONNECT, f"the CA file {ca} holds no certificate", hint="it must be in the PEM format"
+            errors.CANNOT_CONNECT,
+            f"the CA file {ca} does not contain a certificate",
+            hint="the file must be in PEM format",
         ) from None
     return content

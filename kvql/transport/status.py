@@ -39,7 +39,7 @@ def error_of(status: core.grpc.aio.AioRpcError, address: str) -> Error:
         return connection_lost(address)
     if sqlstate == errors.TOKEN_INVALID:
         return errors.error(sqlstate, "the login has expired", hint="connect again")
-    return errors.error(sqlstate, f"the server answered: {status.details() or status.code().name.lower()}")
+    return errors.error(sqlstate, f"the server returned an error: {status.details() or status.code().name.lower()}")
 
 
 def connection_lost(address: str) -> Error:

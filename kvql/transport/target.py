@@ -30,8 +30,8 @@ from kvql.support.patterns import lazy_pattern
 
 PORT: Final = 7443
 MEMORY: Final = ":memory:"
-SERVER_HINT: Final = "a server is written kvql://user@host:7443/namespace"
-_TARGETS: Final = "write kvql://user@host:7443/namespace, a folder, or :memory:"
+SERVER_HINT: Final = "to connect to a server, use kvql://user@host:7443/namespace"
+_TARGETS: Final = "use kvql://user@host:7443/namespace, a folder, or :memory:"
 Kind = Literal["server", "unix", "folder", "memory", "redis"]
 
 _SCHEME: Final = lazy_pattern(r"([A-Za-z][A-Za-z0-9+.-]*)://")
@@ -105,7 +105,7 @@ def parse_target(text: str | os.PathLike[str]) -> Target:
     if text.startswith("kvql+file:"):
         path, _, query = text[len("kvql+file:") :].partition("?")
         if not path:
-            raise _invalid(text, "write kvql+file:PATH")
+            raise _invalid(text, "use kvql+file:PATH")
         from urllib.parse import unquote
 
         path = unquote(path)
@@ -117,7 +117,7 @@ def parse_target(text: str | os.PathLike[str]) -> Target:
         if not text:
             raise _invalid(text, _TARGETS)
         if _HOST_AND_PORT.fullmatch(text) and not os.path.exists(text):
-            raise _invalid(text, f"a server is written kvql://{text}; a folder of that name ./{text}")
+            raise _invalid(text, f"use kvql://{text} for a server, or ./{text} for a folder")
         if "@" in text and is_missing_name(text):  # do not show the text, because it may contain a password
             raise errors.error(errors.CANNOT_CONNECT, "there is no such folder", hint=SERVER_HINT)
         return Target("folder", text)
@@ -128,7 +128,7 @@ def parse_target(text: str | os.PathLike[str]) -> Target:
             return _unix(text)
         case "redis" | "rediss" | "redis+unix":
             return _redis(text)
-    raise _invalid(text, f"{scheme[1]}:// is not known here; write kvql://user@host:7443/namespace")
+    raise _invalid(text, f"{scheme[1]}:// is not supported; use kvql://user@host:7443/namespace")
 
 
 def is_missing_name(text: str) -> bool:
@@ -186,10 +186,10 @@ def _server(text: str) -> Target:
     except ValueError as e:
         raise _invalid(text, str(e).lower()) from None
     if not host or not all(name for name, _ in others):
-        raise _invalid(text, "the host is missing: kvql://user@localhost:7443")
+        raise _invalid(text, "add a host, as in kvql://user@localhost:7443")
     namespace = unquote(parts.path[1:]).removesuffix("/") or None
     if parts.query or parts.fragment or (namespace and "/" in namespace):
-        raise _invalid(text, "after the host stands /namespace and nothing more")
+        raise _invalid(text, "only /namespace can follow the host")
     return Target("server", host, port, _decoded(parts.username), _decoded(parts.password), namespace, tuple(others))
 
 
@@ -210,7 +210,7 @@ def _unix(text: str) -> Target:
     except ValueError as e:
         raise _invalid(text, str(e).lower()) from None
     if parts.hostname or len(parts.path) < 2:
-        raise _invalid(text, "write three slashes and the path: kvql+unix:///run/kvql.sock")
+        raise _invalid(text, "use three slashes before the path: kvql+unix:///run/kvql.sock")
     return Target(
         "unix",
         unquote(parts.path),
@@ -229,7 +229,7 @@ def _redis(text: str) -> Target:
         options = dict(parse_qsl(parts.query))
         database = int(options.get("db", "" if parts.scheme == "redis+unix" else parts.path.strip("/")) or 0)
     except ValueError:
-        raise _invalid(text, "write redis://user@host:6379/0") from None
+        raise _invalid(text, "use redis://user@host:6379/0") from None
     return Target(
         "redis", text, user=_decoded(parts.username), password=_decoded(parts.password), namespace=f"db{database}"
     )
@@ -253,7 +253,7 @@ def _namespace(query: str, text: str) -> str | None:
     settings = dict(parse_qsl(query, keep_blank_values=True))
     namespace = settings.pop("ns", None)
     if settings:
-        raise _invalid(text, f'"{next(iter(settings))}" is not known; ?ns= names the namespace')
+        raise _invalid(text, f'"{next(iter(settings))}" is not a valid option; use ?ns= to choose a namespace')
     return namespace
 
 

@@ -139,17 +139,17 @@ class WireTransport:
 
     def check_known(self, request: pb.Request) -> None:
         if request.language and not self._login.knows_language(request.language):
-            hint = "upgrade it to use subqueries, WITH, UNION, windows, more kinds of joins, and JSON operators"
+            hint = "upgrade the server to use subqueries, WITH, UNION, windows, more kinds of joins, and JSON operators"
             if request.language >= 8:
-                hint = "upgrade it to release 0.9.0 or later"
+                hint = "upgrade the server to 0.9.0 or later"
             elif request.language == 7:
-                hint = "upgrade it to release 0.8.0 or later"
+                hint = "upgrade the server to 0.8.0 or later"
             elif request.language == 6:
-                hint = "upgrade it to release 0.7.0 or later"
+                hint = "upgrade the server to 0.7.0 or later"
             elif request.language == 5:
-                hint = "upgrade it to release 0.6.0 or later"
+                hint = "upgrade the server to 0.6.0 or later"
             elif request.language == 4:
-                hint = "upgrade it to release 0.5.0 or later"
+                hint = "upgrade the server to 0.5.0 or later"
             raise errors.error(errors.NOT_SUPPORTED, "the server is too old for this statement", hint=hint)
 
     def submit(
@@ -200,7 +200,9 @@ class WireTransport:
             raise forks.closed(forked=self.forked)
         if asyncio.get_running_loop() is not self._loop:  # nothing would wake a task of that other loop
             raise errors.InterfaceError(
-                "the connection was made in another event loop", sqlstate="HY010", hint="connect in each event loop"
+                "the connection belongs to a different event loop",
+                sqlstate="HY010",
+                hint="open a separate connection in each event loop",
             )
 
     def _submit_single_key(

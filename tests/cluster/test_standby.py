@@ -43,12 +43,12 @@ def test_ports_and_certificates_from_standing_by_to_leading(etcd: EtcdCluster, t
         certs.make(leader.ca.parent, ["localhost"], force=True)
         certs.renew(folder, ["localhost"], leader.ca.parent)
         for server in (leader, other):
-            hang_up(server, "uses the new certificate")
+            hang_up(server, "loaded the new certificate")
         good = (folder / certs.CERTIFICATE).read_text()
         assert served(other) == {good}
         wait_until(lambda: writes(other))
         (folder / certs.CERTIFICATE).write_text("broken")
-        hang_up(other, "keeps the old one")
+        hang_up(other, "keeping the old one")
         assert leader.stop() == 0
         with pair.taken_over().connect("shop") as connection:
             assert connection.execute("GET k").fetchone() == ("k", 1)

@@ -198,7 +198,7 @@ def test_another_event_loop(server_of: Any) -> None:
     server = server_of("hashtable")
 
     async def refused(work: Any) -> None:
-        with pytest.raises(kvql.InterfaceError, match="was made in another event loop"):
+        with pytest.raises(kvql.InterfaceError, match="belongs to a different event loop"):
             await work()
 
     async def connect() -> kvql.aio.Connection:

@@ -159,6 +159,6 @@ def test_everything_public_is_there() -> None:
 
 def test_without_the_server_folders_are_refused_by_name(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(local, "SERVER", "kvql_nothing")
-    with pytest.raises(kvql.NotSupportedError, match="needs the module kvql_nothing") as caught:
+    with pytest.raises(kvql.NotSupportedError, match="requires the kvql_nothing module") as caught:
         kvql.connect(":memory:")
-    assert "install KVQL again" in caught.value.hint
+    assert "reinstall KVQL" in caught.value.hint

@@ -45,7 +45,7 @@ def test_a_word_that_names_nothing_creates_nothing(kvql: Kvql, tmp_path: Path, w
 def test_a_server_without_its_scheme_keeps_its_password(kvql: Kvql, tmp_path: Path) -> None:
     done = kvql("ann:hush@server", "-c", "COUNT")
     assert (done.returncode, "hush" in done.stderr) == (1, False)
-    assert "a server is written kvql://user@host:7443/namespace" in done.stderr
+    assert "to connect to a server, use kvql://user@host:7443/namespace" in done.stderr
     with pytest.raises(kvql_module.OperationalError) as refused:
         kvql_module.connect("ann:hush@server")
     assert "hush" not in str(refused.value)

@@ -128,7 +128,10 @@ def test_a_server_without_tls(kvql: Kvql, tmp_path: Path) -> None:
         environment = {"KVQL_PASSWORD": PASSWORDS["admin"]}
         refused = kvql(plain.url, "-c", "SELECT 1", env=environment)
         assert refused.returncode == 2
-        assert "it does not speak TLS\nHINT: if it is a kvql-server without TLS, add --plain-text" in refused.stderr
+        assert (
+            "the server is not using TLS\nHINT: if kvql-server is running without TLS, add --plain-text"
+            in refused.stderr
+        )
         for arguments in (("--plain-text", plain.url, "-c", "SELECT 1 AS one"), ("ping", plain.url, "--plain-text")):
             done = kvql(*arguments, env=environment)
             assert done.returncode == 0, done.stderr

@@ -82,7 +82,7 @@ def main(url: str, ca: str, forks: int) -> None:
                 busy.execute("UPSERT parent 'from a child'")
                 raise AssertionError("the parent's connection was used")
             except kvql.InterfaceError as e:
-                assert e.hint == "connect in each process"
+                assert e.hint == "open a separate connection in each process"
         if not number % 2:
             assert connection.get("parent") == number
             connection.close()

@@ -264,7 +264,7 @@ def test_on_a_server(tmp_path: Path, server: Server, monkeypatch: pytest.MonkeyP
             assert refusal(poor, large).sqlstate == "53400"
             assert poor.execute("SELECT max(n) FROM 'wide.csv'").fetchall() == [(8999,)]
         monkeypatch.setattr(inputs, "SENT_BYTES_MAX", 1 << 20)
-        assert refusal(con, large).message == "wide.csv is too large for a server: over 1 MiB after compression"
+        assert refusal(con, large).message == "wide.csv is too large to send to a server: over 1 MiB after compression"
         con.close()
 
 

@@ -481,7 +481,7 @@ def test_a_store_in_process_that_nobody_closed(tmp_path: Path) -> None:
     con.execute("BEGIN")
     con.execute("PUT b 2")
     held = _open[str(folder.resolve())].lock
-    with held, pytest.warns(ResourceWarning, match="unclosed connection to a store in process"):
+    with held, pytest.warns(ResourceWarning, match="unclosed connection to an embedded store"):
         del con  # the garbage collector may run while a lock is held
     wait_until(lambda: not lock_holder(str(folder)).held)
     assert figures(OsReader(), str(folder), 0)["closed"]

@@ -90,4 +90,4 @@ def test_the_hint_names_the_release_that_has_the_statement(faulty: FaultyServer)
     with kvql.connect(faulty.url, password="secret", insecure=True, autocommit=True) as con:
         with pytest.raises(kvql.NotSupportedError, match=TOO_OLD) as caught:
             con.execute("SHOW DIFF TRANSACTION")
-        assert caught.value.hint == "upgrade it to release 0.8.0 or later"
+        assert caught.value.hint == "upgrade the server to 0.8.0 or later"

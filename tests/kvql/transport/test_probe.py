@@ -15,10 +15,10 @@ ALERT = b"\x15\x03\x03\x00\x02\x02\x28"
 @pytest.mark.parametrize(
     ("answer", "reason"),
     [
-        (b"", "it ended the connection during the TLS handshake"),
-        (b"\x16\x03\x03\x00\x7a\x02", "it ended the connection during the TLS handshake"),
-        (ALERT, "it refused the TLS handshake"),
-        (b"HTTP/1.1 400 Bad Request\r\n\r\n", "it does not speak TLS"),
+        (b"", "the server closed the connection during the TLS handshake"),
+        (b"\x16\x03\x03\x00\x7a\x02", "the server closed the connection during the TLS handshake"),
+        (ALERT, "the server rejected the TLS handshake"),
+        (b"HTTP/1.1 400 Bad Request\r\n\r\n", "the server is not using TLS"),
     ],
     ids=["nothing", "half a record", "an alert", "plain text"],
 )
@@ -36,4 +36,4 @@ def test_the_answer_to_the_first_message(answer, reason):
         error = probe.explain(where, None, plain=False, timeout_s=60)
         serving.join()
     assert reason in error.message
-    assert ("--plain-text" in error.hint) == (reason == "it does not speak TLS")
+    assert ("--plain-text" in error.hint) == (reason == "the server is not using TLS")

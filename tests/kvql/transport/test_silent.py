@@ -86,7 +86,7 @@ def test_the_outcome_of_a_write_is_unknown(server: Server, con: Any, statement: 
     with silence(server):
         error = refused(con, statement)
     assert error.sqlstate == errors.OUTCOME_UNKNOWN
-    assert "whether the statement was carried out is unknown" in error.message
+    assert "it is unknown whether the statement was executed" in error.message
     assert con.execute("GET a").fetchone() == ("a", 1)
 
 
@@ -105,7 +105,7 @@ def test_a_transaction_is_rolled_back(server: Server, con: Any, statement: str) 
     with silence(server):
         error = refused(con, statement)
     assert error.sqlstate == errors.CANCELLED
-    assert "the open transaction is rolled back" in error.message
+    assert "the open transaction will be rolled back" in error.message
     assert con.transaction_state == "failed"
     with pytest.raises(kvql.Error, match="until ROLLBACK"):
         con.execute("GET a")
@@ -124,7 +124,7 @@ def test_the_end_of_a_transaction(server: Server, con: Any, statement: str, sqls
     with silence(server):
         error = refused(con, statement)
     assert error.sqlstate == sqlstate
-    assert ("whether the transaction was committed is unknown" in error.message) == (statement == "COMMIT")
+    assert ("it is unknown whether the transaction was committed" in error.message) == (statement == "COMMIT")
     assert con.transaction_state == "none"
     con.execute("UPSERT c 3")
     with server.connect("small") as other:
@@ -190,7 +190,7 @@ def test_connecting_and_watching(server: Server) -> None:
             with pytest.raises(kvql.OperationalError) as caught:
                 kvql.connect(server.url, password=PASSWORD, ca=str(server.ca), timeout=1)
             assert caught.value.sqlstate == errors.CANNOT_CONNECT
-            assert "did not answer in time" in caught.value.message
+            assert "did not respond in time" in caught.value.message
         with connection.watch("WATCH") as watch:
             connection.execute("UPSERT g 1")
             assert watch.next().key == "g"

@@ -78,7 +78,7 @@ def test_the_error_names_each_address(proxy, opened):
     with socket.socket() as refusing:
         refusing.bind(("127.0.0.1", 0))
         port = refusing.getsockname()[1]
-        with pytest.raises(kvql.OperationalError, match=f"{proxy.port}: .*{port}: nothing listens"):
+        with pytest.raises(kvql.OperationalError, match=f"{proxy.port}: .*{port}: connection refused"):
             kvql.connect(url_of(proxy.port, port), timeout=0.3, **LOGIN)
 
 
@@ -88,7 +88,7 @@ def give_up(connection, proxy, monkeypatch):
     with monkeypatch.context() as short:
         short.setattr(repeats, "RETURN_S", 0.2)
         short.setattr(connection._client._transport._access, "timeout_s", 0.3)
-        with pytest.raises(kvql.OperationalError, match="still does not answer"):
+        with pytest.raises(kvql.OperationalError, match="still not responding"):
             connection.get("a")
 
 
@@ -100,7 +100,7 @@ def test_later_calls_fail_at_once_until_the_server_is_back(proxy, opened, monkey
         give_up(connection, proxy, monkeypatch)
         opened.clear()
         for statement, sqlstate in ("GET a", "08006"), ("PUT b 1", "08006"), ("SELECT * FROM main", "08001"):
-            with pytest.raises(kvql.OperationalError, match="still does not answer") as caught:
+            with pytest.raises(kvql.OperationalError, match="still not responding") as caught:
                 connection.execute(statement)
             assert caught.value.sqlstate == sqlstate
         assert opened == []
@@ -150,7 +150,7 @@ def test_a_living_proxy_does_not_hide_a_silent_server(nginx, proxy, opened, monk
             with pytest.raises(kvql.OperationalError):
                 connection.get("a")
         opened.clear()
-        with pytest.raises(kvql.OperationalError, match="still does not answer"):
+        with pytest.raises(kvql.OperationalError, match="still not responding"):
             connection.get("a")
         assert opened == []
         proxy.answers.set()
@@ -168,9 +168,9 @@ def test_a_pool_gives_up_as_a_whole_but_other_connections_wait(proxy, opened, mo
         other.execute("PUT a 1")
         give_up(first, proxy, monkeypatch)
         opened.clear()
-        with pytest.raises(kvql.OperationalError, match="still does not answer"):
+        with pytest.raises(kvql.OperationalError, match="still not responding"):
             second.get("a")
-        with pytest.raises(kvql.OperationalError, match="still does not answer"):
+        with pytest.raises(kvql.OperationalError, match="still not responding"):
             stack.enter_context(pool.connection())
         assert opened == []
         threading.Thread(target=lambda: (wait_until(lambda: opened), proxy.answers.set())).start()

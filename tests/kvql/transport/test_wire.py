@@ -110,7 +110,7 @@ def test_each_address_has_its_reason(shared: Server) -> None:
     message = refused.value.message
     assert message.startswith("cannot connect to ") and message.count("cannot connect to") == 1
     for reason in (
-        "localhost:1: nothing listens there",
+        "localhost:1: connection refused",
         'no-such-host.invalid:2: no such host: "no-such-host.invalid"',
         f"localhost:{shared.port}: its certificate is not signed by a public authority",
     ):

@@ -153,7 +153,7 @@ def test_a_running_server_takes_a_new_certificate(tmp_path: Path) -> None:
     ports = [server.port, server.redis_port]
     folder, connected = tmp_path / "certs", server.connect("shop")
     (folder / certs.CERTIFICATE).write_text("broken")
-    wait_until(lambda: serial(ports[0]) and "keeps the old one" in server.logs[-1].read_text())
+    wait_until(lambda: serial(ports[0]) and "keeping the old one" in server.logs[-1].read_text())
     certs.make(tmp_path / "again", ["localhost"])  # another authority
     assert run("--renew", "--host", "localhost", "--out", folder).exit_code == 0
     for port in ports:

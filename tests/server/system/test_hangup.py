@@ -60,8 +60,8 @@ def test_the_certificate_is_reloaded(server: Server) -> None:
     old = (folder / certs.CERTIFICATE).read_text()
     (folder / certs.KEY).chmod(0o644)
     certs.renew(folder)
-    hang_up(server, "keeps the old one")
+    hang_up(server, "keeping the old one")
     assert served(server) == {old}
     (folder / certs.KEY).chmod(0o600)  # this does not make the file look new
-    hang_up(server, "uses the new certificate")
+    hang_up(server, "loaded the new certificate")
     assert served(server) == {(folder / certs.CERTIFICATE).read_text()} != {old}

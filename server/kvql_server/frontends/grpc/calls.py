@@ -228,7 +228,7 @@ class Service(Backend, kvql_pb2_grpc.KvqlServicer):
             except base.EngineError as e:
                 self.engine_failed(e)
             except Exception:  # noqa: BLE001 - the exception is logged, and the maintenance soon runs again
-                _LOG.exception("the engine's maintenance failed; trying again")
+                _LOG.exception("storage maintenance failed and will be retried")
             # check here whether the storage engine has failed: otherwise, only a commit would notice it
             if self.engine.failed is not None:
                 self.fail(self.engine.failed)

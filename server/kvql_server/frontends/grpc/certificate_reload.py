@@ -33,9 +33,7 @@ class Certificates:
     def _note_end(self) -> None:
         self.end = certs.last_valid(self._folder, self.current)
         if self.end.timestamp() < time.time():
-            _LOG.error(
-                "clients refuse the certificate, because its authority has ended; run: kvql-server certs --renew"
-            )
+            _LOG.error("the CA certificate has expired, so clients cannot connect; run: kvql-server certs --renew")
 
     def credentials(self) -> grpc.ServerCredentials:
         """Return credentials for gRPC, which asks for a new certificate at each connection."""
@@ -82,9 +80,9 @@ class Certificates:
         try:
             self._current, self._context = certs.load(self._folder), self._new_context()
         except (certs.CertificateError, OSError) as e:
-            _LOG.error("the new certificate cannot be used, so the server keeps the old one: %s", e)
+            _LOG.error("could not load the new certificate, keeping the old one: %s", e)
         else:
-            _LOG.info("the server uses the new certificate in %s", self._folder)
+            _LOG.info("loaded the new certificate from %s", self._folder)
             self._note_end()
 
     def _versions(self) -> list[tuple[int, int] | None]:

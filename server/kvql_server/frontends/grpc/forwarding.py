@@ -62,7 +62,7 @@ def read_roots(settings: Settings, old: bytes | None) -> bytes | None:
     try:
         return certs.authorities(Path(settings.certs))
     except certs.CertificateError as e:
-        _LOG.error("the server keeps the authorities that it has: %s", e)
+        _LOG.error("could not reload the CA certificates, keeping the old ones: %s", e)
         return old
 
 
@@ -172,7 +172,7 @@ class Forwarder(grpc.GenericRpcHandler):
         if (leader := self.leader) is None or with_origin(context, leader.secret) is not context:
             reading.release()
             if leader is not None:
-                self.report(leader, "this is the address of a server that stands by; correct the setting advertise")
+                self.report(leader, "this address belongs to a standby server; check the advertise setting")
             return status_of(_nobody_leads())
         passed_on = filter(_is_passed_on, metadata)
         call = leader.call(method, context.peer(), *passed_on, timeout=context.time_remaining())
@@ -239,14 +239,12 @@ async def _send_message(call: Any, context: Context[Any, Any]) -> bool:
 
 
 def _nobody_leads() -> Error:
-    return errors.error(
-        errors.CONNECTION_LOST, "no server leads the store at the moment", hint="repeat the request in some seconds"
-    )
+    return errors.error(errors.CONNECTION_LOST, "the cluster currently has no leader", hint="retry in a few seconds")
 
 
 def _leader_lost() -> Error:
     return errors.error(
         errors.CONNECTION_LOST,
-        "the connection to the server that leads was lost",
-        hint="repeat the request in some seconds; check first whether a write was carried out",
+        "the connection to the leader was lost",
+        hint="retry in a few seconds; for a write, first check whether it was applied",
     )

@@ -68,17 +68,19 @@ def not_in_flight(request: pb.Request, works: Collection[int], most: int) -> Err
             errors.INVALID, f"request id {request.id} is already in use", hint="give each request a new id"
         )
     if len(works) >= most:
-        return errors.error(errors.LIMIT, f"a session has at most {most:,} requests in flight")
+        return errors.error(errors.LIMIT, f"too many requests in flight (the limit is {most:,} per session)")
     return None
 
 
 def not_detachable(request: pb.Request, parked: int, settings: Settings) -> Error | None:
     """Return an error if a request with ``may_hand_over`` can't run in a session that has ``parked`` parked queries."""
     if request.WhichOneof("command") not in ("select", "list") or request.standalone:
-        message = "may_hand_over is only for the commands select and list, without standalone"
+        message = "may_hand_over requires a select or list command, and cannot be combined with standalone"
         return errors.error(errors.NOT_SUPPORTED, message)
     if parked >= settings.requests_in_flight_max:
-        return errors.error(errors.LIMIT, f"a session has at most {settings.requests_in_flight_max:,} unused tickets")
+        return errors.error(
+            errors.LIMIT, f"too many unused tickets (the limit is {settings.requests_in_flight_max:,} per session)"
+        )
     return None
 
 

@@ -140,8 +140,8 @@ class _Merge:
         if self._count > FIELDS_MAX:
             raise errors.error(
                 errors.TOO_COMPLEX,
-                f"a request has at most {FIELDS_MAX:,} keys, values and other parts",
-                hint="send several requests",
+                f"request has too many keys, values and other fields (the limit is {FIELDS_MAX:,})",
+                hint="split it into several requests",
             )
 
 
@@ -229,4 +229,4 @@ def _encoded(number: int) -> bytes:
 
 
 def _malformed() -> Error:
-    return errors.error(errors.INVALID, "the message of the call cannot be parsed")
+    return errors.error(errors.INVALID, "could not parse the request message")

@@ -34,9 +34,9 @@ class Calls:
         """Count a call as open inside the ``with`` block. Raises error 53400 if ``caller`` already has ``most`` open
         calls. It may exceed the limit of the server by ``reserved`` calls."""
         if self._of[caller] >= most:
-            self._refuse(caller, f"{caller} has {most:,} open calls, which is the limit")
+            self._refuse(caller, f"{caller} has reached the limit of {most:,} open calls")
         if self._count >= self._most + reserved:
-            self._refuse("", f"the server has {self._most:,} open calls, which is the limit")
+            self._refuse("", f"the server has reached the limit of {self._most:,} open calls")
         self._count += 1
         self._of[caller] += 1
         try:
@@ -53,7 +53,7 @@ class Calls:
     def _refuse(self, caller: str, why: str) -> None:
         if caller not in self._logged:
             self._logged.add(caller)
-            _LOG.warning("%s; more are refused", why)
+            _LOG.warning("%s; rejecting new calls", why)
         raise errors.busy(why)
 
 
@@ -85,7 +85,7 @@ class Unread:
                     self._end_oldest(calls, address)
                 return await context.read()
         except TimeoutError:
-            raise errors.error(errors.LIMIT, "the message of the call did not arrive in time") from None
+            raise errors.error(errors.LIMIT, "timed out waiting for the request message") from None
         finally:
             calls.pop(limit, None)
             if not calls and self._of.get(address) is calls:
@@ -99,4 +99,4 @@ class Unread:
             oldest.reschedule(0)
         if address not in self._logged:
             self._logged.add(address)
-            _LOG.warning("%s opens calls without sending a message; ending the oldest ones", address)
+            _LOG.warning("%s is opening calls without sending requests; closing the oldest ones", address)

@@ -34,11 +34,11 @@ def parser(
 
     def checked(message: bytes) -> T:
         if most is not None and len(message) > most:
-            raise too_long() if too_long else errors.error(errors.TOO_COMPLEX, f"a message of {most:,} bytes at most")
+            raise too_long() if too_long else errors.error(errors.TOO_COMPLEX, f"message exceeds {most:,} bytes")
         try:
             return parse(message)
         except DecodeError:
-            raise errors.error(errors.INVALID, "the message of the call cannot be parsed") from None
+            raise errors.error(errors.INVALID, "could not parse the request message") from None
 
     return checked
 
@@ -95,7 +95,7 @@ class Budget:
 
 def _used_up() -> Error:
     return errors.busy(
-        "other requests of this user use all memory for requests", hint="try again later, or send smaller requests"
+        "this user's pending requests have reached the memory limit", hint="try again later, or send smaller requests"
     )
 
 

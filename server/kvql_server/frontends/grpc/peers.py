@@ -36,7 +36,7 @@ class Peers(grpc.GenericRpcHandler):
     async def _serve(self, pieces: Any, context: Any) -> bytes:
         given = [value for name, value in context.invocation_metadata() or () if name == _PROOF]
         if len(given) != 1 or not hmac.compare_digest(given[0].encode(), self._proof.encode()):
-            await context.abort(grpc.StatusCode.PERMISSION_DENIED, "only servers of this store can call this method")
+            await context.abort(grpc.StatusCode.PERMISSION_DENIED, "only servers in this cluster can call this method")
         with suppress(base.EngineError):
             return await self._engine.answer(b"".join([piece async for piece in pieces]))
         await context.abort(grpc.StatusCode.UNAVAILABLE, "the server cannot reach the store")

@@ -133,7 +133,7 @@ class Reception(grpc.aio.ServerInterceptor):
                 async with budget.reading, asyncio.timeout(settings.statement_timeout_s):
                     message = await context.read()
             except TimeoutError:
-                raise errors.error(errors.LIMIT, "the message of the call did not arrive in time") from None
+                raise errors.error(errors.LIMIT, "timed out waiting for the request message") from None
             size = 0 if message is grpc.aio.EOF or method.name == _WATCH else len(message)
             await budget.take(size)
             try:
@@ -158,7 +158,7 @@ class Reception(grpc.aio.ServerInterceptor):
             # this may be the login of an administrator
             with self._calls.counted(f"address {address}", ADDRESS_CALLS_MAX, self._service.settings.sessions_reserved):
                 return await method.function(messages, context)
-        with self._calls.counted(f"address {address} without a login", ADDRESS_STREAMS_MAX):
+        with self._calls.counted(f"unauthenticated client {address}", ADDRESS_STREAMS_MAX):
             answers = method.function(messages, context)
             if isinstance(answers, Awaitable):
                 return await answers
@@ -172,5 +172,5 @@ def _needs_token(method: str) -> bool:
 
 def _parsed(method: _Method, message: Any) -> Any:
     if message is grpc.aio.EOF:
-        raise errors.error(errors.INVALID, "the call has no message")
+        raise errors.error(errors.INVALID, "the request message is missing")
     return method.parse(message)

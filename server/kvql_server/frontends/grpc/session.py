@@ -302,7 +302,7 @@ class Session(OpenSession):
     def _authenticate_again(self, token: str) -> None:
         claims = self._service.tokens.verify(token)
         if claims.user != self.claims.user:
-            raise errors.error(errors.TOKEN_INVALID, "the new access token is another user's")
+            raise errors.error(errors.TOKEN_INVALID, "the new access token belongs to a different user")
         self.claims, self.principal = claims, claims.principal
 
     async def _accept(self, request: pb.Request, waited_ms: int, *, is_large: bool) -> None:
@@ -323,7 +323,7 @@ class Session(OpenSession):
         if state is None:
             most = self._settings.lanes_max
             if len(self._lanes) >= most and not forget_one(self._lanes):
-                self._refuse(request, errors.error(errors.LIMIT, f"a session has at most {most:,} lanes"))
+                self._refuse(request, errors.error(errors.LIMIT, f"too many lanes (the limit is {most:,} per session)"))
                 return
             state = self._lanes[request.lane] = LaneState(self, Origin(session=self._id))
         if state.stopped:

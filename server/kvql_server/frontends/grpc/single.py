@@ -144,7 +144,7 @@ class SingleCall(OwnCall):
         used."""
         if isinstance(result.rows, Watching):
             result.rows.close()
-            raise errors.error(errors.NOT_SUPPORTED, "the events of WATCH have no end", hint="use Watch or Session")
+            raise errors.error(errors.NOT_SUPPORTED, "Execute does not support WATCH", hint="use Watch or Session")
         settings, work = self._service.settings, self._work
         response = reply.responses.add(statement=number)
         count, size = result.row_count, ANSWER_BYTES
@@ -224,7 +224,7 @@ class SingleCall(OwnCall):
             one = await text.only(self._request, work, _QUERIES)
             if one is None:
                 hint = "use Session or Execute"
-                raise errors.error(errors.NOT_SUPPORTED, "Select carries out one statement that reads", hint=hint)
+                raise errors.error(errors.NOT_SUPPORTED, "Select requires a single read-only statement", hint=hint)
             asked = one.request
             await work.turn()
             return StartedQuery(await self._carry_out(one), self._lane, work)
@@ -257,4 +257,6 @@ def _writes(work: Work) -> bool:
 
 
 def _too_large() -> Error:
-    return errors.error(errors.TOO_COMPLEX, "the answer does not fit into one message", hint="use Select or Session")
+    return errors.error(
+        errors.TOO_COMPLEX, "the result is too large for a single message", hint="use Select or Session"
+    )

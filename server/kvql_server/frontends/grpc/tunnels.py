@@ -21,7 +21,7 @@ from kvql_server.request.sessions import FORCE_S
 from kvql_server.system.settings import Settings
 
 REDIS, POSTGRES = METHODS = "/kvql.cluster.Redis/Connect", "/kvql.cluster.Postgres/Connect"
-NOBODY_LEADS: Final = "no server leads the store at the moment; connect again in some seconds"
+NOBODY_LEADS: Final = "the cluster currently has no leader; reconnect in a few seconds"
 _PIECE_BYTES: Final = 64 * 1024
 
 
@@ -41,7 +41,7 @@ class TunnelEnd(grpc.GenericRpcHandler):
         """Connect the call to a connection of the client's protocol, by a pair of sockets."""
         client = with_origin(context, self._secret)
         if client is context:
-            await context.abort(grpc.StatusCode.PERMISSION_DENIED, "only servers of this store can forward clients")
+            await context.abort(grpc.StatusCode.PERMISSION_DENIED, "only servers in this cluster can forward clients")
         here, there = socket.socketpair()
         for one in (here, there):
             one.setblocking(False)

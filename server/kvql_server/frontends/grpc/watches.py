@@ -47,7 +47,7 @@ class WatchCall(OwnCall):
         one = await text.only(request, work, ("watch",))
         if one is None:
             raise errors.error(
-                errors.NOT_SUPPORTED, "Watch carries out one WATCH", hint="use Session, Execute or Select"
+                errors.NOT_SUPPORTED, "Watch requires a single WATCH statement", hint="use Session, Execute or Select"
             )
         result = await text.carry_out(self._service.executor, one, Lane(), self.principal, work)
         assert isinstance(result.rows, Watching)

@@ -25,7 +25,7 @@ CALLS = 5_100
 """More calls than the server accepts at once."""
 LARGE_MAX = 700
 """The most memory, in MiB, that the server may use while one user sends large messages. Two are parsed at a time."""
-LIMIT = "open calls, which is the limit; more are refused"
+LIMIT = "open calls; rejecting new calls"
 
 
 class Bystander:
@@ -67,7 +67,7 @@ async def test_calls_that_never_send_their_message(server: Server, bystander: By
     async with silent_calls(server, method, CALLS):
         for _ in range(3):
             await asyncio.to_thread(bystander.works)
-    assert server.logs[-1].read_text().count("opens calls without sending a message") <= 1
+    assert server.logs[-1].read_text().count("is opening calls without sending requests") <= 1
 
 
 @pytest.mark.long
@@ -141,7 +141,7 @@ async def test_a_message_is_counted_until_its_last_request_has_ended() -> None:
 async def test_a_large_message_is_refused_if_others_never_end() -> None:
     budget = budget_of(wait_s=0.0)
     await budget.take(900_000)
-    with pytest.raises(Error, match="other requests of this user"):
+    with pytest.raises(Error, match="pending requests have reached the memory limit"):
         await budget.take(200_000)
 
 

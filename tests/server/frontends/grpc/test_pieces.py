@@ -97,7 +97,7 @@ def test_a_message_of_many_tiny_parts(build: Callable[[int], pb.ClientBatch]) ->
     few = build(100_000).SerializeToString()
     assert joined(few) == pb.ClientBatch.FromString(few)
     assert sum(1 for _ in large_messages.batches(few)) >= 20, "others can run between two pieces"
-    with pytest.raises(Error, match="a request has at most 500,000 keys, values and other parts"):
+    with pytest.raises(Error, match=r"too many keys, values and other fields \(the limit is 500,000\)"):
         joined(build(large_messages.FIELDS_MAX + 10_000).SerializeToString())
 
 
