@@ -197,7 +197,7 @@ def test_values(connection, query, values):
         ("key FROM d WHERE open = 'yes'", [], "use true"),
         ("key FROM d WHERE open IS NOT DISTINCT FROM 0", [], "use false"),
         ("key FROM d WHERE '3' = ANY (ns)", [], "use 3"),
-        ("key FROM d WHERE qty > '5'", [], "without quotes"),
+        ("key FROM d WHERE qty > '5'", [], "remove the quotes"),
         ("CASE qty WHEN '3' THEN 1 END FROM d", [None] * 3, "use 3"),
         ("nullif(qty, '3') FROM d", [10, 3, 7], "use 3"),
         ("coalesce(qty, '0') FROM d", [10, 3, 7], "use 0"),

@@ -26,20 +26,20 @@ WRITES: list[tuple[str, str, dict[str, Any]]] = [
     ("UPDATE a age=32", "1 whole document", {"a": A | {"age": 32}}),
     ("UPDATE a 'o.y=Ulm,n=true'", "TEXT", {"a": A | {"n": True, "o": {"x": "u", "y": "Ulm"}}}),
     ("""UPDATE a '{"age": 32}'""", "TEXT", {"a": {"age": 32}}),
-    ("UPDATE b (NULL) COMMENT 'why'", "by NULL", {"b": B | {"value": None}}),
+    ("UPDATE b (NULL) COMMENT 'why'", "with NULL", {"b": B | {"value": None}}),
     ("UPDATE main SET value = 0 WHERE n = 2", "INTEGER", {"b": B | {"value": 0}}),
     ("UPDATE main SET value = n + 1", "2 whole documents", {"a": A | {"n": 2}, "b": B | {"n": 3}}),
     ("UPDATE main SET value = value || o", "o is missing from 1 document", {"a": A | {"x": "u"}}),
     ('UPDATE main SET t = t || ["q"]', ONE, {"a": A | {"t": [*"abcdq"]}, "b": B | {"t": ["q"]}}),
     ("UPDATE main SET o = o - 'x'", ONE, {"a": A | {"o": {}}}),
     ("UPDATE main m SET o.x = upper(m.o.x) WHERE n > 0 OR n < 0 RETURNING key", ONE, {"a": A | {"o": {"x": "U"}}}),
-    ("UPDATE main m SET v = m.value REMOVE value.value WHERE n = 2", "value of the pair", {"b": {"n": 2, "v": 5}}),
+    ("UPDATE main m SET v = m.value REMOVE value.value WHERE n = 2", "the pair's value", {"b": {"n": 2, "v": 5}}),
     (
         "UPDATE main SET i.q = q + 1 FOR i IN items WHEN i.q > 0 END WHERE key = 'a'",
         ONE,
         {"a": A | {"items": [{"q": 2}, {"s": "z"}]}},
     ),
-    ("UPDATE main SET f = t[0]", "t[0] is absent", {"a": A | {"f": "a"}}),
+    ("UPDATE main SET f = t[0]", "t[0] is missing", {"a": A | {"f": "a"}}),
     ("UPDATE main SET i.q = i.q * 2 FOR i IN items END", ONE, {"a": A | {"items": [{"q": 2}, {"s": "z"}]}}),
     (
         "INSERT INTO main VALUES ('a', 1), ('b', 1) ON CONFLICT (key) DO UPDATE SET r = upper(r)",
@@ -177,7 +177,7 @@ def test_right_statements_are_quiet(con: kvql.Connection) -> None:
     con.execute("INSERT INTO d (id, a, j) VALUES (1, [1, 2, 3], [1, 2, 3])")
     assert slips(con, "UPDATE d SET a = a[2:], n = n + 1") == []
     assert [one.hint for one in slips(con, "SELECT j[2:], a[2:3] FROM d")] == ["SELECT slice(j, 2), a[2 : 3] FROM d"]
-    assert "j.o is absent" in slips(con, "UPDATE d SET j = j || value.j.o")[0].message
+    assert "j.o is missing" in slips(con, "UPDATE d SET j = j || value.j.o")[0].message
     con.execute('UPSERT b {"r": "b*", "o.x": 1, "o": {"x": 2}}')
     assert slips(con, "SELECT value - 'o.x' WHERE r LIKE 'b*'") == []
 

@@ -198,7 +198,7 @@ def test_verify_names_a_row_without_its_parent(folder, monkeypatch):
 def test_a_backup_has_the_rows_and_warns(folder, tmp_path):
     done = run("backup", folder, tmp_path / "backup")
     assert done.exit_code == 0
-    assert "4 violations of constraints" in done.output
+    assert "4 constraint violations" in done.output
     with kvql.connect(tmp_path / "backup", autocommit=True) as con:
         check_writes(con, WRITES[:1])
 
