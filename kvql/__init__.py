@@ -1,8 +1,45 @@
-"""KVQL, a key-value database with a small SQL-like language.
+"""KVQL, a key-value database with SQL queries and built-in undo.
 
-``connect`` opens a store or connects to a server, as PEP 249 describes; ``kvql.aio.connect`` does so for asyncio.
-``open`` returns a namespace as a dict. ``parse`` turns text into syntax trees, ``unparse`` a syntax tree into text.
-``import kvql`` is fast, because each name is imported when it is first used.
+These examples use ``:memory:``. To keep your data, pass a folder such as ``./shop``, or a server's ``kvql://`` URL.
+
+Run SQL with ``connect``, which follows the DB-API (PEP 249):
+
+    >>> import kvql
+    >>> with kvql.connect(":memory:") as con:
+    ...     cursor = con.execute("PUT ann ?", [{"age": 31}])
+    ...     con.execute("SELECT key, age FROM main WHERE age > ?", [30]).fetchall()
+    [('ann', 31)]
+
+Use a store as a dictionary with ``open``:
+
+    >>> with kvql.open(":memory:") as store:
+    ...     store["apples"] = 5
+    ...     store.incr("apples")
+    6
+
+Cache a function's results with ``Cache``:
+
+    >>> with kvql.Cache(":memory:") as cache:
+    ...     @cache.memoize()
+    ...     def square(n):
+    ...         print("computing")
+    ...         return n * n
+    ...     square(4), square(4)
+    computing
+    (16, 16)
+
+Pass jobs to workers through a ``Queue``:
+
+    >>> with kvql.open(":memory:") as store:
+    ...     emails = store.queue("emails")
+    ...     job_id = emails.push({"to": "ann"})
+    ...     job = emails.take()
+    ...     print(job.value)
+    ...     job.done()
+    {'to': 'ann'}
+
+``migrate`` applies a folder of numbered scripts, ``parse`` and ``unparse`` convert between text and syntax trees, and
+``kvql.aio`` has the asyncio API. For details, ask for help on a name, as in ``help(kvql.open)``.
 
 The public modules::
 

@@ -228,6 +228,7 @@ class Transaction(AsyncConnection):
 
     @property
     def state(self) -> TransactionState:
+        """An alias for ``transaction_state``."""
         return self.transaction_state
 
     def use(self, namespace: str) -> None:

@@ -80,7 +80,22 @@ def connect(
 
     By default, the first statement starts a transaction. With ``autocommit=True``, each statement is committed
     separately. ``isolation_level=None`` has the same effect, as it does in ``sqlite3``. Connections to Redis always use
-    autocommit. See ``kvql.client.connect`` for the other arguments and the possible errors.
+    autocommit.
+
+    - ``user``, ``password``: override the values in ``target``. The password defaults to KVQL_PASSWORD.
+    - ``ca``: the file with the CA certificate to trust. It defaults to KVQL_CA, and then to the public and system CAs.
+    - ``namespace``: the namespace to start in.
+    - ``insecure``: connect to a server on the same machine without TLS.
+    - ``timeout``: how many seconds to wait for the connection.
+    - ``files``: the folder whose files statements may use. Without it, they can't use any.
+    - ``read_only``: open a folder without changing any of its files.
+    - ``sync``: when embedded mode flushes commits to disk: ``always``, ``interval`` or ``checkpoint``.
+    - ``limits``: resource limits for embedded mode, such as ``{"memory_bytes": "1GB"}``.
+    - ``declared_types``: return DATE columns as ``date`` objects.
+    - ``isolation``: ``serializable`` or ``read committed``.
+    - ``application_name``, ``comment``: what the history records with each commit.
+
+    See ``kvql.client.connect`` for more details and the possible errors.
     """
     client = open_client(
         target,

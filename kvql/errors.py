@@ -331,6 +331,7 @@ class Error(Exception):
 
     @property
     def line(self) -> int | None:
+        """The line number of the error, or None if its position isn't known."""
         place = self._position()
         line: int | None = vars(self).get("line", None if place is None else place.line)
         return line
@@ -341,6 +342,7 @@ class Error(Exception):
 
     @property
     def column(self) -> int | None:
+        """The column number of the error within its line, or None if its position isn't known."""
         place = self._position()
         column: int | None = vars(self).get("column", None if place is None else place.column)
         return column

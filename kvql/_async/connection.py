@@ -148,10 +148,12 @@ class AsyncConnection:
 
     @property
     def closed(self) -> bool:
+        """Whether the connection has been closed."""
         return self._client.closed
 
     @property
     def user(self) -> str:
+        """The name of the user that this connection runs statements as."""
         return self._client.user
 
     @property
@@ -191,6 +193,7 @@ class AsyncConnection:
     # ── statements ────────────────────────────────────────────────────────────────────────────────────────────────
 
     def cursor(self) -> AsyncCursor:
+        """Return a new cursor, which shares this connection's transaction."""
         self._check_open()
         return AsyncCursor(self)
 

@@ -37,6 +37,7 @@ class AsyncWatch:
 
     @property
     def closed(self) -> bool:
+        """Whether the watch has been closed."""
         return self._events.closed
 
     def __aiter__(self) -> AsyncWatch:

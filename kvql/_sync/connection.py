@@ -149,10 +149,12 @@ class Connection:
 
     @property
     def closed(self) -> bool:
+        """Whether the connection has been closed."""
         return self._client.closed
 
     @property
     def user(self) -> str:
+        """The name of the user that this connection runs statements as."""
         return self._client.user
 
     @property
@@ -192,6 +194,7 @@ class Connection:
     # ── statements ────────────────────────────────────────────────────────────────────────────────────────────────
 
     def cursor(self) -> Cursor:
+        """Return a new cursor, which shares this connection's transaction."""
         self._check_open()
         return Cursor(self)
 

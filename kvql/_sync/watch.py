@@ -38,6 +38,7 @@ class Watch:
 
     @property
     def closed(self) -> bool:
+        """Whether the watch has been closed."""
         return self._events.closed
 
     def __iter__(self) -> Watch:

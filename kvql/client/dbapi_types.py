@@ -51,11 +51,13 @@ def Timestamp(year: int, month: int, day: int, hour: int, minute: int, second: i
 
 
 def DateFromTicks(ticks: float) -> datetime:
+    """Return the local date for a Unix timestamp in seconds."""
     day = date.fromtimestamp(ticks)
     return Date(day.year, day.month, day.day)
 
 
 def TimeFromTicks(ticks: float) -> str:
+    """Return the local time of day for a Unix timestamp in seconds."""
     return datetime.fromtimestamp(ticks).time().isoformat()
 
 

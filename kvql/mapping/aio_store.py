@@ -164,12 +164,15 @@ class Store(AsyncPairs[V, K]):
         return self._keys()
 
     def keys(self, *, prefix: str = "") -> AsyncIterator[K]:
+        """Iterate over the keys that start with ``prefix``, using ``async for``."""
         return self._keys(prefix)
 
     def items(self, *, prefix: str = "") -> AsyncIterator[tuple[K, V]]:
+        """Iterate asynchronously over the pairs whose keys start with ``prefix``."""
         return self._items(prefix)
 
     def values(self, *, prefix: str = "") -> AsyncIterator[V]:
+        """Iterate asynchronously over the values whose keys start with ``prefix``."""
         return (value async for _, value in self._items(prefix))
 
     @property

@@ -516,9 +516,11 @@ class Store(Pairs[V, K], MutableMapping[K, V]):
         return KeysView(self) if self._replica is None else _CopiedKeys(self, calling_place())
 
     def items(self, *, prefix: str = "") -> ItemsView[K, V]:
+        """Return a view of the pairs whose keys start with ``prefix``."""
         return _Items(_Prefixed(self, prefix))
 
     def values(self, *, prefix: str = "") -> ValuesView[V]:
+        """Return a view of the values whose keys start with ``prefix``."""
         return _Values(_Prefixed(self, prefix))
 
     def _keys(self, prefix: str = "") -> Iterator[K]:
