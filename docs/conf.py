@@ -28,7 +28,6 @@ html_copy_source = False
 
 INDEXES = {
     "index": r"\w[\w/-]*",
-    "reference/upgrading": r"\.\./releases/[\d.]+",
     "reference/index": r"[\w-]+",
     "internals/index": r"[\w/-]+",
     "internals/adr/README": r"\d[\w-]+",

@@ -72,7 +72,8 @@ def page(pages: list[Page]) -> str:
             _table("Example", "Class", [_example_row(text) for texts in VARIANTS.values() for text in texts]),
             "## The source of a query\n",
             paragraph(
-                "Every query is a `Select`, and its `source` is None if it has no FROM clause. If a FROM clause only "
+                "Every query is a `Select`, and its `source` is None for a plain SELECT without FROM. "
+                "If a FROM clause only "
                 "joins tables with `JOIN … ON` or `LEFT JOIN … ON`, it is a single `Source` with `joins`. Call its "
                 "`in_full()` method to get the equivalent `Joined`."
             ),

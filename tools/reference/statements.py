@@ -27,7 +27,6 @@ PAGES: Final = (
     "slips",
     "transactions",
     "undo",
-    "erasing",
     "namespaces",
     "tables",
     "schemas",

@@ -70,6 +70,13 @@ def _item(name: str, text: str, shown: Iterable[str]) -> str:
 # ── functions ─────────────────────────────────────────────────────────────────────────────────────────────────────
 
 
+def _catalog_names() -> str:
+    """List the catalog functions by name only, because they are mostly called by tools."""
+    names = sorted(f"`{name}`" for entry in of_subject("catalog") for name in (entry["name"], *entry["also"]))
+    introduction = "To see a function's arguments and description, use the shell's help, as in `help format_type`."
+    return paragraph(introduction) + "\n" + paragraph(", ".join(names))
+
+
 def functions() -> str:
     entries = read_toml("functions.toml")
     with examples.connect() as connection:
@@ -78,7 +85,7 @@ def functions() -> str:
         )
         scalars = [
             f"### {_TITLES.get(subject) or subject[0].upper() + subject[1:]}\n\n{paragraph(text)}\n"
-            + _functions(connection, of_subject(subject))
+            + (_catalog_names() if subject == "catalog" else _functions(connection, of_subject(subject)))
             for subject, text in entries["subjects"].items()
         ]
         rows = _functions(connection, of_subject("rows"), ROWS)
@@ -241,6 +248,16 @@ def sqlstates() -> dict[str, str]:
     return {n: v for n, v in vars(errors).items() if n.isupper() and not n.startswith("_") and isinstance(v, str)}
 
 
+# These codes have no constant in ``kvql.errors``, so they have no entry in errors.toml.
+_UNNAMED_CODES = {
+    "08003": "`InterfaceError`: The connection, pool or store has been closed. Open a new one.",
+    "24000": "`InterfaceError`: The cursor or watch has been closed, so you need to create a new one. You get a "
+    "`ProgrammingError` with this code if you fetch rows without first executing a statement that returns them.",
+    "55006": "`OperationalError`: The statement needs a newer storage format, but the store still uses an older "
+    "release's format. Stop every process that has the store open, and [upgrade them all](upgrading.md).",
+}
+
+
 def error_codes() -> str:
     entries = read_toml("errors.toml")
     defined = sqlstates()
@@ -248,11 +265,12 @@ def error_codes() -> str:
         raise SystemExit(
             f"docs/reference/errors.toml and kvql/errors.py differ: {sorted(entries.keys() ^ defined.keys())}"
         )
-    rows = [
-        # the search of the site finds a number only if it is a heading
-        f"## {code}\n\n`{type(errors.error(code, '')).__name__}`: {entries[n]['means']} {entries[n]['remedy']}\n"
-        for n, code in sorted(defined.items(), key=lambda item: item[1])
-    ]
+    descriptions = {
+        code: f"`{type(errors.error(code, '')).__name__}`: {entries[name]['means']} {entries[name]['remedy']}"
+        for name, code in defined.items()
+    }
+    # the search of the site finds a number only if it is a heading
+    rows = [f"## {code}\n\n{text}\n" for code, text in sorted((descriptions | _UNNAMED_CODES).items())]
     return (
         HEAD
         + "# Errors\n\n"
@@ -263,6 +281,12 @@ def error_codes() -> str:
             "`kvql.Error`, and the code is in the `sqlstate` attribute. A statement that fails changes no rows, "
             "unless it makes several commits, as `UPDATE … BATCHES` does. The other exception is error 40003, after"
             " which a write may or may not have been committed."
+        )
+        + "\n"
+        + paragraph(
+            "In your own code, match on the error code instead of the message, whose wording can change in any "
+            "release. Some errors and notices also have a `reason`, which distinguishes cases that share a code. "
+            "The [Python API](python.rst) lists the values under `kvql.errors.Reason`."
         )
         + "\n"
         + "\n".join(rows)

@@ -90,5 +90,5 @@ _define_state(
 _define_state(
     UNREVIEWED,
     "Returns true for commits by a user with `max_unreviewed_rows` that no administrator has accepted yet. See "
-    "[Reviewing a user's work](limited-users.md#reviewing-a-users-work).",
+    "[Reviewing a user's work](users.md#reviewing-a-users-work).",
 )
