@@ -99,7 +99,7 @@ def test_each_statement_of_a_script_has_its_own_error(store: Redis, client: Any,
     done = preloaded.run([*command, "--continue"], capture_output=True, text=True, check=False)
     assert ":2:1: the value of key queue is a list" in done.stderr
     assert ":3:1: the value of key tags is a set" in done.stderr
-    assert "2 statements carried out, 2 failed" in done.stderr
+    assert "2 statements executed, 2 failed" in done.stderr
     assert client.mget("a", "b") == [b"2", b"2"]
 
     client.mset({"a": 1, "b": 1})

@@ -158,7 +158,7 @@ def test_a_child_with_two_references_is_erased_if_one_cascades(store, editor):
             editor text {editor} CONSTRAINT a REFERENCES people ON DELETE SET DEFAULT,
             author text CONSTRAINT b REFERENCES people ON DELETE CASCADE);
         INSERT INTO posts VALUES ('ann', 'ann'); DELETE FROM posts""")
-    assert "loses a reference" not in notices(store.first, PURGE)
+    assert "references to purged rows" not in notices(store.first, PURGE)
     assert store("SELECT count(*) FROM HISTORY OF posts") == [(0,)]
 
 

@@ -132,7 +132,7 @@ def test_a_change_shows_its_dry_run_first(console, admin):
 
 
 def test_namespaces_show_their_fields(console, admin):
-    expect(console[".field"].nth(1)).to_have_text("citytext9 different")
+    expect(console[".field"].nth(1)).to_have_text("citytext9 distinct")
     expect(console[".field"].nth(1).locator("rect")).to_have_count(9)
     admin.run('PUT a {"key": 1, "a \\"b": "x", "select": 2}', namespace="select")
     console.page.reload()

@@ -57,10 +57,10 @@ def test_summaries_cover_all_pairs_or_name_their_sample(sales, admin):
     for name, texts in {
         "day": ["text", f"{first} \u2013 {last}"],
         "year": ["integer", "2024 \u2013 2025"],
-        "region": ["text", "4 different"],
+        "region": ["text", "4 distinct"],
         "unit_price": ["integer", "5 \u2013 9,000"],
         "rating": ["integer · 90% NULL", "1 \u2013 3"],
-        "coupon": ["text · 75% NULL", "80 different"],
+        "coupon": ["text · 75% NULL", "80 distinct"],
         "customer.zip": ["integer", "10115 \u2013 10121"],
     }.items():
         expect(sales[f"[data-item='.{name}'] .muted"]).to_have_text(texts)
@@ -69,7 +69,7 @@ def test_summaries_cover_all_pairs_or_name_their_sample(sales, admin):
     admin.run("USE wide; INSERT INTO wide SELECT 'k' || n, n FROM generate_series(1, 100001) AS n")
     sales.page.reload()
     sales.ready().click("wide")
-    expect(sales[".fields .note"]).to_contain_text("From a random sample of")
+    expect(sales[".fields .note"]).to_contain_text("Based on a random sample of")
 
 
 def test_sorting_filtering_paging_and_saving_work_on_all_rows(sales, admin):
