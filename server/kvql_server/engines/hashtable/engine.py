@@ -221,14 +221,14 @@ class HashTableEngine:
         if sharing is not None:
             if not sharing.holds:
                 sharing.hold_late()
-            if self._folder.manifest.format < manifest.FORMAT:
+            if self._folder.manifest.format < manifest.READS:
                 transactions = list(map(self._in_folder_format, transactions))
         transactions = self.runner.before_commit(transactions)
         return self._wal.commit_many(transactions, relied)
 
     def commit_one(self, transaction: base.Transaction) -> CommitOutcome:
         """See ``management.Renewing``."""
-        if self.sharing is not None and self._folder.manifest.format < manifest.FORMAT:
+        if self.sharing is not None and self._folder.manifest.format < manifest.READS:
             transaction = self._in_folder_format(transaction)
         (transaction,) = self.runner.before_commit((transaction,))
         return self._wal.commit_one(transaction)
