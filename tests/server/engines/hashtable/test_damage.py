@@ -133,7 +133,7 @@ def test_damage_in_a_write_of_many_commits(open_folder: Opener, padding: int) ->
             inode.data[:] = data
             inode.data[at] ^= 4
             if number < 4:
-                with pytest.raises(base.Corrupted, match=rf"offset {start}, and .* valid: .* run kvql-server verify"):
+                with pytest.raises(base.Corrupted, match=rf"offset {start}, but .* valid, .* run kvql-server verify"):
                     open_folder("/store", files=disk)
                 assert inode.data[at] == data[at] ^ 4, "a refusal changes nothing"
                 continue

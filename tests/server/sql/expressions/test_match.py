@@ -34,9 +34,9 @@ def test_matches(pattern: str, insensitive: bool, text: str, expected: bool) -> 
         ("*", "no argument for repetition operator: *"),
         ("(?=x)", "invalid perl operator: (?="), (r"(a)\1", r"invalid escape sequence: \1"), ("\\", "trailing \\"),
         ("[b-a]", "invalid character class range: b-a"), ("a{1001}", "invalid repetition size: {1001}"),
-        ("(" + "é" * 200, "missing ): (" + "é" * 65 + "..."), (".{1000}" * 90, "pattern is too large"),
-        (r"\pL" * 10_000, "pattern is too large"), ("x{0,1000}" * 5000, "pattern is too large"),
-        ("x{99}" * 9000, "pattern is too large"),
+        ("(" + "é" * 200, "missing ): (" + "é" * 65 + "..."), (".{1000}" * 90, "the pattern is too large"),
+        (r"\pL" * 10_000, "the pattern is too large"), ("x{0,1000}" * 5000, "the pattern is too large"),
+        ("x{99}" * 9000, "the pattern is too large"),
     ],
 )  # fmt: skip
 def test_refusals(pattern: str, message: str, capfd: pytest.CaptureFixture[str]) -> None:

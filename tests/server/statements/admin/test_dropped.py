@@ -303,7 +303,7 @@ def test_two_creators_and_a_conflict(store: TimedStore) -> None:
     one, two = store.session(), store.session()
     one("BEGIN; GET a; PUT b 1")
     two("UPDATE a 2")
-    assert "key 'a' of namespace main changed" in one.refusal("COMMIT").message
+    assert "key 'a' in namespace main changed" in one.refusal("COMMIT").message
     one("BEGIN; SELECT count(*); PUT b 1")
     two("PUT c 2")
     assert "pairs of namespace main changed" in one.refusal("COMMIT").message
