@@ -189,7 +189,10 @@ class Threads:
 
         result: Future[T] = Future()
         self._calls.append((function, result))
-        return result.result()
+        try:
+            return result.result()
+        finally:
+            del result  # a cycle with the traceback of its exception would keep the job's layers open
 
     def serve(self) -> None:
         """Make the call for which the worker waits, if there is one."""
@@ -199,6 +202,7 @@ class Threads:
                 result.set_result(function())
             except BaseException as e:  # noqa: BLE001 - the worker raises it again
                 result.set_exception(e)
+                del result  # as in ``inside``
 
     def finish(self) -> None:
         """Serve the worker until its job has ended."""

@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator, Callable, Iterator, Sequence
-from concurrent.futures import Future
 from contextlib import asynccontextmanager, closing, suppress
 from functools import partial
 from typing import Final, TypeVar
@@ -132,19 +131,23 @@ class ServerHost:
         self._wal.log.skip(0, layer.revision)
 
     async def _in_worker(self, job: Callable[[], T]) -> T:
-        result: Future[T] = Future()
+        results: list[T] = []
+        failures: list[BaseException] = []
 
         def run() -> None:
             try:
-                result.set_result(job())
+                results.append(job())
             except BaseException as e:  # noqa: BLE001 - the caller raises it again
-                result.set_exception(e)
+                failures.append(e)
 
         await self._worker_ended()
         self._wal.check()
         self._store.threads.start(run)
         try:
             await self._worker_ended()
+            if failures:
+                raise failures[0]
+            return results[0]
         except asyncio.CancelledError:
             self._is_abandoned = True
             await self._worker_ended()
@@ -153,7 +156,8 @@ class ServerHost:
             if self._store.threads.is_busy:  # it must not outlive its files, even after a second interruption
                 self._is_abandoned = True
                 self._wal.finish_work()
-        return result.result()
+            # The traceback refers to this list. That cycle would keep deleted layers open, and so the disk full.
+            failures.clear()
 
     async def _worker_ended(self) -> None:
         while self._store.threads.is_busy:

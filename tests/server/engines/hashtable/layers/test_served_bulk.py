@@ -4,9 +4,10 @@ import asyncio
 import errno
 import random
 import threading
+import weakref
 
 import pytest
-from kvql_server.engines import base
+from kvql_server.engines import base, garbage
 from kvql_server.engines.base import Delete, Put, Transaction
 from kvql_server.engines.bulk import Bulk, SortedWrites
 from kvql_server.engines.columns.segments import Cache
@@ -150,6 +151,43 @@ async def test_it_can_be_cancelled():
     assert await values(engine.snapshot()) == BEFORE
     assert not engine._saver.unlisted()
     assert type(await commit_bulk(engine, lambda: None)) is int
+    engine.close_now()
+
+
+@pytest.mark.parametrize("failure", ["save", "write", "call", "cancellation"])
+async def test_a_failure_keeps_no_replaced_layer_open(failure):
+    """A deleted file takes disk space until it is closed, and a server collects old cycles only every ten minutes."""
+    disk = Disk()
+    engine = filled(disk, ManualClock())
+    engine.checkpoint()
+    commit(engine, Put("b", "unsaved", 1))
+    layers = weakref.WeakSet(engine._saver.stack.layers)
+
+    def refuse_layers(name, path):
+        if name == "write" and path.endswith(".kvt"):
+            raise OSError(errno.ENOSPC, "No space left on device")
+
+    def meanwhile():
+        disk.on_call = refuse_layers
+        if failure == "call":
+            raise OSError(errno.ENOSPC, "No space left on device")
+        if failure == "cancellation":
+            task.cancel()
+
+    async def attempt():
+        with pytest.raises((base.StoreFull, asyncio.CancelledError)):
+            await commit_bulk(engine, meanwhile)
+
+    if failure == "save":
+        disk.on_call = refuse_layers
+    with garbage.without_collector():
+        task = asyncio.ensure_future(attempt())
+        await task
+        disk.heal()
+        commit(engine, *[Delete("a", key) for key in BEFORE])
+        engine.checkpoint()
+        engine.tick()
+        assert not layers
     engine.close_now()
 
 
