@@ -1,5 +1,6 @@
 """A busy dict reads its folder without borrowing a connection, and gets the same results as with one."""
 
+import os
 import subprocess
 import sys
 from concurrent.futures import ThreadPoolExecutor
@@ -47,6 +48,33 @@ def test_it_sees_the_commit_of_another_process(store, tmp_path):
     program = "import kvql, sys\nwith kvql.open(sys.argv[1], namespace='things') as store: store['k'] = 'new'"
     subprocess.run([sys.executable, "-c", program, tmp_path / "store"], check=True)
     assert store["k"] == "new"
+
+
+@pytest.mark.skipif(not hasattr(os, "fork"), reason="this system can't fork")
+@pytest.mark.filterwarnings("ignore:.*use of fork:DeprecationWarning")
+def test_a_forked_child_does_not_read_the_tables_of_its_parent(store):
+    if (child := os.fork()) == 0:
+        status = 1
+        try:
+            assert store._kvql_backend.read_directly("k") is None
+            store["k"] += " and new"
+            status = 0
+        finally:
+            os._exit(status)
+    assert os.waitpid(child, 0)[1] == 0
+    assert store["k"] == "old and new"
+
+
+def test_ctrl_c_during_a_read_leaves_the_store_usable(store, monkeypatch):
+    def interrupt(*arguments):
+        raise KeyboardInterrupt
+
+    with monkeypatch.context() as patch, pytest.raises(KeyboardInterrupt):
+        patch.setattr(Statement, "run", interrupt)
+        store["k"]
+    with ThreadPoolExecutor(1) as other:
+        other.submit(store.set, "k", "new").result()
+    assert store._kvql_backend.read_directly("k") == [("k", "new")]
 
 
 def test_it_notices_that_a_table_has_replaced_the_namespace(store):

@@ -266,13 +266,14 @@ class Log:
 
     def write_through(self, data: bytes, revision: int) -> None:
         """Do the same as :meth:`append` and :meth:`sync`, but bypass the queue if no other record is waiting."""
-        if self.mode != "always" or self._queue or self._unsynced or self.failed is not None:
+        if self.mode != "always" or self._queue or self._unsynced or self._group is not None:
             self.append(data, revision)
             self.sync(revision)
             return
         segment = self.segment
         lock = self._lock
         with self._io_lock:
+            self.check()  # the log's thread may have emptied the queue, and then failed to write it
             try:
                 lock.check()
                 if lock.is_advisory:

@@ -4,6 +4,7 @@ import errno
 import os
 import signal
 import sys
+from contextlib import contextmanager
 
 import pytest
 from kvql_server.engines.disk.log import Log
@@ -84,6 +85,32 @@ def test_a_failed_sync_is_reported_and_the_log_is_repaired(store, commits, monke
     store["k"] = "new"
     assert [entry.value for entry in store.history("k")].count("unknown") == 1
     assert store["k"] == "new"
+
+
+def test_nothing_is_written_after_a_failure_in_the_thread_of_the_log(store, commits):
+    log = commits[0]
+    lock = log._io_lock
+
+    @contextmanager
+    def held_by_a_failing_flush():
+        log._io_lock = lock
+        log.fail(OSError(errno.EIO, "input/output error"))
+        with lock:
+            yield
+
+    log._io_lock = held_by_a_failing_flush()
+    with pytest.raises(kvql.Error, match="40003"):
+        store["k"] = "after a gap"
+    assert len(commits) == 2
+    assert store["k"] == "old"
+
+
+def test_a_record_does_not_overtake_an_open_group(store, commits):
+    log = commits[0]
+    log.begin_group()
+    log.append(b"first", log.synced_revision + 1)
+    log.write_through(b"second", log.synced_revision + 2)
+    assert log.end_group() == [b"first", b"second"]
 
 
 def test_a_short_write_is_not_confirmed(store, commits, monkeypatch):
