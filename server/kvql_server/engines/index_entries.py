@@ -159,9 +159,9 @@ class Index:
     """One index of a namespace."""
 
     __slots__ = (
-        "_distinct", "_forgotten", "_noted", "_recent", "bytes", "complete", "conversion", "definition", "duplicates",
-        "enforced", "entries", "is_kept", "is_stored", "name", "namespace", "pending", "searches", "term", "twice",
-        "unique", "users",
+        "_distinct", "_forgotten", "_last", "_noted", "_recent", "bytes", "complete", "conversion", "definition",
+        "duplicates", "enforced", "entries", "is_kept", "is_stored", "name", "namespace", "pending", "searches", "term",
+        "twice", "unique", "users",
     )  # fmt: skip
 
     def __init__(self, namespace: str, definition: Definition, revision: int) -> None:
@@ -198,6 +198,8 @@ class Index:
         """The newest revision in ``_recent``."""
         self._distinct: tuple[int, tuple[float, ...]] = 0, ()
         """The last result of ``distinct``, after the ``bytes`` at that time."""
+        self._last: tuple[str, Any, str | None] | None = None
+        """The key, value and term of the last write. The next write often changes the same row, as in a job queue."""
 
     def term_at(self, key: str, entry: Any) -> str | None:
         """Return the term of an entry of the engine. ``term`` is right only for a value with today's layout."""
@@ -210,8 +212,15 @@ class Index:
     def change(self, key: str, old: Any, new: Any, revision: int) -> int:
         """Record that a commit has changed a pair from the state ``old`` to ``new``; None means that the pair did not
         exist. Return by how many bytes the index has grown."""
-        before = None if old is None else self.term_at(key, old)
+        last = self._last if self.conversion is None else None  # with a conversion, terms depend on revisions too
+        if old is None:
+            before = None
+        elif last is not None and last[1] is old.value and last[0] == key:
+            before = last[2]
+        else:
+            before = self.term_at(key, old)
         after = None if new is None else self.term_at(key, new)
+        self._last = None if new is None or self.conversion is not None else (key, new.value, after)
         size = self.bytes
         if self.definition.has_several:
             self._change_several(key, before, after, revision)

@@ -122,7 +122,7 @@ def same(a: Any, b: Any) -> bool:
 def compare(a: Any, b: Any) -> int | None:
     """Return -1 if ``a`` is smaller than ``b``, 0 if they are equal and 1 if ``a`` is larger. Return None if one of
     them is NULL, or if they cannot be compared, such as a number and a text. NaN is larger than every number."""
-    if a is None or b is None or _class(type(a)) is not _class(type(b)):
+    if a is None or b is None or (type(a) is not type(b) and _class(type(a)) is not _class(type(b))):
         return None
     if type(a) is Json:
         return _compare_json(a, b)
