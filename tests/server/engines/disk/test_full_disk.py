@@ -60,7 +60,7 @@ def test_a_dropped_table_gives_way_only_when_the_disk_is_full(server, small_disk
         connection.executescript("DROP TABLE big; RESTORE NAMESPACE big; DROP TABLE big")
     fill_with_another_file(small_disk)
     wait_until(lambda: is_freed(small_disk), 60)
-    assert "the disk is full: removing dropped namespace big of admin early" in server.logs[-1].read_text()
+    assert "the disk is full: removing dropped namespace big (owned by admin) early" in server.logs[-1].read_text()
 
 
 async def test_pipelined_deletes_do_not_store_their_rows_in_the_spare_space(server, small_disk):

@@ -27,7 +27,7 @@ def test_a_failed_sync_stops_the_store() -> None:
     engine = on_a_layer(as_server("/store", files=disk))
     (revision,) = step(engine.commit_many([Transaction((), [Put("a", "k", 1)])]))
     disk.fail("sync", OSError(errno.EIO, "input/output error"))
-    with pytest.raises(base.OutcomeUnknown, match=r"log-00000002\.kvl failed"):
+    with pytest.raises(base.OutcomeUnknown, match=r"could not write to the log .*log-00000002\.kvl"):
         engine.sync(revision)
     disk.heal()
     assert engine.failed is not None

@@ -315,7 +315,7 @@ def test_damaged_history_is_reported_and_a_repair_drops_it(damage: str, tmp_path
     with pytest.raises(base.Corrupted, match=volume.file):
         step(history_of(engine))
     engine.close_now()
-    assert f"the history of 'a' begins at revision {volume.last}" in repaired(tmp_path)
+    assert f"the history of 'a' will begin at revision {volume.last}" in repaired(tmp_path)
     engine = opened(as_program, tmp_path, clock)
     assert oldest(engine) == volume.last and step(state_at(engine, last)) == present
     assert len(step(history_of(engine))) == last - volume.last + 1
@@ -408,5 +408,5 @@ def test_describe_shows_where_the_repaired_history_of_members_begins(tmp_path: P
         con.execute("VACUUM")
     assert described() == "the creation of the namespace"
     max(tmp_path.glob("*.kvh"), key=lambda path: path.stat().st_size).unlink()
-    assert "the history of 'qs/members' begins" in repaired(tmp_path)
+    assert "the history of 'qs/members' will begin" in repaired(tmp_path)
     assert described().startswith(f"revision {popped}, ")

@@ -160,7 +160,7 @@ async def test_messages_that_wait_count_as_memory_of_the_user() -> None:
     await budget.take(1_000_000)
     waiting = asyncio.create_task(budget.take(1_000_000))
     await asyncio.sleep(0)
-    with pytest.raises(Error, match="user ann uses"):
+    with pytest.raises(Error, match="memory limit for user ann"):
         await budget.take(1_000_000)
     budget.give_back(1_000_000)
     await waiting

@@ -24,7 +24,7 @@ def con():
 def test_specifiers_in_a_template(con, call, template, meant):
     with pytest.warns(DoubtWarning, match="%Y"):
         [notice] = con.execute(f"SELECT {call}, {template}) FROM t").notices
-    assert con.execute(f"SELECT {notice.hint.rpartition('write ')[2]} FROM t").fetchall() == [(meant,)]
+    assert con.execute(f"SELECT {notice.hint.rpartition('use ')[2]} FROM t").fetchall() == [(meant,)]
 
 
 def test_a_repeated_statement_checks_each_template(con):

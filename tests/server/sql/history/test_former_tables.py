@@ -118,7 +118,7 @@ def test_a_former_table_without_that_history_is_an_error(store):
     source = created(store)
     store("ALTER NAMESPACE t SET (history = '0s'); DELETE FROM t; ALTER TABLE t RENAME TO old")
     error = store.first.refusal(f"SELECT * FROM {source}")
-    assert (error.sqlstate, "was called t" in error.hint) == ("72000", True)
+    assert (error.sqlstate, "was named t" in error.hint) == ("72000", True)
 
 
 def test_a_view_never_reads_an_earlier_table(store):

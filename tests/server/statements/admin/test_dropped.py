@@ -306,7 +306,7 @@ def test_two_creators_and_a_conflict(store: TimedStore) -> None:
     assert "key 'a' in namespace main changed" in one.refusal("COMMIT").message
     one("BEGIN; SELECT count(*); PUT b 1")
     two("PUT c 2")
-    assert "pairs of namespace main changed" in one.refusal("COMMIT").message
+    assert "pairs in namespace main changed" in one.refusal("COMMIT").message
     one("BEGIN; RESTORE NAMESPACE main AS old")
     two("RESTORE NAMESPACE main AS old")
     assert one.refusal("COMMIT").sqlstate == "40001"

@@ -40,7 +40,7 @@ def test_its_range(con):
         assert refusal(con, f"ALTER NAMESPACE pages SET ({LAG} = {wrong})").sqlstate == "22023"
     assert lag_of(con, "pages") == "1 minute"
     hint = refusal(con, f"ALTER NAMESPACE pages SET ({LAG} = 1)").hint
-    con.execute(f"ALTER NAMESPACE pages SET ({hint.removeprefix('write ')})")
+    con.execute(f"ALTER NAMESPACE pages SET ({hint.removeprefix('for example, ')})")
     con.execute(f"ALTER NAMESPACE pages SET ({LAG} = NULL)")
     assert lag_of(con, "pages") is None
 

@@ -213,4 +213,4 @@ def test_a_moved_row_is_neither_doubled_nor_emptied(bank: Store) -> None:
 @pytest.mark.parametrize("scaling", ["100 * bal", "coalesce(bal, 0) * 100", "bal * 100 WHERE bal IS NOT NULL"])
 def test_each_spelling_of_a_new_unit_gets_its_notice(bank: Store, scaling: str) -> None:
     undo = bank.happen(f"UPDATE a SET bal = {scaling}")
-    assert "had converted bal" in said(bank, f"INSERT INTO a VALUES (9, 500); {undo}")[0]
+    assert "rescaled bal" in said(bank, f"INSERT INTO a VALUES (9, 500); {undo}")[0]
