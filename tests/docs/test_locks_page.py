@@ -65,7 +65,7 @@ def test_a_conflict_names_the_row_by_its_primary_key(tmp_path):
         bob.execute("SELECT n FROM stock WHERE id = 1").fetchall()
         ann.execute("UPDATE stock SET n = 9 WHERE id = 1")
         bob.execute("UPDATE stock SET n = 9 WHERE id = 2")
-        with pytest.raises(kvql.Error, match=r"row \(id\)=\(1\) of table stock changed"):
+        with pytest.raises(kvql.Error, match=r"row \(id\)=\(1\) in table stock changed"):
             bob.commit()
 
 

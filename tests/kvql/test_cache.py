@@ -64,7 +64,7 @@ def test_a_namespace_that_does_not_evict_is_refused(tmp_path):
 
 def test_a_new_cache_warns_if_it_takes_over_the_namespace_in_the_url(tmp_path):
     url = f"kvql+file:{tmp_path}?ns=shop"
-    with pytest.warns(kvql.DoubtWarning, match='namespace shop, .* can be evicted.*\nHINT: .*namespace="cache"'):
+    with pytest.warns(kvql.DoubtWarning, match='namespace shop .* can be evicted.*\nHINT: .*namespace="cache"'):
         kvql.Cache(url).close()
 
 

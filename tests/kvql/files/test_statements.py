@@ -28,7 +28,7 @@ def test_a_file_needs_no_quotes(load: Importer) -> None:
     assert rows(load, "FROM data/Sales.csv") == [(1, 5)]
     assert rows(load, "SELECT sales.n, b.n FROM ./data/Sales.csv JOIN data/Sales.csv b USING (id)") == [(5, 5)]
     assert len(rows(load, "SUMMARIZE data/Sales.csv")) == 2
-    assert "in single quotes: 'my sales.csv'" in refusal(load, 'FROM "my sales.csv"')
+    assert "in single quotes after FROM: 'my sales.csv'" in refusal(load, 'FROM "my sales.csv"')
 
 
 def test_names_with_dots_keep_their_meaning(load: Importer) -> None:

@@ -129,7 +129,7 @@ def test_rejected_rows_have_their_text_and_line(load: Importer, end: str) -> Non
     lines = ["key,value", 'a,"1', '2"', "b", "", 'c,"x"y', "d,2,3", "e,5", "a,6", ",7"]
     done = load(end.join(lines))
     assert done.pairs == {"a": f"1{end}2", "e": "5"}
-    assert "5 rows were rejected, such as line 4: 22023 1 cell, but the header has 2" in done.notices
+    assert "5 rows were rejected, such as line 4: 22023 found 1 cell, but the header has 2" in done.notices
     assert [(row["line"], row["text"]) for row in load.rejected()] == [(n, lines[n - 1]) for n in (4, 6, 7, 9, 10)]
 
 

@@ -32,7 +32,7 @@ def test_a_frozen_program_must_be_built_again(monkeypatch):
 
 
 def test_a_missing_module_is_explained_by_the_name_of_its_package():
-    message = r"^this needs the package grpcio; .*pip install grpcio$"
+    message = r"^this requires the grpcio package; .*pip install grpcio$"
     with pytest.raises(ModuleNotFoundError, match=message), packages.needed_for("this"):
         raise ModuleNotFoundError(name="grpc")
 

@@ -207,7 +207,7 @@ def test_a_condition_can_only_read_a_with_query_without_strict(stores):
     text = "WITH customers AS (SELECT 4 AS id, 7 AS tenant) SELECT count(*) FROM orders"
     condition = "id IN (SELECT id FROM customers WHERE tenant = 7)"
     assert answer(stores[0], confined(text, condition))[1] == [(3,)]
-    with pytest.warns(kvql.DoubtWarning, match="in WITH"):
+    with pytest.warns(kvql.DoubtWarning, match='WITH query "customers" hides a table'):
         assert answer(stores[0], confined(text, condition, strict=False))[1] == [(1,)]
 
 

@@ -44,7 +44,7 @@ def test_replace_takes_lists_and_leaves_the_original():
         (lambda: QUERY.replace(items=[ast.Star()]), "not a tuple of Star; use kvql.ast.Item(expression)"),
         (lambda: QUERY.replace(items=ast.Item(ast.Star())), "pass a tuple"),
         (lambda: QUERY.source.replace(namespace="t"), "use kvql.ast.Name(text)"),
-        (lambda: QUERY.transform(lambda node: None), "return its argument to keep it"),
+        (lambda: QUERY.transform(lambda node: None), "to leave a node unchanged, return it"),
         (lambda: QUERY.transform(lambda n: ast.Star() if type(n) is ast.Name else n), "Source.namespace must be Name"),
         (lambda: QUERY.find("Column"), "such as kvql.ast.Column"),
         (lambda: kvql.unparse("SELECT 1"), "use kvql.unparse(kvql.parse(text))"),

@@ -141,21 +141,21 @@ def test_all_other_answers_mean_no(prompt: Terminal, answer: str) -> None:
         ("LET least = 1; DELETE FROM main WHERE value >= :least;", "this deletes all 3 pairs of main. Continue? [y/N]"),
         ("LET then = now() - 1d; RESTORE FROM main AS OF TIMESTAMP :then;", "an earlier state with 0 pairs. Continue?"),
         ("EXPLAIN ANALYZE DELETE FROM main;", "this deletes all 3 pairs of main. Continue? [y/N]"),
-        ("DROP NAMESPACE main;", "this drops main and deletes all 3 pairs of it. Continue? [y/N]"),
+        ("DROP NAMESPACE main;", "this drops main and deletes all 3 pairs in it. Continue? [y/N]"),
         (
             "DROP NAMESPACE main PURGE;",
-            "this drops main and deletes all 3 pairs of it; that cannot be undone. Continue? [y/N]",
+            "this drops main and deletes all 3 pairs in it; that cannot be undone. Continue? [y/N]",
         ),
         (
             "ALTER NAMESPACE main SET (history = '0s'); DROP NAMESPACE main;",
-            "pairs of it; that cannot be undone. Continue? [y/N]",
+            "pairs in it; that cannot be undone. Continue? [y/N]",
         ),
         ("BEGIN; USE new; PUT a 1; DELETE FROM new WHERE value = 1;", "this deletes the only pair of new (ROLLBACK"),
         (
             "BEGIN; DROP NAMESPACE main;",
-            "this drops main and deletes all 3 pairs of it (ROLLBACK undoes it). Continue?",
+            "this drops main and deletes all 3 pairs in it (ROLLBACK undoes it). Continue?",
         ),
-        ("BEGIN; DROP NAMESPACE main PURGE;", "all 3 pairs of it; after COMMIT that cannot be undone. Continue? [y/N]"),
+        ("BEGIN; DROP NAMESPACE main PURGE;", "all 3 pairs in it; after COMMIT that cannot be undone. Continue? [y/N]"),
         (
             "BEGIN; DELETE a; DELETE FROM main;",
             "this deletes all 2 pairs of main (ROLLBACK undoes it). Continue? [y/N]",
@@ -197,7 +197,7 @@ def test_the_running_time_is_shown_while_the_pairs_are_counted() -> None:
 def test_purge_after_drop(terminal: Open) -> None:
     t = opened(terminal)
     t.keys("DROP NAMESPACE main;\r")
-    t.wait_for("this drops main and deletes all 3 pairs of it. Continue? [y/N]")
+    t.wait_for("this drops main and deletes all 3 pairs in it. Continue? [y/N]")
     t.keys("y\r")
     t.wait_for("RESTORE NAMESPACE main")
     t.keys("DROP NAMESPACE main PURGE;\r")

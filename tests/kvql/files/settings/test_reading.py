@@ -57,7 +57,7 @@ def test_what_older_yaml_reads_differently_is_named(load):
     ("a.properties", "a=C:\\data", "C:data", "dropped, as in Java: a (line 1)"),
     ("a.properties", "\na title: b", "title: b", "read as settings: a (line 2)"),
     ("a.properties", b"a=gr\xfcn", "grün", "ISO-8859-1"),
-    ("a.json", '{"a": {"b": 1, "b": 2}}', {"b": 2}, "last value: b"),
+    ("a.json", '{"a": {"b": 1, "b": 2}}', {"b": 2}, "last value of each duplicate key is kept: b"),
     ("a.json", '{"a": 1e3}', 1000, "1e3 becomes 1000"),
 ])  # fmt: skip
 def test_a_change_is_named(load, name, content, value, named):

@@ -61,8 +61,8 @@ def test_documents_survive(load, form):
 
 def test_a_shell_reads_an_env_file_or_the_key_is_named(load):
     pairs = {"a": "${HOME} `x`\n\\n", "b": "it's \"\\", "c": "'$HOME"}
-    with pytest.warns(DoubtWarning, match="a part of: c"):
-        assert "which would change: a\n" in export(load, pairs, "env")
+    with pytest.warns(DoubtWarning, match="part of these settings: c"):
+        assert "which would change these settings: a\n" in export(load, pairs, "env")
     printed = subprocess.check_output(["sh", "-c", '. ./a.env; printf %s "$a$b"'], cwd=load.folder, text=True)
     assert printed == pairs["a"] + pairs["b"]
 
