@@ -79,8 +79,8 @@ def _duration(operand: ast.Operand, bound: Parameters, clause: str) -> timedelta
         with suppress(errors.Error):  # the error below has the position
             value = parse_interval(value)
     if not isinstance(value, timedelta) or value < timedelta(0):
-        need = "that is not negative" if isinstance(value, timedelta) else "with a unit"
-        message = f"{clause} requires a duration {need}"
+        need = "a non-negative duration" if isinstance(value, timedelta) else "a duration with a unit"
+        message = f"{clause} requires {need}"
         hint = f"use {clause} 5s, or pass the string '5s' or {bound.hint('a timedelta', 'an INTERVAL')}"
         raise errors.error(errors.INVALID, message, hint=hint, span=operand.span)
     return value

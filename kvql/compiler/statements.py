@@ -201,7 +201,7 @@ def _compile(statement: ast.Statement, bound: Parameters) -> pb.Request:
             return administration.request(statement, bound)
 
 
-_SEVERAL: Final = "pass several statements to executescript, or parse one with kvql.parse_statement"
+_SEVERAL: Final = "to run several statements, use executescript; to parse a single one, use kvql.parse_statement"
 _SCRIPTED: Final = {
     ast.Let: ("LET", "pass the value as a parameter"),
     ast.SourceFile: ("SOURCE", "to run a file, use kvql run FILE TARGET"),

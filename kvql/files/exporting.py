@@ -410,7 +410,7 @@ class _Export:
 
     def _note_losses(self, changes: list[str]) -> None:
         if self._expiring:
-            changes.insert(0, f"{counted(self._expiring, 'pair')} would lose the TTL")
+            changes.insert(0, f"{counted(self._expiring, 'pair')} would no longer expire")
         if changes:
             self.notices.append(
                 Notice(f"importing this file would not restore the data exactly: {'; '.join(changes)}", _EXACT)

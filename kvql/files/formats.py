@@ -174,4 +174,4 @@ def doubts(
     if len(names()) != 1:
         return []
     message = f"{source.name} was assumed to be a CSV file, but it has only one column"
-    return [Notice(message, "if that is right, " + add_format(CSV), errors.DOUBT)]
+    return [Notice(message, "to confirm that it is a CSV file, " + add_format(CSV), errors.DOUBT)]

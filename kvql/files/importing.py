@@ -228,7 +228,7 @@ class _Import:
         if not self._target.declared or len(self._findings.types) != len(self._target.declared):
             return None
         insert = f"INSERT INTO {sql_table(self._target.name)} SELECT * FROM {quote(self._source.name)}"
-        return f"to fill the columns by their positions, write {insert}"
+        return f"to match the columns by position, use {insert}"
 
     def _state(self, writer: Writer, error: Error) -> str:
         """Say what an IMPORT that has failed leaves behind, and how to go on."""

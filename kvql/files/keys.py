@@ -220,7 +220,7 @@ def note_dotted(names: Sequence[str], findings: Findings) -> None:
     dotted = [name for name in names if "." in name and all(map(str.isidentifier, name.split(".")))]
     if dotted:
         message = f"the name of column {short(dotted[0])} contains a dot"
-        message += f", and so do {len(dotted) - 1:,} more" if len(dotted) > 2 else ""
+        message += f", as do {len(dotted) - 1:,} other column names" if len(dotted) > 2 else ""
         notice = Notice(message, f"in a query, put the name in double quotes: {short(quoted(dotted[0]))}")
         findings.note_columns([ColumnNotice(tuple(dotted), notice)])
 

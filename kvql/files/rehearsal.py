@@ -66,7 +66,8 @@ class Rehearsal:
         if len(self._keys) > _NAMED_MAX:
             named.append(f"and {len(self._keys) - _NAMED_MAX:,} more")
         message = f"{counted(len(self._keys), f'existing {noun}')} would be overwritten: {', '.join(named)}"
-        return [Notice(message, "to see the changes, run BEGIN, the IMPORT, SHOW DIFF TRANSACTION and ROLLBACK")]
+        hint = "to preview the changes, run the IMPORT in a transaction, followed by SHOW DIFF TRANSACTION and ROLLBACK"
+        return [Notice(message, hint)]
 
     def _flush(self) -> None:
         if self._upserts:

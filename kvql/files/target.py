@@ -159,7 +159,7 @@ class Target:
         found = reading.read(self._session, self.name)
         self._add(creation.comment_steps(wanted, found))
         if different := list(comparison.sequence_differences(wanted, found)):
-            self._findings.note(f"table {self.name} differs from the file in: {listed(different)}")
+            self._findings.note(f"these parts of table {self.name} do not match the file: {listed(different)}")
 
     def _add(self, steps: Mapping[str, Step]) -> None:
         """Run the statements for further parts of the table, and warn of those that fail."""
@@ -173,7 +173,7 @@ class Target:
                     raise
                 message = f"could not add {part} to table {self.name}: {e.message}"
                 rules = "" if step.dialect is KVQL else f"PRAGMA rules = {step.dialect.name}; "
-                self._findings.warn(message, f"to add it later: {rules}{unparse(step.statement)}")
+                self._findings.warn(message, f"to add it later, run: {rules}{unparse(step.statement)}")
 
     def highest_generated(self) -> int:
         """Return the highest key that looks like a generated one, as a number. It is 0 if there is no such key."""

@@ -146,7 +146,7 @@ def _element(statement: ast.Statement) -> tuple[ast.Name, ast.FieldDef | ast.Con
                 return table, changed(column, sequence=None)
         case ast.Alter("TABLE", table, (ast.Alteration("ADD_CONSTRAINT", constraints=(constraint,)),)):
             return table, constraint
-    raise ValueError("the statement declares no part of a table")
+    raise ValueError("the statement is not part of a table definition")
 
 
 def _subject(definition: Definition, comment: ast.CommentOn) -> Commented:
@@ -157,12 +157,12 @@ def _subject(definition: Definition, comment: ast.CommentOn) -> Commented:
         return Commented(TABLE)
     if comment.kind in (COLUMN, CONSTRAINT, INDEX) and comment.part is not None:
         return Commented(comment.kind, comment.part.text)
-    raise ValueError("the comment is not about a part of a table")
+    raise ValueError("the comment is not part of a table definition")
 
 
 def _check_table(definition: Definition, table: ast.Name) -> None:
     if table.text != definition.name:
-        raise ValueError("the statement is about another table")
+        raise ValueError("the statement refers to a different table")
 
 
 def _text(operand: ast.Operand | None) -> str:

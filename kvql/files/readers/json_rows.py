@@ -387,8 +387,8 @@ class JsonRows:
         if self._shape.path and self._options.path is None:
             others = f"; ignored: {listed([short(name) for name in self._left_out])}" if self._left_out else ""
             hint = "to read a different member, " + add_option("path", "…")
-            hint += "; for one row per member, " + with_option("path", "")
-            hint += "; for one document, " + with_option("layout", "record")
+            hint += "; for one row per member, use " + with_option("path", "")
+            hint += "; for one document, use " + with_option("layout", "record")
             note(f"reading rows from the JSON member {quote(short('.'.join(self._shape.path)))}{others}", hint)
         if (doubt := self._shape.doubt) is not None:
             note(_DOUBTS[self._shape.layout][0], f"{_DOUBTS[doubt][1]}, " + add_option("layout", doubt.name.lower()))

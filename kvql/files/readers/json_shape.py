@@ -205,7 +205,7 @@ def _wrapped(survey: _Survey, path: tuple[str, ...] = ()) -> Shape | None:
         paths = [quote(short(".".join((*path, name)))) for name in survey.arrays]
         hint = "choose one: " + with_option("path", ".".join((*path, survey.arrays[0])))
         hint += "; for one row per member, " + add_option("path", "")
-        hint += "; for one document, " + with_option("layout", "record")
+        hint += "; for one document, use " + with_option("layout", "record")
         raise errors.error(errors.INVALID, f"the file has several arrays of rows: {listed(paths)}", hint=hint)
     return Shape(Layout.ARRAY, (*path, survey.arrays[0])) if survey.arrays else None
 

@@ -329,11 +329,11 @@ class Survey:
             example = seen.example({Spelling.DOT_THREE})
             message = f"the dot in column {short(name)} is read as a decimal point, as in {example}"
             clause = add_option("decimal", ",", None if self._has_one_mark else name)
-            self._note(name, "mark", message, "if it separates thousands, " + clause)
+            self._note(name, "mark", message, "if the dot is a thousands separator, " + clause)
         if seen.rules.options.decimal is None and (marked := spellings & _MARKED[mark or "."]):
-            what = "a decimal comma" if mark == "," else "a decimal point, and commas between thousands"
+            what = "a decimal comma" if mark == "," else "commas as thousands separators"
             message = f"column {short(name)} is read with {what}, as in {seen.example(marked)}"
-            self._note(name, "mark", message, "if this is wrong, " + add_option("types", "text", name))
+            self._note(name, "mark", message, "to read the column as text, " + add_option("types", "text", name))
         if mark is not None and spellings - {Spelling.WHOLE}:
             self._findings.options.setdefault("decimal", mark)
         thousands = {Spelling.DOT_THREE, Spelling.DOTS} if mark == "," else {Spelling.COMMA_THREE, Spelling.COMMAS}
@@ -380,7 +380,7 @@ class Survey:
         if unit := max(seen.units, default=""):
             self._note(name, "unit", f"column {short(name)} is read without the {unit}, as in {seen.units[unit]}", hint)
         if seen.rules.options.decimal is None and (marked := seen.spellings & _MARKED[mark or "."]):
-            what = "a decimal comma" if mark == "," else "commas between thousands"
+            what = "a decimal comma" if mark == "," else "commas as thousands separators"
             self._note(name, "unit", f"column {short(name)} is read with {what}, as in {seen.example(marked)}", hint)
 
     def _missing(self, name: str, seen: _Counts) -> frozenset[str]:

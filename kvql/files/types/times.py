@@ -53,13 +53,11 @@ class Times(NamedTuple):
         form = self.form._replace(spelling=TIMES_AS_WRITTEN)
         if is_for_query:
             return Times(form)
-        notice = f"the dates or times in column {short(name)} are kept as written"
+        notice = f"the dates or times in column {short(name)} keep their original format"
         hint = "to convert them to ISO 8601, " + add_option("date_format", AUTOMATIC, None if is_alone else name)
         if self.is_sorted:
-            return Times(
-                form, notice=f"{notice}; once they are stored, comparisons must use the same format", hint=hint
-            )
-        return Times(form, notice=f"{notice}, and do not sort chronologically", hint=hint, is_doubtful=True)
+            return Times(form, notice=f"{notice}, so queries on the imported data must use that format too", hint=hint)
+        return Times(form, notice=f"{notice}, so they do not sort chronologically", hint=hint, is_doubtful=True)
 
     def with_zeros(self, name: str) -> Times:
         """Return the decision that only adds leading zeros, which the cells of CSV files and sheets always get."""

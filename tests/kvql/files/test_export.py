@@ -265,7 +265,7 @@ def test_json_says_what_it_loses(client: Client) -> None:
     fill(client, {"a": 1.5, "b": b"x", "c": Decimal(5)})
     fill(client, {"d": 1}, "TTL 1h")
     types = "FLOAT becomes DECIMAL, BYTES becomes TEXT, DECIMAL becomes INTEGER"
-    assert copied(client, "a.jsonl") == [f"1 pair would lose the TTL; value types would change: {types}"]
+    assert copied(client, "a.jsonl") == [f"1 pair would no longer expire; value types would change: {types}"]
     client.run("CREATE NAMESPACE shop (a integer) WITH (max_keys = 5)")
     lost = "this file format does not preserve the table's options (max_keys) or column definitions (a)"
     assert told(client, "EXPORT shop TO 'a.json'") == [lost]

@@ -22,10 +22,14 @@ def table(cells: str) -> str:
         (".75|-.5| 3 ", [D("0.75"), D("-0.5"), 3], ""),
         ("+1.5|−2", [D("1.5"), -2], ""),
         ("1,200.50|3", [D("1200.50"), 3], ""),
-        ("1,200,300|4,500", [1200300, 4500], "commas between thousands"),
+        ("1,200,300|4,500", [1200300, 4500], "commas as thousands separators"),
         ("1'200|1 300", [1200, 1300], ""),
         ("12,50|1.200,5|1.300", [D("12.50"), D("1200.5"), 1300], "is read with a decimal comma"),
-        ("1.200|15", [D("1.200"), 15], "if it separates thousands, write IMPORT FROM 'a.csv' WITH (decimal = ',')"),
+        (
+            "1.200|15",
+            [D("1.200"), 15],
+            "if the dot is a thousands separator, write IMPORT FROM 'a.csv' WITH (decimal = ',')",
+        ),
         ("TRUE|false|True|NA", [True, False, True, None], "read as NULL"),
         (r"1|NA|NULL|\N|#N/A", [1, None, None, None, None], "4 cells in column c are read as NULL, such as 'NA' on"),
     ],
@@ -154,7 +158,7 @@ def test_declared_fields_decide(load: Importer) -> None:
 
 def test_other_names_than_the_tables_get_a_hint_that_works(load: Importer) -> None:
     load.con.execute("CREATE TABLE main (id integer PRIMARY KEY, name text)")
-    _, _, hint = load.fails("Member No,Full Name\n1,Ann\n").partition("by their positions, write ")
+    _, _, hint = load.fails("Member No,Full Name\n1,Ann\n").partition("by position, use ")
     load.con.execute(hint)
     assert load.con.execute("SELECT * FROM main").fetchall() == [(1, "Ann")]
     assert "positions" not in load.fails("id,name,other\n2,Bob,x\n")

@@ -70,7 +70,7 @@ class Follower:
             if not has_grown:
                 self._check_last_commit()
         except _GONE:
-            logger(__name__).info("the log does not continue at revision %d; reloading the store", self.revision)
+            logger(__name__).info("the log has a gap at revision %d; reloading the store", self.revision)
             return self._load()
         return True
 

@@ -51,13 +51,13 @@ def _value(name: str, given: Any, shown: str) -> float:
     except ValueError:
         pass
     what = (
-        "bytes, such as 1000000 or 256MB"
+        "a size such as 1000000 or 256MB"
         if is_size
-        else "seconds greater than 0"
+        else "a positive number of seconds"
         if is_time
-        else "writes greater than 0"
+        else "a positive number of writes"
     )
-    raise errors.error(errors.INVALID, f"invalid value for {shown}: {given!r} is not a number of {what}")
+    raise errors.error(errors.INVALID, f"invalid value for {shown}: expected {what}, got {given!r}")
 
 
 def advised(error: errors.Error) -> errors.Error:

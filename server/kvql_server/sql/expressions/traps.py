@@ -44,7 +44,7 @@ _ZONE: Final = WarningNotice(
     "for a local time, include the offset, as in '2026-07-01 12:00+02'; if you mean UTC, add ::timestamptz",
 )
 _BLANK: Final = WarningNotice(
-    "the default '{}' is stored as an object, but other pairs have arrays", "for an array, use '[]'"
+    "the default '{}' is stored as an object, but other rows contain arrays", "to store an empty array, use '[]'"
 )
 _WITHOUT_ZONE: Final = lazy_pattern(r"[0-9-]{10}[T ][0-9:.]+")
 

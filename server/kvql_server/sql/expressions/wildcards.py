@@ -68,7 +68,7 @@ def note_skipped(skipped: Skipped, steps: Steps, wild: str | int) -> None:
     """Note that the value at ``steps`` is not of the kind that the next step, ``wild``, goes through."""
     if (wild, steps) not in skipped.doubts:
         kind = "an array" if wild == EACH else "an object"
-        message = f"{short(shown(steps)) or 'a value'} was skipped where it is not {kind}"
+        message = f"{short(shown(steps)) or 'a value'} was skipped in rows where it is not {kind}"
         hint = "[*] and FOR work on arrays; for objects, use .*, as in packages.*.url and FOR p IN packages.*"
         skipped.doubts[wild, steps] = WarningNotice(message, hint)
 

@@ -325,8 +325,9 @@ def _refusal(builder: Builder, suspect: Suspect, why: str) -> Error:
         suggestion = short(shown(suspect.field.in_items))
         near = phrases.DID_YOU_MEAN.format(suggestion)
     if suspect.variable and not wild_depths(steps):
-        of_item = f"for a field of the item, use {short(shown((suspect.variable, *steps)))}"
-        hint = f"{of_item}; for a field of the document, {near or field}"
+        of_item = f"if you mean the current item's field, use {short(shown((suspect.variable, *steps)))}"
+        of_document = near or f"use {field}"
+        hint = f"{of_item}; otherwise, {of_document}"
     elif near is None:
         hint = f"if the name is correct, use {field}"
     elif phrases.is_question(near):

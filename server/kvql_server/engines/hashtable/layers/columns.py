@@ -251,14 +251,14 @@ def check(layer: Layer, part: Part, blocks: Sequence[tuple[list[str], list[Entry
     gone = _bits([at for at, entry in enumerate(entries) if entry is GONE], len(keys))
     counts = bytes([len(some) for some, _ in blocks])
     if (bytes(layer.piece(listing.keys)), listing.counts, listing.gone) != (joined_keys(keys), counts, gone):
-        raise Damaged(layer.path, part.columns, "the keys of the columns do not match the blocks")
+        raise Damaged(layer.path, part.columns, "the columnar data and the row data have different keys")
     paths = [steps for steps, _ in listing.columns]
     found = dict(zip(paths, inside(texts_of(values), paths), strict=True))
     for steps, offset in listing.columns:
         pieces = found[steps] if steps else plain_pieces(values)
         column = offset and layer.decoded(offset, lambda data: Packed.decode(data, len(keys)))
         if column and not (pieces is not None and column.has(pieces)):
-            raise Damaged(layer.path, offset, f"the column {'.'.join(('value', *steps))} does not match the pairs")
+            raise Damaged(layer.path, offset, f"the column {'.'.join(('value', *steps))} does not match the row data")
     for steps in listing.complete:
         if any((*steps, name) not in found for name in members(found.get(steps, [NO_PIECE]), lambda _: 1 << 30)[0]):
             raise Damaged(layer.path, part.columns, "a stored field is missing from the list of columns")

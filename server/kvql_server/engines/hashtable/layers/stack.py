@@ -124,7 +124,7 @@ class Stack:
                 self.put(section.name, Stored(section.totals, section.revision, levels))
         except LookupError:
             raise Damaged(
-                holder.path, holder.directory_at, "the layer's directory refers to a part that does not exist"
+                holder.path, holder.directory_at, "the file's index refers to a section that does not exist"
             ) from None
 
     def _slice(self, mapped: MappedSlice) -> Slice:
@@ -254,7 +254,7 @@ def _batches(layers: Sequence[Layer], after: int) -> Iterator[list[Layer]]:
         batch.append(layer)
         if layer.is_old or layer.directory.before is not None:
             if layer.directory.after != after:
-                raise Damaged(layer.path, layer.directory_at, f"the layer does not continue from revision {after}")
+                raise Damaged(layer.path, layer.directory_at, f"expected the file to start after revision {after}")
             yield batch
             batch, after = [], layer.directory.revision
 

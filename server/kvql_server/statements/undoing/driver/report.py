@@ -159,7 +159,7 @@ class _FlaggedPairs:
         code = STILL_WRONG if self.evident.count else DOUBT
         columns = tally.by_column if tally.count > NAMED_MAX else ""  # otherwise the list itself names every field
         if section.group is Group.SAVED_AGAIN:
-            hint = "these values are restored; check them only if a later write was meant to set them"
+            hint = "these values were restored; review them if a later write saved the same values on purpose"
             return Notice(f"{pairs}{columns}: {tally}", hint, code)
         hint = "check these values; you can see their earlier versions with HISTORY OF"
         return Notice(f"{pairs} may still be wrong{columns}: {tally}", hint + self._counters(), code)

@@ -366,7 +366,7 @@ class Selection:
         """Point out earlier undos, because a condition such as ``user = 'admin'`` easily matches them by accident."""
         numbers = ", ".join(map(str, sorted(self._undos)[-_UNDOS_NAMED:]))
         message = f"the condition matches {counted(len(self._undos), 'earlier undo')}"
-        effect = "the commits that an undo reverted take effect again, unless they match too"
+        effect = "reverting an undo reapplies the original commits, unless they also match"
         return Notice(f"{message}; {effect}", f"to leave an undo in place, exclude it: revision NOT IN ({numbers})")
 
     def _of_origins(self) -> Notice:

@@ -197,5 +197,5 @@ async def _dropped_columns(commits: Commits, table: Relation) -> Notice | None:
     if not count:
         return None
     message = f"{counted(count, 'row')} had changes in columns that were dropped later: {listed(sorted(names))}"
-    hint = f"check the values that were computed from them; AS OF REVISION {commits.before} reads the earlier values"
+    hint = f"check any values computed from these columns; to read the old data, use AS OF REVISION {commits.before}"
     return Notice(f"{table.title}: {message}", hint)

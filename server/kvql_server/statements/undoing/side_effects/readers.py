@@ -102,7 +102,8 @@ async def report_all(commits: Commits, report: Report) -> None:
 def _incomplete(search: _Search) -> Notice:
     message = "the report is incomplete: there was no time to check whether the commits after revision"
     message += f" {search.checked_until} read a wrong value"
-    hint = f"with a longer timeout, run SHOW HISTORY WHERE affected_by({search.mistake[0]}, {search.mistake[-1]})"
+    statement = f"SHOW HISTORY WHERE affected_by({search.mistake[0]}, {search.mistake[-1]})"
+    hint = f"to finish the check, increase the timeout and run {statement}"
     return Notice(message, hint, errors.DOUBT).about(reason=Reason.REPORT_INCOMPLETE)
 
 

@@ -166,8 +166,9 @@ class PairUndo:
             await self._collections.finish()
             self.removes |= self._collections.removes
         if self._newcomers and self._revived:
-            message = f"table {self.name}: {counted(self._newcomers, 'row')} got the default of {listed(self._revived)}"
-            hint = "such a row is newer than the drop, or its primary key has changed since; AS OF reads the old rows"
+            affected = counted(self._newcomers, "row")
+            message = f"table {self.name}: {affected} received the default value for {listed(self._revived)}"
+            hint = "these rows were inserted or given a new primary key after the drop; to read the old rows, use AS OF"
             self._report.notices.append(Notice(message, hint))
 
     def _was_refreshed_later(self) -> bool:

@@ -115,8 +115,8 @@ def _without_one(values, complete):
 @pytest.mark.parametrize(
     ("fault", "reason"),
     [
-        (_other_number, "the column value.n does not match the pairs"),
-        (_other_text, "the column value.at.city does not match the pairs"),
+        (_other_number, "the column value.n does not match the row data"),
+        (_other_text, "the column value.at.city does not match the row data"),
         (_without_one, "a stored field is missing from the list of columns"),
     ],
 )
