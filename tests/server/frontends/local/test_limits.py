@@ -89,7 +89,7 @@ def test_the_option_of_the_shell(tmp_path: Path, capfd: pytest.CaptureFixture[st
     ("limits", "message"),
     [
         ({"memory": 1}, "unknown limit 'memory'"),
-        ({"memory_bytes": "much"}, "invalid value for memory_bytes: 'much'"),
+        ({"memory_bytes": "much"}, "invalid value for memory_bytes: expected a size .*, got 'much'"),
         ({"memory_bytes": -1}, "invalid value"),
         ({"query_bytes_max": 0}, "invalid value"),
         ({"query_bytes_max": True}, "invalid value"),
