@@ -41,6 +41,9 @@ listen = "0.0.0.0:7443"
 max_bytes = 4_000_000_000
 ```
 
+A size can be a number of bytes or have a unit, as in `max_bytes = "4GB"` or `KVQL_SERVER_MAX_BYTES=4GB`.
+The units are `kB` (1,024 bytes), `MB`, `GB` and `TB`.
+
 If a name is unknown or a value is invalid, the server exits with code 2. Numbers must be greater than 0, except for
 `max_bytes`, `sessions_reserved` and `slow_statement_s`, which can be 0. The server ignores the variables that
 Kubernetes and Docker set automatically for a service, such as `KVQL_SERVER_PORT=tcp://…`.

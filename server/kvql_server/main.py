@@ -109,7 +109,8 @@ def main(context: click.Context) -> None:
     "--config",
     "file",
     metavar="FILE",
-    help="Read settings from a TOML file. Options and KVQL_SERVER_… variables override it.",
+    help="Read settings from a TOML file. Options and KVQL_SERVER_… variables override it. "
+    "To list all the settings, run SHOW SETTINGS in kvql.",
 )
 @click.option(
     "--print-port",

@@ -15,6 +15,7 @@ from kvql.errors import Error
 from kvql.files.text import settings as text_of
 from kvql.language.names import nearest
 from kvql.values import parse_interval, to_interval_micros
+from kvql_server.system.budget import size_in
 from kvql_server.system.settings import MONGODB, Settings
 
 PREFIX: Final = "KVQL_SERVER_"
@@ -94,15 +95,32 @@ def _from_file(path: Path) -> dict[str, Any]:
         raise SettingsError(f"cannot read the settings file {path}: {e.strerror}") from None
     except ValueError as e:
         raise SettingsError(f"{path} is not valid TOML: {e}") from None
-    for name in given:
+    for name, value in given.items():
         if name not in Settings.__struct_fields__:
             meant = nearest(name, Settings.__struct_fields__)
             advice = f'; did you mean "{meant}"?' if meant else ""
             raise SettingsError(f'{path}: unknown setting "{name}"{advice}')
+        if _is_size(name) and isinstance(value, str):
+            given[name] = _parse_size(name, value, str(path))
     return given
 
 
+def _is_size(name: str) -> bool:
+    return name.endswith(("_bytes", "_bytes_max"))
+
+
+def _parse_size(name: str, text: str, where: str) -> int:
+    with suppress(ValueError):
+        return int(text)  # unlike size_in, this accepts forms such as 4_000_000
+    try:
+        return size_in(text)
+    except ValueError as e:
+        raise SettingsError(f"{where}: invalid value for {name}: {e}") from None
+
+
 def _parse(name: str, kind: Any, text: str, where: str) -> Any:
+    if _is_size(name):
+        return _parse_size(name, text, where)
     try:
         if kind == "bool":
             return {"1": True, "true": True, "yes": True, "0": False, "false": False, "no": False}[text.lower()]

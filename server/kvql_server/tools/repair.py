@@ -169,10 +169,13 @@ def _why_unrepairable(done: Examination) -> str:
 def _describe_manifest(chosen: Examination) -> str:
     assert chosen.manifest is not None
     point, layers = chosen.manifest.checkpoint, chosen.manifest.layers
-    on = counted(len(layers), "layer") if layers else "no checkpoint" if point is None else point.file
-    log = counted(len(chosen.manifest.segments), "segment")
+    sources = counted(len(chosen.manifest.segments), "log segment")
+    if layers:
+        sources = f"{counted(len(layers), 'layer')} and {sources}"
+    elif point is not None:
+        sources = f"{point.file} and {sources}"
     return (
-        f"MANIFEST will be rebuilt from {on} and {log} of the log, up to revision {chosen.revision}; "
+        f"MANIFEST will be rebuilt from {sources}, up to revision {chosen.revision}; "
         "KVQL cannot tell whether files with newer commits were also lost"
     )
 

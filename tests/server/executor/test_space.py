@@ -175,6 +175,7 @@ def test_a_full_store_is_logged_once(store: SmallStore, caplog: pytest.LogCaptur
         for _ in range(10):
             bob.refusal("PUT one_more ?", [TEXT])
     assert [r.message for r in caplog.records if "the store is full" in r.message] == [caplog.records[0].message]
+    assert f"above {LIMIT * 4 // 5:,} bytes (80% of max_bytes;" in caplog.records[0].message
 
 
 @pytest.mark.long

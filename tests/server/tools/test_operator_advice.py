@@ -89,6 +89,9 @@ def test_verify_gives_the_next_step_only_for_a_damaged_store(revision):
         ("plain-text = true", {}, 'did you mean "plain_text"?'),
         ("zzz = 1", {}, 'unknown setting "zzz"'),
         ("history = 7", {}, "setting history must be a string, not 7"),
+        ('max_bytes = "lots"', {}, "max_bytes: 'lots' is not a valid size; use a value such as 1000000 or 256MB"),
+        ('spill_bytes = "0MB"', {}, "setting spill_bytes must be greater than 0"),
+        ("", {"KVQL_SERVER_SESSIONS_MAX": "1kB"}, "invalid value for sessions_max: '1kB'"),
         ("", {"KVQL_SERVER_HISTROY": "1d"}, "did you mean KVQL_SERVER_HISTORY?"),
         ("", {"KVQL_SERVER_ZZZ": "1"}, "does not match any setting"),
     ],
@@ -98,6 +101,14 @@ def test_a_wrong_setting_is_explained(text, environment, ending):
     with pytest.raises(config.SettingsError) as caught:
         config.load({}, environment, "server.toml")
     assert str(caught.value).endswith(ending)
+
+
+@pytest.mark.parametrize("name", ["max_bytes", "query_bytes_max"])
+@pytest.mark.parametrize(("text", "size"), [("2GB", 2 << 30), ("10 kB", 10_240), ("4_000_000", 4_000_000)])
+def test_a_size_can_have_a_unit_as_in_embedded_mode(name, text, size):
+    Path("server.toml").write_text(f'{name} = "{text}"')
+    assert getattr(config.load({}, {}, "server.toml"), name) == size
+    assert getattr(config.load({}, {f"KVQL_SERVER_{name.upper()}": text}), name) == size
 
 
 def test_the_advice_about_certificates():

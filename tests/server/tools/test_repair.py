@@ -108,7 +108,7 @@ def test_a_manifest_is_built_from_the_other_files(open_folder: Opener, store: Pa
         path.write_bytes(whole.replace(b"1", b"7", 1) if content == "flipped" else content)
     said = repaired(store)
     saved = "checkpoint-0000000000000001.kvc" if open_folder is with_checkpoints else "1 layer"
-    assert f"MANIFEST will be rebuilt from {saved} and 1 segment of the log" in said
+    assert f"MANIFEST will be rebuilt from {saved} and 1 log segment," in said
     assert "up to revision 9" in said
     new = manifest.decode(path.read_bytes(), "MANIFEST")
     assert new == found
@@ -238,7 +238,7 @@ def test_a_damaged_checkpoint_whose_log_is_still_whole(open_folder: Opener, tmp_
         path.write_bytes(data)
     point = saved_file(tmp_path / "s")
     point.write_bytes(point.read_bytes()[:-3])
-    assert "MANIFEST will be rebuilt from no checkpoint and 2 segments" in repaired(tmp_path / "s")
+    assert "MANIFEST will be rebuilt from 2 log segments," in repaired(tmp_path / "s")
     assert reopened(tmp_path / "s") == ({"k": 2}, 3)
 
 

@@ -14,8 +14,8 @@ from kvql.support.records import NamedTuple
 from kvql_server.engines import base
 from kvql_server.engines.store_lock import Lock
 
-SEE: Final = "run kvql-server verify to see what can be recovered"
-REBUILD: Final = "run kvql-server verify to check the store, and add --repair to recreate MANIFEST"
+SEE: Final = "run kvql-server verify on the store's folder to see what can be recovered"
+REBUILD: Final = "run kvql-server verify on the store's folder, and add --repair to recreate MANIFEST"
 """The advice at the end of each error message about a damaged file."""
 
 

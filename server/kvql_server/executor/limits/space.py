@@ -191,8 +191,9 @@ class Space:
         if not self._was_full:
             self._was_full = True
             logger("kvql.server").warning(
-                "the store is full: its data uses about %s bytes (max_bytes = %s), so writes that add data will fail",
-                f"{self._live:,}", f"{self._max_bytes:,}",
+                "the store is full: rejected a write that would take the data above %s bytes "
+                "(80%% of max_bytes; about %s are in use)",
+                f"{self._pairs_max:,}", f"{self._live:,}",
             )  # fmt: skip
         raise errors.error(
             errors.LIMIT,
