@@ -103,14 +103,14 @@ def test_invalid_column_names_are_rejected(con, names):
 def test_the_hint_for_an_unnamed_column_names_it(con, tmp_path):
     (tmp_path / "f.csv").write_text(",city\n1,Ulm\n2,Bonn\n")
     [notice] = con.execute("SELECT * FROM 'f.csv'").notices
-    source = notice.hint.partition("use ")[2]
+    source = notice.hint.partition("write ")[2]
     assert con.execute(f"SELECT column1, city FROM {source}").fetchall() == [(1, "Ulm"), (2, "Bonn")]
 
 
 def test_a_column_of_quoted_empty_cells_gets_a_notice(con, tmp_path):
     (tmp_path / "f.csv").write_text('"id","Low end"\n"1",""\n"2",""\n')
     [notice] = con.execute("""SELECT count("Low end") FROM 'f.csv'""").notices
-    assert con.execute(f"SELECT count({notice.hint.partition('use ')[2]}) FROM 'f.csv'").fetchall() == [(0,)]
+    assert con.execute(f"SELECT count({notice.hint.partition('write ')[2]}) FROM 'f.csv'").fetchall() == [(0,)]
     assert notices(con, "SELECT id FROM 'f.csv'") == []
 
 

@@ -84,7 +84,7 @@ def test_a_copy_replaces_nothing(etcd: FakeEtcd, tmp_path: Path) -> None:
     engine.close_now()
     before = {key: kv.value for key, kv in etcd.keys.items() if b"/names/" in key or b"/extents/" in key}
     done = run("copy", "--from", store, "--to", URL)
-    assert done.exit_code == exits.FAILED and f"{URL} already contains a store" in done.output
+    assert done.exit_code == exits.FAILED and "etcd://127.0.0.1:2379/store already contains a store" in done.output
     assert before == {key: kv.value for key, kv in etcd.keys.items() if b"/names/" in key or b"/extents/" in key}
 
 

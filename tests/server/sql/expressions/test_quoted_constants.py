@@ -190,7 +190,7 @@ def test_values(connection, query, values):
     ("query", "values", "words"),
     [
         ("key FROM d WHERE qty = '10'", [], "use '10'::text"),
-        ("key FROM d WHERE '10' <> qty", ["a", "b", "c"], "for the number, write 10"),
+        ("key FROM d WHERE '10' <> qty", ["a", "b", "c"], "for the number, use 10"),
         ("key FROM d WHERE qty IN ('10.0', '4')", [], "for the number"),
         ("key FROM d WHERE zip = 89073", [], "use '89073'"),
         ("key FROM d WHERE zip = ANY (ARRAY[89073, 1])", [], "use '89073'"),

@@ -135,7 +135,7 @@ def test_the_records_are_consistent():
 
 
 def test_the_variables_of_a_path_cannot_be_null():
-    with pytest.raises(kvql.DataError, match="but got an object"):
+    with pytest.raises(kvql.DataError, match="not an object"):
         functions.get("jsonb_path_exists", Scalar).call(Json("[1]"), "$[*] ? (@ > $a)", JSON_NULL)
 
 

@@ -35,7 +35,7 @@ def test_its_range(con):
     assert lag_of(con, "pages") == "1 second"
     con.execute(f"ALTER NAMESPACE pages SET ({LAG} = '1m')")
     for wrong in ("'61s'", "'60001ms'", "'1h'"):
-        assert "at most 1 minute" in refusal(con, f"ALTER NAMESPACE pages SET ({LAG} = {wrong})").message
+        assert "must not exceed 1 minute" in refusal(con, f"ALTER NAMESPACE pages SET ({LAG} = {wrong})").message
     for wrong in ("INTERVAL '-1 second'", "1", "TRUE"):
         assert refusal(con, f"ALTER NAMESPACE pages SET ({LAG} = {wrong})").sqlstate == "22023"
     assert lag_of(con, "pages") == "1 minute"
