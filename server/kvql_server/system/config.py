@@ -15,7 +15,7 @@ from kvql.errors import Error
 from kvql.files.text import settings as text_of
 from kvql.language.names import nearest
 from kvql.values import parse_interval, to_interval_micros
-from kvql_server.system.budget import size_in
+from kvql_server.system.budget import BUDGET_VARIABLE, size_in
 from kvql_server.system.settings import MONGODB, Settings
 
 PREFIX: Final = "KVQL_SERVER_"
@@ -81,6 +81,7 @@ def _from_environment(environment: Mapping[str, str]) -> dict[str, Any]:
             if name not in names:
                 if _OF_PLATFORM.search(f"{variable}={text}"):
                     continue
+                _reject_memory_budget(name, variable)
                 meant = nearest(name, Settings.__struct_fields__)
                 advice = f"; did you mean {PREFIX}{meant.upper()}?" if meant else ""
                 raise SettingsError(f"the environment variable {variable} does not match any setting{advice}")
@@ -97,12 +98,19 @@ def _from_file(path: Path) -> dict[str, Any]:
         raise SettingsError(f"{path} is not valid TOML: {e}") from None
     for name, value in given.items():
         if name not in Settings.__struct_fields__:
+            _reject_memory_budget(name, str(path))
             meant = nearest(name, Settings.__struct_fields__)
             advice = f'; did you mean "{meant}"?' if meant else ""
             raise SettingsError(f'{path}: unknown setting "{name}"{advice}')
         if _is_size(name) and isinstance(value, str):
             given[name] = _parse_size(name, value, str(path))
     return given
+
+
+def _reject_memory_budget(name: str, where: str) -> None:
+    """Explain how to set ``memory_bytes``, which SHOW SETTINGS lists although it isn't a field of Settings."""
+    if name == "memory_bytes":
+        raise SettingsError(f"{where}: {name} can only be set with the environment variable {BUDGET_VARIABLE}")
 
 
 def _is_size(name: str) -> bool:

@@ -92,6 +92,8 @@ def test_verify_gives_the_next_step_only_for_a_damaged_store(revision):
         ('max_bytes = "lots"', {}, "max_bytes: 'lots' is not a valid size; use a value such as 1000000 or 256MB"),
         ('spill_bytes = "0MB"', {}, "setting spill_bytes must be greater than 0"),
         ("", {"KVQL_SERVER_SESSIONS_MAX": "1kB"}, "invalid value for sessions_max: '1kB'"),
+        ("memory_bytes = 1000000", {}, "can only be set with the environment variable KVQL_MEMORY_BYTES"),
+        ("", {"KVQL_SERVER_MEMORY_BYTES": "1GB"}, "can only be set with the environment variable KVQL_MEMORY_BYTES"),
         ("", {"KVQL_SERVER_HISTROY": "1d"}, "did you mean KVQL_SERVER_HISTORY?"),
         ("", {"KVQL_SERVER_ZZZ": "1"}, "does not match any setting"),
     ],
