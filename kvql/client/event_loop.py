@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import errno
+import socket
 import time
 from collections import deque
 from collections.abc import Coroutine
@@ -14,6 +15,7 @@ from typing import Any, Final, TypeVar
 
 from kvql import errors
 from kvql.client.green_loops import GreenSelector, own_state
+from kvql.client.shared_socket import HAS_EPOLL, SharedSocketSelector
 from kvql.client.shield import Shield
 from kvql.hosts import greenlets
 from kvql.transport import FRESH_S, forks
@@ -33,8 +35,9 @@ class Loop(asyncio.SelectorEventLoop):
 
     def __init__(self) -> None:
         self._is_green = greenlets.is_patched("select")
-        super().__init__(GreenSelector(self._interrupt) if self._is_green else None)
-        self.shield: Final = Shield(self._cancel)
+        self._sharing = SharedSocketSelector() if HAS_EPOLL and not self._is_green else None
+        super().__init__(GreenSelector(self._interrupt) if self._is_green else self._sharing)
+        self.shield: Final = Shield(self._cancel, self._stop_leading)
         self._task: asyncio.Task[Any] | None = None
         self._poll_s = 0.0
         """The time at which the sockets and timers must be looked at again, even if callbacks are ready."""
@@ -44,6 +47,25 @@ class Loop(asyncio.SelectorEventLoop):
     def after_fork(self) -> None:
         """Stop a call that a greenlet of the parent has begun. It would take the parent's answers."""
         self._is_inherited = self._is_green and self.is_running()
+        if self._sharing is not None:
+            self._sharing.stop_sharing()  # the epoll sets still belong to the parent
+
+    def add_reader(self, fd: Any, callback: Any, *arguments: Any) -> None:  # type: ignore[override]  # any callback
+        """Watch a socket. gRPC calls this with the socket that all event loops of the process share."""
+        super().add_reader(fd, callback, *arguments)
+        if self._sharing is not None and isinstance(fd, socket.socket):
+            self._sharing.share(fd)
+
+    def lead(self) -> None:
+        """Receive gRPC's events in this thread for the rest of the call, which must not run the application's code."""
+        if self._sharing is not None:
+            self._sharing.hold()
+
+    def _stop_leading(self) -> None:
+        """Leave gRPC's events to the other threads, because a signal handler may wait for one of them."""
+        if self._sharing is not None and self.is_running():
+            self._sharing.release()
+            self.call_soon_threadsafe(lambda: None)  # ends the interrupted wait, so that the next one leads again
 
     def _process_events(self, events: Any) -> None:
         if self._is_inherited:
@@ -91,6 +113,8 @@ class Loop(asyncio.SelectorEventLoop):
             raise
         finally:
             self._task = None
+            if self._sharing is not None:
+                self._sharing.release()
         return task.result()
 
     def call_soon(self, callback: Any, *arguments: Any, context: Any = None) -> asyncio.Handle:  # type: ignore[override]  # any callback

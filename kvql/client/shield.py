@@ -43,7 +43,7 @@ class Shield:
     Does nothing outside the main thread, because Python runs signal handlers only there.
     """
 
-    def __init__(self, stop: Callable[[], object]) -> None:
+    def __init__(self, stop: Callable[[], object], before_handler: Callable[[], None] | None = None) -> None:
         """Prepare the ``with`` block. A signal handler calls ``stop``, which must make the client's work end soon."""
         self.pending: BaseException | None = None
         self.cancels = 0
@@ -52,6 +52,7 @@ class Shield:
         self.cancels_all = False
         """Whether statements that have not begun yet are cancelled, too."""
         self._stop = stop
+        self._before_handler = before_handler
         self._depth = 0
         self._passing = False
         self._saved: dict[int, Callable[[int, FrameType | None], object]] = {}
@@ -104,6 +105,8 @@ class Shield:
 
     def _handle(self, number: int, frame: FrameType | None) -> None:
         handler = self._saved[number]
+        if self._before_handler is not None:
+            self._before_handler()
         if self._passing or not self._depth:
             handler(number, frame)
             return

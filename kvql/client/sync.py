@@ -201,6 +201,8 @@ class Client(BaseClient):
         return shielded
 
     async def _exchange(self, statement: ast.Statement, request: pb.Request, source: str | None) -> Result:
+        if self._loop is not None and not self._lane.tells_changed:  # ``on_commit`` would run the application's code
+            self._loop.lead()
         alone = self._lane.transaction == "none"
         exchange = self._transport.submit(request, own_stream=alone)
         if self.shield.cancelled:
