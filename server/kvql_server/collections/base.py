@@ -269,7 +269,8 @@ class Collection:
         self._hand_over()
         if not taken:
             message = f"the members of key {quote(self.key)} are missing"
-            raise errors.error(errors.CORRUPTED, message, hint="run kvql-server verify")
+            hint = "run kvql-server verify on the store's folder, or on a new backup of the store"
+            raise errors.error(errors.CORRUPTED, message, hint=hint)
         # the next member, if the page had it; a search for it might pass many deleted pairs
         self._move_bound(taken[-1][0], reverse=reverse)
         del taken[count:]

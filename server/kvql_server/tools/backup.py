@@ -26,7 +26,7 @@ from kvql_server.tools.copying import copy_checkpoint, copy_file
 from kvql_server.tools.examine import examine
 from kvql_server.tools.source import LostHistory, Source, good_end, open_all, read_history
 from kvql_server.tools.stored_pairs import Loaded
-from kvql_server.tools.targets import NoBackup, Target
+from kvql_server.tools.targets import NoBackup, Target, damaged_file
 
 
 @dataclass(frozen=True, slots=True)
@@ -62,7 +62,8 @@ def copy_store(
         done = examine(target.reader, target.folder)
         if done.effect is not None:
             raise NoBackup(
-                f"the copy is damaged ({done.findings[0]}); run kvql-server verify on the original store", damaged=True
+                f"the copy is damaged ({done.findings[0]}); run kvql-server verify on the original store in {folder}",
+                damaged=True,
             )
         assert done.manifest is not None
         with closing(Loaded(target.reader, target.folder, done.manifest)) as loaded:
@@ -141,7 +142,7 @@ def _write(files: Files, folder: str, source: Source, half: str, progress: _Prog
 
 def _copy_layer(files: Files, layer: Layer, to: str, old_store: str, store: str) -> None:
     if layer.header.store.hex() != old_store:
-        raise NoBackup(f"{layer.path} belongs to another store; run kvql-server verify", damaged=True)
+        raise damaged_file(layer.path, "belongs to another store")
     copy_file(layer.file, files, to, layer.size, layer.header._replace(store=bytes.fromhex(store)).encode())
 
 

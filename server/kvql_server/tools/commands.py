@@ -475,7 +475,7 @@ def _copy(target: str, to: str, noun: str) -> bool:
     _warn(done.lacks)
     if done.violations:
         violations = counted(done.violations, "constraint violation")
-        click.echo(f"warning: the data has {violations}; run kvql-server verify for details", err=True)
+        click.echo(f"warning: the data has {violations}; run kvql-server verify on {name} for details", err=True)
     return in_use
 
 

@@ -31,7 +31,7 @@ from kvql_server.engines.hashtable.layers.file import Damaged
 from kvql_server.engines.hashtable.recovery import not_a_crash
 from kvql_server.tools.sequence import Sequence
 from kvql_server.tools.status import read_manifest
-from kvql_server.tools.targets import NoBackup
+from kvql_server.tools.targets import NoBackup, damaged_file
 
 OPEN_AGAIN: Final = 100
 OPEN_AGAIN_S: Final = 0.02
@@ -88,7 +88,7 @@ def open_all(reader: Reader, folder: str, skipped: Container[str] = ()) -> Sourc
             source.close()
             raise NoBackup(f"cannot read {e.filename}: {e.strerror}") from None
         time.sleep(OPEN_AGAIN_S)
-    raise NoBackup(f"{missing} is listed in MANIFEST but is missing; run kvql-server verify", damaged=True)
+    raise damaged_file(missing, "is listed in MANIFEST but is missing")
 
 
 def _manifest(reader: Reader, folder: str) -> Manifest:
@@ -155,7 +155,7 @@ def good_end(source: Source, listed: Segment, start: int = SEGMENT_HEADER_BYTES)
     file, store = source.opened[listed.file], source.manifest.store
     header = record.decode_segment_header(file.read_at(SEGMENT_HEADER_BYTES, 0), path)
     if (header.store.hex(), header.number, header.epoch) != (store, listed.number, listed.epoch):
-        raise NoBackup(f"{path} belongs to another store; run kvql-server verify", damaged=True)
+        raise damaged_file(path, "belongs to another store")
     end, left_out = _settled_end(source, listed, path, start)
     file.sync()
     return end, left_out
@@ -173,9 +173,7 @@ def _settled_end(source: Source, listed: Segment, path: str, start: int) -> tupl
             # the log file is not damaged: it has no more records, or the server was still writing the next one
             return end, 0
         if look and not_a_crash(rest, end, listed.epoch, _known(source, listed)) is not None:
-            raise NoBackup(
-                f"{path} is damaged at offset {end}, with valid records after it; run kvql-server verify", damaged=True
-            )
+            raise damaged_file(path, f"is damaged at offset {end}, with valid records after it")
         if rest == before:
             break
         before = rest

@@ -29,6 +29,11 @@ class NoBackup(Exception):
         self.damaged = damaged
 
 
+def damaged_file(path: str, problem: str) -> NoBackup:
+    """Return the error for a damaged file of the store that is being backed up, which says where to run ``verify``."""
+    return NoBackup(f"{path} {problem}; run kvql-server verify on {os.path.dirname(path)}", damaged=True)
+
+
 class Target(Protocol):
     """The place of a copy. Its files are written to ``folder`` with ``files``, and read again with ``reader``."""
 

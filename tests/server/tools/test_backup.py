@@ -418,8 +418,9 @@ def test_a_damaged_store_is_not_copied(
         path.write_bytes(files[path])
     for path in (log, point):
         path.unlink()
-        with pytest.raises(NoBackup, match="is listed in MANIFEST but is missing"):
+        with pytest.raises(NoBackup, match="is listed in MANIFEST but is missing") as missing:
             back_up(store, tmp_path / "copy")
+        assert str(missing.value).endswith(f"run kvql-server verify on {store}")
         path.write_bytes(files[path])
     assert sorted(path.name for path in tmp_path.iterdir()) == ["store"]
 

@@ -12,7 +12,7 @@ from kvql_server.engines.disk.files import File
 from kvql_server.engines.disk.manifest import Segment
 from kvql_server.engines.disk.record import RECORD_HEADER_BYTES, SEGMENT_HEADER_BYTES, Record
 from kvql_server.tools.source import Source, good_end
-from kvql_server.tools.targets import NoBackup
+from kvql_server.tools.targets import NoBackup, damaged_file
 
 _WINDOW_BYTES: Final = 256 << 10
 
@@ -79,7 +79,7 @@ def _end(source: Source, listed: Segment, known: LogEnd | None) -> LogEnd:
 
 
 def _gap(path: str, offset: int) -> NoBackup:
-    return NoBackup(f"{path} is missing records before offset {offset}; run kvql-server verify", damaged=True)
+    return damaged_file(path, f"is missing records before offset {offset}")
 
 
 def _is_empty(file: File, offset: int) -> bool:

@@ -40,7 +40,7 @@ from kvql_server.tools.continuous.points import (
 )
 from kvql_server.tools.continuous.retention import KEEP_S
 from kvql_server.tools.source import LostHistory, Source, open_all, read_history
-from kvql_server.tools.targets import NoBackup
+from kvql_server.tools.targets import NoBackup, damaged_file
 
 PIECE_BYTES = 4 << 20
 APPENDED_MAX = 32
@@ -498,4 +498,4 @@ def _check_saved(file: File, path: str, found: Manifest) -> None:
         for _ in checkpoint_file.read_blocks(file, path, header, crc):
             pass
     if store.hex() != found.store:
-        raise NoBackup(f"{path} belongs to another store; run kvql-server verify", damaged=True)
+        raise damaged_file(path, "belongs to another store")
