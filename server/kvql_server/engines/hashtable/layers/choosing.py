@@ -14,7 +14,7 @@ from kvql_server.engines.hashtable.layers.stack import Stack
 
 FAN: Final = 4
 """The number of levels of similar size that are merged."""
-_WIDE_BYTES: Final = 4 << 10
+_WIDE_BYTES: Final = 512
 """With more bytes for each key, twice as many are merged: to copy such pairs costs more than to search the levels."""
 SMALL_LAYERS: Final = 8
 """The number of small layers of similar size that become one."""
