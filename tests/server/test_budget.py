@@ -45,7 +45,7 @@ BUDGET = {
     "folder UPSERT": (124, 1),
     "folder GET": (20, 0),
     "folder SELECT": (31, 0),
-    "folder UPDATE": (170, 1),
+    "folder UPDATE": (162, 1),
     "folder INSERT": (171, 1),
     "folder PUSH and POP": (380, 2),
     "numeric plus a parameter": (190, 1),
