@@ -91,7 +91,7 @@ TABLES: dict[str, Case] = {
     "paths": ('t,n\n"C:\\",1\n"D:\\x\\",2\n', rows("t,n", ("C:\\", 1), ("D:\\x\\", 2)), ""),
     "inches": ('t,n\n5" disk,1\n"a,""b",2\n3",3\n', rows("t,n", ('5" disk', 1), ('a,"b', 2), ('3"', 3)), ""),
     "TSV": ('a\tt\nx\t"Night\ny\tday\nz\t12"\n', rows("a,t", ("x", '"Night'), ("y", "day"), ("z", '12"')), "quote"),
-    "TSV with one quote": ('t\tn\nx\t1\n"Night\t2\n', rows("t,n", ("x", 1), ('"Night', 2)), "whole rows"),
+    "TSV with one quote": ('t\tn\nx\t1\n"Night\t2\n', rows("t,n", ("x", 1), ('"Night', 2)), "entire rows"),
     "TSV with all quotes": ('"a"\t"t"\n"x"\t"y\nz\tw"\n', rows("a,t", ("x", "y\nz\tw")), "look like separate rows"),
     "two totals": ("name,n\npen,1\nink,2\nTotal,3\nTotal,6\n", [*PENS, {"name": "Total", "n": 3}], "line 4 looks"),
     "TSV with lines": ('t\tn\n"a\nb"\t1\n', rows("t,n", ("a\nb", 1)), ""),
