@@ -121,7 +121,7 @@ def test_a_store_that_does_not_fit_is_refused(etcd: FakeEtcd, tmp_path: Path) ->
     etcd.quota = 20 << 20
     done = run("copy", "--from", tmp_path / "data", "--to", URL)
     assert done.exit_code == exits.FAILED
-    assert "failed, and its partial output was removed: the etcd database has nearly reached its quota" in done.output
+    assert "failed and was removed: the etcd database has nearly reached its quota" in done.output
     assert not any(b"/extents/" in key for key in etcd.keys)
 
 

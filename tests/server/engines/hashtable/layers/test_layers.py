@@ -408,5 +408,5 @@ def test_memory_stays_within_the_budget(tmp_path: Path, monkeypatch: pytest.Monk
 
 def test_an_invalid_budget_is_refused(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv(BUDGET_VARIABLE, "much")
-    with pytest.raises(kvql.Error, match="'much' is not a valid size"):
+    with pytest.raises(kvql.Error, match="expected a size such as 1000000 or 256MB, got 'much'"):
         kvql.connect(tmp_path)
