@@ -376,7 +376,8 @@ def test_a_reader_locks_nothing(server, players):
         notices = []
         reader.add_notice_handler(lambda notice: notices.append(notice.message_primary))
         reader.execute(f"BEGIN IMMEDIATE; LOCK TABLE p; {ROW} FOR UPDATE")
-        assert len(notices) == 3 and all("write" in notice for notice in notices)
+        begin, table, rows = notices
+        assert "WRITE privilege" in begin and "WRITE privilege" in table and "permission to change" in rows
         play(players, f"a: {ADD} => 1 | a: LOCK TABLE p")
 
 
