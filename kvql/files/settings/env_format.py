@@ -22,7 +22,7 @@ _EXPANDED: Final = Notice(
     "load the file with interpolate=False",
 )
 _NOT_FOR_SHELLS: Final = doubt(
-    "a shell would expand or execute part of these settings", "do not load this file with source"
+    "a shell would expand or execute part of these settings", "do not load this file with the shell's source command"
 )
 _NOT_IN_KEYS: Final = re.compile(r"[=#\s']")
 _NEEDS_ESCAPES: Final = re.compile(r"['\r]|\\(?:\\|\Z)")

@@ -18,7 +18,9 @@ from kvql.values import as_json
 _CONTINUED_MAX: Final = 2000
 """The maximum number of lines of one value. The library's time grows with the square of it."""
 _DOUBLE_IT: Final = "for a literal backslash, use two backslashes"
-_WITHOUT_SIGN: Final = doubt("lines with no = or : after the key are read as settings", "begin a comment with #")
+_WITHOUT_SIGN: Final = doubt(
+    "lines with no = or : after the key are read as settings", "if they are comments, start them with #"
+)
 _DROPPED: Final = doubt("a backslash before a letter or digit is dropped, as in Java", _DOUBLE_IT)
 _KEY_AND_SIGN: Final = re.compile(r"(?s)\s*+(?:\\.|[^\\ \t\f=:]|(?!))*+[\s\\]*+[=:]")
 

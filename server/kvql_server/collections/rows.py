@@ -91,7 +91,7 @@ def _as_bytes(item: Any) -> bytes:
     try:
         return b64decode(bytes_of_field(item[_BASE64]), validate=True)
     except binascii.Error:
-        raise errors.error(errors.INVALID, f"invalid Base64 data after {_BASE64}") from None
+        raise errors.error(errors.INVALID, f"invalid Base64 data in field {_BASE64}") from None
 
 
 def stream_id(member: Any) -> StreamId:

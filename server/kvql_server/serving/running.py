@@ -173,7 +173,7 @@ async def _serve_engine(
         await executor.start()
         if settings.history:
             await retention.choose(engine, executor.catalog, settings.history)
-    with startup_step("counting stored request results"):
+    with startup_step("counting the results saved for client retries"):
         await count_stored(engine, executor.sessions)
     with startup_step("setting up users and certificates"):
         await make_users(engine, settings, port)

@@ -63,7 +63,7 @@ async def test_a_stream_refuses_wrong_rows(rig):
         ("""'5-1', NULL, {"f": 2}""", "must be greater than all previous IDs"),
         ("""6, NULL, {"f": 2}""", "must be a valid entry ID"),
         ("""'6-18446744073709551616', NULL, {"f": 2}""", "must be a valid entry ID"),
-        ("""NULL, NULL, {"f": {"$base64": "!"}}""", "invalid Base64 data after"),
+        ("""NULL, NULL, {"f": {"$base64": "!"}}""", "invalid Base64 data in field"),
         ("""NULL, NULL, ["f", 1, "g"]""", "must be a JSON object"),
         ("NULL, NULL, 7", "must be a JSON object"),
     ):

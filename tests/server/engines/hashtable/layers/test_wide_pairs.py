@@ -69,7 +69,9 @@ def test_a_long_block_may_have_several_keys(tmp_path, monkeypatch):
     assert [some for _, some, _ in Level([Slice.of(layer, part)], is_index=False).holders(["k5"])] == [{"k5"}]
 
 
-@pytest.mark.parametrize(("keys", "depth", "merged"), [(2048, 4, 4), (1000, 7, 0), (1000, 8, 8), (50, 7, 0), (50, 8, 8)])
+@pytest.mark.parametrize(
+    ("keys", "depth", "merged"), [(2048, 4, 4), (1000, 7, 0), (1000, 8, 8), (50, 7, 0), (50, 8, 8)]
+)
 def test_levels_of_large_values_are_merged_later(keys, depth, merged):
     level = SimpleNamespace(bytes=1 << 20, drains=False, slices=[SimpleNamespace(keys=keys)])
     assert len(choosing._levels_to_merge([level] * depth)) == merged
