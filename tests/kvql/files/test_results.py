@@ -46,7 +46,7 @@ def test_options_as_postgresql_writes_them(load: Importer) -> None:
     ("statement", "error"),
     [
         ("COPY (SELECT 1 / (3000 - n) FROM generate_series(1, 3000) n) TO 'a.xlsx'", "22012"),
-        ("COPY (SELECT repeat('x', 40000) AS long) TO 'a.xlsx'", "54001.*one of long has more"),
+        ("COPY (SELECT repeat('x', 40000) AS long) TO 'a.xlsx'", "54001.*a value in long is too long for Excel"),
         ("COPY (SELECT n FROM generate_series(1, 5000) n) TO 'a.xlsx'", "54001.*limits are 5,000 rows"),
         ("COPY (SELECT 1) TO 'a.xlsx' (sheet 'a/b')", "invalid sheet name"),
         ("COPY (SELECT 1) TO 'a.xlsx' (delimiter ';')", "does not apply"),
