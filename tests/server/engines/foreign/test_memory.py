@@ -88,7 +88,7 @@ def test_writing_evicts_nothing(start: Start, program: str) -> None:
     with server.connect(0, "?write=yes") as connection:
         with pytest.raises(kvql.Error, match="not have enough free memory") as failed:
             connection.execute("UPDATE db0 SET value = upper(value)")
-        batches = str(failed.value.hint).partition(": ")[2]
+        batches = str(failed.value.hint).partition("by adding ")[2]
         assert connection.execute(f"UPDATE db0 SET value = upper(value) {batches}").rowcount == 120
         assert connection.execute("UPDATE db0 SET key.ttl = 1h WHERE value ^= 'X'").rowcount == 120
     assert client.get("k7") == text(50_000, 7).upper().encode()

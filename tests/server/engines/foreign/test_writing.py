@@ -97,14 +97,14 @@ def test_each_statement_of_a_script_has_its_own_error(store: Redis, client: Any,
     file.write_text("UPDATE a 2;\nUPDATE queue 5;\nUPDATE tags 5;\nUPDATE b 2;\n", encoding="utf-8")
     command = [Path(sys.executable).parent / "kvql", "run", file, store.url(DATABASE, "?write=yes")]
     done = preloaded.run([*command, "--continue"], capture_output=True, text=True, check=False)
-    assert ":2:1: the value of key queue is a list" in done.stderr
-    assert ":3:1: the value of key tags is a set" in done.stderr
+    assert ":2:1: the value of key queue is a Redis list" in done.stderr
+    assert ":3:1: the value of key tags is a Redis set" in done.stderr
     assert "2 statements executed, 2 failed" in done.stderr
     assert client.mget("a", "b") == [b"2", b"2"]
 
     client.mset({"a": 1, "b": 1})
     done = preloaded.run(command, capture_output=True, text=True, check=False)
-    assert ":2:1: the value of key queue is a list" in done.stderr
+    assert ":2:1: the value of key queue is a Redis list" in done.stderr
     assert client.mget("a", "b") == [b"2", b"1"]
 
 

@@ -59,7 +59,9 @@ def test_accidents_and_conflicts(server_of: Callable[[str], Server], engine: str
                 with pytest.raises(kvql.Error) as raised:
                     other.execute(undo)
                 assert named in raised.value.message
-                assert named in other.execute(f"{undo} ON CONFLICT DO NOTHING").notices[0].message
+                # The error for a single changed key is worded differently from the notice.
+                skipped = "main key s2: it was changed later" if accident == "UPDATE s2 2" else named
+                assert skipped in other.execute(f"{undo} ON CONFLICT DO NOTHING").notices[0].message
         for accident, later in ACCIDENTS[part::PARTS]:
             with closing(kvql.connect(":memory:", autocommit=True)) as twin, damaged(con, accident, later) as undo:
                 twin.executescript(f"{SHOP}; {later}")

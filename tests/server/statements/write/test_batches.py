@@ -81,7 +81,7 @@ def test_after_a_cancel_the_commits_remain_and_the_hint_helps_to_go_on(local: Cl
     error = refused(local, f"{ADD} BATCHES OF 10")
     assert error.sqlstate == "57014" and error.message.endswith("before that, 20 pairs were updated in 2 commits")
     assert values(local) == [1] * 20 + [0] * (PAIRS - 20)
-    assert error.hint == "to update only the rest, add to the condition: key > 'k019'"
+    assert error.hint == "to update only the rest, add this condition: key > 'k019'"
     local.on_commit(None)
     assert local.run(f"{ADD} WHERE key > 'k019' BATCHES OF 10").row_count == PAIRS - 20
     assert values(local) == [1] * PAIRS
