@@ -17,6 +17,7 @@ from kvql.hosts import process
 from kvql.mapping.backend import Backend, cancel_wait
 from kvql.mapping.cancellation import Cancellation
 from kvql.mapping.queues.leases import LOG, STOP_S, Lease
+from kvql.mapping.queues.standby import Standby, run_within
 
 if TYPE_CHECKING:
     from kvql.dbapi import Connection
@@ -89,10 +90,11 @@ class Keeper:
         self._extending: Connection | None = None
         """The connection of the extension that is on its way."""
         self._changed = threading.Condition()
+        self._standby: Standby | None = None
         try:
             if not process.may_have_threads():
                 raise RuntimeError("this process cannot start threads")
-            threading.Thread(target=self._run, name="kvql-lease", daemon=True).start()
+            self._standby = run_within(lease.extend_in_s, backend, self._run)
         except RuntimeError as e:
             LOG.warning("cannot extend the job's lease automatically: %s; call job.extend() yourself", e)
 
@@ -123,6 +125,8 @@ class Keeper:
     def stop(self) -> None:
         """Wait for the end of an extension. Without a server, cancel it: it may wait for our own write turn."""
         self._stopped.set()
+        if self._standby is not None and self._standby.withdraw(self._run):
+            return
         ends_s = time.monotonic() + STOP_S
         with self._changed:
             while self._extending is not None and time.monotonic() < ends_s:
