@@ -301,6 +301,8 @@ class BaseClient:
         key = template, lane.namespace, lane.claims, lane.tells_expiry, lane.tells_changed, lane.needs_namespace
         prepared = statements.find(key)
         if prepared is None:
+            if not statements.admit():
+                return None
             definition = pb.Request()
             definition.CopyFrom(template.request)
             lane.prepare(definition)

@@ -27,6 +27,9 @@ _numbers: Final = itertools.count(1)
 """Numbers are unique in the process, because a call may be retried on another connection."""
 _READ_BY_CLIENT: Final = (".limit.0", ".job_wait_ms.0")
 """The placeholders whose values decide how the client sends a request."""
+_SKIPS_AFTER_WASTE: Final = 32
+"""How many statements are not offered after one was evicted unused. Otherwise, a program that cycles through too many
+statements, namespaces or comments would prepare one with every request."""
 
 
 class PreparedStatement:
@@ -34,6 +37,7 @@ class PreparedStatement:
 
     def __init__(self, template: Template, request: pb.Request) -> None:
         self.number = next(_numbers)
+        self.was_reused = False
         self.columns: tuple[ResultColumn, ...] | None = None
         """The columns that ``Response.same_header`` refers to."""
         self.definition = pb.Request(prepared=self.number, placeholders=template.binder.names)
@@ -64,17 +68,28 @@ class PreparedStatements:
         self._offered: dict[int, PreparedStatement] = {}
         self.confirmed: dict[int, PreparedStatement] = {}
         self._evicted: list[int] = []
+        self._skips = 0
 
     def find(self, key: Hashable) -> PreparedStatement | None:
         statement = self._by_key.get(key)
         if statement is not None:
             self._by_key.move_to_end(key)
+            statement.was_reused = True
         return statement
+
+    def admit(self) -> bool:
+        """Count a statement that ``find`` has missed, and return whether to offer it."""
+        if self._skips:
+            self._skips -= 1
+            return False
+        return True
 
     def offer(self, key: Hashable, template: Template, request: pb.Request) -> None:
         """Ask the server, with the next message, to prepare a statement."""
         if len(self._by_key) >= PREPARED_MAX:
             _, oldest = self._by_key.popitem(last=False)
+            if not oldest.was_reused:
+                self._skips = _SKIPS_AFTER_WASTE
             self._unsent.pop(oldest.number, None)
             self.confirmed.pop(oldest.number, None)
             if self._offered.pop(oldest.number, None) is not None:

@@ -50,7 +50,7 @@ def batches(data: bytes) -> Iterator[pb.ClientBatch | None]:
                 yield pb.ClientBatch.FromString(data[begin:start])
                 batch = pb.ClientBatch()
                 for _ in _Merge(data).large(batch, tag, start, content, at, 0):
-                    if batch.requests:
+                    if batch.requests or batch.prepare:
                         yield None
                     else:  # a long list of numbers is also carried out in pieces
                         yield batch

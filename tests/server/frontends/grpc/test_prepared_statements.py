@@ -5,8 +5,10 @@ from datetime import UTC, datetime, timedelta
 from decimal import Decimal
 
 import pytest
-from kvql_server.frontends.grpc import prepared
+from kvql_server.engines import opening
+from kvql_server.frontends.grpc import large_messages, prepared
 from kvql_server.frontends.grpc.session import Session
+from kvql_server.system.clock import SystemClock
 
 import kvql
 import kvql.aio
@@ -33,9 +35,10 @@ def calls(monkeypatch):
     return seen
 
 
-@pytest.fixture
-async def here():
-    async with serving("admin", "bob") as here:
+@pytest.fixture(params=["general path", "fast path"])
+async def here(request, tmp_path):
+    engine = opening.in_folder(str(tmp_path / "data"), SystemClock()) if request.param == "fast path" else None
+    async with serving("admin", "bob", engine=engine) as here:
         yield here
 
 
@@ -117,6 +120,25 @@ async def test_old_statements_make_room_for_new_ones(con, calls, monkeypatch):
     assert len(set(calls)) == 5
 
 
+async def test_a_cycle_of_too_many_statements_rarely_prepares_one(con, calls, monkeypatch):
+    monkeypatch.setattr("kvql.transport.prepared.PREPARED_MAX", 2)
+    definitions = []
+    prepare = prepared.SessionStatements.prepare
+
+    def counted(self, definition):
+        definitions.append(definition.prepared)
+        return prepare(self, definition)
+
+    monkeypatch.setattr(prepared.SessionStatements, "prepare", counted)
+    for number in range(20):
+        for step in range(5):
+            assert await rows(con, f"SELECT ? + {step}", number) == [(number + step,)]
+    assert len(definitions) < 20
+    for number in range(50):
+        await rows(con, "SELECT ? * 2", number)
+    assert calls[-1] == definitions[-1], "a frequent statement is still prepared"
+
+
 async def test_the_limit_and_invalid_calls(here):
     session = here.stub.Session(metadata=await metadata_of(here.stub, "admin"))
     get = {"namespace": "main", "get": {"keys": ["?"]}, "placeholders": ["get.keys.0"]}
@@ -127,6 +149,15 @@ async def test_the_limit_and_invalid_calls(here):
         await session.write(pb.ClientBatch(requests=[call]))
         assert (await session.read()).responses[0].error.sqlstate == errors.INVALID
     session.cancel()
+
+
+def test_a_large_message_is_never_split_inside_a_definition():
+    sent = [pb.Request(prepared=n, namespace="main", get={"keys": ["k" * n]}) for n in range(4060, 4120)]
+    received = []
+    for batch in large_messages.batches(pb.ClientBatch(prepare=sent).SerializeToString()):
+        if batch is not None:
+            received += [definition.SerializeToString() for definition in batch.prepare]
+    assert received == [definition.SerializeToString() for definition in sent]
 
 
 async def test_parameters_among_constants_of_other_types(con, calls):
