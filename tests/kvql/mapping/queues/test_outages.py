@@ -14,11 +14,12 @@ import kvql.aio
 from tests.servers import PASSWORD, WAIT_S, Server, wait_until
 
 HOLD_THE_LOCK = """
-import kvql, sys
+import kvql, os, sys
 with kvql.connect(sys.argv[1], autocommit=True) as con:
     con.execute("BEGIN IMMEDIATE")
     print(flush=True)
     sys.stdin.read()
+os._exit(0)  # a slow shutdown would use up the time that a worker has to renew its lease
 """
 
 
