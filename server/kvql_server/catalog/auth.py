@@ -41,7 +41,7 @@ from kvql_server.catalog.records import (
     encode,
 )
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Pause, at_once
-from kvql_server.model import common_errors, rules
+from kvql_server.model import rules
 from kvql_server.model.key_ranges import Keys, Reach
 from kvql_server.system.settings import Settings
 from kvql_server.transaction import Transaction
@@ -462,6 +462,8 @@ class Access:
                 error = rules.namespace_error(name)
                 if "." in name and rules.is_table_name(name) and not is_data_file(name):
                     error.hint = f"schema {schema_of(name)} does not exist; a dot can only follow a schema name"
+                from kvql_server.model import common_errors
+
                 return common_errors.as_missing(error, "relation", name).about(specific_sqlstate=errors.UNKNOWN_TABLE)
             is_table = is_table or await self._means_table(transaction, principal, near)
             creates = CREATES if name.isalnum() and not is_table else "create it with CREATE TABLE"
@@ -469,6 +471,8 @@ class Access:
                 creates = "create it with CREATE QUEUE"
             advice = f"did you mean {near}?" if near else f"{creates};"
             hint = f"{advice} SHOW {'TABLES' if is_table else 'NAMESPACES'} lists the existing ones"
+        from kvql_server.model import common_errors
+
         error = common_errors.missing_namespace("table" if is_table else "namespace", name, hint)
         return error.about(reason=None if dropped is None else Reason.NAMESPACE_DROPPED, subject=name)
 

@@ -25,7 +25,6 @@ from kvql.support.records import NamedTuple
 from kvql.values import Type
 from kvql.values.sql_types import named
 from kvql_server.catalog.records import Field, Namespace
-from kvql_server.model import common_errors
 from kvql_server.sql.expressions.library.operand_types import FIELD_TYPE, VALUE_TYPE, OperandType, Origin, of_type
 
 T = TypeVar("T")
@@ -213,6 +212,8 @@ class Scope:
                 return Found(clock, entry, nullable, clock=clock)
             return Found("value", entry, nullable, (parts[0],), clock=clock)
         if self.namespace is None:
+            from kvql_server.model import common_errors
+
             raise common_errors.missing_column(parts, self.hint)
         if len(parts) > 3:
             parts = without_database(parts, lambda name: name == self.namespace)
@@ -319,6 +320,8 @@ class Scope:
         known = list(dict.fromkeys([*fields, *others]))
         near = nearest_column(name, fields, self.columns)
         hint = phrases.DID_YOU_MEAN.format(near) if near else f"the columns are {listed(known)}"
+        from kvql_server.model import common_errors
+
         return common_errors.missing_column([name], hint).about(suggestion=near)
 
 

@@ -25,7 +25,6 @@ from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
 from kvql_server.catalog.records import Field
 from kvql_server.catalog.view_names import Sight
-from kvql_server.model import common_errors
 from kvql_server.sql.expressions.comparands import note
 from kvql_server.sql.expressions.items import HAS_ELSE, HAS_OPERAND, NEGATED, OF_ROW
 from kvql_server.sql.expressions.library.operand_types import (
@@ -208,6 +207,8 @@ class Pairs(Member):
             found = (replace(self.scope, strangers=frozenset()) if is_field else self.scope).find(parts)
         except Error as e:
             if e.sqlstate == errors.UNKNOWN_COLUMN and len(written) > len(parts):
+                from kvql_server.model import common_errors
+
                 common_errors.as_missing_column(e, written)
             raise
         is_in_column = len(found.path) > 1 and not self.has_documents and found.path[0] == written[0]
@@ -306,6 +307,8 @@ class Rows(Member):
             parts = [".".join(parts)]
             if not self.declares(parts[0]):
                 hint = f"add the column to the subquery's select list: {parts[0]} AS {parts[0][4:]}"
+                from kvql_server.model import common_errors
+
                 raise common_errors.missing_column(written, hint)
         slots, path = self._slots(parts[0]), tuple(map(exact, parts[1:]))
         if not slots and self.item is not None and parts[0].lower() == self.synonym:
@@ -356,6 +359,8 @@ def unknown(parts: Sequence[str], known: Sequence[str]) -> Error:
     dotted = ".".join(map(exact, parts))
     near = names.quoted(dotted) if len(parts) > 1 and dotted in known else nearest(exact(parts[-1]), known)
     hint = phrases.DID_YOU_MEAN.format(near) if near else f"the columns are {listed(known)}" if known else None
+    from kvql_server.model import common_errors
+
     return common_errors.missing_column(parts, hint).about(suggestion=near)
 
 
@@ -494,6 +499,8 @@ class Names:
         if (node := self._of_item(parts, levels)) is not None:
             return node
         if self.hint:
+            from kvql_server.model import common_errors
+
             raise common_errors.missing_column(parts, self.hint)
         for member in self.members:
             if isinstance(member, Pairs) and first.lower() in member.scope.strangers:
