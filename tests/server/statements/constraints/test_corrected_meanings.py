@@ -140,7 +140,7 @@ def test_an_index_that_cannot_be_compiled_leaves_the_store_usable(tmp_path, monk
     forget_definitions()
     partial.column_of.cache_clear()
     try:
-        assert 'CONSTRAINT t: unique index "odd" enforces nothing' in run("verify", tmp_path / "store").output
+        assert 'CONSTRAINT t: unique index "odd" is not being enforced' in run("verify", tmp_path / "store").output
         with kvql.connect(tmp_path / "store", autocommit=True) as con:
             con.executescript("UPDATE t SET n = 2; INSERT INTO t VALUES (2, 'b', 3)")
             assert con.execute("SELECT id FROM t WHERE n > 1 AND name <> 'X'").fetchall() == [(1,), (2,)]
