@@ -15,6 +15,8 @@ _SIGNATURES_MAX: Final = 8
 class StatementMemo:
     """Facts about one prepared statement. None of them decides on privileges, or depends on the data."""
 
+    request_memory: int
+    """The estimated bytes that the definition adds to each call. Parameters are counted with their message."""
     fingerprints: dict[bytes, tuple[bytes, bool]] = field(default_factory=dict)
     """For the types of the parameters: the fingerprint in the plan cache, and whether the command is on one pair."""
     header: pb.RowsHeader | None = None

@@ -42,7 +42,7 @@ class _Statement:
         self._binder = holes.Binder.by_names(request, definition.placeholders)
         # without a namespace, the fingerprint depends on the lane
         self._room = BYTES_MAX - request.ByteSize() if request.namespace else -1
-        self._memo = StatementMemo()
+        self._memo = StatementMemo(request_memory=PARSED_FACTOR * request.ByteSize())
 
     def bind(self, call: pb.Request) -> Binding:
         parameters = call.parameters

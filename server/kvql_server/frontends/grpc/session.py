@@ -26,7 +26,6 @@ from kvql import errors
 from kvql.errors import Error
 from kvql.protocol.codec import encode_header
 from kvql.protocol.commands import COMMANDS, properties_of
-from kvql.protocol.holes import PREPARED_BYTES_MAX
 from kvql.result import Result
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog.throttle import host_of
@@ -48,7 +47,7 @@ from kvql_server.frontends.grpc.lanes import (
 )
 from kvql_server.frontends.grpc.large_messages import AT_ONCE_BYTES, batches
 from kvql_server.frontends.grpc.messages import Unfinished
-from kvql_server.frontends.grpc.prepared import PARSED_FACTOR, SessionStatements
+from kvql_server.frontends.grpc.prepared import SessionStatements
 from kvql_server.frontends.shared import text
 from kvql_server.frontends.shared.answers import (
     ANSWER_BYTES,
@@ -362,7 +361,7 @@ class Session(OpenSession):
         work.share(self._scheduler, self.account)
         if binding is not None and self._works:
             try:  # a few bytes of the message have become a whole request, and many of them may queue up
-                work.take(PARSED_FACTOR * min(request.ByteSize(), PREPARED_BYTES_MAX))
+                work.take(binding.memo.request_memory)
             except Error as e:
                 self._refuse(request, e)
                 state.refused(request)

@@ -17,6 +17,7 @@ from kvql.protocol.codec import encode_values
 from kvql.protocol.holes import PREPARED_MAX
 from kvql.v1 import kvql_pb2 as pb
 from tests.server.here import metadata_of, serving
+from tests.servers import until
 
 WARM = 6
 
@@ -251,3 +252,27 @@ async def test_a_cancelled_pop_puts_its_item_back_under_the_right_key(con, calls
     with pytest.raises(asyncio.CancelledError):
         await popping
     assert (await rows(con, "POP q WAIT 30s"))[0][-1] == WARM
+
+
+async def test_queued_calls_with_long_parameters_fit_in_the_memory_limit(here, con, calls, monkeypatch):
+    tasks = 100
+    run_lane = Session._run_lane
+
+    async def start_when_all_are_queued(*arguments):
+        await until(lambda: len(calls) >= tasks)
+        await run_lane(*arguments)
+
+    update = "UPDATE t SET n = n + length(?) WHERE id = 1"
+    await con.execute("GRANT READ, WRITE ON NAMESPACE t TO bob")
+    await con.execute("ALTER USER bob SET (memory = '16MB')")
+    async with await connect(here, "bob") as bob:
+        for _ in range(WARM):
+            await bob.execute(update, [""])
+        calls.clear()
+        async with con.transaction() as tx:
+            await rows(tx, "SELECT n FROM t WHERE id = 1 FOR UPDATE")  # so that no update runs immediately
+            monkeypatch.setattr(Session, "_run_lane", start_when_all_are_queued)
+            updates = asyncio.gather(*[bob.execute(update, ["x" * 4000]) for _ in range(tasks)])
+            await until(lambda: len(calls) >= tasks)
+        await updates
+    assert await rows(con, "SELECT n FROM t") == [(tasks * 4000,)]
