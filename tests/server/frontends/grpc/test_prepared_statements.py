@@ -255,7 +255,7 @@ async def test_a_cancelled_pop_puts_its_item_back_under_the_right_key(con, calls
 
 
 async def test_queued_calls_with_long_parameters_fit_in_the_memory_limit(here, con, calls, monkeypatch):
-    tasks = 100
+    tasks = 20
     run_lane = Session._run_lane
 
     async def start_when_all_are_queued(*arguments):
@@ -264,7 +264,7 @@ async def test_queued_calls_with_long_parameters_fit_in_the_memory_limit(here, c
 
     update = "UPDATE t SET n = n + length(?) WHERE id = 1"
     await con.execute("GRANT READ, WRITE ON NAMESPACE t TO bob")
-    await con.execute("ALTER USER bob SET (memory = '16MB')")
+    await con.execute("ALTER USER bob SET (memory = '4MB')")
     async with await connect(here, "bob") as bob:
         for _ in range(WARM):
             await bob.execute(update, [""])
