@@ -136,8 +136,8 @@ def encode_rows(rows: Sequence[tuple[Any, ...]], width: int, into: pb.Rows | Non
                 encode_values((value,), add())
         return out
     columns = list(zip(*rows, strict=True)) if rows else [()] * width
-    for column in columns:
-        encode_values(column, out.columns.add())
+    for values in columns:
+        encode_values(values, out.columns.add())
     return out
 
 
