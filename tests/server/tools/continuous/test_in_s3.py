@@ -60,7 +60,7 @@ def test_a_store_goes_to_s3_and_back_although_answers_are_lost(port, con, data, 
         succeeds("restore", url, tmp_path / "earlier", "--as-of", con.last_revision - 2, *key)
         con.execute("VACUUM")
         succeeds("backup", data, url, "--keep", "0s", *key)
-        assert "1 point;" in succeeds("verify", url, *key)
+        assert "1 restore point available;" in succeeds("verify", url, *key)
         succeeds("restore", url, tmp_path / "back", *key)
     assert rows(tmp_path / "back") == rows(data) and len(rows(tmp_path / "earlier")) == 198
 
