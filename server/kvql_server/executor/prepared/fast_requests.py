@@ -97,6 +97,11 @@ async def carry_out(
     return await run(executor, call, io, command, fingerprint, values)
 
 
+def spare_bytes(request: pb.Request) -> int:
+    """Return how much a request can grow before it is too large for the fast path."""
+    return BYTES_MAX - request.ByteSize()
+
+
 def _of_one_pair(call: Call, command: str) -> tuple[bytes, Sequence[Any]] | None:
     """Do the same as ``fingerprint_of`` for the most usual requests, in a tenth of its time."""
     request = call.request

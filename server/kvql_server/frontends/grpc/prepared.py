@@ -16,9 +16,9 @@ from kvql.protocol.handled import Handled
 from kvql.protocol.holes import PARAMETER_BYTES_MAX, PREPARED_BYTES_MAX, PREPARED_MAX
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json
+from kvql_server.executor.prepared.fast_requests import spare_bytes
 from kvql_server.frontends.grpc.messages import Budget
 from kvql_server.request.binding import Binding, StatementMemo
-from kvql_server.statements.prepared.plan_cache import BYTES_MAX
 
 USER_BYTES_MAX: Final = 64 * 1024 * 1024
 """The estimated memory for the prepared statements of all sessions of one user."""
@@ -41,7 +41,7 @@ class _Statement:
         request.ClearField("placeholders")
         self._binder = holes.Binder.by_names(request, definition.placeholders)
         # without a namespace, the fingerprint depends on the lane
-        self._room = BYTES_MAX - request.ByteSize() if request.namespace else -1
+        self._room = spare_bytes(request) if request.namespace else -1
         self._memo = StatementMemo(request_memory=PARSED_FACTOR * request.ByteSize())
 
     def bind(self, call: pb.Request) -> Binding:

@@ -305,12 +305,12 @@ class Session(OpenSession):
         self.claims, self.principal = claims, claims.principal
 
     async def _accept(self, request: pb.Request, waited_ms: int, *, is_large: bool) -> None:
+        invalid: Error | None = None
         try:
             binding = self._statements.bind(request) if request.prepared else None
         except Error as e:
-            binding, invalid = None, e
-        else:
-            invalid = None
+            binding = None
+            invalid = e
         if request.may_hand_over:
             if refusal := invalid or not_detachable(request, len(self._parked.by_request), self._settings):
                 self._refuse(request, refusal)

@@ -44,7 +44,6 @@ from kvql_server.transaction import Transaction
 
 if TYPE_CHECKING:
     from kvql.compiler.templates import Template
-    from kvql.transport.local import KeyReader
     from kvql_server.frontends.local.next_job import NextJob
     from kvql_server.statements.prepared.plan_cache import Statement
     from kvql_server.statements.watching import watcher
@@ -401,7 +400,9 @@ class LocalSession:
         finally:
             shared.unlock()  # this publishes the commit
 
-    def key_reader(self, namespace: str, template: Template, shield: Any) -> KeyReader | None:
+    def key_reader(
+        self, namespace: str, template: Template, shield: Any
+    ) -> Callable[[str], Sequence[tuple[str, Any]] | None] | None:
         """Return a function that runs a prepared GET on the newest pairs, or None if the GET isn't prepared yet.
 
         Any thread may call the function, even while another one is using this session, so ``shield`` must be a new one.
