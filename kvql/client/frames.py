@@ -30,7 +30,7 @@ def parameter_sets(statement: ast.Statement, rows: Iterable[Given]) -> Iterable[
     if len(set(names)) < len(names):
         raise errors.error(
             errors.AMBIGUOUS_COLUMN,
-            "the DataFrame has duplicate column names",
+            "two DataFrame columns have the same name",
             hint="rename the columns, or use ? placeholders",
         )
     return (dict(zip(names, row, strict=True)) for row in _tuples(rows))

@@ -158,7 +158,7 @@ def test_made_certificates(stopped: Server) -> None:
         ("{", "valid JSON"), ("{}", "a list"), ('[{"username": "a"}]', "user 1"),
         ('[{"username": "a b", "password": "x"}]', "user 1"), ('[{"username": "a", "password": ""}]', "user 1"),
         ('[{"username": "a", "password": "x", "perms": ["ROOT"]}]', "ADMIN"),
-        ('[{"username": "a", "password": "x"}, {"username": "a", "password": "x"}]', "twice"),
+        ('[{"username": "a", "password": "x"}, {"username": "a", "password": "x"}]', "duplicate username"),
     ],
 )  # fmt: skip
 def test_a_users_file_that_cannot_be_used(tmp_path: Path, stopped: Server, users: str, what: str) -> None:

@@ -70,7 +70,7 @@ def test_only_keys_that_the_user_may_read(server_of: Callable[[str], Server]) ->
         admin.execute("GRANT READ ON NAMESPACE partly WHERE KEY LIKE 'pe%' TO user")
     login = {"user": "user", "password": PASSWORDS["user"], "ca": str(server.ca)}
     assert "USE " not in typed(f"{server.url}/own", "USE own; UPSERT a 1; GET apples", **login)
-    assert "write USE partly" in typed(f"{server.url}/own", "USE own; GET pears", **login)
+    assert "run USE partly" in typed(f"{server.url}/own", "USE own; GET pears", **login)
 
 
 @pytest.mark.parametrize(
