@@ -143,7 +143,7 @@ def test_the_number_of_savepoints_is_bounded(local: LocalSession) -> None:
     for n in range(1_000):
         local.execute(point(SAVEPOINT, f"s{n}"))
     error = refusal(local, point(SAVEPOINT, "one_more"))
-    assert error.sqlstate == "53400" and "1,000 savepoints" in error.message
+    assert error.sqlstate == "53400" and "savepoints in one transaction (the limit is 1,000)" in error.message
     local.execute(point(ROLLBACK_TO, "s998"))
     local.execute(point(SAVEPOINT, "one_more"))
     local.execute(point(RELEASE, "s0"))

@@ -256,7 +256,7 @@ def test_the_log_and_the_history_can_be_damaged_too(shop):
     flip(log_of(shop), 100)
     flip(next(shop.glob("*.kvh")), 20)
     output = discarded(shop)
-    assert "revisions 6 to 7 will be discarded" in output and "'people' loses" in output
+    assert "revisions 6 to 7 will be discarded" in output and "'people' will lose" in output
 
 
 @pytest.mark.long

@@ -110,16 +110,22 @@ def recorded_commits(engine):
     """Return a list that gets all commits of users. History and events are made of these."""
     commits = []
     commit_many = engine.commit_many
+    commit_one = engine.commit_one
+
+    def note(one, outcome):
+        if type(outcome) is int:
+            application = one.origin.split("\t")[1:]
+            commits.append((outcome, sorted(map(repr, one.writes)), one.user, one.statements, application))
+        return outcome
 
     async def record(given, *more):
         outcomes = await commit_many(given, *more)
         for one, outcome in zip(given, outcomes, strict=True):
-            if type(outcome) is int:
-                application = one.origin.split("\t")[1:]
-                commits.append((outcome, sorted(map(repr, one.writes)), one.user, one.statements, application))
+            note(one, outcome)
         return outcomes
 
     engine.commit_many = record
+    engine.commit_one = lambda one: note(one, commit_one(one))
     return commits
 
 
