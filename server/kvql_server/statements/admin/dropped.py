@@ -46,7 +46,7 @@ from kvql_server.engines import base, management
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Conflict
 from kvql_server.engines.definitions import ERASED_KEY
 from kvql_server.engines.management import ManagedEngine
-from kvql_server.model import common_errors, rules, statement_lines
+from kvql_server.model import rules, statement_lines
 from kvql_server.model.key_ranges import prefix_end
 from kvql_server.request.context import Call
 from kvql_server.sql.history import retention
@@ -74,9 +74,15 @@ async def drop(transaction: Transaction, call: Call) -> Result:
             return Result()
         noun = "table" if command.table else "namespace"
         if command.if_exists:
+            from kvql_server.model import common_errors
+
             error = common_errors.as_missing(common_errors.missing_namespace(noun, name), noun, own_name(name))
+            from kvql_server.model import common_errors
+
             return Result(notices=[common_errors.skipped(error, call.dialect)])
         error = await call.access.no_such(transaction, call.principal, name, is_table=command.table)
+        from kvql_server.model import common_errors
+
         raise common_errors.as_missing(error, noun, own_name(name))
     if not found.fields and not found.readers:
         return Result(notices=await put_away(transaction, call, name, {}, purge=command.purge))
@@ -222,6 +228,8 @@ async def _check_free(transaction: Transaction, call: Call, name: str, new: str)
     hint = restoring(name, _another(new))
     if await call.access.find(transaction, call.principal, new) is None:
         raise refused(new, hint)
+    from kvql_server.model import common_errors
+
     raise common_errors.duplicate_namespace(taken.noun, new, hint)
 
 
