@@ -344,7 +344,7 @@ def test_two_columns_of_one_name_are_refused_before_the_statement_is_sent(
     else:
         refused = kvql(*store, "-c", twice)
     assert refused.returncode == 3 and refused.stdout == ""
-    assert "42701" in refused.stderr and "HINT: add AS new_value to it" in refused.stderr
+    assert "42701" in refused.stderr and "HINT: give the column an alias, such as AS new_value" in refused.stderr
     shown = kvql(*store, "-c", "SELECT value, key.version FROM shop")
     assert json.loads(shown.stdout) in ([{"value": 1, "key.version": 1}], {"value": 1, "key.version": 1})
 

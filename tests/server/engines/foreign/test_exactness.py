@@ -68,7 +68,8 @@ def test_a_copy_names_each_change_of_a_type(store: Redis, tmp_path: Path) -> Non
     client.mset({"object": '{"a":1e2}', "array": "[1,2]"})
     done = run(store.url(), "./typed")
     assert done.returncode == exits.FINE, done.stderr
-    for change in ("a list", "a set", "a sorted set", "JSON becomes a document", "JSON is reformatted"):
+    as_document = "a string containing JSON becomes a document"
+    for change in ("a list", "a set", "a sorted set", as_document, "a string containing JSON is reformatted"):
         assert f"1 pair was converted: {change}" in done.stderr
     assert "2 pairs were converted: a stream becomes a JSON array" in done.stderr
     assert copied(tmp_path / "typed")["empty"] == []
