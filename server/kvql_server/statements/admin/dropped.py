@@ -70,19 +70,15 @@ async def drop(transaction: Transaction, call: Call) -> Result:
     # a session without a server may use a namespace that was never created, so the catalog has no entry to drop
     entry = None if found is None else await transaction.get(SYSTEM_NAMESPACE, key)
     if found is None or entry is None:
+        from kvql_server.model import common_errors
+
         if command.purge and await _purge(transaction, call, name):
             return Result()
         noun = "table" if command.table else "namespace"
         if command.if_exists:
-            from kvql_server.model import common_errors
-
             error = common_errors.as_missing(common_errors.missing_namespace(noun, name), noun, own_name(name))
-            from kvql_server.model import common_errors
-
             return Result(notices=[common_errors.skipped(error, call.dialect)])
         error = await call.access.no_such(transaction, call.principal, name, is_table=command.table)
-        from kvql_server.model import common_errors
-
         raise common_errors.as_missing(error, noun, own_name(name))
     if not found.fields and not found.readers:
         return Result(notices=await put_away(transaction, call, name, {}, purge=command.purge))

@@ -75,7 +75,7 @@ def test_a_copy_names_each_change_of_a_type(store: Redis, tmp_path: Path) -> Non
     assert copied(tmp_path / "typed")["empty"] == []
 
     done = run(store.url(0, "?values=text"), "./text")
-    assert done.returncode == exits.FAILED and "a list becomes a JSON array; ?collections=native" in done.stderr
+    assert done.returncode == exits.FAILED and "a list becomes a JSON array; add ?collections=native" in done.stderr
     assert reasons().keys() == {"zset", "stream", "empty"}
     assert copied(tmp_path / "text") == {"list": ["a", 1], "set": ["a", "b"], "object": '{"a":1e2}', "array": "[1,2]"}
 
