@@ -8,6 +8,7 @@ import tempfile
 import time
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -20,19 +21,21 @@ KEYS = 1000
 TASKS = 64
 SECONDS = 2.0
 MANY = 200_000
+DURABLE = ("--appendonly", "yes", "--appendfsync", "always", "--save", "")
 
 
 @contextmanager
 def servers() -> Iterator[tuple[Server, peers.Redis]]:
-    """Run a KVQL server and redis, each with the same thousand pairs."""
-    with tempfile.TemporaryDirectory() as name, peers.redis() as redis:
+    """Run a KVQL server and Redis. Both use TLS, sync every write, and have the same thousand pairs."""
+    with tempfile.TemporaryDirectory() as name:
         server = Server(Path(name)).start()
         try:
             pairs = [(f"k{i}", f"value-{i}") for i in range(KEYS)]
             with server.connect("bench") as connection:
                 connection.executemany("PUT ? ?", pairs)
-            redis.client().mset(dict(pairs))
-            yield server, redis
+            with peers.redis(None, *DURABLE, certs=server.ca.parent) as redis:
+                redis.client().mset(dict(pairs))
+                yield server, redis
         finally:
             server.stop()
 
@@ -60,7 +63,7 @@ def gets() -> list[Figure]:
         works: dict[str, Callable[[int], object]] = {
             "kvql": lambda i: connection.execute("GET ?", [f"k{i % KEYS}"]).fetchall(),
             "etcd (TLS)": lambda i: other.get(f"k{i % KEYS}"),
-            "redis-py (plain TCP)": lambda i: client.get(f"k{i % KEYS}"),
+            "redis-py": lambda i: client.get(f"k{i % KEYS}"),
         }
         for work in works.values():
             p50_us(work, 300)
@@ -130,6 +133,27 @@ async def rate(work: Callable[[int], Awaitable[object]]) -> float:
     return done / (time.perf_counter() - start)
 
 
+class AutoPipeline:
+    """Sends the commands of concurrent tasks to Redis in one pipeline, as KVQL's client does by itself."""
+
+    def __init__(self, client: Any) -> None:
+        self._client = client
+        self._pipeline: Any = None
+        self._replies: asyncio.Task[list[object]] | None = None
+
+    async def send(self, *command: object) -> object:
+        if self._replies is None:
+            self._pipeline = self._client.pipeline(transaction=False)
+            self._replies = asyncio.create_task(self._flush())  # it starts after the other tasks that are ready
+        position = len(self._pipeline)
+        self._pipeline.execute_command(*command)
+        return (await self._replies)[position]
+
+    async def _flush(self) -> list[object]:
+        self._replies = None
+        return list(await self._pipeline.execute())
+
+
 async def _many_tasks(server: Server, redis: peers.Redis, put: bool) -> list[dict[str, float]]:
     import redis.asyncio as aioredis
 
@@ -137,8 +161,9 @@ async def _many_tasks(server: Server, redis: peers.Redis, put: bool) -> list[dic
 
     url = f"kvql://{ADMIN}@localhost:{server.port}/bench"
     rounds = []
-    pool = aioredis.ConnectionPool(port=redis.port, max_connections=TASKS)
-    client = aioredis.Redis(connection_pool=pool)
+    client = aioredis.Redis(**redis.address(), max_connections=TASKS)
+    await asyncio.gather(*(client.ping() for _ in range(TASKS)))  # the TLS handshakes are not measured
+    pipelined = AutoPipeline(client)
     async with kvql.aio.connect(url, password=PASSWORD, ca=str(server.ca)) as connection:
         for n in range(ROUNDS):
             # use new keys in each round, because PUT fails if a key exists
@@ -147,12 +172,19 @@ async def _many_tasks(server: Server, redis: peers.Redis, put: bool) -> list[dic
                     return await connection.execute("PUT ? ?", [f"p{n}:{i}", i])
                 return await connection.execute("GET ?", [f"k{i % KEYS}"])
 
-            async def theirs(i: int, n: int = n) -> Any:
-                return await (client.set(f"p{n}:{i}", i, nx=True) if put else client.get(f"k{i % KEYS}"))
+            async def theirs(send: Callable[..., Awaitable[object]], prefix: str, i: int) -> object:
+                if put:
+                    return await send("SET", f"{prefix}:{i}", i, "NX")
+                return await send("GET", f"k{i % KEYS}")
 
-            rounds.append({"kvql": await rate(ours), "redis.asyncio": await rate(theirs)})
+            rounds.append(
+                {
+                    "kvql": await rate(ours),
+                    "redis.asyncio, pipelined": await rate(partial(theirs, pipelined.send, f"p{n}")),
+                    "redis.asyncio": await rate(partial(theirs, client.execute_command, f"q{n}")),
+                }
+            )
     await client.aclose()
-    await pool.disconnect()
     return rounds
 
 

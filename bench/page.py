@@ -27,6 +27,7 @@ class Row(NamedTuple):
     peer: str
     peer_title: str
     in_readme: str
+    clock: str = ""
 
     def ratio(self) -> float:
         """Return the quotient of the two figures as the page shows them."""
@@ -52,7 +53,14 @@ def rows_of(section: dict[str, Any], results: Results) -> Iterator[Row]:
         for figure in chosen:
             peer = entry.get("peer", next(iter(figure.peers), ""))
             peer_title = entry.get("peer_title", PLAN["peers"].get(peer, peer))
-            yield Row(entry.get("title", figure.name), figure, peer, peer_title, entry.get("in_readme", ""))
+            yield Row(
+                entry.get("title", figure.name),
+                figure,
+                peer,
+                peer_title,
+                entry.get("in_readme", ""),
+                entry.get("clock", ""),
+            )
 
 
 def times(ratio: float) -> str:
@@ -107,8 +115,10 @@ def origin(results: Results) -> str:
 
 
 def readme(rows: list[Row]) -> str:
-    lines = ["| Workload | Compared with | Ratio |", "|---|---|--:|"]
-    lines += [f"| {row.in_readme} | {row.peer_title} | {times(row.ratio())} |" for row in rows if row.in_readme]
+    lines = ["| Workload | Compared with | Measured in | Ratio |", "|---|---|---|--:|"]
+    lines += [
+        f"| {row.in_readme} | {row.peer_title} | {row.clock} | {times(row.ratio())} |" for row in rows if row.in_readme
+    ]
     old = (ROOT / "README.md").read_text(encoding="utf-8")
     (found,) = re.findall(r"^\| Workload \|.*\n(?:\|.*\n)+", old, re.MULTILINE)
     return old.replace(found, "\n".join(lines) + "\n")

@@ -21,11 +21,19 @@ class Redis:
     port: int
     folder: Path
     process: subprocess.Popen[bytes]
+    ca: Path | None = None
+    """The CA certificate, if the server uses TLS."""
+
+    def address(self) -> dict[str, Any]:
+        """Return the arguments that redis-py needs to connect."""
+        if self.ca is None:
+            return {"port": self.port}
+        return {"host": "localhost", "port": self.port, "ssl": True, "ssl_ca_certs": str(self.ca)}
 
     def client(self, **options: Any) -> Any:
         import redis
 
-        return redis.Redis(port=self.port, **options)
+        return redis.Redis(**self.address(), **options)
 
     def pipe(self, file: Path) -> None:
         """Load a file of commands into redis with ``redis-cli --pipe``."""
@@ -52,19 +60,20 @@ def have(*commands: str) -> list[str]:
 
 
 @contextmanager
-def redis(folder: Path | None = None, *options: str) -> Iterator[Redis]:
-    """Run a redis-server with AOF everysec on a free port."""
+def redis(folder: Path | None = None, *options: str, certs: Path | None = None) -> Iterator[Redis]:
+    """Run a redis-server with AOF everysec on a free port. Given a KVQL server's ``certs``, it only accepts TLS."""
     path = folder or Path(tempfile.mkdtemp(prefix="kvql-bench-redis-"))
     with socket.socket() as s:
         s.bind(("127.0.0.1", 0))
         port = s.getsockname()[1]
     arguments = options or ("--appendonly", "yes", "--appendfsync", "everysec", "--save", "")
+    listener = ["--port", str(port)] if certs is None else _tls_listener(port, certs)
     process = subprocess.Popen(
-        ["redis-server", "--port", str(port), "--bind", "127.0.0.1", "--dir", str(path), *arguments],
+        ["redis-server", *listener, "--bind", "127.0.0.1", "--dir", str(path), *arguments],
         stdout=subprocess.DEVNULL,
         stderr=subprocess.DEVNULL,
     )
-    made = Redis(port, path, process)
+    made = Redis(port, path, process, None if certs is None else certs / "ca.pem")
     try:
         wait_for(made)
         yield made
@@ -73,6 +82,13 @@ def redis(folder: Path | None = None, *options: str) -> Iterator[Redis]:
         process.wait()
         if folder is None:
             shutil.rmtree(path, ignore_errors=True)
+
+
+def _tls_listener(port: int, certs: Path) -> list[str]:
+    return [
+        *("--port", "0", "--tls-port", str(port), "--tls-auth-clients", "no"),
+        *("--tls-cert-file", str(certs / "server.pem"), "--tls-key-file", str(certs / "server.key")),
+    ]
 
 
 def wait_for(server: Redis) -> None:

@@ -5,7 +5,6 @@ from __future__ import annotations
 
 import asyncio
 import os
-import socket
 import tempfile
 import time
 from collections.abc import Callable, Iterator
@@ -33,20 +32,11 @@ Options = dict[str, Any]
 @contextmanager
 def servers() -> Iterator[dict[str, Options]]:
     """Run a KVQL server and redis-server, each with the same thousand pairs. Yields the arguments for their clients."""
-    with tempfile.TemporaryDirectory() as name, socket.socket() as free:
-        free.bind(("127.0.0.1", 0))
-        port = free.getsockname()[1]
-        free.close()
+    with tempfile.TemporaryDirectory() as name:
         server = Server(Path(name), arguments=("--redis", "localhost:0")).start()
-        certs = server.ca.parent
-        options = (
-            *("--appendonly", "yes", "--appendfsync", "everysec", "--save", "", "--tls-port", str(port)),
-            *("--tls-cert-file", str(certs / "server.pem"), "--tls-key-file", str(certs / "server.key")),
-            *("--tls-ca-cert-file", str(server.ca), "--tls-auth-clients", "no"),
-        )
         try:
-            with peers.redis(None, *options):
-                found = {"kvql": options_for(server), "redis-server": {**_tls(server), "port": port}}
+            with peers.redis(certs=server.ca.parent) as peer:
+                found = {"kvql": options_for(server), "redis-server": {**_tls(server), "port": peer.port}}
                 for one in found.values():
                     with client(one) as filling:
                         filling.mset({f"k{i}": f"value-{i}" for i in range(KEYS)})

@@ -18,6 +18,7 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any, Final, NamedTuple
 
+import msgspec
 import psycopg
 
 import kvql
@@ -70,6 +71,13 @@ class Side(NamedTuple):
         return time.process_time() + (0 if self.process is None else time.clock_gettime((~self.process << 3) | 2))
 
 
+class Times(NamedTuple):
+    """The microseconds per operation that each database took in one round."""
+
+    cpu: dict[str, float]
+    elapsed: dict[str, float]
+
+
 class Data:
     """Makes the records and the operations, the same in each run."""
 
@@ -113,17 +121,22 @@ def _run(place: str, sides: Mapping[str, Side], data: Data, count: int) -> Itera
         size = max(1, count // 10 if "scan" in workload.shares else count)
         _round(sides, list(data.operations(workload, min(size, 200))))  # it prepares the statements
         rounds = [_round(sides, list(data.operations(workload, size))) for _ in range(ROUNDS)]
-        yield compare(f"{place}: {letter}, {workload.title}", "µs", rounds, more_is_better=False)
+        title = f"{place}: {letter}, {workload.title}"
+        yield compare(title, "µs", [one.cpu for one in rounds], more_is_better=False)
+        if letter == "A":  # CPU time leaves out the wait for the disk
+            yield compare(f"{title}, elapsed", "µs", [one.elapsed for one in rounds], more_is_better=False)
 
 
-def _round(sides: Mapping[str, Side], operations: list[Operation]) -> dict[str, float]:
-    times = {}
+def _round(sides: Mapping[str, Side], operations: list[Operation]) -> Times:
+    times = Times({}, {})
     for name, side in sides.items():
         calls = [(getattr(side, kind), arguments) for kind, arguments in operations]
         before = side.used_s()
+        started = time.perf_counter()
         for function, arguments in calls:
             function(*arguments)
-        times[name] = (side.used_s() - before) * 1e6 / len(calls)
+        times.elapsed[name] = (time.perf_counter() - started) * 1e6 / len(calls)
+        times.cpu[name] = (side.used_s() - before) * 1e6 / len(calls)
     for _, (key, *_rest) in operations[-20:]:
         ours, theirs = [(side.read(key), side.scan(key, 3)) for side in sides.values()]
         assert ours == theirs, f"the databases differ at {key}"
@@ -163,16 +176,27 @@ def _dict(store: kvql.Store[Record]) -> Side:
 
 
 def _sqlite(peer: sqlite3.Connection) -> Side:
+    """Do the same work as the dict, with the same JSON library and a cache that holds all the records."""
     peer.isolation_level = None
-    peer.executescript("PRAGMA journal_mode = WAL; PRAGMA synchronous = FULL")
-    update = "UPDATE records SET value = json_set(value, ?, ?) WHERE key = ?"
-    scan = "SELECT value FROM records WHERE key >= ? ORDER BY key LIMIT ?"
-    return Side(
-        lambda key: json.loads(peer.execute("SELECT value FROM records WHERE key = ?", (key,)).fetchone()[0]),
-        lambda key, value: peer.execute("INSERT INTO records VALUES (?, ?)", (key, json.dumps(value))),
-        lambda key, field, text: peer.execute(update, (f"$.{field}", text, key)),
-        lambda key, count: [json.loads(value) for (value,) in peer.execute(scan, (key, count))],
-    )
+    peer.executescript("PRAGMA journal_mode = WAL; PRAGMA synchronous = FULL; PRAGMA cache_size = -65536")
+    decode = msgspec.json.decode
+    encode = msgspec.json.encode
+
+    def read(key: str) -> Any:
+        return decode(peer.execute("SELECT value FROM records WHERE key = ?", (key,)).fetchone()[0])
+
+    def insert(key: str, value: Record) -> None:
+        peer.execute("INSERT INTO records VALUES (?, ?)", (key, encode(value).decode()))
+
+    def update(key: str, field: str, text: str) -> None:
+        value = read(key) | {field: text}
+        peer.execute("UPDATE records SET value = ? WHERE key = ?", (encode(value).decode(), key))
+
+    def scan(key: str, count: int) -> list[Record]:
+        rows = peer.execute("SELECT value FROM records WHERE key >= ? ORDER BY key LIMIT ?", (key, count))
+        return [decode(value) for (value,) in rows]
+
+    return Side(read, insert, update, scan)
 
 
 def _on_server(data: Data, count: int) -> Iterator[Figure]:
