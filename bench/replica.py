@@ -30,7 +30,7 @@ REPLICAS = 10
 WRITES_S = 1_000
 METHOD = (
     "documents of 130 bytes, which every reader decodes with msgspec. Reads and loads: CPU time of the client and its "
-    "server. The delay is a median of wall time. KVQL is durable over TLS; Redis and memcached use plain TCP."
+    "server. The delay is a median of wall time. KVQL and Redis use TLS; memcached uses plain TCP."
 )
 _HOLD = """
 import sys, kvql
