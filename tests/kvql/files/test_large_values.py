@@ -25,7 +25,7 @@ def test_the_limit_of_a_row_follows_the_namespace(con, name):
     con.executemany("PUT ? ?", pairs)
     con.execute(f"EXPORT TO '{name}'")
     con.execute("DELETE FROM main")
-    with pytest.raises(kvql.Error, match="more than 1,000 characters"):
+    with pytest.raises(kvql.Error, match="the limit is 1,000 characters"):
         con.execute(f"IMPORT FROM '{name}'")
     con.execute("ALTER NAMESPACE main SET (max_value_bytes = 4000)")
     con.execute(f"IMPORT FROM '{name}'")
