@@ -110,4 +110,4 @@ class Worker:
 
     def _check_outcome(self) -> None:
         if self._attempts.error is not None:
-            raise base.DiskFailed(f"the checkpoint failed, but no data was lost: {self._attempts.error}")
+            raise base.DiskFailed(f"the checkpoint failed: {self._attempts.error}")

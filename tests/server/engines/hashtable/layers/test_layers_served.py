@@ -69,8 +69,9 @@ def test_damage_fails_only_the_statements_that_read_it(server: Server) -> None:
     Path(layer.path).write_bytes(data)
     with server.start().connect("shop") as con:
         for statement in ("GET k00001", "UPSERT k00001 5", "SELECT * FROM shop", "VACUUM"):
-            with pytest.raises(kvql.Error, match=r"layer-.*damaged at offset"):
+            with pytest.raises(kvql.Error, match=r"layer-.*damaged at offset") as raised:
                 con.execute(statement).fetchall()
+            assert "no data was lost" not in raised.value.message
         con.execute("UPDATE shop SET qty = 2 WHERE key = 'k09000'")
         assert con.get("k09000") == {"id": 9000, "qty": 2}
         assert ("checkpoint_failed", None, None, 1) in con.execute("SHOW STATUS").fetchall()
