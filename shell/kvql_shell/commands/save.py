@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
 from kvql import ast
@@ -28,6 +29,10 @@ _HAS_PASSWORD: Final = "it contains a password"
 _NAMES_HISTORY: Final = (
     "it refers to this store's revisions or sessions, which would mean something else in another store"
 )
+_UNDONE: Final = "it was undone"
+_READS_UNDONE: Final = "it ran between a change and its undo"
+_QUERIES: Final = (ast.Select, ast.Get, ast.Describe, ast.ShowDiff, ast.ShowHistory)
+_WRITES: Final = (ast.Insert, ast.Update, ast.Delete, ast.Merge)
 _HISTORY_COLUMNS: Final = frozenset({"revision", "session"})
 _HISTORY_FUNCTIONS: Final = frozenset(
     {"affected_by", "undone", "unreviewed", "pg_cancel_backend", "pg_terminate_backend"}
@@ -38,7 +43,7 @@ def save(log: SessionLog, session: Session, output: Output, path: str) -> None:
     """Write the script, and warn about anything that it can't repeat. A failed write leaves the old file intact."""
     client = session.client
     log.observe(client.transaction_state)
-    entries = [*_setup(log, session), *log.committed]
+    entries = [*_setup(log, session), *_mark_undone(log.committed)]
     script = _Script(path, _password_variables(log))
     for entry in entries:
         script.add(entry)
@@ -50,7 +55,10 @@ def save(log: SessionLog, session: Session, output: Output, path: str) -> None:
         output.warning(safe(warning))
     if log.uncommitted:
         output.warning("the open transaction was left out; to include it, run COMMIT and save again")
-    if log.has_discarded_inserts and _has_sequences(client):
+    has_undone_inserts = any(
+        entry.problem == _UNDONE and entry.statement.find(ast.Insert, ast.Merge, ast.Import) for entry in entries
+    )
+    if (log.has_discarded_inserts or has_undone_inserts) and _has_sequences(client):
         output.warning("rolled-back statements may have used up sequence numbers, so the script may generate other IDs")
     target = "" if session.file is None else f"; run it with -f, using {session.file.path} as the target"
     output.tell(safe(f"{counted(script.count, 'statement')} saved to {path}{target}"))
@@ -64,6 +72,29 @@ def _setup(log: SessionLog, session: Session) -> Iterator[LoggedStatement]:
     for name, value in log.first_parameters.items():
         if name in used:
             yield LoggedStatement.of(ast.Let(ast.Name(name), ast.Literal(value), is_default=True))
+
+
+def _mark_undone(entries: Sequence[LoggedStatement]) -> list[LoggedStatement]:
+    """Set ``problem`` on each change that was undone before anything could depend on it, and on its undo.
+
+    The entries are read backwards, so that an undo that was itself undone doesn't count.
+    """
+    marked = list(entries)
+    undos: list[int] = []  # the positions of the undos whose changes haven't been reached yet
+    for position, entry in reversed(list(enumerate(entries))):
+        statement = entry.statement
+        is_undone = bool(undos) and entry.undo == f"{unparse(entries[undos[-1]].statement)};"
+        if is_undone and not isinstance(statement, ast.Commit | ast.SourceFile):
+            undo = undos.pop()
+            marked[position] = replace(entry, problem=_UNDONE)
+            marked[undo] = replace(entries[undo], problem=_NAMES_HISTORY)
+            for between in range(position + 1, undo):  # a query may use a column that the change added
+                marked[between] = replace(marked[between], problem=marked[between].problem or _READS_UNDONE)
+        elif isinstance(statement, ast.RestoreRevision):
+            undos.append(position)
+        elif not isinstance(statement, _QUERIES) or statement.find(*_WRITES):
+            undos.clear()
+    return marked
 
 
 def _has_sequences(client: Client) -> bool:
@@ -131,6 +162,8 @@ class _Script:
             self._comment_out(entry.text, _NAMES_HISTORY)
             if isinstance(statement, ast.Let):  # later statements need the variable
                 self._append(entry.as_constant())
+            elif isinstance(statement, ast.Restore | ast.RestoreRevision | ast.RestoreNamespace):
+                self._warn("the script may repeat changes that you undid; remove those statements before you run it")
         else:
             moved = statement.transform(self._relative_to_script)
             self._append(entry if moved == statement else LoggedStatement.of(moved))

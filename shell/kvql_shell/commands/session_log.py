@@ -33,6 +33,8 @@ class LoggedStatement:
     """The value that a LET assigned."""
     problem: str | None = None
     """The reason why a script can't repeat it."""
+    undo: str | None = None
+    """The statement that the shell suggested to undo it."""
 
     @classmethod
     def of(cls, statement: ast.Statement) -> LoggedStatement:
@@ -144,6 +146,7 @@ class LoggingRunner(script.Runner):
         self.log.observe(self.client.transaction_state)
         entry = LoggedStatement(statement, source, self.text.reading.rules)
         done_before = self.outcome.done
+        undo_before = self.undo
         self._has_kept_file = False
         try:
             super().execute(statement, start, source)
@@ -151,6 +154,8 @@ class LoggingRunner(script.Runner):
             if _may_have_committed(statement, error):
                 self.log.add_unrepeatable(entry, _PARTLY_APPLIED, self.client.transaction_state)
             raise
+        if self.undo != undo_before:
+            entry = replace(entry, undo=self.undo)
         if isinstance(statement, ast.Let):
             entry = replace(entry, value=self.parameters[statement.name.text])
         if isinstance(statement, ast.SourceFile):

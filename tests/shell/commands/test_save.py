@@ -71,7 +71,7 @@ def test_the_script_gives_the_same_result(shell, entries, capsys, monkeypatch):
 @pytest.mark.parametrize(
     "entry",
     [
-        "RESTORE\nREVISION 2",
+        "RESTORE\nREVISION 1 TO 2",
         "RESTORE a AS OF REVISION 1",
         "RESTORE REVISION WHERE unreviewed()",
         "SHOW HISTORY WHERE session = 'x'",
@@ -83,6 +83,41 @@ def test_statements_that_name_revisions_or_sessions_are_commented_out(shell, ent
     active = [line for line in script.splitlines() if not line.startswith("--")]
     assert active == ["PUT a 1;", "UPDATE a 2;", "SELECT key WHERE session = 1;"]
     assert f"WARNING: {' '.join(entry.split())} was commented out" in printed
+
+
+@pytest.mark.parametrize(
+    "entries",
+    [
+        "DELETE FROM main WHERE value = 1 | restore revision 2",
+        "UPDATE a 5; RESTORE REVISION 2 | UPDATE b 6",
+        "UPDATE a 5 | SELECT * | GET a | SHOW HISTORY | RESTORE REVISION 2",
+        "UPDATE a 5 | UPDATE b 6 | RESTORE REVISION 3 | RESTORE REVISION 2",
+        "UPDATE a 5 | RESTORE REVISION 2 | RESTORE REVISION 3",
+        "UPDATE a 5 | RESTORE REVISION 2 | RESTORE REVISION 3 | RESTORE REVISION 4",
+        "UPDATE a 5 | BEGIN | RESTORE REVISION 2 | ROLLBACK",
+        "CREATE TABLE t (n int) | ALTER TABLE t ADD m int | SELECT m FROM t | RESTORE REVISION 3",
+    ],
+)
+def test_the_script_does_not_repeat_an_undone_mistake(shell, entries, capsys):
+    _, printed = saved(shell, f"PUT a 1, b 2 | {entries}")
+    assert main([":memory:", "--no-header", "--format", "tsv", "-f", "s.kvql", "-c", "SHOW DATA"]) == 0
+    assert capsys.readouterr().out == typed(shell, "SHOW DATA")
+    assert "may repeat" not in printed
+
+
+@pytest.mark.parametrize(
+    "entries",
+    [
+        "UPDATE a 5 | PUT c 3 | RESTORE REVISION 2",
+        "UPDATE a 5 | LET n = (SELECT sum(value)) | RESTORE REVISION 2",
+        "UPDATE a 5 | RESTORE a AS OF REVISION 1",
+        "BEGIN | UPDATE a 5 | COMMIT | RESTORE REVISION 2",
+    ],
+)
+def test_a_mistake_that_stays_in_the_script_is_reported(shell, entries):
+    script, printed = saved(shell, f"PUT a 1, b 2 | {entries}")
+    assert {f"{entry};" for entry in entries.split(" | ")[:-1]} <= set(script.splitlines())
+    assert "the script may repeat changes that you undid" in printed
 
 
 def test_accepting_changes_is_commented_out(shell):
