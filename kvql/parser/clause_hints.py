@@ -53,6 +53,13 @@ def other_join(m: Mistake) -> str | None:
     return OTHER_JOINS.get(m.word) if re.match(r"(?i)\w+\s+JOIN\b", m.text[m.start :]) else None
 
 
+def replaced_table(m: Mistake) -> str | None:
+    """Explain what to write instead of DuckDB's CREATE OR REPLACE TABLE."""
+    if m.word == "TABLE" and m.own_keywords()[:3] == ["CREATE", "OR", "REPLACE"]:
+        return "to replace a table, drop it first with DROP TABLE IF EXISTS"
+    return None
+
+
 def nested_loop(m: Mistake) -> str | None:
     """Explain that an assignment has only one FOR."""
     if m.word != "FOR" or "END" not in m.can.keywords or "FOR" not in m.own_keywords():

@@ -336,9 +336,15 @@ def _operators(m: Mistake) -> str | None:
     return _OPERATORS.get(piece)
 
 
+_INTERVAL: Final = r"(?:[0-9]+(?:\.[0-9]+)?(?:ms|min|[smhdw]))+"
+"""Matches ``1h30m``, ``1.5h`` and ``2w``, which are valid in an INTERVAL but not as duration literals."""
+
+
 def _numbers(m: Mistake) -> str | None:
     if not re.match(r"[0-9]", m.piece):
         return None
+    if {"duration", "expression"} & set(m.can.notions) and re.fullmatch(_INTERVAL, m.piece):
+        return f"use INTERVAL '{m.piece}'"
     if "duration" in m.can.notions and "expression" not in m.can.notions:
         digits = re.match(r"[0-9]+", m.piece)
         return f"a duration requires a unit, as in {digits[0] if digits else 60}s"
@@ -599,6 +605,7 @@ _RULES: Final[tuple[Callable[[Mistake], str | None], ...]] = (
     _final_members,
     clauses.percent_placeholder,
     clauses.other_join,
+    clauses.replaced_table,
     _next_statement,
     _command,
     _clause_first,
