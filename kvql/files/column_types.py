@@ -10,18 +10,23 @@ from collections.abc import Collection, Sequence
 from typing import Final
 
 from kvql import ast
+from kvql.files import formats
+from kvql.files.hints import add_option
 from kvql.files.pages import Fragments
 from kvql.files.reading import DataFile
-from kvql.language.names import in_quotes
+from kvql.language.names import in_quotes, short
 from kvql.node import changed
 from kvql.protocol.inputs import Input
+from kvql.result import Notice
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type, date_texts, type_of
 from kvql.values.date_texts import DATE, TIMESTAMP
-from kvql.values.texts import NULL_MARKERS
+from kvql.values.texts import NULL_MARKERS, shorten
 
 _FRACTIONAL: Final = ("decimal", "float")
 _DECIMAL_CELL: Final = re.compile(rb"\0-?[0-9]+[.eE]")
+_MARKERS_MAX: Final = 5
+_MARKER_LENGTH_MAX: Final = 80
 _SQL_NAMES: Final = {
     Type.BOOLEAN: "boolean",
     Type.INTEGER: "integer",
@@ -87,8 +92,8 @@ def value_types(rows: Input) -> dict[str, set[Type]]:
     return types
 
 
-def typed_source(node: ast.File, files: Sequence[DataFile]) -> ast.Derived:
-    """Return a subquery that casts each column of an opened file to its type.
+def typed_source(node: ast.File, files: Sequence[DataFile]) -> tuple[ast.Derived, dict[str, Notice]]:
+    """Return a subquery that casts each column of an opened file to its type, and any notices by column.
 
     CREATE TABLE … AS then declares these types, even on an older server. A column with values of several types isn't
     cast, and so becomes ``any``.
@@ -96,6 +101,7 @@ def typed_source(node: ast.File, files: Sequence[DataFile]) -> ast.Derived:
     rows: Input = node.rows
     times = {rows.message.columns[one.column]: one for one in rows.message.times}
     items = []
+    notices: dict[str, Notice] = {}
     for name, types in value_types(rows).items():
         column: ast.Expression = ast.Column((in_quotes(name),))
         sql = _SQL_NAMES.get(files[0].options.type_of(name) or Type.NULL)
@@ -103,22 +109,25 @@ def typed_source(node: ast.File, files: Sequence[DataFile]) -> ast.Derived:
             sql = _SQL_NAMES[min(types)]
         if sql == "integer" and not _fits_32_bits(rows, name):
             sql = "bigint"
-        cast = _as_times(rows, times[name], column) if name in times and types == {Type.TEXT} else None
+        cast = None
+        if name in times and times[name].kind in (DATE, TIMESTAMP) and types == {Type.TEXT}:
+            cast, invalid = _as_times(rows, times[name], column)
+            if invalid:
+                notices[name] = _invalid_dates_notice(name, invalid, files[0])
         if cast is None and sql is not None:
             cast = ast.Cast(column, ast.TypeName(sql))
         items.append(ast.Item(cast or column, ast.Name(name)))
     inner = changed(node, alias=None, columns=())
-    return ast.Derived(ast.Select(tuple(items), source=inner), node.alias, node.columns, span=node.span)
+    return ast.Derived(ast.Select(tuple(items), source=inner), node.alias, node.columns, span=node.span), notices
 
 
 def _fits_32_bits(rows: Input, name: str) -> bool:
     return all(-(2**31) <= value < 2**31 for piece in rows.pieces for value in piece.values(name) if value)
 
 
-def _as_times(rows: Input, form: pb.TimeColumn, column: ast.Expression) -> ast.Cast | None:
-    """Return the cast of a column of dates or timestamps, or None if it would lose a cell."""
-    if form.kind not in (DATE, TIMESTAMP):
-        return None
+def _as_times(rows: Input, form: pb.TimeColumn, column: ast.Expression) -> tuple[ast.Cast | None, set[str]]:
+    """Return the cast of a column of dates or timestamps, or else None and some cells that it would lose."""
+    invalid: set[str] = set()
     markers: set[str] = set()
     has_clocks = has_zones = False
     for piece in rows.pieces:
@@ -129,8 +138,23 @@ def _as_times(rows: Input, form: pb.TimeColumn, column: ast.Expression) -> ast.C
                 has_clocks |= "hour" in parts
                 has_zones |= "zone" in parts
             else:
-                return None
+                invalid.add(cell)
+        if len(invalid) > _MARKERS_MAX:
+            break
+    if invalid:
+        return None, invalid
     if markers:
         is_time = ast.In(ast.Cast(column, ast.TypeName("text")), tuple(map(ast.Literal, sorted(markers))), negated=True)
         column = ast.Case(None, ((is_time, column),))
-    return ast.Cast(column, ast.TypeName("timestamptz" if has_zones else "timestamp" if has_clocks else "date"))
+    return ast.Cast(
+        column, ast.TypeName("timestamptz" if has_zones else "timestamp" if has_clocks else "date")
+    ), invalid
+
+
+def _invalid_dates_notice(name: str, invalid: set[str], file: DataFile) -> Notice:
+    message = f"column {short(name)} has type text, because {shorten(min(invalid))} is not a date"
+    could_be_markers = len(invalid) <= _MARKERS_MAX and max(map(len, invalid)) <= _MARKER_LENGTH_MAX
+    if not could_be_markers or file.format not in (formats.CSV, formats.TSV, formats.XLSX):
+        return Notice(message, "to compare the column chronologically, correct such values in the file")
+    markers = invalid.union(file.options.for_column(name, file.names).null or ())
+    return Notice(message, "if such values mean NULL, " + add_option("null", sorted(markers), name))

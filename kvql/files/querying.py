@@ -55,6 +55,8 @@ class _Opened:
     """The indexes of the columns that the statement may read."""
     used: set[str] = field(default_factory=set)
     """The columns whose notices are reported."""
+    type_notices: dict[str, Notice] = field(default_factory=dict)
+    """The notices of the option ``typed``, by column."""
 
     @property
     def typed(self) -> bool | None:
@@ -127,6 +129,7 @@ class Files:
                     notices.append((path, notice))
         if opened.typed is None and not opened.source.is_described and _copies_columns(self._whole):
             notices.insert(0, (None, _UNTYPED))
+        notices += [(opened.name, notice) for name, notice in opened.type_notices.items() if name in opened.used]
         habits = dict.fromkeys(habit_notices(self._whole, list(opened.files.values()), opened.used))
         notices += [(None, notice) for notice in habits if notice not in self.notices]
         is_obvious = self._is_one and list(opened.files) == [opened.name]
@@ -152,7 +155,8 @@ class Files:
         opened.used |= used_columns(self._whole, node, alias, columns)
         ready: ast.File = changed(node, alias=alias, rows=opened.rows)
         if opened.typed and not node.is_described:
-            return typed_source(ready, list(opened.files.values()))
+            typed, opened.type_notices = typed_source(ready, list(opened.files.values()))
+            return typed
         return ready
 
     def _input(self, node: ast.File, name: str, written: ast.File) -> _Opened:

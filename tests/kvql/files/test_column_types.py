@@ -46,6 +46,46 @@ def test_a_typed_table_loses_no_odd_value(con, tmp_path):
     assert con.execute("SELECT n, day FROM t").fetchall() == con.execute("FROM 'a.jsonl'").fetchall()
 
 
+def test_a_notice_explains_why_dates_remain_text(con, tmp_path):
+    dates = '"Dec 18, 2009",1\n"May 20, 2001",2\n' * 3
+    (tmp_path / "a.csv").write_text(f"day,n\n{dates}Unknown,3\nTBD,4\n?,5\n")
+    source = """'a.csv' WITH (typed = true, null = {"day": "?"})"""
+    assert not con.execute(f"SELECT n FROM {source}").notices
+    [notice] = con.execute(f"CREATE TABLE t AS FROM {source}").notices
+    assert "column day has type text" in notice.message and "'TBD' is not a date" in notice.message
+    assert not con.execute(f"CREATE TABLE u AS FROM {notice.hint.partition('write ')[2]}").notices
+    assert con.execute("SELECT count(day), year(max(day)) FROM u").fetchall() == [(6, 2009)]
+
+
+def test_the_hint_for_loading_a_file_again_replaces_the_old_rows(con, tmp_path):
+    load = "CREATE TABLE t AS FROM 'a.csv'"
+    (tmp_path / "a.csv").write_text("n\n1\n")
+    con.execute(load)
+    (tmp_path / "a.csv").write_text("n\n2\n")
+    with pytest.raises(kvql.Error, match="already exists") as caught:
+        con.execute(load)
+    con.execute(re.search("run (.*) first", caught.value.hint)[1])
+    con.execute(load)
+    assert con.execute("SELECT n FROM t").fetchall() == [(2,)]
+
+
+@pytest.mark.parametrize(
+    "statement",
+    [
+        "SELECT {} FROM t",
+        "SELECT {} FROM (SELECT * FROM t LIMIT 1)",
+        "SELECT * EXCLUDE ({}) FROM t",
+        "INSERT INTO t ({}) VALUES (1)",
+        "ALTER TABLE t DROP {}",
+    ],
+)
+def test_a_suggested_column_is_quoted(con, statement):
+    con.execute('CREATE TABLE t (n int, "Unit Price" int)')
+    with pytest.raises(kvql.Error) as caught:
+        con.execute(statement.format("unit_price"))
+    assert caught.value.hint.startswith('did you mean "Unit Price"?')
+
+
 def test_given_types_and_aliases_apply(con, tmp_path):
     (tmp_path / "a.csv").write_text("a,b\n1,2\n")
     source = """'a.csv' WITH (typed = true, types = {"A": "float", "b": "text"}) AS f (x, y)"""

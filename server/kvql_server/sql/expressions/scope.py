@@ -19,7 +19,7 @@ from kvql.errors import Error
 from kvql.language import names
 from kvql.language.dialects import KVQL, Dialect
 from kvql.language.full_names import means, own_name, without_database
-from kvql.language.names import CLOCKS, RESERVED, listed, nearest, short, sql_name, sql_path
+from kvql.language.names import CLOCKS, RESERVED, listed, nearest, quoted, short, sql_name, sql_path
 from kvql.protocol import phrases
 from kvql.support.records import NamedTuple
 from kvql.values import Type
@@ -319,7 +319,8 @@ class Scope:
         others = [one for one in self.columns if not (fields and one.startswith("key."))]
         known = list(dict.fromkeys([*fields, *others]))
         near = nearest_column(name, fields, self.columns)
-        hint = phrases.DID_YOU_MEAN.format(near) if near else f"the columns are {listed(known)}"
+        written = quoted(near) if near and near in fields else near
+        hint = phrases.DID_YOU_MEAN.format(written) if near else f"the columns are {listed(known)}"
         from kvql_server.model import common_errors
 
         return common_errors.missing_column([name], hint).about(suggestion=near)
@@ -361,7 +362,8 @@ def without(columns: Sequence[tuple[str, T]], excluded: Sequence[str]) -> Sequen
     for name in excluded:
         found = [name] if name in own else [one for one in own if one.lower() == name.lower()]
         if not found:
-            hint = f"did you mean {near}?" if (near := nearest(name, own)) else f"the columns are {listed(own)}"
+            near = nearest(name, own)
+            hint = f"did you mean {quoted(near)}?" if near else f"the columns are {listed(own)}"
             raise errors.error(
                 errors.UNKNOWN_COLUMN, f"column {short(name)} in the EXCLUDE list does not exist", hint=hint
             )

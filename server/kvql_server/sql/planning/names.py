@@ -358,7 +358,8 @@ class Shared(Member):
 def unknown(parts: Sequence[str], known: Sequence[str]) -> Error:
     dotted = ".".join(map(exact, parts))
     near = names.quoted(dotted) if len(parts) > 1 and dotted in known else nearest(exact(parts[-1]), known)
-    hint = phrases.DID_YOU_MEAN.format(near) if near else f"the columns are {listed(known)}" if known else None
+    written = names.quoted(near) if near and "." not in near else near  # key.ttl must not be quoted
+    hint = phrases.DID_YOU_MEAN.format(written) if near else f"the columns are {listed(known)}" if known else None
     from kvql_server.model import common_errors
 
     return common_errors.missing_column(parts, hint).about(suggestion=near)

@@ -54,6 +54,9 @@ async def create(transaction: Transaction, call: Call) -> Result:
         raise errors.error(e.sqlstate, message, hint=hint, part=pb.PART_NAMESPACE) from None
     if not new:
         hint = "use IF NOT EXISTS to keep the existing one, or choose another name"
+        if command.HasField("select") and record.noun == "table":
+            # IF NOT EXISTS would skip the query, so a script that loads a file would carry on with the old rows.
+            hint = f"choose another name, or run DROP TABLE IF EXISTS {sql_table(name)} first to replace the table"
         duplicate = common_errors.duplicate_namespace(record.noun, name, hint)
         if command.if_not_exists:
             return Result(notices=[common_errors.skipped(duplicate, call.dialect)])

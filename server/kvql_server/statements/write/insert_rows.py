@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, Final, Protocol, TypeAlias
 from kvql import errors
 from kvql.errors import Error
 from kvql.language.dialects import KVQL, Dialect, dialect_of
-from kvql.language.names import counted, exact, is_slip, listed, sql_table
+from kvql.language.names import counted, exact, is_slip, listed, quoted, sql_table
 from kvql.protocol.codec import decode_values
 from kvql.result import Notice, Result
 from kvql.v1 import kvql_pb2 as pb
@@ -711,7 +711,8 @@ def _column(given: str, fields: list[str], item: int, command: pb.InsertCommand)
         return _SYSTEM_COLUMNS.get(lower, lower)
     known = [*fields, *_SYSTEM_COLUMNS]
     near = nearest_column(given, fields, dict.fromkeys(_SYSTEM_COLUMNS))
-    hint = f"did you mean {near}?" if near else f"the available columns are {listed(known)}"
+    written = quoted(near) if near and near in fields else near
+    hint = f"did you mean {written}?" if near else f"the available columns are {listed(known)}"
     is_meant = bool(near) and is_slip(lower, (near or "").removeprefix("key."))
     named = {one.lower() for one in command.columns}
     if not (fields or is_meant or "." in given) and named & {"key", KEY} and not named & {"value", VALUE}:

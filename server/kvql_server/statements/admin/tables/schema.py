@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from kvql import errors
 from kvql.errors import Error
 from kvql.language.full_names import full_name, is_temporary, own_name, schema_of
-from kvql.language.names import NAME_LENGTH_MAX, exact, listed, nearest, short, sql_table
+from kvql.language.names import NAME_LENGTH_MAX, exact, listed, nearest, quoted, short, sql_table
 from kvql.protocol import phrases
 from kvql.result import Notice, Result
 from kvql.v1 import kvql_pb2 as pb
@@ -278,7 +278,7 @@ def field_of(table: str, record: Namespace, name: str, *, is_exact: bool = False
         if field.name.lower() in (name.lower(), exact(name).lower()):
             return field
     known = [field.name for field in record.fields]
-    hint = f"did you mean {near}?" if (near := nearest(name, known)) else f"the columns are {listed(known)}"
+    hint = f"did you mean {quoted(near)}?" if (near := nearest(name, known)) else f"the columns are {listed(known)}"
     message = f'column "{short(name)}" of relation "{table}" does not exist'
     error = errors.error(errors.UNKNOWN_COLUMN, message, hint=hint if known else "the namespace has no declared fields")
     raise common_errors.as_missing_target(error, table, name)
