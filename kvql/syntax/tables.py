@@ -77,7 +77,8 @@ class Replacer:
 
     def _statement(self, node: ast.Select | ast.RowWrite, scope: Scope) -> Any:
         reads_in_use = isinstance(node, ast.Select) and reads_namespace_in_use(node, scope)
-        with_, scope = self._with(node.with_, scope._replace(is_nested=True))
+        is_nested = scope.is_nested or not _is_simple_insert_select(node)
+        with_, scope = self._with(node.with_, scope._replace(is_nested=is_nested))
         with_row = scope._replace(has_row=True, in_conflict_clause=False)
         done: dict[str, Any] = {"with_": with_}
         if isinstance(node, ast.Insert):
@@ -187,6 +188,13 @@ def reads_namespace_in_use(query: ast.Select, scope: Scope) -> bool:
     if not is_whole_statement and not _needs_rows(alone):  # as in INSERT … SELECT 1 WHERE NOT EXISTS (…)
         return False
     return reads.select(alone, Parameters.of(None)).from_session
+
+
+def _is_simple_insert_select(node: Node) -> bool:
+    """Return whether this is INSERT … SELECT without other queries. Its SELECT is planned like a whole statement."""
+    if not isinstance(node, ast.Insert) or node.select is None or node.with_ is not None:
+        return False
+    return len(found(node, ast.Select)) == 1
 
 
 def _needs_rows(query: ast.Select) -> bool:

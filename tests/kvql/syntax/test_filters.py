@@ -139,6 +139,7 @@ def test_each_pair_of_joins(for_tenant, stores):
         "DELETE FROM seen USING orders o LEFT JOIN customers USING (id) WHERE o.nr = seen.nr RETURNING *",
         "MERGE INTO seen USING orders o ON o.nr = seen.nr WHEN MATCHED THEN DELETE",
         "INSERT INTO seen SELECT nr + 10 FROM orders RETURNING nr",
+        "INSERT INTO seen SELECT 10 WHERE true",
     ],
 )
 def test_the_tables_that_a_write_reads(stores, text):
