@@ -16,9 +16,11 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from kvql import ast, errors
 from kvql.errors import Error, Reason
+from kvql.language.full_names import PUBLIC, InPublic, spelt
 from kvql.parser.dumps.reader import parse_again
-from kvql.parser.scripts import CopyRows
+from kvql.parser.scripts import CopyRows, parse
 from kvql.result import Notice, Result
+from kvql.values.texts import quote
 
 if TYPE_CHECKING:
     from kvql.parser import Parsed
@@ -77,6 +79,7 @@ class Load:
         self._look_up = look_up
         first = next(items)
         self._unread = _of_one_copy(chain([first], items))
+        self._table = first.text.copy.table if isinstance(first.text, CopyRows) else ""
         self._is_one_part = _is_last(first.text)
         self._uncommitted: deque[Part] = deque()
         self._why_in_parts = ""
@@ -153,14 +156,23 @@ class Load:
         """
         try:
             listing = self._look_up(ast.ShowNamespaces())
+            limit = next((notice.subject for notice in listing.notices if notice.reason == Reason.LIMITED_USER), None)
+            if limit is None or self._is_temporary():
+                return False
         except Error as e:
             raise Failure(e, Part(self.start, "")) from None
-        limit = next((notice.subject for notice in listing.notices if notice.reason == Reason.LIMITED_USER), None)
-        if limit is None:
-            return False
         # each row is one line, and the parts that we read here are kept for the next attempt
         totals = accumulate(part.text.count("\n") for part, _ in self._parts())
         return any(total > int(limit) for total in totals)
+
+    def _is_temporary(self) -> bool:
+        """Return whether the rows go into a temporary table, where they don't count towards the row limit."""
+        name = spelt(self._table)
+        if isinstance(self._table, InPublic):
+            name = f"{PUBLIC}.{name}"
+        query = f"SELECT 1 FROM pg_catalog.pg_class WHERE oid = to_regclass({quote(name)}) AND relpersistence = 't'"
+        [statement] = parse(query)
+        return bool(self._look_up(statement).rows)
 
     def _in_open_transaction(self) -> None:
         try:

@@ -281,10 +281,11 @@ def test_a_copy_that_is_too_large_for_a_transaction_is_split_only_within_the_lim
     monkeypatch.setenv("KVQL_SERVER_TRANSACTION_WRITES_MAX", "45")
     server = Server(tmp_path).start()
 
-    def copy(count):
+    def copy(count, table="t", setup=""):
         rows = "".join(f"{number}\n" for number in range(count))
         with server.connect("main", USER) as con:
-            con.executescript(f"PRAGMA rules = postgres; COPY t FROM stdin;\n{rows}\\.\n")
+            con.executescript(f"PRAGMA rules = postgres; {setup} COPY {table} FROM stdin;\n{rows}\\.\n")
+            return con.execute(f"SELECT count(*) FROM {table}").fetchone()
 
     try:
         with server.connect("main") as admin:
@@ -292,6 +293,10 @@ def test_a_copy_that_is_too_large_for_a_transaction_is_split_only_within_the_lim
             admin.execute("ALTER USER user SET (max_changed_rows = 100)")
             with pytest.raises(kvql.Error, match="transaction_writes_max"):
                 copy(101)
+            temporary = "CREATE TEMP TABLE staging (id int);"
+            assert copy(101, "staging", temporary) == (101,)
+            with pytest.raises(kvql.Error, match="transaction_writes_max"):
+                copy(101, "public.t", temporary)
             assert admin.execute("SELECT count(*) FROM t").fetchone() == (0,)
             copy(100)
             assert admin.execute("SELECT count(*) FROM t").fetchone() == (100,)
