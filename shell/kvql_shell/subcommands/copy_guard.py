@@ -14,7 +14,9 @@ from kvql import ast, errors
 from kvql.errors import Error
 from kvql.files.description import views_of
 from kvql.files.host import namespaces
+from kvql.language.full_names import own_name
 from kvql.language.names import listed
+from kvql.parser.scripts import parse
 from kvql_shell.scripts.undo import revision_now
 from kvql_shell.subcommands import copy_views
 from kvql_shell.subcommands.key_sample import KeySample
@@ -46,7 +48,9 @@ def check_unchanged(
     missing = sorted((set(names) - existing) | (set(materialized) - existing_views))
     lacks_view = not existing_views.issuperset(views)
     changed: dict[str, str] = {}
-    for name, change in _changed_definitions(target, revision):
+    for name, change, statements in _changed_definitions(target, revision):
+        if change == "renamed" and name not in guarded and _only_alters_others(statements, guarded):
+            continue
         # A renamed table or view is listed under its new name, and an erased table without its name. Either may be
         # the one that is missing now.
         may_be_table = bool(missing) and change in ("renamed", "erased")
@@ -67,13 +71,29 @@ def check_unchanged(
         raise errors.error(errors.NOT_READY, message, hint=_HINT)
 
 
-def _changed_definitions(target: Client, revision: int) -> Iterator[tuple[str, str]]:
-    """Yield each name whose definition has changed, with the kind of change. The newest change comes first."""
-    for _, _, _, changes, *_ in target.run("SHOW HISTORY WHERE revision > ?", (revision,)).rows:
+def _changed_definitions(target: Client, revision: int) -> Iterator[tuple[str, str, str]]:
+    """Yield each name whose definition has changed, the kind of change and the commit's statements, newest first."""
+    for _, _, _, changes, _, statements, *_ in target.run("SHOW HISTORY WHERE revision > ?", (revision,)).rows:
         for name, counts in changes.to_python().items():
             change = counts.get("definition")
             if change is not None:
-                yield name, change
+                yield name, change, statements or ""
+
+
+def _only_alters_others(statements: str, guarded: Collection[str]) -> bool:
+    """Return whether a commit provably did nothing but alter tables and views that the copy doesn't include."""
+    try:
+        parsed = parse(statements)
+    except Error:  # the history truncates long statements
+        return False
+    # the session's search path and case folding aren't recorded, so ignore the schema and the case
+    names = {own_name(name).lower() for name in guarded}
+    return bool(parsed) and all(
+        isinstance(statement, ast.Alter)
+        and statement.kind in ("TABLE", "VIEW", "MATERIALIZED VIEW")
+        and own_name(statement.name.text).lower() not in names
+        for statement in parsed
+    )
 
 
 def _changed_keys(target: Client, revision: int, name: str) -> KeySample:

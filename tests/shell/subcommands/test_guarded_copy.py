@@ -136,6 +136,32 @@ def test_a_change_to_an_unrelated_table_is_ignored(target, names, change):
         copy_guard.check_unchanged(target, revision, names, ["v"])
 
 
+@pytest.mark.parametrize("kind", ["VIEW", "MATERIALIZED VIEW", "TABLE"])
+@pytest.mark.parametrize("materialized", [[], ["new"]])
+def test_an_unrelated_rename_does_not_stop_a_copy_that_adds_a_view(target, kind, materialized):
+    revision = target.run(f"CREATE {kind} other AS SELECT 1 AS n").revision
+    target.run(f"ALTER {kind} other RENAME TO mine")
+    copy_guard.check_unchanged(target, revision, ["main"], ["new"], materialized)
+
+
+@pytest.mark.parametrize(
+    "statements",
+    [
+        "ALTER VIEW v RENAME TO x; ALTER VIEW x RENAME TO w",
+        "BEGIN; ALTER VIEW other RENAME TO mine; ALTER VIEW v RENAME TO x; ALTER VIEW x RENAME TO w; COMMIT",
+        "RESTORE REVISION {revision}",
+    ],
+)
+def test_an_indirect_rename_stops_the_copy(target, statements):
+    target.run("CREATE VIEW other AS SELECT 1")
+    target.run("CREATE VIEW w AS SELECT 1")
+    revision = target.run("ALTER VIEW w RENAME TO v").revision
+    for statement in statements.format(revision=revision).split(";"):
+        target.run(statement)
+    with pytest.raises(errors.Error, match="w was renamed"):
+        copy_guard.check_unchanged(target, revision, ["main"], ["v"])
+
+
 def test_refreshing_a_materialized_view_does_not_stop_the_copy(target):
     revision = target.run("CREATE MATERIALIZED VIEW m AS SELECT key FROM main").revision
     target.run("PUT b 1")
