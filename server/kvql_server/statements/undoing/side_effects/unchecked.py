@@ -24,7 +24,8 @@ COUNTED_MAX = 5_000
 """How many commits of a table are read just to count them. A small undo must stay fast in a long history."""
 _TABLES_MAX: Final = 20
 _REVISION_BYTES: Final = 60
-_HINT: Final = "KVQL records a client's reads only inside a transaction; with Django, set ATOMIC_REQUESTS"
+_ADVICE: Final = "with Django, set ATOMIC_REQUESTS"
+"""This isn't a hint, because programs run an undo's hint to list the affected commits."""
 
 
 class UncheckedCommits:
@@ -67,8 +68,8 @@ class UncheckedCommits:
         commits = counted(len(self._revisions), "commit")
         if not self._is_exact:
             commits = f"at least {commits}"
-        message = f"not checked: {commits} made outside a transaction later wrote to {listed(names)}"
-        return [Notice(message, _HINT).about(reason=Reason.UNCHECKED_COMMITS)]
+        message = f"not checked: {commits} made outside a transaction later wrote to {listed(names)} ({_ADVICE})"
+        return [Notice(message).about(reason=Reason.UNCHECKED_COMMITS)]
 
 
 @lru_cache(maxsize=512)
