@@ -153,6 +153,8 @@ def _as_times(rows: Input, form: pb.TimeColumn, column: ast.Expression) -> tuple
 
 def _invalid_dates_notice(name: str, invalid: set[str], file: DataFile) -> Notice:
     message = f"column {short(name)} has type text, because {shorten(min(invalid))} is not a date"
+    if hidden := [character for character in min(invalid) if not character.isprintable()]:
+        return Notice(message, f"the value contains the invisible character U+{ord(hidden[0]):04X}; correct the file")
     could_be_markers = len(invalid) <= _MARKERS_MAX and max(map(len, invalid)) <= _MARKER_LENGTH_MAX
     if not could_be_markers or file.format not in (formats.CSV, formats.TSV, formats.XLSX):
         return Notice(message, "to compare the column chronologically, correct such values in the file")

@@ -57,6 +57,12 @@ def test_a_notice_explains_why_dates_remain_text(con, tmp_path):
     assert con.execute("SELECT count(day), year(max(day)) FROM u").fetchall() == [(6, 2009)]
 
 
+def test_a_date_with_an_invisible_character_is_not_offered_as_null(con, tmp_path):
+    (tmp_path / "a.csv").write_text("day,n\n15 May 2001,1\n16 May 2001,2\n17\xa0May 2001,3\n", encoding="utf-8")
+    [notice] = con.execute("CREATE TABLE t AS FROM 'a.csv' WITH (typed = true)").notices
+    assert "U+00A0" in notice.hint
+
+
 def test_the_hint_for_loading_a_file_again_replaces_the_old_rows(con, tmp_path):
     load = "CREATE TABLE t AS FROM 'a.csv'"
     (tmp_path / "a.csv").write_text("n\n1\n")
