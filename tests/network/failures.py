@@ -13,6 +13,9 @@ _BEYOND_PATIENCE_S = 34
 _OUTAGE_S = 16
 _SLOW_S = 30
 """Long enough to transfer 3 MB at 1 Mbit/s."""
+_IN_FLIGHT_BYTES = 128 * 1024
+"""One second of the slow link. Without this limit, TCP sometimes queues more than five seconds of data on the link, and
+a client with several addresses is meant to give up after such a delay."""
 
 
 def kill(site):
@@ -87,7 +90,13 @@ def _lasting_ports(site):
     return client_ports() - site.ports_of_replicas
 
 
+def _check_still_open(site, ports):
+    closed = {port: site.port_owners.get(port, "not opened by a row") for port in ports - client_ports()}
+    assert not closed, f"these connections were closed: {closed}"
+
+
 def slow_link(site):
+    site.limit_tcp_windows(_IN_FLIGHT_BYTES)
     _start_for_disturbance(site)
     site.places += f",{far_name_of(FIRST)}"  # with two addresses, a client has its shortest time limits
     yield
@@ -96,7 +105,7 @@ def slow_link(site):
     with site.slow_link("1mbit"):
         yield
         time.sleep(_SLOW_S)
-    assert ports <= client_ports(), "a client has closed its connection"
+    _check_still_open(site, ports)
     yield FIRST
 
 
@@ -108,7 +117,7 @@ def short_outage(site):
     yield
     time.sleep(_OUTAGE_S)
     site.stop_dropping()
-    assert ports <= client_ports(), "a client has closed its connection"
+    _check_still_open(site, ports)
     yield FIRST
 
 

@@ -35,6 +35,10 @@ sys.stdin.read()
 sys.exit(kvql_server.start.main())
 """
 _TABLE = "table ip site { chain input { type filter hook input priority 0; }; }"
+_ACKS_FIRST = (
+    'table ip acks { chain output { type filter hook output priority 0; ip length <= 80 meta priority set "0:6"; }; }'
+)
+"""Put bare acknowledgements in the first band of ``pfifo_fast``. gRPC's pings and window updates are larger."""
 
 
 def name_of(host):
@@ -99,6 +103,8 @@ class Site:
         """True if the network is only disturbed, so that no connection may end."""
         self.ports_of_replicas = set()
         """A replica doesn't wait for a silent server: it reconnects after five seconds, and loses nothing."""
+        self.port_owners = {}
+        """For each local port, the title of the row that has opened it."""
         self._asking = threading.Lock()
         FOLDER.mkdir()
         os.chdir(FOLDER)
@@ -208,12 +214,24 @@ class Site:
         for host in (FIRST, CLIENTS):
             self._run(host, "nft", "flush chain ip site input")
 
+    def limit_tcp_windows(self, size):
+        """Allow each new connection to the first host at most ``size`` bytes in flight in each direction."""
+        for host in (FIRST, CLIENTS):
+            self._run(host, "sh", "-c", f"echo 4096 {size} {size} > /proc/sys/net/ipv4/tcp_rmem")
+
     @contextmanager
     def slow_link(self, rate):
-        """Limit the first host to this rate in each direction. The queue is long, so that no packet is lost."""
+        """Limit the first host to this rate in each direction. The queue is long, so that no packet is lost.
+
+        TCP's acknowledgements skip the queue, so that both directions deliver the full rate. If an upload's
+        acknowledgements waited behind a download, congestion control (BBR) would sometimes halve the upload's rate.
+        """
+        shaper = f"tbf rate {rate} burst 16kb limit 1mb"
         ends = {FIRST: "eth0", CLIENTS: f"host{FIRST}"}
         for host, device in ends.items():
-            self._run(host, "tc", *f"qdisc add dev {device} root tbf rate {rate} burst 16kb limit 1mb".split())
+            self._run(host, "tc", *f"qdisc add dev {device} root handle 1: {shaper}".split())
+            self._run(host, "tc", *f"qdisc add dev {device} parent 1:1 pfifo_fast".split())
+            self._run(host, "nft", _ACKS_FIRST)
         yield
         for host, device in ends.items():
             self._run(host, "tc", "qdisc", "del", "dev", device, "root")

@@ -5,7 +5,7 @@ import traceback
 from concurrent import futures
 
 from tests.network.failures import DISTURBANCES
-from tests.network.hosts import FIRST, aside
+from tests.network.hosts import FIRST, aside, client_ports
 from tests.network.waits import AFTER, DURING, GOES_ON, JUST_BEFORE, LOST, ONCE, ROWS, Program
 from tests.servers import WAIT_S
 
@@ -32,8 +32,10 @@ class _Cell:
         row = ROWS[title]
         self.expected = row.after_disturbance if site.keeps_connections else row.after_failure
         self.seen = "it still waits"
+        before = client_ports()
         self._steps = row.wait(Program(site))
         self._moment = next(self._steps)
+        site.port_owners |= dict.fromkeys(client_ports() - before, title)
 
     def go_on(self, moment):
         if moment != self._moment:
