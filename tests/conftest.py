@@ -8,10 +8,12 @@ import os
 import subprocess
 import sys
 import threading
+import warnings
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, closing, nullcontext
 from functools import cache
 from pathlib import Path
+from types import CodeType, FunctionType
 from typing import Any
 
 import pytest
@@ -71,12 +73,32 @@ def pytest_collection() -> Iterator[None]:
         gc.enable()
 
 
+@cache
+def _records_warnings(test: FunctionType) -> bool:
+    """Search a test, its nested functions, and the helpers from its module that they call."""
+    seen: set[str] = set()
+    pending = [test.__code__]
+    while pending:
+        code = pending.pop()
+        keywords = [name for constant in code.co_consts if isinstance(constant, tuple) for name in constant]
+        if "warns" in code.co_names or ("catch_warnings" in code.co_names and "record" in keywords):
+            return True
+        pending += [constant for constant in code.co_consts if isinstance(constant, CodeType)]
+        for name in set(code.co_names) - seen:
+            seen.add(name)
+            helper = test.__globals__.get(name)
+            if type(helper) is FunctionType and helper.__globals__ is test.__globals__:
+                pending.append(helper.__code__)
+    return False
+
+
 @pytest.hookimpl(wrapper=True)
 def pytest_runtest_call(item: pytest.Function) -> Iterator[None]:
     """Pause the collector in a test that records warnings, or it gets those for what earlier tests have left open."""
-    names = {*item.function.__code__.co_names, *item.fixturenames}
-    if names.isdisjoint({"warns", "catch_warnings", "recwarn"}):
+    if "recwarn" not in item.fixturenames and not _records_warnings(item.function):
         return (yield)
+    with warnings.catch_warnings(action="ignore", category=ResourceWarning):
+        gc.collect(1)  # a store collects the young generations itself, even while the collector is paused
     gc.disable()
     try:
         return (yield)

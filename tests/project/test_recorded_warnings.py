@@ -4,6 +4,7 @@ import gc
 import warnings
 
 import pytest
+from kvql_server.engines import garbage
 
 
 class Unclosed:
@@ -21,3 +22,34 @@ def test_garbage_warns_only_if_the_test_collects_it():
     assert caught == []
     with pytest.warns(ResourceWarning, match="unclosed"):
         gc.collect()
+
+
+def warnings_of_garbage():
+    with warnings.catch_warnings(record=True, action="always") as caught:
+        Unclosed()
+        _enough_for_a_collection = [[] for _ in range(2 * gc.get_threshold()[0])]
+    with warnings.catch_warnings(action="ignore"):
+        gc.collect(1)
+    return caught
+
+
+def test_a_helper_may_record_the_warnings():
+    assert warnings_of_garbage() == []
+
+
+def test_a_nested_function_may_record_the_warnings():
+    def record():
+        return warnings_of_garbage()
+
+    assert record() == []
+
+
+@pytest.fixture
+def earlier_garbage():
+    Unclosed()
+
+
+def test_the_store_may_collect_young_objects(earlier_garbage):
+    with warnings.catch_warnings(record=True, action="always") as caught:
+        garbage.settle()
+    assert caught == []
