@@ -118,6 +118,12 @@ def no_function_is_slow(monkeypatch):
     monkeypatch.setattr("kvql_server.executor.prepared.fast_requests.thread_time", lambda: 0.0)
 
 
+@pytest.fixture(autouse=True)
+def no_clock_checks(monkeypatch):
+    """The store checks its clock ten times a second. On a busy machine, that would add calls to every round."""
+    monkeypatch.setattr("kvql_server.system.clock.COMPARE_US", 3_600_000_000)
+
+
 @pytest.fixture
 def served(tmp_path):
     """Serve a folder in a thread. Yield the ports for gRPC and Redis, and the last arguments of ``check``."""

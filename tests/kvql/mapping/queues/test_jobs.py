@@ -16,6 +16,7 @@ from kvql_server.frontends.local.session import LocalSession
 from kvql_server.sql.reading import index_choice
 
 import kvql
+from kvql.mapping.queues.leases import SweepSchedule
 from tests.servers import WAIT_S, wait_until
 
 
@@ -23,6 +24,13 @@ from tests.servers import WAIT_S, wait_until
 class Mail:
     to: str
     price: Decimal
+
+
+@pytest.fixture(autouse=True)
+def sweep_whenever_idle(monkeypatch):
+    """Remove the pause between sweeps, so that the statements of a take don't depend on the machine's speed."""
+    is_due = SweepSchedule.is_due
+    monkeypatch.setattr(SweepSchedule, "is_due", lambda self, *, is_idle: is_idle or is_due(self, is_idle=False))
 
 
 @pytest.fixture
