@@ -36,12 +36,16 @@ def tiny_layers(patch: pytest.MonkeyPatch, pairs: int = 8, budget: int = 0) -> N
 def restless(engine: Any) -> Any:
     """Let an engine write a layer after each call that commits, and return it."""
 
-    async def commit_and_save(commit: Any, *arguments: Any) -> Any:
-        result = await commit(*arguments)
+    def save_after(result: Any) -> Any:
         if engine._log._group is None and engine._store.backlog is None:
             add_layer(engine)
         return result
 
+    async def commit_and_save(commit: Any, *arguments: Any) -> Any:
+        return save_after(await commit(*arguments))
+
+    commit_one = engine.commit_one
+    engine.commit_one = lambda transaction: save_after(commit_one(transaction))
     engine.commit_many = partial(commit_and_save, engine.commit_many)
     engine.commit_puts = partial(commit_and_save, engine.commit_puts)
     return engine
@@ -93,3 +97,9 @@ class Busy(Interleaved):
         if self._log._group is None:
             self.advance(30)
         return outcomes
+
+    def commit_one(self, transaction: Any) -> Any:
+        outcome = super().commit_one(transaction)
+        if self._log._group is None:
+            self.advance(30)
+        return outcome
