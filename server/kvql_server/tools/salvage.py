@@ -22,7 +22,7 @@ from typing import TypeAlias
 from zlib import crc32
 
 from kvql_server.engines.entries import Entry
-from kvql_server.engines.hashtable.layers.file import GONE, NO_PAIRS, PIECE, Damaged, Layer, Part, span
+from kvql_server.engines.hashtable.layers.file import GONE, NO_PAIRS, PIECE, Damaged, KeyColumn, Layer, Part, span
 from kvql_server.engines.hashtable.layers.levels import Level, Slice
 from kvql_server.engines.hashtable.layers.stack import PAGE_MAX, Stack
 
@@ -68,10 +68,8 @@ class DamagedPart:
     def _read_column_keys(self) -> set[str] | None:
         """Return all keys of the part, if its columns have a copy of them."""
         if self._part.columns:
-            with suppress(Damaged, ImportError):  # columns need numpy
-                from kvql_server.engines.hashtable.layers import columns
-
-                return set(columns.read_keys(self.layer, self._part))
+            with suppress(Damaged):
+                return set(KeyColumn(self.layer, self._part).keys)
         return None
 
     def _read_slots(self) -> Iterator[tuple[int, int]]:

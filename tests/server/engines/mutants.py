@@ -459,7 +459,8 @@ MUTANTS: Final = (
     Mutant("an index is used though a layer lacks its changes", "hashtable.layers.stack", "Stack._add_batch",
            "if index in last.sections:", "if True:", "indexes"),
     # ── saving a layer ────────────────────────────────────────────────────────────────────────────────────────────
-    Mutant("a layer is not read back", "hashtable.layers.writer", "Writer.sync", "crc != self._crc", "0", "tests"),
+    Mutant("a layer is not read back", "hashtable.layers.writer", "Writer.sync",
+           "crc != self._crc or self.file.read_at(len(tail), tail_at) != tail", "0", "tests"),
     Mutant("a layer that has failed keeps its file", "hashtable.layers.output", "Output.abandon",
            "self._files.remove(path)", "pass", "tests"),
     Mutant("a save leaves out history", "hashtable.archive.editing", "Edit._steps_of", "yield record", "pass"),

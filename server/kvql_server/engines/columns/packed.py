@@ -111,6 +111,8 @@ class Packed(NamedTuple):
 def _different(lines: Lines, rows: Array) -> tuple[Array, Array]:
     """Return those of some rows in which a piece first occurs, and for each row the number of its piece."""
     words = lines.words(rows, _WORDS_MAX)
+    if words is None and lines.have_distinct_prefixes(rows):
+        return rows, np.arange(len(rows))
     if words is not None:
         order = (hashes := mixed(words)).argsort()
         is_new = np.concatenate(([True], np.diff(hashes.take(order)) != 0))

@@ -159,6 +159,15 @@ class Lines:
         every = np.ndarray(len(self.text) + 8 * count - 7, "<i8", self.text + bytes(8 * count), strides=(1,))
         return [every[starts + 8 * at] & _MASKS.take(lengths - 8 * at, mode="clip") for at in range(count)]
 
+    def have_distinct_prefixes(self, rows: Array) -> bool:
+        """Return whether the first eight bytes of some pieces are enough to prove that no two of them are equal."""
+        starts = self.starts.take(rows)
+        if (self.ends.take(rows) - starts).min() < 8:
+            return False
+        prefixes = np.ndarray(len(self.text) - 7, "<i8", self.text, strides=(1,))[starts]
+        prefixes.sort()
+        return bool((prefixes[1:] != prefixes[:-1]).all())
+
     def nested(self, length_max: int) -> Array:
         """Return for each piece whether it is an object, or contains one, or is too long for a column."""
         lengths, classes = self.ends - self.starts, self.classes

@@ -238,12 +238,6 @@ class PartRows:
         return column, column.nbytes
 
 
-def read_keys(layer: Layer, part: Part) -> list[str]:
-    """Return the keys of a part with columns, including the removed ones, without reading its blocks."""
-    listing = layer.decoded(part.columns, _decode_listing)
-    return layer.decoded(listing.keys, lambda data: str(data, "utf-8").split("\0")[:-1])
-
-
 def check(layer: Layer, part: Part, blocks: Sequence[tuple[list[str], list[Entry]]]) -> None:
     """Raise :class:`Damaged` unless the columns of a part show what its blocks have."""
     keys, entries = [key for some, _ in blocks for key in some], [entry for _, some in blocks for entry in some]

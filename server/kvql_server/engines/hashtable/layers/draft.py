@@ -96,7 +96,7 @@ class Draft:
         level = self.levels[name][at]
         dead: Counter[int] = Counter()
         found: set[str] = set()
-        for number, some, size in level.holders(keys):
+        for number, some, size in level.holders(keys, use_columns=True):
             dead[number] += size
             found |= some
         if not found:

@@ -7,11 +7,11 @@ from __future__ import annotations
 
 import os
 import struct
-from bisect import bisect_left
+from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from functools import cached_property, partial
-from itertools import pairwise
+from itertools import accumulate, pairwise
 from typing import Annotated, Any, Final, TypeAlias, TypeVar
 from zlib import crc32
 
@@ -205,6 +205,13 @@ class _Keys(msgspec.Struct, array_like=True, gc=False):
     gone: list[_Count]
 
 
+class _KeyListing(msgspec.Struct, array_like=True, gc=False):
+    """The beginning of ``columns.Listing``."""
+
+    keys: int
+    counts: bytes
+
+
 class Block(msgspec.Struct, array_like=True):
     keys: list[str]
     gone: list[int]
@@ -222,6 +229,7 @@ Recent: TypeAlias = dict[int, Block]
 _decode_directory: Final = msgspec.msgpack.Decoder(Directory).decode
 _decode_block: Final = msgspec.msgpack.Decoder(Block).decode
 _decode_keys: Final = msgspec.msgpack.Decoder(_Keys).decode
+_decode_key_listing: Final = msgspec.msgpack.Decoder(_KeyListing).decode
 _decode_list: Final = msgspec.msgpack.Decoder(tuple[list[str], list[int]]).decode
 _decode_expiry: Final = msgspec.msgpack.Decoder(list[tuple[int, str]]).decode
 
@@ -443,6 +451,23 @@ class Layer(Pieces):
     def steps(self, block: HistoryBlock) -> list[Step]:
         """Return steps of the history. Their new states are missing; ``checkpoint_history.linked`` adds them."""
         return self.decoded(block.offset, read_steps)[1]
+
+
+class KeyColumn:
+    """All keys of a part that has columns, including the removed ones. Reading them needs neither blocks nor numpy."""
+
+    def __init__(self, layer: Layer, part: Part) -> None:
+        listing = layer.decoded(part.columns, _decode_key_listing)
+        self.keys = layer.decoded(listing.keys, lambda data: str(data, "utf-8").split("\0")[:-1])
+        if not len(self.keys) == sum(listing.counts) == part.keys:
+            raise Damaged(layer.path, part.columns, "the columns have the wrong number of rows")
+        self._block_ends = list(accumulate(listing.counts))
+
+    def block(self, first: str) -> list[str]:
+        """Return the keys of the block that begins with the key ``first``."""
+        start = bisect_left(self.keys, first, hi=len(self.keys) - 1)
+        end = self._block_ends[bisect_right(self._block_ends, start)]
+        return self.keys[start:end]
 
 
 def _is_long(first: str, length: int) -> bool:

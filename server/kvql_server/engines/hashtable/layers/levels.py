@@ -14,11 +14,13 @@ from typing import Final, TypeAlias
 import msgspec
 
 from kvql_server.engines.entries import Entry
-from kvql_server.engines.hashtable.layers.file import GONE, PRESENT, Layer, Part, Run, span
+from kvql_server.engines.hashtable.layers.file import GONE, PRESENT, Damaged, KeyColumn, Layer, Part, Run, span
 
 _PAGE_BYTES: Final = 1 << 20
 _KEPT_LISTS: Final = 64
 _KEPT_BLOCKS: Final = 2
+_ROWS_PER_READ: Final = 128
+"""Reading this many keys from a key column costs less than reading one block."""
 _first: Final = attrgetter("first")
 _last: Final = attrgetter("last")
 
@@ -167,18 +169,25 @@ class Level:
                 size += one.share(offsets[high] - offsets[low])
         return size
 
-    def holders(self, keys: list[str]) -> Iterator[tuple[int, set[str], int]]:
-        """Find sorted keys. For each block that has some, yield the index of its slice, these keys and their bytes."""
+    def holders(self, keys: list[str], *, use_columns: bool = False) -> Iterator[tuple[int, set[str], int]]:
+        """Find sorted keys. For each block that has some, yield the index of its slice, these keys and their bytes.
+
+        ``use_columns`` is faster, but doesn't prove that the blocks are intact, so don't drop older rows on its basis.
+        """
         for number in self.within(keys[0], keys[-1] + "\0") if keys else ():
             one = self.slices[number]
             low, end = span(keys, one.first, one.end)
+            column = _key_column(one, end - low) if use_columns else None
             while low < end:
                 firsts, offsets = self._listed(number)
                 at = max(0, bisect_right(firsts, keys[low]) - 1)
                 high = bisect_left(keys, firsts[at + 1], low + 1, end) if at + 1 < len(firsts) else end
                 length = offsets[at + 1] - offsets[at]
-                stored = [firsts[at]]
-                if not one.layer.is_lone(one.part, firsts[at], length):
+                if column is not None:
+                    stored = column.block(firsts[at])
+                elif one.layer.is_lone(one.part, firsts[at], length):
+                    stored = [firsts[at]]
+                else:
                     stored, _ = one.layer.keys(offsets[at], length)
                 if found := set(keys[low:high]).intersection(stored):
                     yield number, found, one.share(length * len(found) // len(stored))
@@ -186,6 +195,16 @@ class Level:
 
 
 Levels: TypeAlias = Sequence[Level]
+
+
+def _key_column(one: Slice, lookups: int) -> KeyColumn | None:
+    """Return the key column of a slice's part, unless it is missing, damaged, or too long for so few look-ups."""
+    if not one.part.columns or lookups * _ROWS_PER_READ < one.part.keys:
+        return None
+    try:
+        return KeyColumn(one.layer, one.part)
+    except Damaged:
+        return None
 
 
 def stacked(levels: Levels, slices: Sequence[Slice], *, is_index: bool) -> list[Level]:

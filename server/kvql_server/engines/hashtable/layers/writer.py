@@ -97,21 +97,25 @@ class Writer:
 
     def flush(self) -> None:
         """Let all pieces be read from the file."""
+        self._crc = crc32(self._write_buffer(), self._crc)
+
+    def _write_buffer(self) -> bytes:
         if self.reserve is not None:
             self.reserve(self.offset - self._written)
         data, self._buffer = b"".join(self._buffer), []
-        self._crc = crc32(data, self._crc)
         write_all(self.file, data, self._written)
         self._written += len(data)
+        return data
 
     def sync(self) -> None:
         """Write all pieces to the disk, and read them back."""
-        self.flush()
+        tail_at = self._written
+        tail = self._write_buffer()  # comparing these bytes is much faster than computing two checksums
         self.file.sync()
         crc = 0
-        for at in range(self._checked, self._written, _BUFFER_BYTES):
-            crc = crc32(self.file.read_at(min(_BUFFER_BYTES, self._written - at), at), crc)
-        if crc != self._crc:
+        for at in range(self._checked, tail_at, _BUFFER_BYTES):
+            crc = crc32(self.file.read_at(min(_BUFFER_BYTES, tail_at - at), at), crc)
+        if crc != self._crc or self.file.read_at(len(tail), tail_at) != tail:
             raise Damaged(self.path, self._checked, "the data read back differs from the data written")
         self._checked, self._crc = self._written, 0
 

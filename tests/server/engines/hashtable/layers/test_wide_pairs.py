@@ -5,9 +5,12 @@ from types import SimpleNamespace
 
 import pytest
 from kvql_server.engines.columns import packed
+from kvql_server.engines.columns.pieces import Lines
+from kvql_server.engines.disk.held_files import HeldFile
 from kvql_server.engines.disk.os_files import OsFiles
 from kvql_server.engines.hashtable.layers import choosing, file, writer
 from kvql_server.engines.hashtable.layers.levels import Level, Slice
+from msgspec.structs import replace
 
 import kvql
 from kvql.values import Json
@@ -67,6 +70,56 @@ def test_a_long_block_may_have_several_keys(tmp_path, monkeypatch):
     (part,) = layer.parts.values()
     assert [keys for _, keys, _ in layer.all_keys(part)] == [list(pairs)]
     assert [some for _, some, _ in Level([Slice.of(layer, part)], is_index=False).holders(["k5"])] == [{"k5"}]
+
+
+@pytest.mark.long
+def test_the_key_column_finds_the_same_rows_as_the_blocks(tmp_path, monkeypatch):
+    with kvql.open(tmp_path) as store:
+        store.update({f"k{n:04}é": bytes(n % 7 * 400) for n in range(3000)})
+    path = max(tmp_path.glob("layer-*"), key=lambda path: path.stat().st_size)
+    layer = file.Layer.open(OsFiles(), str(path))
+    part = max(layer.parts.values(), key=lambda part: part.keys)
+    stored = [key for _, some, _ in layer.all_keys(part) for key in some]
+    wanted = sorted({*stored[::3], stored[-1], *(key + "x" for key in stored[::5])})
+    whole = Slice.of(layer, part)
+    cut = replace(whole, first=stored[101], last=stored[900], start=101, keys=800)
+    offsets = []
+    read_at = file.read_at
+    monkeypatch.setattr(file, "read_at", lambda source, size, at: offsets.append(at) or read_at(source, size, at))
+    for one in (whole, cut):
+        level = Level([one], is_index=False)
+        expected = list(level.holders(wanted))
+        offsets.clear()
+        assert list(level.holders(wanted, use_columns=True)) == expected
+        assert min(offsets) > part.buckets_at
+
+    with path.open("r+b") as damaged:
+        damaged.seek(part.columns)
+        damaged.write(bytes(8))
+    assert list(level.holders(wanted, use_columns=True)) == expected
+
+
+@pytest.mark.parametrize("more", [[], [b"0" * 60], [b"0" * 59 + b"1"], [b"a", b"b", b"a", b"c"]])
+def test_a_column_has_each_long_text_once(more):
+    pieces = [b'"%s"' % text for text in [*more, *(b"%d" % n * 60 for n in range(10))]]
+    column = packed.Packed.of(Lines.of(pieces))
+    assert column.has(pieces)
+    assert len(column.pieces) == len(set(pieces))
+
+
+@pytest.mark.parametrize("offset", [0, -1])
+def test_both_ends_of_a_large_layer_are_read_back(offset, monkeypatch):
+    held = HeldFile()
+    output = writer.Writer(held, "layer", 0, 0)
+    for _ in range(3):
+        output.add_piece(bytes(600_000))
+
+    def flip_a_bit():
+        held.content[offset] ^= 1
+
+    monkeypatch.setattr(held, "sync", flip_a_bit)
+    with pytest.raises(file.Damaged, match="read back differs"):
+        output.sync()
 
 
 @pytest.mark.parametrize(
