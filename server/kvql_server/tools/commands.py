@@ -708,7 +708,7 @@ def status(target: str | None, data: str | None, engine: str | None, form: str) 
             found = place.state() | figures(place.reader, place.folder, time.time(), with_usage=not is_url(target))
         if not is_url(target) and (reports := backups(target, found["revision"], time.time())):
             found["backups"] = reports
-        lines = _status_lines(found)
+        lines = _status_lines(found, None if is_url(target) else target)
     if form == "json":
         click.echo(msgspec.json.encode(found))
     else:
@@ -716,7 +716,8 @@ def status(target: str | None, data: str | None, engine: str | None, form: str) 
             click.echo(f"{name + ':':<12}{text}")
 
 
-def _status_lines(found: dict[str, Any]) -> Iterator[tuple[str, str]]:
+def _status_lines(found: dict[str, Any], folder: str | None) -> Iterator[tuple[str, str]]:
+    """Yield the label and text of each line. ``folder`` is None for a store in etcd."""
     if found["state"] == "stopped":
         yield "state", "stopped cleanly" if found["closed"] else "stopped without a clean shutdown"
     else:
@@ -735,9 +736,10 @@ def _status_lines(found: dict[str, Any]) -> Iterator[tuple[str, str]]:
         yield "backup", _backup(report)
     if found["ahead_s"] > _AHEAD_S:
         ahead = timedelta(seconds=found["ahead_s"])
+        where = "on a backup" if folder is None else shlex.quote(folder)
         yield (
             "time",
-            f"{ahead} ahead of the system clock; to correct it, stop the server and run kvql-server reset-time",
+            f"{ahead} ahead of the system clock; to correct it, stop the server and run kvql-server reset-time {where}",
         )
     yield (
         "log",

@@ -152,7 +152,7 @@ def test_the_command(tmp_path: Path) -> None:
     engine.close_now()
     before = {path.name: path.read_bytes() for path in store.iterdir()}
     assert (
-        "ahead of the system clock; to correct it, stop the server and run kvql-server reset-time"
+        f"ahead of the system clock; to correct it, stop the server and run kvql-server reset-time {store}\n"
         in run("status", store).output
     )
     asked = run("reset-time", store)
