@@ -46,8 +46,8 @@ _LOWER: Final = (pb.OP_EQ, pb.OP_GT, pb.OP_GE)
 _UPPER: Final = (pb.OP_EQ, pb.OP_LT, pb.OP_LE)
 EVER: Final = range(sys.maxsize)
 _FINDERS: Final[dict[str, Callable[[Transaction, Sight, range], Awaitable[tuple[Collection[int], list[Notice]]]]]] = {
+    UNREVIEWED: unreviewed.find,  # comes first, because it can narrow the range for the others
     UNDONE: undone.find_undone,
-    UNREVIEWED: unreviewed.find,
 }
 """For each function in ``CommitStates``, finds the commits that it selects, and any notices. The commits outside the
 given range don't matter."""
@@ -97,10 +97,15 @@ class Condition:
 
     async def find_commits(self, transaction: Transaction, sight: Sight) -> None:
         """Find the commits that functions such as ``affected_by`` select. Call this before any commit is tested."""
-        for name, selected in self._states.items():
-            found, notices = await _FINDERS[name](transaction, sight, self.revisions)
-            selected.update(found)
+        candidates = self.revisions
+        for name, finder in _FINDERS.items():
+            if name not in self._states:
+                continue
+            found, notices = await finder(transaction, sight, candidates)
+            self._states[name].update(found)
             self.notices += notices
+            if name == UNREVIEWED and self._only_unreviewed:
+                candidates = range(min(found, default=sight.snapshot.revision + 1), candidates.stop)
         if UNREVIEWED in self._states or self._users:
             self.notices += await unreviewed.loss_warnings(transaction, sight, self._users, self.revisions, self.times)
         call = sight.call

@@ -10,6 +10,7 @@ from random import Random
 import pytest
 from kvql_server.catalog.auth import Principal
 from kvql_server.executor import step
+from kvql_server.statements.timeline.undone import Replay
 from kvql_server.system.accounts import Account
 
 from kvql.errors import Error
@@ -146,3 +147,26 @@ def test_no_amount_is_lost_or_subtracted_twice(clause):
                 story.append((store.revision + 1, "undo"))
                 store(f"{undo} {clause}")
                 assert store("SELECT n FROM t ORDER BY id") == right, f"{seed}: {story}"
+
+
+@pytest.mark.parametrize("condition", ["unreviewed() AND NOT undone()", "NOT undone() AND unreviewed()"])
+def test_a_review_does_not_replay_the_undos_of_accepted_work(condition, monkeypatch):
+    """Replaying a partial undo reads the whole table, which every later review would otherwise pay for."""
+    undo = "RESTORE REVISION WHERE unreviewed() ON CONFLICT DO NOTHING"
+    remaining = f"SELECT revision FROM (SHOW HISTORY WHERE {condition})"
+    with closing(Supervision(SUBJECTS["counters"], 0, None)) as account:
+        store = account.store
+        account._as_agent("INSERT INTO stock VALUES ('a', 1), ('b', 1)")
+        account._accept()
+        account._as_agent("UPDATE stock SET value = 0")
+        partly_undone = store.revision
+        store(f"UPDATE stock SET value = 5 WHERE key = 'a'; {undo}")
+        assert store(remaining) == [(partly_undone,)]
+        account._accept()
+
+        monkeypatch.setattr(Replay, "_row_histories", lambda *_: pytest.fail("the whole table was read"))
+        assert store(remaining) == []
+        account._as_agent("UPDATE stock SET value = 9")
+        assert store(remaining) == [(store.revision,)]
+        store(undo)
+        assert store(remaining) == []
