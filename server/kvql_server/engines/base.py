@@ -499,7 +499,8 @@ class Snapshot(Protocol):
 
     def frame(self, namespace: str, start: str = "", end: str | None = None, *, always: bool = False) -> Frame | None:
         """Return the rows of the namespace for a scan of [start, end) on columns, or None if it must read the pairs.
-        With ``always``, the scan may be small. Raises ``NotLoaded`` if there will soon be a frame."""
+        With ``always``, the scan may be small. Raises ``NotLoaded`` if there will soon be a frame, and
+        ``FrameTooNew`` if a newer snapshot would get one."""
         return None
 
     async def finish_load(self, frame: Frame, pause: Pause) -> None:

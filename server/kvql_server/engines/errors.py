@@ -21,6 +21,10 @@ class NotLoaded(Exception):
     """A namespace can get columns, but the modules for them are still being imported. Ask again soon."""
 
 
+class FrameTooNew(Exception):
+    """A large namespace has columns, but they were made after a write that this snapshot doesn't see."""
+
+
 class StoreFull(EngineError):
     """The disk is full. Nothing was written, and reads still work (SQLSTATE 53100)."""
 

@@ -183,6 +183,7 @@ class Reading(Scope):
     is_checked = False
     _revision: int | None = None
     """While the snapshot is open: the newest commit that the result or the error shows."""
+    _has_renewed_snapshot = False
 
     async def begin(self) -> Transaction:
         self.transaction = Transaction(self.call.engine, self.call.principal.name, tracked=False, read_only=True)
@@ -202,6 +203,14 @@ class Reading(Scope):
             result.rows.close()
             await call.work.scheduler.rest(_LOADING_S)
             call.work.check()
+            raise Repeat
+        may_renew = call.work.scheduler is None and not self._has_renewed_snapshot
+        if may_renew and self.transaction.reading.predates_columns and type(result.rows) is Pages:
+            # Another thread wrote to an embedded store while this query was being planned. No rows have been
+            # returned yet, and a new snapshot can use the columns instead of reading every pair.
+            self._has_renewed_snapshot = True
+            self.end()
+            result.rows.close()
             raise Repeat
 
     def end(self) -> None:

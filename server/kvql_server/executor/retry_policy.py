@@ -18,7 +18,7 @@ with 40001. The statement is undone, and runs on another snapshot:
 
 Four causes need no rule, because they always repeat a statement: SKIP LOCKED has lost a row to another transaction;
 another server has claimed one of its locks first; the statement has waited for an advisory lock; a query outside BEGIN
-has found the code for columns still loading.
+has found the code for columns still loading or, in embedded mode, the columns newer than its snapshot.
 """
 
 from __future__ import annotations

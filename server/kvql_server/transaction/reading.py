@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, TypeGuard, cast
 
 from kvql_server.engines import base
 from kvql_server.engines.base import Delete, Entry, Order, Page, PartialEntry, Put, WholeEntry
-from kvql_server.engines.errors import NotLoaded, Unusual
+from kvql_server.engines.errors import FrameTooNew, NotLoaded, Unusual
 from kvql_server.engines.management import Figures
 from kvql_server.model.key_ranges import Range
 from kvql_server.transaction.converted import converted
@@ -30,7 +30,17 @@ if TYPE_CHECKING:
 class Reading:
     """Reads pairs for one transaction, and records in its guards what it has read."""
 
-    __slots__ = ("expired", "guards", "missed_columns", "names", "snapshots", "used_columns", "user", "writes")
+    __slots__ = (
+        "expired",
+        "guards",
+        "missed_columns",
+        "names",
+        "predates_columns",
+        "snapshots",
+        "used_columns",
+        "user",
+        "writes",
+    )
 
     def __init__(self, names: Names, snapshots: Snapshots, writes: WriteSet, guards: Guards, user: str) -> None:
         self.names = names
@@ -43,6 +53,8 @@ class Reading:
         self.used_columns = False
         self.missed_columns = False
         """Whether a statement got no columns only because they are not loaded yet. A new transaction will get them."""
+        self.predates_columns = False
+        """Whether a large scan got no columns only because they are newer than the snapshot."""
 
     def _snapshot_for(self, storage: str, decided: Decided | None) -> base.Snapshot:
         current = self.snapshots.current
@@ -280,7 +292,9 @@ class Reading:
             return self.snapshots.current.frame(self.names.storage(namespace), start, end, always=always)
         except NotLoaded:
             self.missed_columns = True
-            return None
+        except FrameTooNew:
+            self.predates_columns = True
+        return None
 
     async def view(self, frame: Frame, decided: Decided, pause: base.Pause) -> View | None:
         """Return the rows of a frame that are the pairs with the writes in ``decided``, or None if the pairs must be

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Final
 
 from kvql.hosts import process
 from kvql_server.engines import garbage
-from kvql_server.engines.errors import NotLoaded
+from kvql_server.engines.errors import FrameTooNew, NotLoaded
 from kvql_server.engines.hashtable.table import Table
 from kvql_server.system.logs import logger
 
@@ -37,6 +37,8 @@ PAIR_BYTES_MAX: Final = 16_384
 """A table whose pairs are larger on average gets no columns. A batch of its values would block other requests."""
 _PAIRS_FEW: Final = 750
 """Fewer pairs are read faster than their columns."""
+_PAIRS_MANY: Final = 10_000
+"""Reading this many pairs takes much longer than planning the query again on a newer snapshot."""
 _BYTES_FREE: Final = 4 * 1024 * 1024
 """The memory that the columns of a table may take even if its pairs take less."""
 BUSY_US: Final = 10_000_000
@@ -128,7 +130,8 @@ class Frames:
 
     def of(self, table: Table, revision: int, start: str, end: str | None, *, always: bool = False) -> Frame | None:
         """Return the frame for a scan of [start, end) by a snapshot of ``revision``, or None if it must read the pairs.
-        Unless ``always`` is set, small scans get None. Raises :class:`NotLoaded` while a thread imports numpy."""
+        Unless ``always`` is set, small scans get None. Raises :class:`NotLoaded` while a thread imports numpy, and
+        :class:`FrameTooNew` if a large table's frame needs a newer snapshot."""
         self._after_shortage()
         in_layers = table.in_layers
         if table.born > revision or table.bytes > PAIR_BYTES_MAX * table.live or (in_layers and in_layers.lost):
@@ -146,7 +149,11 @@ class Frames:
                 in_layers.read += table.live // _FRAMES_FREE
             _settle()
         table.frame.is_used, table.frame.used_by, table.frame.room = True, self._store.revision, self._room(table)
-        return table.frame if table.frame.revision <= revision else None
+        if table.frame.revision <= revision:
+            return table.frame
+        if table.live >= _PAIRS_MANY:
+            raise FrameTooNew
+        return None
 
     def _after_shortage(self) -> None:
         if self._shortages != garbage.shortages:

@@ -102,7 +102,7 @@ async def result_of(transaction: Transaction, call: Call, ready: Ready, at_end: 
         from kvql_server.sql import describing
 
         result = describing.DescribedResult.of(result, ready.described)
-    if ready.context.is_small and not transaction.reading.missed_columns:
+    if ready.context.is_small and not (transaction.reading.missed_columns or transaction.reading.predates_columns):
         first = await anext(pages, planned.Last())
         if type(first) is planned.Last:
             await anext(pages, None)

@@ -6,6 +6,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 
 import pytest
+from kvql_server.engines.hashtable.snapshots import Snapshot
 from kvql_server.frontends import local
 from kvql_server.frontends.local import local_work
 from kvql_server.frontends.local.local_work import LocalWork
@@ -139,3 +140,33 @@ def test_a_query_keeps_its_snapshot_whatever_happens_in_its_pauses(con, lock, tm
             monkeypatch.setattr(lock, "short_reads", 1)
             assert con.execute(query).fetchall() == expected, done
     assert len(done) > 5
+
+
+@pytest.mark.parametrize("condition", ["n > 0", "key LIKE 'k%' AND n > 0"])
+def test_a_write_during_planning_does_not_make_a_large_scan_read_every_pair(
+    con, lock, tmp_path, monkeypatch, condition
+):
+    con.execute("INSERT INTO main SELECT 'kk' || n, {\"n\": 10} FROM generate_series(1, 17000) n")
+    views = []
+    view = Snapshot.view
+
+    def transfer():
+        other.execute("UPDATE main SET n = n + CASE key WHEN 'k1' THEN 1 ELSE -1 END WHERE key IN ('k1', 'k2')")
+        monkeypatch.setattr(lock, "short_reads", 0)
+
+    monkeypatch.setattr(Snapshot, "view", lambda *arguments: views.append(arguments) or view(*arguments))
+    monkeypatch.setattr(local_work, "SLICE_S", 0)
+    monkeypatch.setattr(lock, "hand_over", lambda session: lock.pause(session, transfer))
+    with kvql.connect(tmp_path, autocommit=True) as other:
+        monkeypatch.setattr(lock, "short_reads", 1)
+        assert con.execute(f"SELECT sum(n) FROM main WHERE {condition}").fetchall() == [(200_000,)]
+        assert other.last_revision > con.last_revision
+    assert len(views) == 1
+
+
+def test_a_transaction_keeps_a_snapshot_that_is_older_than_the_columns(con, tmp_path):
+    con.execute("INSERT INTO main SELECT 'kk' || n, {\"n\": 10} FROM generate_series(1, 17000) n")
+    with kvql.connect(tmp_path) as reader, reader.transaction():
+        assert reader.execute("SELECT n FROM main WHERE key = 'k1'").fetchall() == [(10,)]
+        con.execute("UPDATE main SET n = 0 WHERE key = 'k1'")
+        assert reader.execute("SELECT sum(n) FROM main").fetchall() == [(200_000,)]
