@@ -49,7 +49,7 @@ def check_unchanged(
     lacks_view = not existing_views.issuperset(views)
     changed: dict[str, str] = {}
     for name, change, statements in _changed_definitions(target, revision):
-        if change == "renamed" and name not in guarded and _only_alters_others(statements, guarded):
+        if change == "renamed" and name not in guarded and _is_unrelated_rename(name, statements, guarded):
             continue
         # A renamed table or view is listed under its new name, and an erased table without its name. Either may be
         # the one that is missing now.
@@ -80,20 +80,28 @@ def _changed_definitions(target: Client, revision: int) -> Iterator[tuple[str, s
                 yield name, change, statements or ""
 
 
-def _only_alters_others(statements: str, guarded: Collection[str]) -> bool:
-    """Return whether a commit provably did nothing but alter tables and views that the copy doesn't include."""
+def _is_unrelated_rename(new_name: str, statements: str, guarded: Collection[str]) -> bool:
+    """Return whether a commit's statements explain a new name, and alter only what the copy doesn't include."""
     try:
         parsed = parse(statements)
     except Error:  # the history truncates long statements
         return False
     # the session's search path and case folding aren't recorded, so ignore the schema and the case
     names = {own_name(name).lower() for name in guarded}
-    return bool(parsed) and all(
-        isinstance(statement, ast.Alter)
-        and statement.kind in ("TABLE", "VIEW", "MATERIALIZED VIEW")
-        and own_name(statement.name.text).lower() not in names
-        for statement in parsed
-    )
+    new_names: set[str] = set()
+    for statement in parsed:
+        if not isinstance(statement, ast.Alter) or statement.kind not in ("TABLE", "VIEW", "MATERIALIZED VIEW"):
+            return False
+        old_name = own_name(statement.name.text).lower()
+        if old_name in names:
+            return False
+        for alteration in statement.actions:
+            if alteration.action == "RENAME" and alteration.new_name is not None:
+                new_names.add(own_name(alteration.new_name.text).lower())
+            elif alteration.action == "SET_SCHEMA":
+                new_names.add(old_name)
+    # the rename itself may be missing, because SHOW HISTORY omits the statements on a table whose history has ended
+    return own_name(new_name).lower() in new_names
 
 
 def _changed_keys(target: Client, revision: int, name: str) -> KeySample:

@@ -162,6 +162,18 @@ def test_an_indirect_rename_stops_the_copy(target, statements):
         copy_guard.check_unchanged(target, revision, ["main"], ["v"])
 
 
+@pytest.mark.parametrize("change", ["RENAME TO mine", "SET SCHEMA archive"])
+def test_an_unrelated_rename_does_not_hide_the_rename_of_a_table_without_history(target, change):
+    target.run("CREATE SCHEMA archive")
+    target.run("CREATE TABLE other (n int)")
+    target.run("CREATE TABLE t (n int)")
+    revision = target.run("ALTER TABLE t SET (history = 0s)").revision
+    for statement in ("BEGIN", f"ALTER TABLE other {change}", "ALTER TABLE t RENAME TO u", "COMMIT"):
+        target.run(statement)
+    with pytest.raises(errors.Error, match=r"\d: u was renamed\n"):
+        copy_guard.check_unchanged(target, revision, ["t"], [])
+
+
 def test_refreshing_a_materialized_view_does_not_stop_the_copy(target):
     revision = target.run("CREATE MATERIALIZED VIEW m AS SELECT key FROM main").revision
     target.run("PUT b 1")
