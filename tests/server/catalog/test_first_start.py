@@ -24,6 +24,13 @@ from tests.server.engines.oracle import Oracle
 from tests.servers import BIN, WAIT_S
 
 START = (str(BIN / "kvql-server"), "start")
+SYSTEM_PATH = "/usr/bin:/bin"
+
+
+@pytest.fixture(autouse=True)
+def _without_activated_environment(monkeypatch):
+    """The server prints a bare ``kvql`` if that is on its PATH, so it needs the same PATH as the printed command."""
+    monkeypatch.setenv("PATH", SYSTEM_PATH)
 
 
 @contextmanager
@@ -54,7 +61,7 @@ def run(command: str, elsewhere: Path, statements: str) -> str:
         capture_output=True,
         text=True,
         timeout=WAIT_S,
-        env={"HOME": str(elsewhere), "PATH": "/usr/bin:/bin"},
+        env={"HOME": str(elsewhere), "PATH": SYSTEM_PATH},
     ).stdout
 
 
