@@ -195,7 +195,9 @@ def decode_values(
         payloads = getattr(values, name)
         if len(payloads) == count and len(values.ListFields()) == 2:
             if convert is None:
-                return [payloads[0]] if count == 1 else payloads[:] if count < _MANY else in_parts(payloads)
+                if count == 1:
+                    return [payloads[0]]
+                return payloads[:] if count < _MANY else in_parts(payloads)
             if kind == JSON and trusted:
                 return list(map(Json, payloads))
             return list(Json.parse_many(payloads) if kind == JSON and count >= _MANY else map(convert, payloads))

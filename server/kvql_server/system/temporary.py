@@ -101,10 +101,13 @@ class TemporaryFile:
             except OSError as e:
                 is_full = e.errno in (errno.ENOSPC, errno.EDQUOT, errno.EFBIG)
                 where, whose = ("", "the server's ") if self._quota.is_shared else (f" in {folder()}", "the ")
+                hint = f"set {whose}TMPDIR environment variable to another folder"
+                if is_full:
+                    hint = f"free some space, or {hint}"
                 raise errors.error(
                     errors.DISK_FULL if is_full else errors.OTHER_SYSTEM,
                     f"could not {verb} a temporary file{where}: {e.strerror}",
-                    hint=f"{'free some space, or ' * is_full}set {whose}TMPDIR environment variable to another folder",
+                    hint=hint,
                 ) from None
 
     def close(self) -> None:

@@ -63,7 +63,9 @@ def wrong_key(table: str, key: str, right: str) -> Error:
 
 
 def only_default(column: str, *, is_identity: bool, is_update: bool = False) -> Error:
-    hint = "omit this generated column" + ", or use INSERT … OVERRIDING SYSTEM VALUE" * is_identity
+    hint = "omit this generated column"
+    if is_identity:
+        hint += ", or use INSERT … OVERRIDING SYSTEM VALUE"
     if is_update:
         message = f'column "{column}" can only be updated to DEFAULT'
     else:
