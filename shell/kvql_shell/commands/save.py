@@ -92,7 +92,7 @@ def _mark_undone(entries: Sequence[LoggedStatement]) -> list[LoggedStatement]:
                 marked[between] = replace(marked[between], problem=marked[between].problem or _READS_UNDONE)
         elif isinstance(statement, ast.RestoreRevision):
             undos.append(position)
-        elif not isinstance(statement, _QUERIES) or statement.find(*_WRITES):
+        elif not isinstance(statement, _QUERIES) or statement.find(*_WRITES) is not None:
             undos.clear()
     return marked
 
