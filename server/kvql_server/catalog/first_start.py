@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import logging
 import os
 import secrets
 import shlex
@@ -25,6 +26,7 @@ from kvql_server.engines.management import ManagedEngine
 from kvql_server.system import certs, private_file
 from kvql_server.system.settings import Settings
 
+_LOG: Final = logging.getLogger("kvql.server")
 PASSWORD: Final = "admin-password"
 """The name of the file with the first administrator's password. It is in the data folder."""
 
@@ -32,9 +34,9 @@ PASSWORD: Final = "admin-password"
 async def complete(engine: ManagedEngine, settings: Settings, *, tls: bool) -> tuple[list[str], int]:
     """Create an administrator if the store has no users, and certificates if they are missing.
 
-    Returns the names of the created users, and the revision that must be durable before the server goes on. A store
-    that already had users gets no certificates, because its clients trust other certificates. Raises UsersFileError,
-    CertificateError or OSError.
+    Returns the names of the created users, and the revision that must be durable before the server goes on.
+    Certificates are only created while the file with the first password exists, and an existing CA is never replaced,
+    because clients trust it. Raises UsersFileError, CertificateError or OSError.
     """
     file = Path(settings.data) / PASSWORD
     made: list[str] = []
@@ -51,7 +53,11 @@ async def complete(engine: ManagedEngine, settings: Settings, *, tls: bool) -> t
         made, revision = await users.apply(engine, [users.Listed(users.ADMINISTRATOR, hashed, (ADMIN,))])
     folder = Path(settings.certs)
     if tls and file.exists() and certs.are_missing(folder):
-        certs.make(folder, ("localhost",))
+        are_new = certs.make(folder, ("localhost",), keep_authority=True)
+        if are_new and not made:
+            _LOG.warning(
+                "no certificates were found in %s, so new ones were created; clients need the new ca.pem", folder
+            )
     return made, revision
 
 
@@ -74,7 +80,8 @@ def commands_needed(settings: Settings) -> list[str]:
     data, folder = Path(settings.data).absolute(), Path(settings.certs).absolute()
     if not certs.are_missing(folder):
         return []
-    out = [f"kvql-server certs --host NAME --out {shlex.quote(str(folder))}"]
+    renew = "--renew " if certs.has_authority(folder) else ""
+    out = [f"kvql-server certs {renew}--host NAME --out {shlex.quote(str(folder))}"]
     if not any((data / name).exists() for name in ("MANIFEST", "users.json")):
         out.append(add_user(settings))
     return out

@@ -11,6 +11,7 @@ import fcntl
 import ipaddress
 import os
 import re
+import shlex
 import stat
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
@@ -32,6 +33,8 @@ AUTHORITY_DAYS: Final = 10 * 365
 CA, CA_KEY, CERTIFICATE, KEY = "ca.pem", "ca.key", "server.pem", "server.key"
 UNUSED: Final = ".unused"
 """An empty file that marks certificates which were made before the first start of a server."""
+_INCOMPLETE: Final = ".incomplete"
+"""An empty file that exists while ``make`` is writing. It distinguishes an interrupted run from a lost private key."""
 _AUTHORITY: Final = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, "KVQL server authority")])
 
 
@@ -66,14 +69,22 @@ def mark_as_used(folder: Path) -> None:
     """Record that a server has started, so that a missing store is suspicious from now on."""
     with suppress(OSError):
         (folder / UNUSED).unlink()
+    with suppress(OSError):
+        (folder / _INCOMPLETE).unlink()
 
 
-def make(folder: Path, hosts: Sequence[str], *, force: bool = False) -> bool:
+def has_authority(folder: Path) -> bool:
+    """Return whether the folder contains a CA certificate that clients may already trust."""
+    # os.path.exists returns False for a folder that we can't read, whereas Path.exists raises an error
+    return os.path.exists(folder / CA) and not os.path.exists(folder / _INCOMPLETE)
+
+
+def make(folder: Path, hosts: Sequence[str], *, force: bool = False, keep_authority: bool = False) -> bool:
     """Write a new authority, and a certificate that it has signed, into ``folder``. ``hosts`` are the names and
     addresses by which clients reach the server.
 
     Without ``force``, this changes nothing and returns False if the folder has a private key, or a certificate that was
-    not made here.
+    not made here. With ``keep_authority``, the same applies if it has a CA certificate.
     """
     ca_key, server_key = _new_key(), _new_key()
     ca = _authority(ca_key)
@@ -81,10 +92,14 @@ def make(folder: Path, hosts: Sequence[str], *, force: bool = False) -> bool:
     with _locked(folder):
         if not force and not (are_missing(folder) and _is_ours(folder / CERTIFICATE)):
             return False
+        if keep_authority and has_authority(folder):
+            return False
+        (folder / _INCOMPLETE).touch()
         private_file.write(folder / CA_KEY, _private(ca_key))
         private_file.write(folder / CA, ca.public_bytes(Encoding.PEM), 0o644)
         private_file.write(folder / CERTIFICATE, server.public_bytes(Encoding.PEM), 0o644)
         private_file.write(folder / KEY, _private(server_key))
+        (folder / _INCOMPLETE).unlink(missing_ok=True)
     return True
 
 
@@ -327,6 +342,16 @@ def authorities(folder: Path) -> bytes | None:
     return content
 
 
+def _advice_if_missing(folder: Path) -> str:
+    """Explain how to replace a missing certificate or private key without locking out existing clients."""
+    out = shlex.quote(str(folder))
+    if not has_authority(folder):
+        return f"create certificates with: kvql-server certs --host localhost --out {out}"
+    # a renewal takes the host names from the old certificate, if there is one
+    host = "" if (folder / CERTIFICATE).exists() else "--host localhost "
+    return f"put the file back, or create a new one with: kvql-server certs --renew {host}--out {out}"
+
+
 def load(folder: Path) -> tuple[bytes, bytes]:
     """Return the server's private key and certificate, as the bytes of their files.
 
@@ -337,9 +362,7 @@ def load(folder: Path) -> tuple[bytes, bytes]:
         key, certificate = key_path.read_bytes(), certificate_path.read_bytes()
         status = key_path.stat()
     except FileNotFoundError as e:
-        raise CertificateError(
-            f"{e.filename} is missing; create certificates with: kvql-server certs --host localhost --out {folder}"
-        ) from None
+        raise CertificateError(f"{e.filename} is missing; {_advice_if_missing(folder)}") from None
     except OSError as e:
         raise CertificateError(f"cannot read {e.filename}: {e.strerror}") from None
     if private_file.is_foreign(status):

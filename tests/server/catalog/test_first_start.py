@@ -242,6 +242,32 @@ def test_users_without_certificates(tmp_path: Path) -> None:
     assert not (tmp_path / "certs").exists()
 
 
+@pytest.mark.parametrize("lost", [["server.key"], ["server.key", "server.pem"], ["server.key", "ca.key"]])
+async def test_a_lost_private_key_does_not_replace_the_ca(lost: list[str], tmp_path: Path) -> None:
+    folder = tmp_path / "certs"
+    settings = Settings(data=str(tmp_path / "data"), certs=str(folder))
+    engine: Any = Oracle()
+    await first_start.complete(engine, settings, tls=True)
+    for name in lost:
+        (folder / name).unlink()
+    before = {path.name: path.read_bytes() for path in folder.iterdir()}
+    await first_start.complete(engine, settings, tls=True)
+    assert {path.name: path.read_bytes() for path in folder.iterdir()} == before
+    assert first_start.commands_needed(settings)[0].startswith("kvql-server certs --renew --host NAME")
+
+
+async def test_new_certificates_for_an_existing_store_are_logged(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    settings = Settings(data=str(tmp_path / "data"), certs=str(tmp_path / "certs"))
+    engine: Any = Oracle()
+    await first_start.complete(engine, settings, tls=True)
+    assert "ca.pem" not in caplog.text
+    shutil.rmtree(tmp_path / "certs")
+    await first_start.complete(engine, settings, tls=True)
+    assert "clients need the new ca.pem" in caplog.text
+
+
 def test_another_users_certificate_is_not_replaced(tmp_path: Path) -> None:
     certs.make(tmp_path, ["localhost"])
     (tmp_path / "server.key").unlink()

@@ -124,6 +124,19 @@ def test_the_advice_about_certificates():
     certs.load(Path("one"))
 
 
+@pytest.mark.parametrize("lost", ["server.key", "server.pem"])
+def test_the_advice_about_a_missing_file_keeps_the_ca(lost):
+    folder = Path("my certs")
+    output("certs", "--out", folder)
+    authority = (folder / "ca.pem").read_bytes()
+    (folder / lost).unlink()
+    with pytest.raises(certs.CertificateError, match=f"{lost} is missing") as caught:
+        certs.load(folder)
+    follow(str(caught.value))
+    certs.load(folder)
+    assert (folder / "ca.pem").read_bytes() == authority
+
+
 @pytest.mark.long
 def test_the_log_says_when_the_server_is_ready_and_health_explains_tls_errors(tmp_path):
     output("certs", "--out", "other")
