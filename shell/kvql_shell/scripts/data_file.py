@@ -15,12 +15,14 @@ from kvql.errors import Error, Reason
 from kvql.files import formats
 from kvql.files.column_notices import ColumnNotice, summarised
 from kvql.files.column_types import declare_numbers
+from kvql.files.habits import habit_notices
 from kvql.files.host import Host
 from kvql.files.reading import DataFile
 from kvql.files.source import PACKED_ENDINGS, Source
 from kvql.files.source_hints import in_source
 from kvql.files.used_columns import used_fields
 from kvql.language.names import counted
+from kvql.node import found
 from kvql.parser import parse
 from kvql.protocol import phrases
 from kvql.protocol.inputs import Input
@@ -77,6 +79,7 @@ class Opened:
         self._columns: list[str] = []
         self._unreported: list[ColumnNotice] = []
         """The notices about columns that no statement has used yet."""
+        self._reported_habits: set[Notice] = set()
         self._closing = ExitStack()
         self._stamp = self._stamp_now()
         name = ast.Name(namespace_of(path))
@@ -110,7 +113,7 @@ class Opened:
         self.store.has_just_told = is_script
         for notice in notices:
             output.notice(notice)
-        output.file_notices.of_target = self.column_notices
+        output.file_notices.of_target = self._statement_notices
         self.banner = (
             f"{counted(result.row_count, 'row')} from {safe(path)} loaded into in-memory namespace {_typed(name.text)}"
         )
@@ -154,6 +157,21 @@ class Opened:
         if form == formats.KVQL:
             raise Misuse(f"{self.path} is a file; to run its statements: kvql run {self.path} TARGET")
         return form
+
+    def _statement_notices(self, statement: ast.Statement) -> list[Notice]:
+        return [*self.column_notices(statement), *self._habit_notices(statement)]
+
+    def _habit_notices(self, statement: ast.Statement) -> list[Notice]:
+        """Return the new notices about expressions that would have a different result in DuckDB or SQLite."""
+        # A file in FROM gets its own notices.
+        if not isinstance(statement, ast.Select | ast.RowWrite | ast.Export) or found(statement, ast.File):
+            return []
+        if self._file is None or self._stamp != self._stamp_now():
+            return []
+        notices = habit_notices(statement, [self._file], used_fields(statement, self._columns))
+        new = [notice for notice in dict.fromkeys(notices) if notice not in self._reported_habits]
+        self._reported_habits.update(new)
+        return new
 
     def column_notices(self, statement: ast.Statement | None = None) -> list[Notice]:
         """Return the notices about the columns that a statement uses, or about all. Each is returned only once."""

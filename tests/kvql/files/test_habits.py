@@ -106,3 +106,17 @@ def test_the_cast_for_arithmetic_on_strings_keeps_fractions(con):
 def test_other_spellings_of_columns_get_a_hint(con):
     assert "numbered from 1" in error_hint(con, "SELECT column0 FROM read_csv('f.csv', header = false)")
     assert error_hint(con, "SELECT [Unit price] FROM 'f.csv'").endswith('use "Unit price"')
+
+
+@pytest.mark.parametrize("condition", ["{} = true", "false <> {}", "{} IS TRUE", "{} IN (true)"])
+def test_yes_and_no_are_not_compared_with_booleans_silently(con, tmp_path, condition):
+    (tmp_path / "f.csv").write_text("n,paid\n1,Yes\n2,No\n3,Yes\n")
+    template = f"count(*) FILTER ({condition})"
+    written = template.format("f.paid")
+    _, [hint] = run(con, written)
+    assert run(con, template.format(hint.partition("write ")[2])) == (in_duckdb(written), [])
+
+
+def test_real_booleans_get_no_notice(con, tmp_path):
+    (tmp_path / "f.csv").write_text("n,paid\n1,true\n2,false\n")
+    assert run(con, "count(*) FILTER (paid = true)") == ([(1,)], [])

@@ -36,3 +36,27 @@ def test_each_column_is_reported_once_when_it_is_used(tmp_path, is_target):
     assert printed("w14") == ["w14"]
     assert printed("w14, w2", "AS f") == ["w2"]
     session.close()
+
+
+@pytest.mark.parametrize(
+    ("query", "notice"),
+    [
+        ("SELECT count(*) WHERE paid = true", "which are not booleans"),
+        ("SELECT count(*) WHERE paid LIKE 'yes'", "LIKE is case-sensitive"),
+        ("SELECT count(n) / count(*)", "counts are integers"),
+        ("DELETE FROM orders WHERE paid <> true", "which are not booleans"),
+    ],
+)
+def test_a_target_file_points_out_habits_from_other_databases_once(tmp_path, query, notice):
+    path = tmp_path / "orders.csv"
+    path.write_text("n,paid\n1,Yes\n,No\n")
+    err = io.StringIO()
+    output = Output(io.StringIO(), err, Format.TABLE, Style())
+    session = Session(Access(Target(":memory:")))
+    session.file = Opened(str(path), session.client, output)
+    shell = Shell(session, output)
+    shell.ask = lambda _question: True
+    shell.run(query)
+    shell.run(query)
+    session.close()
+    assert err.getvalue().count(notice) == 1
