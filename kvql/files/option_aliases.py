@@ -31,14 +31,18 @@ _REPLACEMENTS: Final[dict[tuple[str, str], tuple[str, str | bool]]] = {
     ("on_error", "ignore"): ("strict", False),
     ("on_error", "stop"): ("strict", True),
 }
-_DEFAULTS: Final = frozenset({("all_varchar", "false"), ("auto_detect", "true")})
+_DEFAULTS: Final = frozenset(
+    {("all_varchar", "false"), ("auto_detect", "true"), ("sample_size", "-1"), ("union_by_name", "true")}
+)
 """The settings that ask for what KVQL does anyway."""
 _SWITCHES: Final = {"1": "true", "on": "true", "0": "false", "off": "false"}
 HINTS: Final = {
     "all_varchar": "use all_varchar = true, or omit the option",
     "columns": 'give each column a name and a type, as in columns = {"id": "integer", "city": "text"}',
     "ignore_errors": "ignore_errors must be true or false, and only applies when reading a file",
+    "sample_size": "omit the option, because types are always detected from the whole file",
     "strict_mode": "to accept rows with missing cells, use fill = true",
+    "union_by_name": "omit the option, because the columns of several files are always matched by name",
 }
 """Hints for DuckDB's options that ``canonical`` couldn't translate."""
 

@@ -46,3 +46,10 @@ def test_ignore_errors_is_the_opposite_of_strict(con, tmp_path):
 def test_writing(con, tmp_path):
     con.execute("COPY (SELECT 1 AS a, 2 AS b) TO 'f.csv' (SEP '|', HEADER)")
     assert (tmp_path / "f.csv").read_text() == "a|b\n1|2\n"
+
+
+@pytest.mark.parametrize("option", ["union_by_name = true", "sample_size = -1"])
+def test_options_that_ask_for_the_default_behaviour_are_accepted(con, tmp_path, option):
+    (tmp_path / "f1.csv").write_text("a,b\n1,x\n")
+    (tmp_path / "f2.csv").write_text("b,a\ny,2\n")
+    assert con.execute(f"SELECT a, b FROM read_csv('f*.csv', {option})").fetchall() == [(1, "x"), (2, "y")]
