@@ -133,6 +133,10 @@ def translated(call: ast.Call) -> str | None:
             return _AT_PATH[name].format(inside(document, path))
         case "contains", (ast.Call() | ast.Column(("key",)) as whole, ast.Literal(str()) as part):
             return f"strpos({operand(whole)}, {operand(part)}) > 0"
+        case "contains", (ast.Literal(str()) as whole, part):  # jsonb_typeof would try to parse the string as JSON
+            return f"strpos({operand(whole)}, {operand(part)}::text) > 0"
+        case "size", (ast.Literal(str()) as whole,):
+            return f"length({operand(whole)})"
         case "json_search", _:
             raise Untranslatable("json_search", "to find an item, use x IN array or index_of(array, x)")
         case "json_extract", (document, *paths) if len(paths) > 1:

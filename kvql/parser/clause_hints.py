@@ -60,6 +60,31 @@ def replaced_table(m: Mistake) -> str | None:
     return None
 
 
+def integer_division(m: Mistake) -> str | None:
+    """Explain what to write instead of DuckDB's ``a // b``."""
+    if m.piece == "/" and m.last()[1] == "/" and m.seen.tokens[-1].end == m.start:
+        return "for integer division, use div(a, b); for a comment, use --"
+    return None
+
+
+_PIVOTS: Final = {
+    "PIVOT": "PIVOT is not supported; write one aggregate for each column, as in sum(n) FILTER (WHERE year = 2025)",
+    "UNPIVOT": "UNPIVOT is not supported; write one SELECT for each column, and combine them with UNION ALL",
+}
+
+
+def pivot(m: Mistake) -> str | None:
+    """Explain what to write instead of PIVOT and UNPIVOT, which KVQL reads as the name of a table or as an alias."""
+    if not m.seen.tokens:
+        return _PIVOTS.get(m.word)
+    if m.piece.startswith("'") and m.last(2)[1] == "(":  # FROM (PIVOT 'file' …)
+        return _PIVOTS.get(m.last()[1].upper())
+    # The parser fails on the second word inside the parentheses of PIVOT (SELECT a …) and PIVOT (sum(a) …).
+    if m.last(2)[1] == "(" and (m.last()[1].upper() == "SELECT" or m.piece == "(" or m.word == "FOR"):
+        return _PIVOTS.get(m.last(3)[1].upper())
+    return None
+
+
 def nested_loop(m: Mistake) -> str | None:
     """Explain that an assignment has only one FOR."""
     if m.word != "FOR" or "END" not in m.can.keywords or "FOR" not in m.own_keywords():

@@ -606,6 +606,8 @@ _RULES: Final[tuple[Callable[[Mistake], str | None], ...]] = (
     clauses.percent_placeholder,
     clauses.other_join,
     clauses.replaced_table,
+    clauses.integer_division,
+    clauses.pivot,
     _next_statement,
     _command,
     _clause_first,

@@ -62,3 +62,12 @@ def test_conditions_and_orders_keep_their_meaning(con, text, names):
 def test_a_range_of_redis_includes_its_end(con, first, last):
     con.execute("PUT word abcd")
     assert answer(con, f"GETRANGE word {first} {last}") == ["abcd"[first : last + 1 or None]]
+
+
+@pytest.mark.parametrize(
+    ("call", "values"), [("contains('a or c', name)", [True, False, True]), ("size('abcd')", [4, 4, 4])]
+)
+def test_a_string_constant_is_not_parsed_as_json(con, call, values):
+    with pytest.raises(kvql.ProgrammingError) as caught:
+        con.execute(f"SELECT {call} FROM main ORDER BY key")
+    assert [row[0] for row in con.execute(caught.value.hint.partition("write ")[2])] == values

@@ -10,6 +10,8 @@ from kvql.errors import Error
 from kvql.parser import parse
 from kvql.printer import unparse
 
+PIVOT_HINT = "PIVOT is not supported; write one aggregate for each column, as in sum(n) FILTER (WHERE year = 2025)"
+UNPIVOT_HINT = "UNPIVOT is not supported; write one SELECT for each column, and combine them with UNION ALL"
 TYPOS = [
     ("SELCT key FROM ns", "SELCT", "did you mean SELECT?"),
     ("SELECT key FORM ns", "FORM", "did you mean FROM?"),
@@ -117,6 +119,12 @@ TYPOS = [
     ("TAKE FROM jobs FOR 1.5h", "1.5h", "use INTERVAL '1.5h'"),
     ("EXPIRE k 2w", "2w", "use INTERVAL '2w'"),
     ("CREATE OR REPLACE TABLE t AS SELECT 1", "TABLE", "to replace a table, drop it first with DROP TABLE IF EXISTS"),
+    ("SELECT age // 10 FROM t", "/", "for integer division, use div(a, b); for a comment, use --"),
+    ("PIVOT t ON year USING sum(n)", "PIVOT", PIVOT_HINT),
+    ("SELECT * FROM t PIVOT (sum(n) FOR year IN (2025))", "(", PIVOT_HINT),
+    ("SELECT * FROM (PIVOT 'a.csv' ON year)", "'a.csv'", PIVOT_HINT),
+    ("SELECT * FROM t UNPIVOT (n FOR year IN (a, b))", "FOR", UNPIVOT_HINT),
+    ("SELECT * FROM (UNPIVOT (SELECT a, b FROM t) ON a, b)", "a", UNPIVOT_HINT),
     ("SELECT 60x", "60x", "trailing junk after a number: 60x"),
     ("SET k v", "SET", "did you mean PUT or UPSERT?"),
     ("DEL k", "DEL", "did you mean DELETE?"),
