@@ -31,6 +31,8 @@ SWITCH_S: Final = 0.0005
 default of 5 ms would delay short requests."""
 _ON_WINDOWS: Final = ("backup", "copy", "reset-time", "restore", "status", "verify")
 """The commands that need only a folder."""
+_CLIENTS: Final = ("health", "keys", "users")
+"""The commands that connect to a running server."""
 
 
 @click.group(context_settings={"help_option_names": ["-h", "--help"]})
@@ -40,6 +42,9 @@ def main(context: click.Context) -> None:
     """Run a KVQL server, and manage its certificates, users and store."""
     if sys.platform == "win32" and context.invoked_subcommand not in _ON_WINDOWS:
         fail("the server requires Linux or macOS; on Windows, use WSL or open a folder directly with: kvql ./shop", 1)
+    if context.invoked_subcommand in _CLIENTS:
+        # these commands explain connection errors themselves; gRPC reads the variable when it is first imported
+        os.environ.setdefault("GRPC_VERBOSITY", "NONE")
 
 
 @main.command()

@@ -26,6 +26,7 @@ from kvql_server.system import private_file
 from kvql_server.transaction import Transaction
 from kvql_server.transaction.records import change
 
+_EXAMPLE: Final = '{"username": "ann", "password": "PASSWORD", "perms": []}'
 _FIELDS: Final = {"username", "password", "perms"}
 _SYSTEM: Final = "kvql-server"
 ADMINISTRATOR: Final = "admin"
@@ -71,7 +72,7 @@ def read(path: Path) -> list[Listed]:
     except ValueError as e:
         raise UsersFileError(f"{path} is not valid JSON: {e}") from None
     if not isinstance(rows, list):
-        raise UsersFileError(f"{path} must contain a list of users")
+        raise UsersFileError(f"{path} must contain a list of users, such as [{_EXAMPLE}]")
     users = [_listed(path, place, row) for place, row in enumerate(rows, 1)]
     if len({user.name for user in users}) != len(users):
         raise UsersFileError(f"{path} contains a duplicate username")
@@ -80,7 +81,10 @@ def read(path: Path) -> list[Listed]:
 
 def _listed(path: Path, place: int, row: Any) -> Listed:
     if not isinstance(row, dict) or not _FIELDS >= set(row) >= {"username", "password"}:
-        raise UsersFileError(f'user {place} in {path} must have "username", "password" and "perms", and nothing else')
+        raise UsersFileError(
+            f'user {place} in {path} must be an object with only the fields "username", "password" and '
+            f'optionally "perms", such as {_EXAMPLE}'
+        )
     name, password, perms = row["username"], row["password"], row.get("perms", [])
     if not isinstance(name, str) or not isinstance(password, str) or not password:
         raise UsersFileError(f"user {place} in {path} must have a username and a non-empty password")

@@ -318,7 +318,8 @@ class SystemClock:
         elif ahead > 0:
             logger(__name__).warning(
                 "the store's time is %s ahead of the system clock; if the system clock is correct, "
-                "stop the server and run kvql-server reset-time DIR (for etcd or MongoDB, run it on a backup)",
+                "stop the server and run kvql-server reset-time DIR "
+                "(for etcd or MongoDB, first copy the store to a folder)",
                 timedelta(seconds=round(ahead / 1_000_000)),
             )
         else:

@@ -186,7 +186,8 @@ def _lost_keys(layer: Layer, namespace: str, part: Part, offset: int) -> str:
     try:
         firsts, offsets = layer.listed(part)
         at = offsets.index(offset)
-        first, last = firsts[at], f"before {firsts[at + 1]!r}" if at + 1 < len(firsts) else repr(part.last)
+        first = firsts[at]
+        last = f"{firsts[at + 1]!r} (exclusive)" if at + 1 < len(firsts) else repr(part.last)
     except (Damaged, ValueError, IndexError):
         first, last = part.first, repr(part.last)
     return f"the keys of {namespace!r} from {first!r} to {last} cannot be read"

@@ -290,9 +290,11 @@ def _repair(place: Place, done: Examination, *, yes: bool, discards: bool) -> Ex
     try:
         copies = repair.carry_out(place.files, plan)
     except OSError as e:
-        fail(f"the repair failed ({e.strerror or e}); the original files are kept as ….before-repair", FAILED)
+        fail(
+            f"the repair failed ({e.strerror or e}); the original files are kept with the suffix .before-repair", FAILED
+        )
     except Error as e:  # from the temporary file of an index build
-        fail(f"the repair failed ({e.message}); the original files are kept as ….before-repair", FAILED)
+        fail(f"the repair failed ({e.message}); the original files are kept with the suffix .before-repair", FAILED)
     click.echo(f"repaired; the original files are kept as {', '.join(copies)}" if copies else "repaired")
     done = examine(place.reader, done.folder)
     _report(place.reader, done, all_foreign_keys=plan.discard is not None)
@@ -303,7 +305,7 @@ def _show(plan: Plan) -> None:
     click.echo("the repair will make these changes:")
     for sentence in plan.said:
         click.echo(f"- {sentence}")
-    click.echo("each file is copied to ….before-repair before it is changed or removed")
+    click.echo("a copy of each changed or removed file will be kept, with the suffix .before-repair")
 
 
 def _agreed(command: str, question: str) -> bool:
@@ -736,11 +738,14 @@ def _status_lines(found: dict[str, Any], folder: str | None) -> Iterator[tuple[s
         yield "backup", _backup(report)
     if found["ahead_s"] > _AHEAD_S:
         ahead = timedelta(seconds=found["ahead_s"])
-        where = "on a backup" if folder is None else shlex.quote(folder)
-        yield (
-            "time",
-            f"{ahead} ahead of the system clock; to correct it, stop the server and run kvql-server reset-time {where}",
-        )
+        if folder is None:
+            advice = (
+                "stop the servers, copy the store to a folder, run kvql-server reset-time on the copy, "
+                "and copy it to a new prefix"
+            )
+        else:
+            advice = f"stop the server and run kvql-server reset-time {shlex.quote(folder)}"
+        yield "time", f"{ahead} ahead of the system clock; to correct it, {advice}"
     yield (
         "log",
         f"{counted(found['segments'], 'segment')}, {counted(found['records'], 'record')}, "

@@ -76,8 +76,8 @@ def _is_in_log(store: Store, storage: str, key: str) -> bool:
 
 def _key_range(gap: Gap) -> str:
     # a key followed by a zero character is the first possible key after it
-    start = f"after {gap.start[:-1]!r}" if gap.start.endswith("\0") else repr(gap.start)
-    end = repr(gap.end[:-1]) if gap.end.endswith("\0") else f"before {gap.end!r}"
+    start = f"{gap.start[:-1]!r} (exclusive)" if gap.start.endswith("\0") else repr(gap.start)
+    end = repr(gap.end[:-1]) if gap.end.endswith("\0") else f"{gap.end!r} (exclusive)"
     return f"from {start} to {end}"
 
 

@@ -7,7 +7,7 @@ import os
 from dataclasses import dataclass
 
 from kvql_server.engines import base
-from kvql_server.engines.disk.files import SEE
+from kvql_server.engines.disk.files import REBUILD, SEE
 
 
 class Effect(enum.Enum):
@@ -42,7 +42,11 @@ def refusal(path: str, error: base.Corrupted | OSError) -> Finding:
         return Finding(name, None, "the file is listed in MANIFEST but is missing", Effect.REFUSED)
     if isinstance(error, OSError):
         return Finding(name, None, f"the file cannot be read ({error.strerror})", Effect.REFUSED)
-    reason = error.reason or str(error).removeprefix(f"{path} ").removesuffix(f"; {SEE}")
+    # verify prints the file's name separately, and the advice to run verify would be pointless here
+    message = str(error).removesuffix(f"; {SEE}").removesuffix(f"; {REBUILD}")
+    if message.startswith(f"{path} "):
+        message = "the file" + message.removeprefix(path)
+    reason = error.reason or message
     return Finding(name, error.offset, reason, Effect.REFUSED, isinstance(error, base.NewerFormat))
 
 

@@ -59,7 +59,10 @@ async def figures(url: str) -> dict[str, Any]:
 
 
 def lines(found: dict[str, Any]) -> list[tuple[str, str]]:
-    ahead = f"{timedelta(seconds=found['ahead_s'])} ahead of the system clock; run kvql-server reset-time on a backup"
+    ahead = (
+        f"{timedelta(seconds=found['ahead_s'])} ahead of the system clock; to correct it, stop the servers, "
+        "back up the store to a folder, run kvql-server reset-time on the backup, and copy it to a new database"
+    )
     return [
         *[(name, str(found[name])) for name in ("database", "format", "store")],
         ("revision", f"{found['revision']}, applied up to {found['applied_revision']}"),

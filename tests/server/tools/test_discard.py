@@ -98,7 +98,7 @@ def write_rounds(engine, rng, counts):
 
 
 def is_reported(key, output):
-    ranges = re.findall(r"lost: keys of 'a' from (?:after )?'(\w+)' to (?:before )?'(\w+)'", output)
+    ranges = re.findall(r"lost: keys of 'a' from '(\w+)'(?: \(exclusive\))? to '(\w+)'", output)
     return any(first <= key <= last for first, last in ranges)
 
 

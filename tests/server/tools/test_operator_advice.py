@@ -1,17 +1,22 @@
 """When an operator makes an ordinary mistake, the message explains it, and its advice works as printed."""
 
+import errno
+import os
 import re
 import shlex
 import signal
 import socket
+import subprocess
 from pathlib import Path
 
 import pytest
+from kvql_server.catalog import users
+from kvql_server.frontends.shared.listener import listen
 from kvql_server.system import certs, config, exits
 
 import kvql
 from tests.server.tools.continuous.rig import run
-from tests.servers import Server
+from tests.servers import BIN, Server
 
 
 @pytest.fixture(autouse=True)
@@ -80,6 +85,28 @@ def test_verify_gives_the_next_step_only_for_a_damaged_store(revision):
     assert "HINT" not in output("verify", "shop")
     Path("shop/MANIFEST").unlink()
     assert "HINT: restore a backup, or add --repair" in output("verify", "shop", code=exits.DAMAGED)
+
+
+def test_verify_describes_a_damaged_manifest_without_telling_you_to_run_verify(revision):
+    manifest = Path("shop/MANIFEST")
+    manifest.write_bytes(manifest.read_bytes()[:-3])
+    expected = "DAMAGE MANIFEST: the file is damaged: its checksum does not match; the server will not start\n"
+    assert expected in output("verify", "shop", code=exits.DAMAGED)
+
+
+def test_the_example_for_users_json_is_valid():
+    path = Path("users.json")
+    path.write_text('{"users": []}')
+    with pytest.raises(users.UsersFileError) as caught:
+        users.read(path)
+    path.write_text(str(caught.value).rpartition("such as ")[2])
+    assert [user.name for user in users.read(path)] == ["ann"]
+
+
+def test_a_port_that_is_in_use_is_reported_without_pythons_details():
+    with socket.create_server(("127.0.0.1", 0)) as taken, pytest.raises(OSError) as caught:
+        listen("127.0.0.1", taken.getsockname()[1])
+    assert caught.value.strerror == os.strerror(errno.EADDRINUSE)
 
 
 @pytest.mark.parametrize(
@@ -151,6 +178,11 @@ def test_the_log_says_when_the_server_is_ready_and_health_explains_tls_errors(tm
             ("--plain-text", "HINT: if the server uses TLS, remove --plain-text"),
         ):
             assert advice in output(*command, options, code=exits.FAILED)
+        # gRPC writes its own log directly to the file descriptor, so this needs a separate process
+        environment = {name: value for name, value in os.environ.items() if name != "GRPC_VERBOSITY"}
+        arguments = [BIN / "kvql-server", *map(str, command), "--certs=none"]
+        done = subprocess.run(arguments, env=environment, capture_output=True, text=True, check=False)
+        assert done.stderr.startswith("kvql-server: could not verify the server's certificate")
     finally:
         server.stop()
 

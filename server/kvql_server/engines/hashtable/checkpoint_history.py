@@ -242,7 +242,7 @@ def read_steps(payload: bytes) -> tuple[str, list[Step]]:
         facts = "" if columns.facts is None else columns.facts.at(len(steps))
         steps.append(Step(revision, columns.metas[number], key, entry, previous, bool(flags & _EXPIRED), facts))
     if next(states, None) is not None:
-        raise ValueError("the history has more row versions than changes")
+        raise ValueError("the history contains old row versions that do not belong to any change")
     return columns.namespace, steps
 
 

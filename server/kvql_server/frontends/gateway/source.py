@@ -105,7 +105,10 @@ class Source(Struct):
             if name != self._access.user:
                 continue
             if is_admin:
-                raise Refused(f"{name} is an administrator; create a user for the gateway: GRANT {GATEWAY} TO …")
+                raise Refused(
+                    f"the gateway cannot log in as {name}, because that user is an administrator; "
+                    f"create a separate user, and run GRANT {GATEWAY} TO …"
+                )
             if GATEWAY not in roles.split(", "):
                 _LOG.warning(
                     "user %s does not have the role %s, so some public namespaces may not be served", name, GATEWAY

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import os
 import socket
 import ssl
 import sys
@@ -44,9 +45,11 @@ def listen(host: str, port: int) -> list[socket.socket]:
             made = socket.create_server(where[:2], family=family, backlog=_BACKLOG)
             made.setblocking(False)
             opened.append(made)
-    except OSError:
+    except OSError as e:
         for one in opened:
             one.close()
+        if e.errno and not isinstance(e, socket.gaierror):
+            e.strerror = os.strerror(e.errno)  # create_server appends the address, which our messages already include
         raise
     return opened
 

@@ -341,7 +341,7 @@ def test_a_lost_block_is_reported_with_its_keys(folder: Path) -> None:
     with kvql.connect(folder, autocommit=True) as con:
         assert con.get("k0900") == 901
     done = CliRunner().invoke(verify, [str(folder), "--repair", "--yes"])
-    assert done.exit_code and "from 'k0000' to before 'k0016' cannot be read" in done.output
+    assert done.exit_code and "from 'k0000' to 'k0016' (exclusive) cannot be read" in done.output
 
 
 @pytest.mark.long
