@@ -63,7 +63,9 @@ def filter_tables(tree: _N, function: _Function, *, namespace: str = "main", str
     """
     filterer = _Filterer(tree, function, namespace, strict=strict)
     if not isinstance(tree, Node | tuple):
-        filterer.report(f"a {type(tree).__name__}", "pass one statement at a time, as kvql.parse_statement returns it")
+        filterer.report(
+            f"a {type(tree).__name__}", "pass a single statement, such as the result of kvql.parse_statement"
+        )
     made: _N = filterer.part(tree, Scope())
     for warning in filterer.warnings:
         advise(errors.DoubtWarning(warning))

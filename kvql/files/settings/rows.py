@@ -27,7 +27,7 @@ from kvql.values import as_json
 from kvql.values.limits import check_text
 
 _OVERRIDDEN: Final = WarningNotice("only the last value of each duplicate key is kept", "remove the duplicate lines")
-_REPEATED: Final = Notice("duplicate keys have the same value")
+_REPEATED: Final = Notice("these keys are set more than once, to the same value")
 _LATIN_1: Final = "ISO-8859-1"
 
 

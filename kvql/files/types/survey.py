@@ -303,8 +303,8 @@ class Survey:
         if seen.of[_MISSING]:
             example = seen.example({_MISSING})
             message = (
-                f"column {short(name)} contains dates or times, but {example} is read as text "
-                "unless it is loaded into a date column"
+                f"column {short(name)} contains dates or times, but {example} is kept as text; "
+                "in a declared date column, it would be NULL"
             )
             self._note(name, "date", message, self._null_hint(name, seen, example))
 
@@ -344,7 +344,7 @@ class Survey:
             self._note(
                 name,
                 "unit",
-                f"column {short(name)} is read as numbers without the {what}, as in {seen.units[unit]}",
+                f"column {short(name)} is read as numbers, without the {what} in cells such as {seen.units[unit]}",
                 hint,
             )
         elif seen.stored_as_text:
@@ -378,7 +378,8 @@ class Survey:
         """Report the signs that COPY takes off the numbers of a column, and the marks whose meaning it guesses."""
         hint = "to accept only plain numbers, add (FORMAT csv)"
         if unit := max(seen.units, default=""):
-            self._note(name, "unit", f"column {short(name)} is read without the {unit}, as in {seen.units[unit]}", hint)
+            message = f"column {short(name)} is read as numbers, without the {unit} in cells such as {seen.units[unit]}"
+            self._note(name, "unit", message, hint)
         if seen.rules.options.decimal is None and (marked := seen.spellings & _MARKED[mark or "."]):
             what = "a decimal comma" if mark == "," else "commas as thousands separators"
             self._note(name, "unit", f"column {short(name)} is read with {what}, as in {seen.example(marked)}", hint)
@@ -489,7 +490,7 @@ _OF_TOPIC: Final = {
     "text": "cells are read as text",
     "code": "cells are read as text",
     "unsorted": "dates are read as text",
-    "date": "similar dates were found",
+    "date": "dates are handled in a similar way",
     "unit": "cells are read as numbers",
 }
 _DOUBTFUL: Final = frozenset({"mark", "text", "unsorted"})

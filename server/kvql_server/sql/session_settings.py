@@ -291,7 +291,7 @@ class SessionSettings:
             if key not in _LENIENT and not key.startswith(_THRESHOLDS):
                 raise
         reason = "because the parameter has no effect" if key in _LENIENT else "but operators that use it will fail"
-        message = f'invalid value for parameter "{key}" is accepted, {reason}'
+        message = f'invalid value for parameter "{key}"; it was accepted anyway, {reason}'
         hint = f"PostgreSQL would reject this value; use a value such as '{setting.default}'"
         self.warnings[Notice(message, hint, sqlstate=errors.WARNING)] = None
         return text

@@ -71,7 +71,7 @@ def nodes_of(expression: pb.Expression, base: int | None = None, *, with_values:
         stack[first:] = [node]
         nodes.append(node)
     if len(stack) != 1:
-        raise malformed("the steps must produce exactly one value")
+        raise malformed("it is empty, or has operands that no operator uses")
     return nodes
 
 

@@ -58,7 +58,7 @@ export function change(event, key, before, after, aside, known) {
   const show = ({ rows, row_count: count }) => {
     item.append(...rows.map((row) => line(row)));
     if (count > rows.length) note(`and ${count - rows.length} more fields`);
-    if (!count) note(isSummary(before) && !known ? "members or expiry changed" : "the same value");
+    if (!count) note(isSummary(before) && !known ? "members or expiry changed" : "the value is unchanged");
   };
   if (known) show(known);
   else if (colour !== "changed" || before === undefined) showWhole();
