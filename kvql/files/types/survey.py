@@ -413,6 +413,12 @@ class Survey:
             message = f"column {shown} is read as text: {seen.example({Spelling.COMMA})} may be a list or a number"
             self._note(name, "text", message, self._which_mark(name))
             return
+        topic = "text"
+        if Spelling.COMMA_THREE in sorts - numeric and _TEXT in sorts:
+            # 1,200 is a number whichever separator the comma is, so report the cells that aren't numbers at all.
+            if 2 * seen.count(numeric) < total:
+                topic = "commas"  # the cells may also be lists, so this doesn't stop --strict
+            numeric = numeric | {Spelling.COMMA_THREE}
         for good, what in ((numeric, "number"), ({_BOOLEAN}, "boolean"), ({_CONVERTED}, "date"), ({_JSON}, "JSON")):
             if total and 2 * seen.count(good) >= total and (odd := sorts - good):
                 count, example = seen.count(odd), seen.example(odd)
@@ -423,7 +429,7 @@ class Survey:
                 elif what == "number" and numbers.as_json(example.cell, ".") is not None:
                     kind = "integer" if example.cell.isdigit() and seen.spellings == {Spelling.WHOLE} else "decimal"
                     hint = "if it is a number, " + add_option("types", kind, name)
-                self._note(name, "text", f"column {shown} is read as text: {cells} {_OF_SORT[what]}", hint)
+                self._note(name, topic, f"column {shown} is read as text: {cells} {_OF_SORT[what]}", hint)
                 return
 
     # ── notices ───────────────────────────────────────────────────────────────────────────────────────────────────
@@ -489,6 +495,7 @@ _OF_TOPIC: Final = {
     "null": "cells are read as NULL",
     "text": "cells are read as text",
     "code": "cells are read as text",
+    "commas": "cells are read as text",
     "unsorted": "dates are read as text",
     "date": "dates are handled in a similar way",
     "unit": "cells are read as numbers",

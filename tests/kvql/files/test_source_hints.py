@@ -121,3 +121,13 @@ def test_converting_the_stored_dates_of_one_column_keeps_the_others(con, tmp_pat
     notices = con.execute(f"CREATE TABLE t AS SELECT {column} FROM 'a.csv'").notices
     option = notices[-1].hint.partition("add ")[2].removesuffix(" after the file name")
     assert con.execute(f"FROM 'a.csv' {option}").fetchall() == [("2026-02-13", "14/04/2026")]
+
+
+@pytest.mark.parametrize(("cells", "total"), [('"1,200"\n"13,400"\nClosed', 14600), ('1\n2\n"1,200"\nClosed', 1203)])
+def test_a_word_among_numbers_with_commas_is_reported_first(con, tmp_path, cells, total):
+    (tmp_path / "a.csv").write_text("n,b\n" + "".join(f"{cell},x\n" for cell in cells.split()))
+    source = suggested(con, "'a.csv'", "n")
+    assert "Closed" in source
+    [notice] = con.execute(f"SELECT n FROM {source}").notices
+    with_point = notice.hint.rpartition(" or ")[2]
+    assert con.execute(f"SELECT sum(n) FROM {with_point}").fetchall() == [(total,)]
