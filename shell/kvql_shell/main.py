@@ -107,7 +107,7 @@ def _shell(options: Arguments) -> int:
         if file is not None:
             from kvql_shell.scripts.data_file import Opened
 
-            session.file = Opened(file, session.client, output, is_script=not interactive)
+            session.file = Opened(file, session.client, output, is_script=not interactive, is_strict=options.strict)
         if interactive:
             from kvql_shell.commands.dispatch import Shell
 

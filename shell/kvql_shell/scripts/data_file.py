@@ -70,10 +70,13 @@ def _number_columns(file: DataFile, namespace: str) -> pb.Input:
 class Opened:
     """A file whose rows are the pairs of a namespace, in the store in memory of ``client``."""
 
-    def __init__(self, path: str, client: Client, output: Output, *, is_script: bool = False) -> None:
+    def __init__(
+        self, path: str, client: Client, output: Output, *, is_script: bool = False, is_strict: bool = False
+    ) -> None:
         """Read the file, and print the notices about it. Raise ``Misuse`` if it is not a data file."""
         self.path = path
         self._client = client
+        self._is_strict = is_strict
         self._file: DataFile | None = None
         self._times: dict[str, TimeForm] = {}
         self._columns: list[str] = []
@@ -174,12 +177,19 @@ class Opened:
         return new
 
     def column_notices(self, statement: ast.Statement | None = None) -> list[Notice]:
-        """Return the notices about the columns that a statement uses, or about all. Each is returned only once."""
+        """Return the notices about the columns that a statement uses, or about all. Each is returned only once.
+
+        With ``--strict``, add the warnings about all other columns, so that any statement validates the whole file.
+        """
         if not self._unreported:
             return []
         used = self._columns if statement is None else used_fields(statement, self._columns)
-        due = [one for one in self._unreported if one.concerns(used)]
-        self._unreported = [one for one in self._unreported if not one.concerns(used)]
+
+        def is_due(one: ColumnNotice) -> bool:
+            return one.concerns(used) or (self._is_strict and one.notice.severity == "WARNING")
+
+        due = [one for one in self._unreported if is_due(one)]
+        self._unreported = [one for one in self._unreported if not is_due(one)]
         return [notice._replace(hint=self._with_source(notice.hint)) for notice in summarised(due)]
 
     def _with_source(self, hint: str | None) -> str | None:

@@ -65,6 +65,7 @@ kvql("./s --strict", "SELECT * FROM 'names.csv';")
 # a query can validate columns that it doesn't use
 Path("ambiguous.csv").write_text('id,amount\n1,"1,234"\n2,"5,001"\n')
 code("./s --strict", "SELECT count(*) FROM 'ambiguous.csv';")
+code("ambiguous.csv --strict", "SELECT count(*);")
 Path("day1.csv").write_text("id,n\n1,2\n"), Path("day2.csv").write_text("id,m\n2,3\n")
 code("./s --strict", "SELECT count(*) FROM 'day*.csv';")
 

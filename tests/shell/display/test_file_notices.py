@@ -6,6 +6,7 @@ import pytest
 from kvql_shell.commands.dispatch import Shell
 from kvql_shell.config import Target
 from kvql_shell.display.output import Output
+from kvql_shell.main import main
 from kvql_shell.render import Format, Style
 from kvql_shell.scripts.data_file import Opened
 from kvql_shell.session import Access, Session
@@ -60,3 +61,11 @@ def test_a_target_file_points_out_habits_from_other_databases_once(tmp_path, que
     shell.run(query)
     session.close()
     assert err.getvalue().count(notice) == 1
+
+
+@pytest.mark.parametrize(("options", "code"), [([], 0), (["--strict"], 3)])
+def test_strict_validates_the_unused_columns_of_a_target_file(tmp_path, capsys, options, code):
+    path = tmp_path / "orders.csv"
+    path.write_text("id,n\n1,7\n2,x\n3,3\n")
+    assert main([str(path), *options, "-c", "SELECT count(*)"]) == code
+    assert ("column n " in capsys.readouterr().err) == bool(options)
