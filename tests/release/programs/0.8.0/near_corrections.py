@@ -19,6 +19,9 @@ con.execute("SELECT made / 10 * 10, sold / 10 * 10 FROM 'years.parquet'")
 con.execute("SELECT ?::text[]", ['{"a",\u00a0"b"}'])
 con.execute("SELECT ?::text[]", ["{a,b}\u00a0"])
 con.execute("SELECT ?::int[]", ["{1,\u00a02}"])
+con.execute("SELECT ?::int[]", ["{1,\u00a0NULL}"])
+con.execute("SELECT ?::inet[]", ["{10.0.0.1,\u00a010.0.0.2}"])
+con.execute("SELECT ?::uuid[]", ["{\u00a0a0eebc99-9c0b-4ef8-bb6d-6bb9bd380a11}"])
 
 
 def balance_after_undo(later):

@@ -94,11 +94,12 @@ def array_in(value: Any) -> Json | None:
     return value if is_array(value) else EMPTY if type(value) is Json and value.text == "{}" else None
 
 
-def texts_in(text: str) -> Json | None:
+def texts_in(text: str, *, trims_unicode_spaces: bool = False) -> Json | None:
     """Return the array that a text such as ``'{1,a}'`` spells, with all items as texts. Return None for other texts."""
     if text.lstrip()[:1] != "{":
         return None
-    return json_in(_LITERAL_PART.sub(partial(_json_part, read=str), text))
+    translate = partial(_json_part, read=str, trims_unicode_spaces=trims_unicode_spaces)
+    return json_in(_LITERAL_PART.sub(translate, text))
 
 
 def has_only_texts(array: Json) -> bool:
@@ -129,7 +130,7 @@ def _is_whole_item(part: re.Match[str]) -> bool:
     return part.string.endswith(("{", ","), 0, part.start()) and part.string.startswith(("}", ","), part.end())
 
 
-def _json_part(part: re.Match[str], read: Callable[[str], Any] = bare_value) -> str:
+def _json_part(part: re.Match[str], read: Callable[[str], Any] = bare_value, trims_unicode_spaces: bool = False) -> str:
     """Translate a part of PostgreSQL's array literal to JSON. An item without quotes has the type that it has in
     ``PUT``: ``{1,a}`` contains a number and a text."""
     quoted, bare, sign = part.groups()
@@ -139,7 +140,8 @@ def _json_part(part: re.Match[str], read: Callable[[str], Any] = bare_value) -> 
         return {"{": "[", "}": "]", ",": ","}.get(sign, "?")
     if bare.isspace() and not _is_whole_item(part):
         return ""
-    word = bare.strip(string.whitespace)  # as in PostgreSQL, other Unicode spaces belong to the item
+    # as in PostgreSQL, non-ASCII spaces normally belong to the item
+    word = bare.strip(None if trims_unicode_spaces else string.whitespace)
     if word.upper() in ("", "NULL"):
         return word.lower()
     return as_json(read(_ESCAPED.sub(r"\1", word)))

@@ -41,6 +41,9 @@ _DIMENSIONS_MAX: Final = 6
 _ITEMS_AS_MEMBERS: Final = frozenset({"int2", "int4", "int8", "numeric", "text", "varchar", "uuid"})
 """The types whose values are spelt in an array as they are in a row."""
 
+_CATEGORIES_WITH_SPACES: Final = frozenset("SZE")
+"""Strings, single characters and enums, whose values can begin or end with a no-break space."""
+
 
 class Array(DataType):
     stored = Type.JSON
@@ -121,7 +124,7 @@ class Array(DataType):
     # ── casts ─────────────────────────────────────────────────────────────────────────────────────────────────────
 
     def parse(self, text: str) -> Json:
-        texts = arrays.texts_in(text)
+        texts = arrays.texts_in(text, trims_unicode_spaces=self.element.category not in _CATEGORIES_WITH_SPACES)
         if texts is None:
             return self.convert(text)
         if self.rules.dialect.has_exact_types and texts.text.find("[", 1) > 0:
