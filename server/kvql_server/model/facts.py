@@ -7,7 +7,7 @@ that step of the history and erases with it. The text has no value but the earli
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from enum import Enum
 from functools import lru_cache
 from typing import Final, NamedTuple, TypeAlias
@@ -18,6 +18,8 @@ Remainders: TypeAlias = dict[int, frozenset[str]]
 """The changes of one row that an undo has left in place: for each revision, the names of the fields."""
 ALL_FIELDS: Final[frozenset[str]] = frozenset()
 """Stands for a change of which nothing was reverted."""
+ALL_EXCEPT: Final = "\0all except"
+"""Inverts the set of fields that contains it: the other members name the reverted fields. It is never stored."""
 
 _LENGTH_MAX: Final = 2_000
 """A longer text is replaced by a less exact one, which does not name each part."""
@@ -144,6 +146,11 @@ def remainders(text: str) -> Remainders:
             revision, *fields = entry.removeprefix(_REMAINDER).split(_NAME)
             found[int(revision)] = frozenset(map(_unescaped, fields))
     return found
+
+
+def is_within(name: str, fields: Collection[str]) -> bool:
+    """Return whether a field is one of the ``fields``, or is nested inside one of them."""
+    return any(name == one or name.startswith(f"{one}.") for one in fields)
 
 
 def parsed(text: str) -> Facts:

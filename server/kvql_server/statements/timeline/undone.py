@@ -23,7 +23,7 @@ from kvql.result import Notice
 from kvql_server.collections.layout import SEPARATOR
 from kvql_server.engines.base import MEMBERS, SYSTEM_NAMESPACE, Put, Removed, members_storage
 from kvql_server.model import facts, statement_lines
-from kvql_server.model.facts import ALL_FIELDS, Remainders
+from kvql_server.model.facts import ALL_EXCEPT, ALL_FIELDS, Remainders
 from kvql_server.model.sameness import is_same_value
 from kvql_server.sql.history import undo_records
 from kvql_server.sql.history.recorded import statements_of
@@ -72,6 +72,17 @@ class _Restore(NamedTuple):
 
     revisions: list[int]
     is_alone: bool
+
+
+class _Row(NamedTuple):
+    """The history of one row. Each mapping has revisions as its keys."""
+
+    states: dict[int, Any]
+    targets: dict[int, list[int]]
+    """The changes that each undo has dealt with."""
+    remainders: dict[int, Remainders]
+    """What each undo that wrote the row has left in place."""
+    restores: dict[int, _Restore]
 
 
 async def find_undone(transaction: Transaction, sight: Sight, revisions: range) -> tuple[Collection[int], list[Notice]]:
@@ -234,7 +245,7 @@ class Replay:
         if any(not written.isdisjoint(one.skipped.get(storage, ())) for one in self._undos.values()):
             return True
         restores = self._restores[storage].items()
-        return any(min(one.revisions) < undo < revision for revision, one in restores for undo in self._undos)
+        return any(min(one.revisions) < undo <= revision for revision, one in restores for undo in self._undos)
 
     async def _replay_rows(self, storage: str) -> set[int]:
         """Note the changes that are in effect in each row. Return the commits of which anything is undone."""
@@ -251,7 +262,12 @@ class Replay:
             by_undo = {undo: remainders.get((key, undo), {}) for undo in states if undo in self._undos}
             if self._writes is not None and (write := self._writes.write(storage, key)) is not None:
                 by_undo[self._uncommitted] = facts.remainders(write.facts) if isinstance(write, Put) else {}
-            in_effect = self._replay_row(storage, key, states, self._targets(storage, changes, by_undo), by_undo)
+            row = _Row(states, self._targets(storage, changes, by_undo), by_undo, self._restores[storage])
+            in_effect, overridden = self._replay_row(row, self._uncommitted + 1, self._selected)
+            if overridden:
+                self._work.take(_ROW_BYTES + len(key) + _REVISION_BYTES * len(overridden))
+                self._result.overridden[storage, key] = overridden
+            await self._correct_retries(row, in_effect, overridden)
             seen.update(changes)
             undone.update([one for one in changes if in_effect.get(one) != ALL_FIELDS])
             if left := {one: in_effect[one] for one in changes if one in in_effect}:
@@ -275,34 +291,60 @@ class Replay:
                 del targets[undo]
         return targets
 
-    def _replay_row(
-        self,
-        storage: str,
-        key: str,
-        states: dict[int, Any],
-        targets: dict[int, list[int]],
-        remainders: dict[int, Remainders],
-    ) -> Remainders:
-        """Return the changes of one row that are in effect, with their fields."""
-        in_effect = dict.fromkeys(sorted({*states, *targets}, reverse=True), ALL_FIELDS)
-        for revision in list(in_effect):
-            if revision not in in_effect or revision in self._selected:
+    def _replay_row(self, row: _Row, before: int, ignored: Collection[int] = ()) -> tuple[Remainders, set[int]]:
+        """Return the changes of one row that were in effect just ``before`` a revision, with their fields.
+
+        The second result is the row's entry for ``Reverted.overridden``.
+        """
+        revisions = sorted([one for one in {*row.states, *row.targets} if one < before], reverse=True)
+        in_effect = dict.fromkeys(revisions, ALL_FIELDS)
+        overridden: set[int] = set()
+        for revision in revisions:
+            if revision not in in_effect or revision in ignored:
                 continue
-            for target in targets.get(revision, ()):
-                fields = remainders.get(revision, {}).get(target)
+            restore = row.restores.get(revision) if revision in row.states else None
+            since = revision if restore is None else _restored_state(restore, revision, row.states)
+            for target in row.targets.get(revision, ()):
+                if target <= since < revision:
+                    continue  # the undo's own transaction went on to restore a state that includes this change
+                fields = row.remainders.get(revision, {}).get(target)
                 if fields is None:
                     in_effect.pop(target, None)
                 elif in_effect.get(target) == ALL_FIELDS:  # otherwise a newer undo has narrowed them down
                     in_effect[target] = fields
-            if revision in states and (restore := self._restores[storage].get(revision)) is not None:
-                since = _restored_state(restore, revision, states)
+            if restore is not None:
                 # this includes an undo that found the row already repaired, and therefore didn't write it
-                removed = {one for one in (*states, *targets) if since < one < revision}
+                removed = {one for one in revisions if since < one < revision}
                 if not removed.isdisjoint(self._undos):
-                    self._work.take(_ROW_BYTES + len(key) + _REVISION_BYTES * len(removed))
-                    self._result.overridden.setdefault((storage, key), set()).update(removed, [revision])
-                    in_effect = {one: fields for one, fields in in_effect.items() if not since < one < revision}
-        return in_effect
+                    overridden.update(removed, [revision])
+                    in_effect = {one: fields for one, fields in in_effect.items() if one not in removed}
+        return in_effect, overridden
+
+    async def _correct_retries(self, row: _Row, in_effect: Remainders, overridden: set[int]) -> None:
+        """Correct the changes that several undos have selected, if only some of those undos still count.
+
+        ``_replay_row`` assumes that an undo has reverted every field that it doesn't list. A retry, however, has only
+        reverted what the earlier undos had left, which may be nothing at all in this row.
+        """
+        counting = {undo for undo in row.targets if undo in in_effect and undo not in self._selected}
+        if len(counting) in (0, len(row.targets)):
+            return
+        undos_of = defaultdict[int, list[int]](list)
+        counted_before: dict[int, set[int]] = {}
+        for undo in sorted(row.targets):
+            await self._work.turn()
+            selected = self._undos[undo].commits
+            earlier, _ = self._replay_row(row, undo, selected)
+            counted_before[undo] = {one for one in row.targets if one in earlier and one not in selected}
+            for change in row.targets[undo]:
+                undos_of[change].append(undo)
+        for change, undos in undos_of.items():
+            await self._work.turn()
+            if change in overridden or counting.isdisjoint(undos) or counting.issuperset(undos):
+                continue
+            kept = {undo: row.remainders.get(undo, {}).get(change) for undo in undos}
+            if (fields := _fields_in_effect(kept, counted_before, counting)) is not None:
+                in_effect[change] = fields
 
     async def _read_remainders(self, storage: str) -> dict[tuple[str, int], Remainders]:
         found = {}
@@ -329,6 +371,29 @@ class Replay:
                     states = {}
                 states[state.revision] = state.value if needs_values and type(state) is not Removed else None
         yield current, states
+
+
+def _fields_in_effect(
+    kept: dict[int, frozenset[str] | None], counted_before: dict[int, set[int]], counting: set[int]
+) -> frozenset[str] | None:
+    """Return the fields of one change that none of the ``counting`` undos has reverted, or None if there are none.
+
+    ``kept`` has the fields that each undo left in place, oldest undo first. ``counted_before`` has the other undos that
+    counted when it ran.
+    """
+    # here, ALL_EXCEPT stands for all the fields that no undo has named
+    names = {ALL_EXCEPT}.union(*filter(None, kept.values()))
+    reverted_by: dict[int, set[str]] = {}
+    for undo, own in kept.items():
+        earlier = [fields for other, fields in reverted_by.items() if other in counted_before[undo]]
+        found = set() if own == ALL_FIELDS else names.difference(*earlier)
+        reverted_by[undo] = {name for name in found if not facts.is_within(name, own or ())}
+    reverted = set[str]().union(*[fields for undo, fields in reverted_by.items() if undo in counting])
+    if not reverted:
+        return ALL_FIELDS
+    if ALL_EXCEPT not in reverted:
+        return frozenset({ALL_EXCEPT, *reverted})
+    return frozenset(names - reverted) or None
 
 
 def _restored_state(restore: _Restore, revision: int, states: dict[int, Any]) -> int:

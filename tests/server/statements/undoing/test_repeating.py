@@ -263,6 +263,41 @@ def test_reverting_an_undo_makes_its_changes_eligible_again(store, redo, clause)
     assert {first, last} <= {*undone(store)}
 
 
+@pytest.mark.parametrize("rename", ["", "ALTER TABLE t RENAME credit TO balance"])
+@pytest.mark.parametrize("retry", ["ON CONFLICT DO UPDATE", "COUNTERS (t.credit)"])
+def test_reverting_a_partial_undo_makes_only_its_own_fields_eligible(store, retry, rename):
+    revision = mistake(store, "UPDATE t SET plan = 'free', credit = 75 WHERE id = 1")
+    store(f"UPDATE t SET credit = 76 WHERE id = 1; {MERGE}")
+    partial_undo = store.revision
+    store(f"{UNDO} {retry}")
+    store(f"RESTORE REVISION {partial_undo}")
+    assert undone(store) == [partial_undo]
+    store(f"UPDATE t SET credit = 75 WHERE id = 1; {rename}")  # this time on purpose
+    store(MERGE)
+    assert store(ROWS)[0] == (1, "pro", 75)
+    assert revision in undone(store)
+
+
+def test_a_retry_gets_no_credit_for_a_row_that_was_already_undone(store):
+    mistake(store, "UPDATE t SET credit = credit + 100")
+    store(f"UPDATE t SET credit = credit + 1 WHERE id = 2; {UNDO} ON CONFLICT DO NOTHING")
+    partial_undo = store.revision
+    mistake(store, "UPDATE t SET plan = 'free' WHERE id = 1")
+    store(MERGE)  # retries row 2, and writes row 1 only because of the second mistake
+    store(f"RESTORE REVISION {partial_undo}")
+    store(MERGE)
+    assert store("SELECT credit FROM t ORDER BY id") == [(50,), (51,), (50,)]
+
+
+def test_a_restore_in_the_transaction_of_an_undo_makes_its_rows_eligible_again(store):
+    revision = mistake(store, "UPDATE t SET credit = credit + 25")
+    store(f"BEGIN; {UNDO}; RESTORE FROM t WHERE id = 1 AS OF REVISION {revision}; COMMIT")
+    assert undone(store) == []
+    store(f"{UNDO} ON CONFLICT DO UPDATE")
+    assert store(ROWS) == START
+    assert undone(store) == [revision]
+
+
 def test_a_restored_table_can_be_undone_again(store):
     store.release(["!CREATE TABLE extra (id int PRIMARY KEY)", "!INSERT INTO extra VALUES (1)"])
     store(UNDO)
@@ -348,3 +383,17 @@ def test_a_key_with_a_wrong_ttl_comes_back_with_its_last_value(store, before_exp
     store.release(after_expiry)
     store(MERGE)
     assert store("SELECT value, key.ttl FROM main") == expected
+
+
+@pytest.mark.parametrize("is_before_expiry", [True, False])
+def test_an_expired_key_has_missed_only_the_updates_after_its_expiry(store, is_before_expiry):
+    update = "UPDATE main SET value = value + 1"
+    store.release(["PUT k 10, other 20", "!EXPIRE k 8s"])
+    if is_before_expiry:
+        store(update)
+    wait(store, Wait(20, sweeps=True))
+    if not is_before_expiry:
+        store(update)
+    has_missed = any("missed revision" in notice.message for notice in store.first.result(MERGE).notices)
+    assert store("SELECT value FROM main WHERE key = 'k'") == [(11 if is_before_expiry else 10,)]
+    assert has_missed != is_before_expiry

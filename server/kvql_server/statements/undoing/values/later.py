@@ -38,7 +38,7 @@ class Later:
         """Return False if an earlier undo has already reverted this part of the episode."""
         if not (path and self.episode.fields):
             return True
-        return any(self.episode.includes(cells.name_of(alias)) for alias in self.rules.values.aliases(path))
+        return self.episode.includes(*map(cells.name_of, self.rules.values.aliases(path)))
 
     async def kind_at(self, path: Path) -> Kind | None:
         """Return how a part depends on the value that the episode left, or None if nothing has written it."""

@@ -84,6 +84,8 @@ class PairUndo:
         """Whether the undo has removed a row."""
         self.returned = Counter[int]()
         """The numbers of the deleted rows that are back, by the revisions since which they were absent."""
+        self._last_before_expiry: dict[str, int] = {}
+        """The last revision of each pair on this page that was written again before a wrong TTL made it expire."""
         self._trails = Trails(commits, self.id[0])
         self._key_rule = rule_of(schema.transaction, name, target)
         self._value_rule = value_rule(target, schema.call)
@@ -191,8 +193,7 @@ class PairUndo:
                 is_written = before is not after and await self._undo(key, [(episode, self.values)], now)
                 if not is_written and now is not None and self.values.changes_all:
                     await self._keep(key, before, now)
-            if returned := self._returned_keys():
-                self.returned[commits.last] += len(returned)
+            self.returned.update([self._absent_since(key, commits.last) for key in self._returned_keys()])
             await self._count_jobs()
             self._end_page()
 
@@ -220,7 +221,7 @@ class PairUndo:
                 (plain if is_plain else others).append((key, first.before, first.after, now))
             for key, _, _, now in sorted(self._write_plain(plain) + others, key=itemgetter(0)):
                 await self._undo(key, [(one, await merger(one)) for one in found[key]], now)
-            self.returned.update([found[key][-1].until for key in self._returned_keys()])
+            self.returned.update([self._absent_since(key, found[key][-1].until) for key in self._returned_keys()])
             await self._count_jobs()
             for key in self._end_page():
                 self.identities.note(key, found[key])
@@ -234,12 +235,16 @@ class PairUndo:
     def _returned_keys(self) -> list[str]:
         return [key for key, (old, new, _) in self._recent.items() if old is None and new is not None]
 
+    def _absent_since(self, key: str, last_undone: int) -> int:
+        return self._last_before_expiry.get(key, last_undone)
+
     def _end_page(self) -> Collection[str]:
         """Return the keys of the page that ``dependencies`` must check."""
         affected = self._links.affected(self._recent)
         self.written.update(affected)
         self.written = scratch.lightened(self._transaction.writes, self.written)
         self._recent = {}
+        self._last_before_expiry = {}
         return affected
 
     # ── reading ───────────────────────────────────────────────────────────────────────────────────────────────
@@ -304,6 +309,8 @@ class PairUndo:
                 self._note_skip(key, episodes)
             return True
         merges = await self._merge.with_late_expiry(key, merges, now)
+        if (until := merges[-1][0].until) > episodes[-1].until:
+            self._last_before_expiry[key] = until
         steps: list[Step] | None = [] if key in self._absent else None
         later = Later(PairHistory(self._rules, key, [episode for episode, _ in merges], now, steps))
         current = None if now is None else now.value

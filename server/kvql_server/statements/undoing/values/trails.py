@@ -13,7 +13,7 @@ from typing import Any, Final, NamedTuple, TypeAlias
 
 from kvql_server.engines.base import Change, Entry, Page, Removed, members_storage
 from kvql_server.engines.sizes import pair_bytes
-from kvql_server.model.facts import ALL_FIELDS, Path
+from kvql_server.model.facts import ALL_EXCEPT, ALL_FIELDS, Path, is_within
 from kvql_server.model.sameness import is_same_value
 from kvql_server.sql.history import undo_records
 from kvql_server.sql.history.reads import CONSTRAINED, MEMBERS, VALUE, of_commit, overlap
@@ -109,13 +109,16 @@ class Episode(NamedTuple):
     until: int
     time: int
     fields: frozenset[str] = ALL_FIELDS
-    """If an earlier undo has reverted some fields of these changes, the names of the others."""
+    """If an earlier undo has reverted some fields of these changes, the names of the others. See ``ALL_EXCEPT``."""
 
-    def includes(self, name: str) -> bool:
-        """Return whether a field, or anything inside it, is still to be undone."""
+    def includes(self, *names: str) -> bool:
+        """Return whether a field, or anything inside it, is still to be undone. Pass each name that it has had."""
         if self.fields == ALL_FIELDS:
             return True
-        return any(name == one or name.startswith(f"{one}.") or one.startswith(f"{name}.") for one in self.fields)
+        is_listed = any(is_within(name, self.fields) for name in names)
+        if ALL_EXCEPT in self.fields:
+            return not is_listed
+        return is_listed or any(is_within(one, names) for one in self.fields)
 
     @property
     def is_update(self) -> bool:
