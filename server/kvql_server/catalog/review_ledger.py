@@ -21,6 +21,8 @@ from typing import Any, Final, NamedTuple
 
 from kvql.values import Json
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Entry, Pause, Put, Unchanged
+from kvql_server.engines.entries import Entry as StoredEntry
+from kvql_server.engines.entries import Meta
 from kvql_server.model.key_ranges import prefix_end
 from kvql_server.transaction import Transaction
 
@@ -67,15 +69,36 @@ def _decode(entry: Entry) -> UnreviewedCommit:
     return UnreviewedCommit(entry.revision, entry.updated_at, **_fields(entry))
 
 
+def _keys(user: str) -> tuple[str, str, str]:
+    """Return a user's ``charged`` and ``accepted`` keys, and the prefix of their commits."""
+    # a user name can contain a slash, but not a space
+    return f"{_PREFIX}{user} charged", f"{_PREFIX}{user} accepted", f"{_PREFIX}{user} commit/"
+
+
+def _numbered(prefix: str, number: int) -> str:
+    return f"{prefix}{number:016}"
+
+
+def rewind(system: dict[str, Entry], user: str, revision: int, meta: Meta) -> None:
+    """Rewrite a user's ledger in a copy of the system namespace, so that it has no commits after a revision."""
+    charged_key, accepted_key, prefix = _keys(user)
+    entries = [system.pop(key) for key in sorted(system) if key.startswith(prefix)]
+    charged = Totals()
+    for entry in entries:
+        if entry.revision <= revision:
+            commit = _decode(entry)
+            charged = charged.with_commit(commit.rows, commit.expiring)
+            system[_numbered(prefix, charged.commits)] = entry
+    system.pop(accepted_key, None)
+    system[charged_key] = StoredEntry(charged.encode(), revision, meta)
+
+
 class Ledger:
     """One user's ledger, as a transaction sees it. It exists exactly as long as the user has a budget."""
 
     def __init__(self, transaction: Transaction, user: str) -> None:
         self._transaction = transaction
-        # a user name can contain a slash, but not a space
-        self._charged_key = f"{_PREFIX}{user} charged"
-        self._accepted_key = f"{_PREFIX}{user} accepted"
-        self._commit_prefix = f"{_PREFIX}{user} commit/"
+        self._charged_key, self._accepted_key, self._commit_prefix = _keys(user)
 
     def create(self) -> None:
         self._transaction.put(SYSTEM_NAMESPACE, self._charged_key, Totals().encode(), None)
@@ -138,7 +161,7 @@ class Ledger:
         return accepted.since(before)
 
     def _commit_key(self, number: int) -> str:
-        return f"{self._commit_prefix}{number:016}"
+        return _numbered(self._commit_prefix, number)
 
     async def _commit(self, number: int) -> UnreviewedCommit | None:
         entry = await self._transaction.get(SYSTEM_NAMESPACE, self._commit_key(number))

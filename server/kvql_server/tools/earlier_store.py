@@ -17,14 +17,17 @@ from msgspec.structs import replace
 from kvql.errors import Error
 from kvql.language.full_names import is_temporary
 from kvql.values import Json, from_micros, parse_past, timestamp_text, to_micros
+from kvql_server.catalog import review_ledger
 from kvql_server.catalog.records import (
     DROPPED,
     NAMESPACE,
     SEQUENCE,
     STORAGE,
+    USER,
     Catalog,
     Dropped,
     Namespace,
+    User,
     decode,
     encode,
 )
@@ -36,6 +39,7 @@ from kvql_server.engines.hashtable.table import ALWAYS
 from kvql_server.engines.management import ManagedEngine
 from kvql_server.model.key_ranges import prefix_end
 from kvql_server.sql.history import retention
+from kvql_server.system.accounts import MAX_UNREVIEWED_ROWS
 from kvql_server.system.clock import SystemClock
 from kvql_server.system.settings import MONGODB
 from kvql_server.tools import new_folder, places
@@ -161,6 +165,7 @@ class _Earlier:
             await self._read_system()
         except Compacted:
             raise await self._too_early(revision, time) from None
+        self._rewind_ledgers()
         await self._choose_namespaces()
 
     async def _too_early(self, revision: int | None, time: int | None) -> TooEarly:
@@ -208,6 +213,12 @@ class _Earlier:
         # a counter that was removed since, as by RESTART IDENTITY, continues after its last value
         async for page in self._newest.history(SYSTEM_NAMESPACE, SEQUENCE, prefix_end(SEQUENCE), revision):
             system.update({key: entry for key, entry in page if entry.version and entry.created_at <= self.time})
+
+    def _rewind_ledgers(self) -> None:
+        """Give each user with a budget a ledger that matches the copy, even if the budget was set later."""
+        for key, entry in list(self._system.items()):
+            if key.startswith(USER) and MAX_UNREVIEWED_ROWS in decode(entry.value, User).limits:
+                review_ledger.rewind(self._system, key.removeprefix(USER), self.revision, Meta(self.time, "", ""))
 
     async def _choose_namespaces(self) -> None:
         """Find the storages, and remove the records of those that were removed permanently."""

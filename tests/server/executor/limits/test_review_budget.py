@@ -1,5 +1,7 @@
 """``max_unreviewed_rows`` limits how much a user may change until an administrator accepts the work."""
 
+import shutil
+from contextlib import ExitStack
 from datetime import timedelta
 
 import pytest
@@ -7,7 +9,8 @@ import pytest
 import kvql
 from kvql.errors import Reason
 from tests.server.executor.limits.accounts import USER, Ports, newest, state
-from tests.servers import wait_until
+from tests.server.tools.test_store_tools import run
+from tests.servers import Server, wait_until
 
 pytestmark = [pytest.mark.long, pytest.mark.xdist_group("review budget")]
 
@@ -142,3 +145,35 @@ def test_the_diff_and_the_undo_warn_about_lost_history(admin, ports, loss):
     admin.execute(f"ALTER USER user ACCEPT CHANGES UNTIL REVISION {lost}")
     notices = admin.execute(f"SHOW DIFF {UNREVIEWED}").notices
     assert Reason.UNREVIEWED_HISTORY_LOST not in [notice.reason for notice in notices]
+
+
+@pytest.mark.parametrize(("moment", "expected"), [(0, (0, 0)), (1, (0, 0)), (3, (1, 4)), (4, (2, 5))])
+def test_a_point_in_time_copy_counts_only_the_commits_that_it_contains(tmp_path, moment, expected):
+    """The moments are: before the budget was set, and after each commit. The first two commits are accepted later."""
+    source = Server(tmp_path / "source").start()
+    copy = Server(tmp_path / "copy")
+    with ExitStack() as stack:
+        stack.callback(source.stop)
+        admin = stack.enter_context(source.connect())
+        agent = stack.enter_context(source.connect("notes", USER))
+        agent.execute("PUT first 1")
+        revisions = [agent.last_revision]
+        admin.execute("ALTER USER user SET (max_unreviewed_rows = 10)")
+        for statement in ("PUT a 1", "PUT b 1", "UPDATE notes SET value = 2; PUT c 1", "PUT d 1"):
+            agent.executescript(f"BEGIN; {statement}; COMMIT")
+            revisions.append(agent.last_revision)
+        admin.execute("ALTER USER user ACCEPT CHANGES UNTIL REVISION ?", [revisions[2]])
+    done = run("backup", source.data, tmp_path / "earlier", "--as-of", revisions[moment])
+    assert "verified" in done.output, done
+    shutil.copytree(tmp_path / "earlier", copy.data, dirs_exist_ok=True)
+
+    with ExitStack() as stack:
+        stack.callback(copy.start().stop)
+        admin = stack.enter_context(copy.connect())
+        agent = stack.enter_context(copy.connect("notes", USER))
+        assert used(admin) == expected
+        agent.execute("PUT later 1")
+        assert used(admin) == (expected[0] + 1, expected[1] + 1)
+        for _ in range(2):
+            admin.execute("ALTER USER user ACCEPT CHANGES")
+            assert used(admin) == (0, 0)
