@@ -37,7 +37,7 @@ BUDGET = {
     "Redis ZADD": (207, 1),
     "Redis push and pop": (364, 2),
     "gRPC UPSERT": (181, 1),
-    "gRPC GET": (70, 0),
+    "gRPC GET": (61, 0),
     "gRPC SELECT": (85, 0),
     "gRPC UPDATE": (235, 1),
     "gRPC INSERT": (232, 1),

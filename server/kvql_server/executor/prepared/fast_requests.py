@@ -202,6 +202,34 @@ async def run(
     return result
 
 
+def repeat_read(
+    executor: Executor, call: Call, command: str, fingerprint: bytes, values: Sequence[Any]
+) -> Result | None:
+    """Run a GET or SELECT whose function already exists. Return None unless it finds at most one row.
+
+    Only the shape of ``call.request`` is used, so all executions of a client's prepared statement can share ``call``.
+    """
+    begun_s = monotonic()
+    lane = call.lane
+    io = None if lane.path.is_active else executor.fast_path.enter(lane, call.principal.name, begun_s)
+    if io is None:
+        return None
+    statement = executor.plan_cache.statement(call.principal, fingerprint)
+    computed_s = thread_time()
+    try:
+        result = statement.run(io, values) if statement.variants else None
+        if result is None or type(result.rows) is not list or len(result.rows) > 1:
+            return None
+        if command == "get":
+            _lower_revision(call, io, statement, values[0], result)
+    except (Unusual, Error, EngineError):
+        return None
+    if monotonic() - begun_s > TURN_S and thread_time() - computed_s > TURN_S:
+        return None  # ``carry_out`` decides whether the function is too slow for the fast path
+    executor.meter.succeeded(command, begun_s, call, result, fingerprint)
+    return result
+
+
 def _begin_write(call: Call, io: Reader) -> Key | None:
     """Return the key under which the result must be stored. A request that has come before is unusual."""
     call.work.is_done = False

@@ -47,7 +47,7 @@ from kvql_server.frontends.grpc.lanes import (
 )
 from kvql_server.frontends.grpc.large_messages import AT_ONCE_BYTES, batches
 from kvql_server.frontends.grpc.messages import Unfinished
-from kvql_server.frontends.grpc.prepared import SessionStatements
+from kvql_server.frontends.grpc.prepared import PreparedStatement, SessionStatements
 from kvql_server.frontends.shared import text
 from kvql_server.frontends.shared.answers import (
     ANSWER_BYTES,
@@ -60,6 +60,7 @@ from kvql_server.frontends.shared.answers import (
     fill_rows,
 )
 from kvql_server.frontends.shared.backend import unforeseen
+from kvql_server.request.binding import StatementMemo
 from kvql_server.request.origin import Origin, new_session
 from kvql_server.request.pages import pages_of
 from kvql_server.request.scheduler import TURN_S
@@ -269,7 +270,9 @@ class Session(OpenSession):
                 self._wake_writer.set()
                 await self._scheduler.wait(first=False)
                 turn_ends_s = time.monotonic() + TURN_S
-            await self._accept(request, batch.waited_ms, is_large=in_pieces and len(batch.requests) == 1)
+            read = self._statements.short_read(request.prepared)
+            if read is None or not self._repeat_read(read, request):
+                await self._accept(request, batch.waited_ms, is_large=in_pieces and len(batch.requests) == 1)
             if not self._room.is_set():
                 self._wake_writer.set()
                 await self._room.wait()
@@ -303,6 +306,24 @@ class Session(OpenSession):
         if claims.user != self.claims.user:
             raise errors.error(errors.TOKEN_INVALID, "the new access token belongs to a different user")
         self.claims, self.principal = claims, claims.principal
+
+    def _repeat_read(self, statement: PreparedStatement, call: pb.Request) -> bool:
+        """Try to answer the call of a prepared read without building its request, and return whether that worked."""
+        state = self._lanes.get(call.lane)
+        if state is None or state.task is not None or state.stopped:
+            return False
+        if self._service.stopping or not self._room.is_set():
+            return False
+        try:
+            result = statement.repeat_read(call, self._executor, state.lane, self.principal)
+            if result is None:
+                statement.memo.was_short_read = False
+                return False
+            self._revision = max(self._revision, result.revision)
+            self._answer_whole(state, call, statement.memo, result, result.rows, 0, True)
+        except Exception as e:  # noqa: BLE001 - the exception is logged, and the client gets the id of the log entry
+            self._refuse(call, e if isinstance(e, Error) else unforeseen("a request"))
+        return True
 
     async def _accept(self, request: pb.Request, waited_ms: int, *, is_large: bool) -> None:
         invalid: Error | None = None
@@ -475,6 +496,8 @@ class Session(OpenSession):
                 return False
             if not request.HasField("get"):
                 self._service.note(self.principal.name, self.peer, request, result, state.lane)
+            if work.binding is not None and not self._backoff.skips:
+                work.binding.memo.was_short_read = type(result.rows) is list and len(result.rows) <= 1
             await self._answer(state, request, work, result, 0, True)
         except Exception as e:  # noqa: BLE001 - the exception is logged, and the client gets the id of the log entry
             error = e if isinstance(e, Error) else unforeseen("a request")
@@ -522,26 +545,8 @@ class Session(OpenSession):
             if columns is not None and not self._room.is_set():
                 await self._rest(work)
             self._saw(work)
-            response = self._filling.responses.add(id=request.id, last=last, statement=number)
-            size = ANSWER_BYTES
-            if columns is not None:
-                try:
-                    size += fill_rows(response, rows, len(columns), self._settings.message_bytes_max)  # type: ignore[arg-type]  # a list
-                except Error:
-                    del self._filling.responses[-1]
-                    raise
-                memo = work.binding.memo if work.binding is not None and last else None
-                header = memo.header if memo and memo.header and memo.columns is columns else encode_header(columns)
-                if memo is not None and memo.header is header:
-                    response.same_header = True
-                else:
-                    response.rows_header.CopyFrom(header)
-                if memo is not None:
-                    memo.header = header
-                    memo.columns = columns
-                response = self._in_its_own(response, size)
-            fill_done(response, result, result.row_count, state.lane.transaction_state)
-            self._filled(size)
+            memo = work.binding.memo if work.binding is not None and last else None
+            self._answer_whole(state, request, memo, result, rows, number, last)
             return
         try:
             count = await self._stream(request, work, result, number)
@@ -551,6 +556,38 @@ class Session(OpenSession):
         response = self._filling.responses.add(id=request.id, last=last, statement=number)
         fill_done(response, result, count, state.lane.transaction_state)
         self._filled(ANSWER_BYTES)
+
+    def _answer_whole(
+        self,
+        state: LaneState,
+        request: pb.Request,
+        memo: StatementMemo | None,
+        result: Result,
+        rows: Any,
+        number: int,
+        last: bool,
+    ) -> None:
+        """Add a result that fits in one response. ``rows`` is a list, unless the result has no columns."""
+        columns = result.columns
+        response = self._filling.responses.add(id=request.id, last=last, statement=number)
+        size = ANSWER_BYTES
+        if columns is not None:
+            try:
+                size += fill_rows(response, rows, len(columns), self._settings.message_bytes_max)
+            except Error:
+                del self._filling.responses[-1]
+                raise
+            header = memo.header if memo and memo.header and memo.columns is columns else encode_header(columns)
+            if memo is not None and memo.header is header:
+                response.same_header = True
+            else:
+                response.rows_header.CopyFrom(header)
+            if memo is not None:
+                memo.header = header
+                memo.columns = columns
+            response = self._in_its_own(response, size)
+        fill_done(response, result, result.row_count, state.lane.transaction_state)
+        self._filled(size)
 
     def _hand_over(self, request: pb.Request, query: StartedQuery) -> None:
         """Park a query whose result is large, and send the ticket with which the client can read it."""

@@ -26,13 +26,14 @@ WARM = 6
 def calls(monkeypatch):
     """The statement numbers of the calls that the server has received."""
     seen = []
-    bind = prepared.SessionStatements.bind
+    short_read = prepared.SessionStatements.short_read
 
-    def counted(self, call):
-        seen.append(call.prepared)
-        return bind(self, call)
+    def counted(self, number):
+        if number:
+            seen.append(number)
+        return short_read(self, number)
 
-    monkeypatch.setattr(prepared.SessionStatements, "bind", counted)
+    monkeypatch.setattr(prepared.SessionStatements, "short_read", counted)
     return seen
 
 
