@@ -298,7 +298,7 @@ class BaseClient:
         statements: PreparedStatements | None = getattr(self._transport, "prepared", None)
         if template is None or statements is None or lane.exports or lane.dialect is not KVQL:
             return None
-        key = template, lane.namespace, lane.claims, lane.tells_expiry, lane.tells_changed, lane.needs_namespace
+        key = lane.statement_key(template)
         prepared = statements.find(key)
         if prepared is None:
             if not statements.admit():

@@ -7,10 +7,12 @@ from __future__ import annotations
 
 import asyncio
 import errno
+import selectors
 import socket
+import threading
 import time
 from collections import deque
-from collections.abc import Coroutine
+from collections.abc import Callable, Coroutine
 from typing import Any, Final, TypeVar
 
 from kvql import errors
@@ -31,6 +33,8 @@ class Loop(asyncio.SelectorEventLoop):
     """
 
     _ready: deque[asyncio.Handle]
+    _selector: selectors.BaseSelector
+    _thread_id: int | None
     get_debug: Any = bool  # false, without a call in Python: each future and callback asks
 
     def __init__(self) -> None:
@@ -117,6 +121,39 @@ class Loop(asyncio.SelectorEventLoop):
                 self._sharing.release()
         return task.result()
 
+    def without_task(self, function: Callable[..., T], *arguments: Any) -> T | None:
+        """Call a function that drives this loop itself, with the ``step`` method as its last argument.
+
+        The function must not run the application's code. Return None without calling it under gevent, or if this loop
+        or another loop of the thread is running.
+        """
+        if self._is_green or self._thread_id is not None or asyncio._get_running_loop() is not None:
+            return None
+        sharing = self._sharing
+        self._thread_id = threading.get_ident()
+        asyncio._set_running_loop(self)
+        try:
+            if sharing is not None:
+                sharing.hold()
+            return function(*arguments, self._step)
+        finally:
+            if sharing is not None:
+                sharing.release()
+            asyncio._set_running_loop(None)
+            self._thread_id = None
+
+    def _step(self, timeout_s: float) -> bool:
+        """Run one callback, or wait for an event. Return False after the timeout, or if a signal handler has raised."""
+        if not self._ready:
+            events = self._selector.select(timeout_s)
+            self._process_events(events)
+            if not self._ready:
+                return False
+        handle = self._ready.popleft()
+        if not handle._cancelled:
+            handle._run()
+        return self.shield.pending is None
+
     def call_soon(self, callback: Any, *arguments: Any, context: Any = None) -> asyncio.Handle:  # type: ignore[override]  # any callback
         """Add a callback, without asyncio's checks. Only KVQL and gRPC use this loop."""
         self._ready.append(handle := asyncio.Handle(callback, arguments, self, context))
@@ -148,6 +185,8 @@ class Loop(asyncio.SelectorEventLoop):
     def _cancel(self) -> None:
         if self._task is not None:
             self.call_soon_threadsafe(self._task.cancel)
+        elif self.is_running():
+            self.call_soon_threadsafe(lambda: None)  # ends the wait in ``_step``
 
     def end(self) -> None:
         """Cancel the tasks that still run, such as those of watches that were not closed, and close the loop."""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+from collections.abc import Hashable
 from typing import Final, Literal
 
 from kvql import ast, errors
@@ -111,6 +112,10 @@ class Lane:
             request.tell_changed = True
         if timeout is not None:
             request.deadline_ms = deadline_ms(timeout)
+
+    def statement_key(self, template: Hashable) -> Hashable:
+        """Identify a prepared statement by its template, and by the settings that ``prepare`` adds to its request."""
+        return template, self.namespace, self.claims, self.tells_expiry, self.tells_changed, self.needs_namespace
 
     def answer_after_loss(self, statement: ast.Statement) -> Result | None:
         """Answer a COMMIT or ROLLBACK without the server, if the transaction was lost because the connection broke.

@@ -18,6 +18,7 @@ from kvql.compiler import Given
 from kvql.compiler.statements import uses_file
 from kvql.errors import OUTCOME_UNKNOWN, Error
 from kvql.hosts import process
+from kvql.language.dialects import KVQL
 from kvql.result import Result
 from kvql.support.stepping import step
 from kvql.transport import Exchange, Transport, cancelled, forks
@@ -135,8 +136,13 @@ class Client(BaseClient):
         as ``source`` so that errors can quote it. The rows of a large result can only be read once.
         """
         text = statement if isinstance(statement, str) else source
-        if text is not None and timeout is None and key is None and (done := self.repeat(text, parameters)) is not None:
-            return done
+        if timeout is None and key is None:
+            if not self.is_local:
+                done = self._call_directly(statement, parameters, text)
+            else:
+                done = None if text is None else self.repeat(text, parameters)
+            if done is not None:
+                return done
         if self._set_busy is None or self._lane.transaction != "open":
             return self._run(statement, parameters, timeout, source, key)
         try:
@@ -144,6 +150,35 @@ class Client(BaseClient):
             return self._run(statement, parameters, timeout, source, key)
         finally:
             self._set_busy(self._lane.number, False)
+
+    def _call_directly(self, statement: str | ast.Statement, parameters: Given, text: str | None) -> Result | None:
+        """Execute a statement on the fast path for servers (``direct_calls``). Return None if nothing was sent."""
+        lane = self._lane
+        loop = self._loop
+        texts = self._texts
+        template = texts.templates.get(statement) if isinstance(statement, str) else texts.template(statement, text)
+        if template is None or loop is None or lane.transaction != "none" or not process.SAME[0]:
+            return None
+        if lane.exports or lane.tells_changed or lane.dialect is not KVQL:
+            return None
+        transport = cast("WireTransport", self._transport)
+        prepared = transport.prepared.find(lane.statement_key(template))
+        if prepared is None or prepared.is_direct is False or transport.closed:
+            return None
+        if (values := template.values(parameters)) is None:
+            return None
+        with self.shield:
+            if self.shield.cancels_all:
+                return None
+            outcome = loop.without_task(transport.call_directly, prepared, values, lane.number)
+            if outcome is None:
+                return None
+            if not isinstance(outcome, Result):
+                try:
+                    outcome = loop(self._await_result(template.statement, outcome, text))
+                except Error as e:
+                    raise self._failed(template.statement, e, text) from None
+            return lane.last_commit.note(outcome)
 
     def _run(
         self,
@@ -201,10 +236,13 @@ class Client(BaseClient):
         return shielded
 
     async def _exchange(self, statement: ast.Statement, request: pb.Request, source: str | None) -> Result:
+        exchange = self._transport.submit(request, own_stream=self._lane.transaction == "none")
+        return await self._await_result(statement, exchange, source)
+
+    async def _await_result(self, statement: ast.Statement, exchange: Exchange, source: str | None) -> Result:
         if self._loop is not None and not self._lane.tells_changed:  # ``on_commit`` would run the application's code
             self._loop.lead()
         alone = self._lane.transaction == "none"
-        exchange = self._transport.submit(request, own_stream=alone)
         if self.shield.cancelled:
             exchange.stop()
         if alone and not isinstance(statement, CONTROL):

@@ -43,7 +43,10 @@ class PreparedStatement:
         self.definition = pb.Request(prepared=self.number, placeholders=template.binder.names)
         self.definition.MergeFrom(request)
         self._binder = template.binder
-        self._binds_early = any(name.endswith(_READ_BY_CLIENT) for name in template.binder.names)
+        self.writes = template.writes
+        self.is_direct: bool | None = None
+        """Whether the statement suits the fast path in ``direct_calls``, or None until its first call."""
+        self.binds_early = any(name.endswith(_READ_BY_CLIENT) for name in template.binder.names)
 
     def call(self, values: list[Any]) -> pb.Request:
         """Return the request that executes the statement with a result of ``Template.values``."""
@@ -52,7 +55,7 @@ class PreparedStatement:
         if encode_values(values, request.parameters).ByteSize() > PARAMETER_BYTES_MAX:
             self._binder.fill(request, values)
             holes.clear_prepared(request)
-        elif self._binds_early:
+        elif self.binds_early:
             self._binder.fill(request, values)
             request.ClearField("placeholders")
         return request

@@ -29,7 +29,7 @@ After that, it reports the lost connection, or that the outcome of a write is un
 """
 _LAST_LANE: Final = 2**31 - 1
 """No client uses this lane, so it has no transaction."""
-_LARGE_BYTES: Final = 64 * 1024
+LARGE_BYTES: Final = 64 * 1024
 _WITHOUT_EFFECT: Final = (pb.MODE_EXPLAIN, pb.MODE_DRY_RUN)
 
 
@@ -64,26 +64,35 @@ class Repeats:
             return
         if _is_run(request) and not self.runs:
             return
+        exchange.key = self.lend(request)
+        exchange.owns_key = True
+
+    def lend(self, request: pb.Request) -> bytes:
+        """Give a request an unused repeat key and the next sequence number, and return the key."""
         if self._free:
             key = self._free.pop()
         else:
             key = self._connection + self._keys.to_bytes(4, "big")
             self._keys += 1
         self._sequence += 1
-        request.repeat_key = exchange.key = key
+        request.repeat_key = key
         request.repeat_sequence = self._sequence
-        exchange.owns_key = True
+        return key
+
+    def release(self, key: bytes) -> None:
+        """Make a key from ``lend`` available for the next write."""
+        self._free.append(key)
 
     def take_back(self, exchange: Outgoing) -> None:
         """Make the repeat key of an answered request available for the next write."""
         # the first copy of a cancelled request may have stored an outcome, for which the caller can still ask
         if exchange.owns_key and not (exchange.stopped and exchange.lost_at):
-            self._free.append(exchange.key)
+            self.release(exchange.key)
         exchange.key = b""
 
     def note_item(self, exchange: Outgoing, response: pb.Response) -> None:
         """Take a part of the answer to a POP."""
-        if exchange.owns_key and response.ByteSize() > _LARGE_BYTES:
+        if exchange.owns_key and response.ByteSize() > LARGE_BYTES:
             self._large.add(exchange.key)
 
     def releases(self) -> list[pb.Request]:

@@ -302,18 +302,13 @@ class Conversation:
             if size and self._outbox[0].waits_since_s:
                 break  # a repeated wait needs a message of its own
             exchange = self._outbox.popleft()
-            exchange.sent = True
             request = exchange.request
             size += exchange.bytes
             if request.prepared:
                 exchange.statement = self.prepared.send_call(request, batch)
             else:
                 batch.requests.append(request)
-            self._flight[request.id] = exchange
-            if not exchange.quick:
-                self._slow_lanes[request.lane] += 1
-            elif request.lane not in self._slow_lanes:
-                self._awaited.add(request.id)
+            self._mark_sent(exchange)
             if exchange.waits_since_s:
                 batch.waited_ms = int((time.monotonic() - exchange.waits_since_s) * 1000)
                 break
@@ -322,6 +317,15 @@ class Conversation:
         if self.prepared.has_changes and size <= BATCH_BYTES_MAX:  # a larger request may need the whole message
             self.prepared.send_changes(batch)
 
+    def _mark_sent(self, exchange: Outgoing) -> None:
+        request = exchange.request
+        exchange.sent = True
+        self._flight[request.id] = exchange
+        if not exchange.quick:
+            self._slow_lanes[request.lane] += 1
+        elif request.lane not in self._slow_lanes:
+            self._awaited.add(request.id)
+
     def unsend(self, batch: pb.ClientBatch) -> None:
         """Put the requests of ``batch`` back into the queue, because the message could not be sent."""
         back = [self._flight[request.id] for request in batch.requests if request.id in self._flight]
@@ -329,6 +333,44 @@ class Conversation:
             self._remove(exchange)
             exchange.begin_again()
         self._outbox.extendleft(reversed(back))
+
+    # ── direct calls (``direct_calls``) ───────────────────────────────────────────────────────────────────────────
+
+    def is_clear(self, lane: int) -> bool:
+        """Return whether nothing is pending, so that a request of ``lane`` may bypass the queue."""
+        if self._flight or self._held or self.buffered or self.has_work or self.prepared.has_changes:
+            return False
+        return not (self._resume_later or lane in self._transactions or lane in self._dead_lanes)
+
+    def begin_direct(self, batch: pb.ClientBatch, call: pb.Request, *, writes: bool) -> None:
+        """Complete a message whose only request is ``call``. Follow this with ``end_direct`` or ``adopt``."""
+        call.id = next(self._ids)
+        if writes and self.repeats.on:
+            self.repeats.lend(call)
+        batch.sends_during_waits = True
+        if self.own_writes.revision:
+            batch.min_revision = self.own_writes.revision
+        self.batches += 1
+
+    def end_direct(self, call: pb.Request, write_revision: int = 0) -> None:
+        """Record that a call has succeeded, or couldn't be sent."""
+        if write_revision:
+            self.own_writes.advance(write_revision)
+        if key := call.repeat_key:
+            self.repeats.release(key)
+
+    def adopt(self, request: pb.Request, call: pb.Request) -> SessionExchange:
+        """Take over a call that has already been sent. ``request`` is the result of ``PreparedStatement.call``."""
+        request.id = call.id
+        request.lane = call.lane
+        request.repeat_key = call.repeat_key
+        request.repeat_sequence = call.repeat_sequence
+        exchange = SessionExchange(self, request)
+        exchange.statement = self.prepared.confirmed.get(call.prepared)
+        exchange.key = call.repeat_key
+        exchange.owns_key = bool(exchange.key)
+        self._mark_sent(exchange)
+        return exchange
 
     # ── what comes ────────────────────────────────────────────────────────────────────────────────────────────────
 

@@ -25,9 +25,11 @@ from kvql.protocol.origin import Claims
 from kvql.result import Result
 from kvql.transport import FRESH_S, OnCommit, core, forks, own_writes, repeats, silence, warn_unclosed
 from kvql.transport.channel import Channel, start_task
+from kvql.transport.direct_calls import DirectCalls, EagerWrite
 from kvql.transport.exchange import SessionExchange
 from kvql.transport.failures import GRACE_S, no_answer
 from kvql.transport.login import Access, Login
+from kvql.transport.prepared import PreparedStatement
 from kvql.transport.rebalancing import Homecoming
 from kvql.transport.reconnecting import Decision, Reconnector, Wait, pause_s
 from kvql.transport.session import Conversation
@@ -72,6 +74,9 @@ class WireTransport:
         self._streams: set[OwnStream] = set()
         self._wanted = asyncio.Event()
         self._room = asyncio.Event()
+        self._direct_calls = DirectCalls(conversation, self._wanted)
+        self._sent_token = ""
+        """The access token that the session is using."""
         conversation.wake_writer, conversation.wake_reader = self._wanted.set, self._room.set
         conversation.user_altered = self._user_altered
         self._lock = asyncio.Lock()
@@ -177,6 +182,17 @@ class WireTransport:
         queued = self._conversation.add(request, self._login.message_bytes_max)
         self._wanted.set()
         return queued
+
+    def call_directly(
+        self, statement: PreparedStatement, values: list[Any], lane: int, step: Callable[[float], bool]
+    ) -> Result | SessionExchange | None:
+        """Try the blocking client's fast path. See ``DirectCalls.call``."""
+        if time.monotonic() - self._heard_s > FRESH_S:
+            while step(0):  # notice if the stream has broken since the last call
+                pass
+        if self.closed or self._login.due or self._login.token != self._sent_token:
+            return None
+        return self._direct_calls.call(statement, values, lane, step)
 
     @property
     def reads_can_lag(self) -> bool:
@@ -557,25 +573,28 @@ class WireTransport:
         # if the call ends before gRPC has sent its metadata, ``write`` would otherwise wait for that forever
         call.add_done_callback(lambda _: call._metadata_sent_observer())
         reader = start_task(self._read(call))
-        token = self._login.token
+        self._sent_token = self._login.token
         try:
             while not reader.done() and not self.closed:
                 if self._login.due and (self._conversation.has_work or self._token_wanted):
                     await self._renew_in_place()
-                if self._login.token != token:  # a query or a watch may also have renewed it
-                    token = self._conversation.token = self._login.token
+                if self._login.token != self._sent_token:  # a query or a watch may also have renewed it
+                    self._sent_token = self._conversation.token = self._login.token
                 if homecoming is not None and await self._return_home(homecoming, stub):
                     break
-                if (batch := self._conversation.batch()) is None:
-                    await self._wanted.wait()
-                    self._wanted.clear()
+                if (batch := self._conversation.batch()) is not None:
+                    writing = call.write(batch)
+                elif (begun := await self._wait_for_work(call if homecoming is None else None)) is not None:
+                    batch = begun.batch
+                    writing = begun
+                else:
                     # The event loop may run only during calls. Let it notice that the stream has broken meanwhile,
                     # because a write on a broken stream would have an unknown outcome (40003).
                     for _ in range(3 if time.monotonic() - self._heard_s > FRESH_S else 0):
                         await asyncio.sleep(0)
                     continue
                 try:
-                    await call.write(batch)
+                    await writing
                 except (core.grpc.aio.AioRpcError, asyncio.InvalidStateError):
                     # if a write fails, gRPC guarantees that the message was not sent; so its requests can be sent again
                     self._conversation.unsend(batch)
@@ -596,6 +615,21 @@ class WireTransport:
             if not reader.done() and self.closed:
                 call.cancel()
         return await reader
+
+    async def _wait_for_work(self, stream: Any) -> EagerWrite | None:
+        """Wait until the writing task is needed, and let direct calls use ``stream`` meanwhile, unless it is None.
+
+        Return the write that such a call has left unfinished, if any.
+        """
+        direct = self._direct_calls
+        direct.stream = stream
+        try:
+            await self._wanted.wait()
+            self._wanted.clear()
+            return direct.write
+        finally:
+            direct.stream = None
+            direct.write = None
 
     async def _return_home(self, homecoming: Homecoming, stub: Any) -> bool:
         """Close the channel if the home server is back and the session can move. Return whether it was closed.
@@ -629,7 +663,10 @@ class WireTransport:
             while (batch := await call.read()) is not core.grpc.aio.EOF:
                 self._answered = True
                 self._heard_s = time.monotonic()
-                conversation.receive(batch)
+                if self._direct_calls.is_waiting:
+                    self._direct_calls.answer = batch
+                else:
+                    conversation.receive(batch)
                 if batch.renew_token:
                     self._login.refused()
                     self._token_wanted = True

@@ -9,7 +9,14 @@ from typing import Any
 from kvql_server.engines.hashtable.frame_cache import Frames
 from kvql_server.engines.hashtable.layers import bulk_indexes, outlines
 from kvql_server.engines.hashtable.wal import WriteAheadLog
-from kvql_server.executor.prepared import bound_statements, cache_lookup, embedded, fast_path, in_transaction
+from kvql_server.executor.prepared import (
+    bound_statements,
+    cache_lookup,
+    embedded,
+    fast_path,
+    fast_requests,
+    in_transaction,
+)
 from kvql_server.executor.transactions import groups
 from kvql_server.frontends.grpc.prepared import SessionStatements
 from kvql_server.frontends.local.session import LocalSession
@@ -26,7 +33,7 @@ from kvql_server.statements.write import copied_rows, run_parts
 from kvql_server.transaction import bulk_writes, write_set
 
 from kvql.compiler import bulk, inserts, templates
-from kvql.transport import single_keys
+from kvql.transport import direct_calls, single_keys
 from tests.soak import columns
 from tests.twin.roads import doors, sending
 from tests.twin.roads.members import of_members
@@ -76,6 +83,7 @@ _SPILLED_ROWS: Changes = {
     spilling: {"_PARTITIONS": 3},
 }
 
+_OVER_GRPC = (SessionStatements, "bind"), (direct_calls.DirectCalls, "_result"), (fast_requests, "repeat_read")
 _SHORT_COMMIT = (fast_path.FastPath, "commit")
 _SINGLE_COMMIT = (WriteAheadLog, "commit_one")
 _RUN = (run_parts, "write_run")
@@ -138,7 +146,7 @@ SENDING = (
     ),
     Road(
         "prepared, server",
-        ((templates.Template, "bind"), (SessionStatements, "bind"), _IN_TRANSACTION, _KEPT_WRITES, _SHORT_COMMIT),
+        ((templates.Template, "bind"), *_OVER_GRPC, _IN_TRANSACTION, _KEPT_WRITES, _SHORT_COMMIT),
         doors.Remote,
         changes=_PREPARED,
     ),

@@ -1,0 +1,238 @@
+"""A blocking client's repeated call needs no task, and anything unusual ends as it does on the general path."""
+
+import asyncio
+import os
+import signal
+import threading
+from contextlib import AsyncExitStack
+
+import pytest
+from kvql_server.engines import opening
+from kvql_server.executor.prepared import fast_requests
+from kvql_server.frontends.grpc.session import Session
+from kvql_server.system.clock import SystemClock
+
+import kvql
+from kvql import errors
+from kvql.client.event_loop import Loop
+from kvql.transport import direct_calls
+from kvql.transport.session import Conversation
+from tests.server.here import serving
+from tests.servers import WAIT_S
+
+WARM = 8
+ADD = "UPDATE main SET value = value + ? WHERE key = 'n' RETURNING value"
+
+
+@pytest.fixture
+def connect(tmp_path):
+    """Serve a folder in a thread, and return a function that logs in."""
+    loop = asyncio.new_event_loop()
+    thread = threading.Thread(target=loop.run_forever)
+    thread.start()
+    stack = AsyncExitStack()
+
+    async def start():
+        engine = opening.in_folder(str(tmp_path / "data"), SystemClock())
+        return await stack.enter_async_context(serving("admin", "bob", engine=engine))
+
+    here = asyncio.run_coroutine_threadsafe(start(), loop).result(WAIT_S)
+    url = f"kvql://{{}}@127.0.0.1:{here.port}/main"
+    yield lambda user: kvql.connect(url.format(user), password="word", insecure=True, autocommit=True)
+    asyncio.run_coroutine_threadsafe(stack.aclose(), loop).result(WAIT_S)
+    loop.call_soon_threadsafe(loop.stop)
+    thread.join()
+    loop.close()
+
+
+@pytest.fixture(autouse=True)
+def nothing_is_slow(monkeypatch):
+    """Keep a busy machine from sending calls down the general path."""
+    monkeypatch.setattr(direct_calls, "PATIENCE_S", WAIT_S)
+    monkeypatch.setattr("kvql.client.shared_socket.TAKE_OVER_MIN_S", WAIT_S)
+    monkeypatch.setattr("kvql_server.executor.prepared.cache_lookup.thread_time", lambda: 0.0)
+    monkeypatch.setattr(fast_requests, "thread_time", lambda: 0.0)
+
+
+@pytest.fixture
+def con(connect):
+    with connect("admin") as con:
+        con.execute("PUT n 0, a 'first'")
+        for _ in range(WARM):
+            con.execute("GET ?", ["a"])
+            con.execute(ADD, [0])
+        yield con
+
+
+def count(monkeypatch, owner, name):
+    """Return a list that gets the result of each call of a function."""
+    results = []
+    original = getattr(owner, name)
+
+    def counted(*arguments):
+        results.append(original(*arguments))
+        return results[-1]
+
+    monkeypatch.setattr(owner, name, counted)
+    return results
+
+
+def before_next_request(monkeypatch, action):
+    """Make the server await ``action`` before it reads the next message."""
+    receive = Session._receive
+
+    async def delayed(self, batch, **options):
+        monkeypatch.setattr(Session, "_receive", receive)
+        await action(self)
+        await receive(self, batch, **options)
+
+    monkeypatch.setattr(Session, "_receive", delayed)
+
+
+def test_repeated_calls_start_no_task(con, monkeypatch):
+    tasks = count(monkeypatch, Loop, "_run")
+    for total in range(1, 21):
+        cursor = con.execute(ADD, [1])
+        assert (cursor.fetchall(), cursor.rowcount, cursor.revision) == ([(total,)], 1, con.last_revision)
+        assert con.execute("GET ?", ["n"]).fetchall() == [("n", total)]
+    assert not tasks
+
+
+def test_writes_reuse_one_repeat_key(con):
+    for _ in range(20):
+        con.execute(ADD, [1])
+    assert con._client._transport._conversation.repeats._keys == 1
+
+
+def test_an_error_is_the_same_as_on_the_general_path(con, connect, monkeypatch):
+    adopted = count(monkeypatch, Conversation, "adopt")
+    with pytest.raises(kvql.KeyNotFound) as direct:
+        con.execute("GET ?", ["missing"])
+    with connect("admin") as new, pytest.raises(kvql.KeyNotFound) as general:
+        new.execute("GET ?", ["missing"])
+    assert str(direct.value) == str(general.value)
+    assert con.execute("GET ?", ["a"]).fetchall() == [("a", "first")]
+    assert len(adopted) == 1
+
+
+@pytest.mark.parametrize("size", [100_000, 900_000])
+def test_large_values(con, size):
+    for number in range(WARM):
+        value = str(number) * size
+        con.execute("UPSERT ? ?", ["large", value])
+        assert con.execute("GET ?", ["large"]).fetchall() == [("large", value)]
+
+
+def test_a_slow_answer_is_awaited_on_the_general_path(con, monkeypatch):
+    monkeypatch.setattr(direct_calls, "PATIENCE_S", 0.001)
+    adopted = count(monkeypatch, Conversation, "adopt")
+
+    async def wait_for_hand_over(_):
+        while not adopted:
+            await asyncio.sleep(0.001)
+
+    before_next_request(monkeypatch, wait_for_hand_over)
+    assert [con.execute(ADD, [1]).fetchall() for _ in range(3)] == [[(1,)], [(2,)], [(3,)]]
+
+
+def test_a_write_that_has_not_ended_is_finished_before_the_next(con, monkeypatch):
+    monkeypatch.setattr(direct_calls, "PATIENCE_S", 0)
+    adopted = count(monkeypatch, Conversation, "adopt")
+    assert [con.execute(ADD, [1]).fetchone()[0] for _ in range(20)] == list(range(1, 21))
+    assert adopted
+
+
+def test_a_write_whose_answer_is_lost_is_applied_once(con, monkeypatch):
+    adopted = count(monkeypatch, Conversation, "adopt")
+    answer = Session._answer
+
+    async def lose(self, *_):
+        monkeypatch.setattr(Session, "_answer", answer)
+        self.end(errors.error(errors.CONNECTION_LOST, "cut"))
+
+    monkeypatch.setattr(Session, "_answer", lose)
+    assert con.execute(ADD, [1]).fetchall() == [(1,)]
+    assert len(adopted) == 1
+    assert [con.execute(ADD, [1]).fetchone()[0] for _ in range(WARM)] == list(range(2, WARM + 2))
+
+
+def test_ctrl_c_ends_the_wait(con, monkeypatch):
+    adopted = count(monkeypatch, Conversation, "adopt")
+    is_interrupted = threading.Event()
+
+    async def interrupt(_):
+        os.kill(os.getpid(), signal.SIGINT)
+        await asyncio.to_thread(is_interrupted.wait, WAIT_S)
+
+    before_next_request(monkeypatch, interrupt)
+    with pytest.raises(KeyboardInterrupt):
+        con.execute("GET ?", ["a"])
+    is_interrupted.set()
+    assert len(adopted) == 1
+    assert con.execute("GET ?", ["n"]).fetchall() == [("n", 0)], "the late answer reaches nobody"
+
+
+def test_another_thread_cancels_a_write_that_waits_for_a_lock(con, connect, monkeypatch):
+    adopted = count(monkeypatch, Conversation, "adopt")
+
+    async def cancel(_):
+        con.cancel()
+
+    with connect("admin") as other, other.transaction() as tx:
+        tx.execute("SELECT value FROM main WHERE key = 'n' FOR UPDATE")
+        before_next_request(monkeypatch, cancel)
+        with pytest.raises(kvql.Error) as caught:
+            con.execute(ADD, [1])
+    assert (caught.value.sqlstate, len(adopted)) == (errors.CANCELLED, 1)
+    assert con.get("n") == 0
+
+
+def test_a_transaction_sees_its_own_writes(con):
+    con.execute("BEGIN")
+    for total in range(1, WARM):
+        con.execute(ADD, [1])
+        assert con.execute("GET ?", ["n"]).fetchall() == [("n", total)]
+    con.execute("ROLLBACK")
+    assert con.execute("GET ?", ["n"]).fetchall() == [("n", 0)]
+
+
+def test_a_call_follows_the_namespace_in_use(con):
+    con.execute("CREATE NAMESPACE other")
+    con.execute("USE other")
+    con.execute("PUT a 'second'")
+    for namespace, value in [("other", "second"), ("main", "first")] * WARM:
+        con.execute(f"USE {namespace}")
+        assert con.execute("GET ?", ["a"]).fetchall() == [("a", value)]
+
+
+@pytest.mark.parametrize("read", ["GET ?", "SELECT key, value FROM main WHERE key = ?"])
+def test_a_read_without_a_request_obeys_privileges(con, connect, monkeypatch, read):
+    con.execute("PUT b 'secret'")
+    con.execute("GRANT READ ON NAMESPACE main TO bob")
+
+    def outcome(bob, text, *parameters):
+        try:
+            return bob.execute(text, parameters).fetchall()
+        except kvql.Error as e:
+            return e.sqlstate
+
+    with connect("bob") as bob:
+        results = count(monkeypatch, fast_requests, "repeat_read")
+        for _ in range(2 * WARM):
+            assert outcome(bob, read, "b") == [("b", "secret")]
+        assert results[-1] is not None
+        con.execute("REVOKE READ ON NAMESPACE main FROM bob")
+        con.execute("GRANT READ ON NAMESPACE main WHERE key LIKE 'a%' TO bob")
+        for _ in range(2 * WARM):
+            assert outcome(bob, read, "b") == outcome(bob, read.replace("?", "'b'")) != [("b", "secret")]
+            assert outcome(bob, read, "a") == [("a", "first")]
+
+
+def test_reads_without_a_request_are_counted(con):
+    def calls():
+        return con.execute("SELECT sum(calls) FROM pg_stat_statements WHERE query LIKE 'GET%'").fetchone()[0]
+
+    before = calls()
+    for _ in range(10):
+        con.execute("GET ?", ["a"])
+    assert calls() == before + 10
