@@ -83,7 +83,7 @@ _SPILLED_ROWS: Changes = {
     spilling: {"_PARTITIONS": 3},
 }
 
-_OVER_GRPC = (SessionStatements, "bind"), (direct_calls.DirectCalls, "_result"), (fast_requests, "repeat_read")
+_OVER_GRPC = (SessionStatements, "bind"), (direct_calls.DirectCalls, "_result")
 _SHORT_COMMIT = (fast_path.FastPath, "commit")
 _SINGLE_COMMIT = (WriteAheadLog, "commit_one")
 _RUN = (run_parts, "write_run")
@@ -295,4 +295,11 @@ ROADS = (
     *_STOPPING_EARLY,
     *[replace(road, name=f"{road.name}, port", door=doors.Port) for road in _STORING],
     Road("single commits, restarted", (_SINGLE_COMMIT,), changes=_PREPARED, in_folder=True, restarts=True),
+    Road(
+        "repeated reads, server",
+        ((fast_requests, "repeat_read"),),
+        doors.Remote,
+        sending.with_repeated_reads,
+        _PREPARED,
+    ),
 )

@@ -16,6 +16,8 @@ from kvql.scripts.reading import Text
 from tests.twin.roads.cases import Outcome, Sent
 from tests.twin.roads.doors import failure, in_loop
 
+_REPETITIONS = 7
+
 
 @cache
 def _tree(text: str):
@@ -37,6 +39,17 @@ def _is_write(sent: Sent) -> bool:
 
 def one_by_one(door, statements: list[Sent]) -> list[Outcome]:
     return [door.execute(one) for one in statements]
+
+
+def with_repeated_reads(door, statements: list[Sent]) -> list[Outcome]:
+    """Send each read until both sides have prepared it, and keep its last outcome."""
+    outcomes = []
+    for one in statements:
+        outcome = door.execute(one)
+        for _ in range(_REPETITIONS if one.is_read and not outcome.get("error") else 0):
+            outcome = door.execute(one)
+        outcomes.append(outcome)
+    return outcomes
 
 
 def with_executemany(door, statements: list[Sent]) -> list[Outcome]:
