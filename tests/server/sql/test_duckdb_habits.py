@@ -126,3 +126,9 @@ def test_json_each_of_an_array_names_the_right_function(con):
     with pytest.warns(kvql.ResultWarning, match="json_array_elements"):
         assert con.execute(query.format("json_each")).fetchall() == []
     assert con.execute(query.format("json_array_elements")).fetchall() == [(1,), (2,)]
+
+
+def test_an_unknown_aggregate_with_order_by_is_reported_as_unknown(con):
+    with pytest.raises(kvql.Error, match="function last does not exist") as caught:
+        con.execute("SELECT last(n ORDER BY t) FROM 'f.csv'")
+    assert caught.value.sqlstate == "42883"

@@ -16,6 +16,7 @@ from kvql.v1 import kvql_pb2 as pb
 from kvql_server.sql.costing import count_steps
 from kvql_server.sql.expressions import view_parts, whole_rows
 from kvql_server.sql.expressions.binder import cast_of
+from kvql_server.sql.expressions.calls import unknown
 from kvql_server.sql.expressions.decoding import nodes_of, nodes_with
 from kvql_server.sql.expressions.items import EVERY, IN_PUBLIC, OR_FIELD, malformed
 from kvql_server.sql.expressions.library import functions
@@ -314,6 +315,8 @@ def _kind(call: Node, *, takes_numbers: bool) -> int:
     if call.step.clauses and call.children[-1].op == pb.OP_WINDOW:
         return WINDOW
     function = _function(call)
+    if function is None and call.step.clauses and call.children[-1].op == pb.OP_SORT:
+        raise unknown(call.name)  # otherwise the error would be about its ORDER BY
     if isinstance(function, functions.Aggregate):
         return AGGREGATE
     if isinstance(function, functions.RowFunction):
