@@ -119,7 +119,7 @@ def test_a_name_that_looks_like_a_clause_is_left_alone(con, tmp_path):
 def test_converting_the_stored_dates_of_one_column_keeps_the_others(con, tmp_path, column):
     (tmp_path / "a.csv").write_text("a,b\n13/02/2026,14/04/2026\n")
     notices = con.execute(f"CREATE TABLE t AS SELECT {column} FROM 'a.csv'").notices
-    option = notices[-1].hint.partition("add ")[2].removesuffix(" after the file name")
+    option = notices[-1].hint.partition("add ")[2].partition(" after the file name")[0]
     assert con.execute(f"FROM 'a.csv' {option}").fetchall() == [("2026-02-13", "14/04/2026")]
 
 

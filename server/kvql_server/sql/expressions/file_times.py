@@ -105,7 +105,10 @@ def _conversion_hint(slot: Slot, inputs: Sequence[pb.Input]) -> str:
         # An alias may hide the name that the column has in the file.
         column = alike[0] if len(alike) == 1 else slot.name if slot.name in alike else "its name in the file"
         value = Json.dump({column: "auto"}).text
-    return f"to convert them to ISO 8601, add WITH (date_format = {value}) after the file name"
+    return (
+        f"to convert them to ISO 8601, add WITH (date_format = {value}) after the file name, "
+        "or add that option to an existing WITH clause"
+    )
 
 
 def kept_as_written(
