@@ -160,3 +160,21 @@ def test_a_store_without_users_explains_the_page(open_console):
         console = open_console(ui.link()).ready()
         console.press("Alt+a")
         expect(console["#view-review"]).to_contain_text("No accounts to review")
+
+
+def test_undoing_one_commit_does_not_mention_the_commits_on_later_pages(console, agent):
+    update(agent, *range(1, 23))
+    console.press("Alt+a")
+    console["text=Undo this"].first.click()
+    expect(console["dialog"]).to_contain_text("1 change")
+    expect(console["dialog"]).not_to_contain_text("newer commits")
+
+
+def test_a_partial_undo_is_not_announced_as_complete(console, admin, agent):
+    agent.run("UPDATE stock SET n = 1 WHERE id <= 2")
+    update(admin, 2)
+    console.press("Alt+a")
+    console.click("Undo shown")
+    confirm(console)
+    expect(console["#toast"]).to_have_text("1 commit by agent partly undone")
+    assert changed(admin) == [2]

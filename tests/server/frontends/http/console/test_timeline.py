@@ -67,7 +67,7 @@ def test_a_filter_leads_to_one_undo(console, admin):
     expect(console["dialog .statement"]).to_contain_text("ON CONFLICT MERGE")
     expect(console["dialog .finding"]).to_have_text(["not undone: seen was changed later"])
     console["dialog .primary"].click()
-    expect(console["#toast"]).to_contain_text("60 commits undone")
+    expect(console["#toast"]).to_contain_text("60 commits partly undone")
     assert admin.query("SELECT * FROM stock").rows == [[1, 5, 2], [2, 5, 0]]
     assert admin.query("COUNT", namespace="other").rows == [[60]]
     assert admin.query("SHOW HISTORY VERBOSE LIMIT 1").rows[0][6] == "kvql console"

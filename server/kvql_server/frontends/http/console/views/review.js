@@ -159,7 +159,7 @@ class AccountCard {
     const last = this.#hasMore ? this.#commits.at(-1)?.revision : newest;
     return [
       el("button.primary", { disabled: !last, onclick: () => this.#accept(last) }, "Accept shown…"),
-      el("button", { disabled: !pending.length, onclick: () => this.#undo(pending) }, "Undo shown…"),
+      el("button", { disabled: !pending.length, onclick: () => this.#undoShown(pending) }, "Undo shown…"),
       canLogin
         ? el("button.danger", { onclick: () => this.#stop() }, "Stop account…")
         : el("button", { onclick: () => this.#allowLogin() }, "Allow login…"),
@@ -204,13 +204,17 @@ class AccountCard {
     ]);
   }
 
-  #undo(commits) {
-    const condition = this.#condition(commits[0].revision, commits.at(-1).revision);
-    const what = `${counted(commits.length, "commit")} by ${this.#account.name}`;
+  #undoShown(commits) {
     const caution = this.#hasMore && {
       message: "The account has newer commits that aren't on the page, and they won't be undone.",
       hint: "To include them, cancel and click “Show newer commits”.",
     };
+    this.#undo(commits, caution);
+  }
+
+  #undo(commits, caution) {
+    const condition = this.#condition(commits[0].revision, commits.at(-1).revision);
+    const what = `${counted(commits.length, "commit")} by ${this.#account.name}`;
     undo(what, `RESTORE REVISION WHERE ${condition}`, showReview, caution);
   }
 

@@ -10,6 +10,8 @@ import { OF_DRY_RUN } from "./preview.js";
 const SHOWN_MAX = 100;
 const MERGE = " ON CONFLICT MERGE";
 const SKIP = " ON CONFLICT DO NOTHING";
+/** The heading of the notices about changes that an undo has left in place. */
+const NOT_UNDONE = "not undone:";
 /** The ways to handle conflicts, each with its clause and its explanation. */
 const CHOICES = {
   "Merge by cell": [MERGE, "Keep what was set or added later, and undo the rest"],
@@ -74,15 +76,17 @@ export function undo(what, statement, onDone, caution) {
 
   async function carryOut() {
     apply.disabled = true;
+    let result;
     try {
-      await query(text);
+      [result] = await query(text);
     } catch (error) {
       fill(content, message(error));
       if (!made.open) toast(error.message);
       return;
     }
     made.close();
-    toast(`${what[0].toUpperCase()}${what.slice(1)} undone`);
+    const isPartial = result.notices?.some((notice) => notice.message.startsWith(NOT_UNDONE));
+    toast(`${what[0].toUpperCase()}${what.slice(1)} ${isPartial ? "partly undone" : "undone"}`);
     await store.written();
     onDone();
   }
