@@ -405,11 +405,21 @@ def copy_all(files: Files, folder: str, names: list[str]) -> list[str]:
         if name in taken:
             copy = _free(name, taken)
             taken.add(copy)
-            with contextlib.closing(files.open(os.path.join(folder, name))) as file:
-                copy_file(file, files, os.path.join(folder, copy), file.size())
+            _copy_whole(files, os.path.join(folder, name), os.path.join(folder, copy))
             copies.append(copy)
     files.sync_folder(folder)
     return copies
+
+
+def _copy_whole(files: Files, path: str, copy: str) -> None:
+    """Copy a file. If that fails, remove the partial copy, which the user would mistake for the original."""
+    try:
+        with contextlib.closing(files.open(path)) as file:
+            copy_file(file, files, copy, file.size())
+    except (OSError, KeyboardInterrupt):
+        with contextlib.suppress(OSError):
+            files.remove(copy)
+        raise
 
 
 def _free(name: str, taken: set[str]) -> str:

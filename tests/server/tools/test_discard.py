@@ -21,7 +21,7 @@ from kvql_server.engines.hashtable.layers.file import Damaged
 from kvql_server.engines.hashtable.layers.levels import slices_of
 from kvql_server.engines.hashtable.layers.stack import Stack
 from kvql_server.engines.hashtable.store import Store
-from kvql_server.tools import commands, discard, repair
+from kvql_server.tools import commands, copying, discard, repair
 from kvql_server.tools.examine import examine
 from kvql_server.tools.findings import Effect
 from kvql_server.tools.stored_pairs import contents
@@ -108,6 +108,8 @@ def test_a_random_block_costs_only_its_own_pairs(tmp_path, monkeypatch, seed):
     rng = random.Random(seed)
     tiny_layers(monkeypatch, pairs=24)
     monkeypatch.setattr(writer, "BLOCK_PAIRS", 6)
+    if seed % 2:  # columns have a copy of the keys, so only a part without them depends on its hash table
+        monkeypatch.setattr(writer, "COLUMN_PAIRS", 1000)
     counts = [150, *rng.choices([5, 30, 100], k=rng.randrange(5)), 5, 20]
     model, logged = write_rounds(as_server(tmp_path), rng, counts)
     blocks = blocks_of(tmp_path, "a")
@@ -137,6 +139,24 @@ def test_a_random_block_costs_only_its_own_pairs(tmp_path, monkeypatch, seed):
     engine.close_now()
     assert readable(tmp_path) == after
     assert examine(OsReader(), str(tmp_path)).effect is None
+
+
+@pytest.mark.long
+def test_no_old_value_returns_if_the_hash_table_is_damaged_too(tmp_path):
+    engine = as_server(tmp_path)
+    commit(engine, *[Put("a", key, "old") for key in KEYS[:100]])
+    add_layer(engine)
+    commit(engine, Put("a", "k010", "new"), Put("a", "k020", "new"), Delete("a", "k030"), Put("a", "k040", "new"))
+    add_layer(engine)
+    engine.close_now()
+    one, _, _ = blocks_of(tmp_path, "a")[0]
+    assert damage_first_block(tmp_path, "a") == ["k010", "k020", "k030", "k040"]
+    flip(tmp_path / one.layer.name, one.part.buckets_at + 9)
+
+    discarded(tmp_path)
+
+    # nothing proves which keys in its range the block had
+    assert [key for key, value in readable(tmp_path).items() if value] == KEYS[:10] + KEYS[41:100]
 
 
 @pytest.mark.long
@@ -248,6 +268,21 @@ def test_a_full_disk_leaves_no_unfinished_layers(shop, monkeypatch):
     assert "the repair failed (No space left)" in done.output
     assert not examine(OsReader(), str(shop)).leftovers
     assert "'customers' will lose" in discarded(shop)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("failure", [OSError(errno.ENOSPC, "No space left"), KeyboardInterrupt()])
+def test_an_unfinished_copy_is_not_kept_as_an_original(shop, monkeypatch, failure):
+    def write_half(file, data, offset):
+        write_all(file, data[: len(data) // 2], offset)
+        if data:
+            raise failure
+
+    damage_first_block(shop, "people")
+    before = files_of(shop)
+    monkeypatch.setattr(copying, "write_all", write_half)
+    assert run(commands.verify, shop, "--repair", "--discard-damaged", "--yes").exit_code
+    assert files_of(shop) == before
 
 
 @pytest.mark.long
