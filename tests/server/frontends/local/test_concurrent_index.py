@@ -54,7 +54,9 @@ for line in sys.stdin:
 RANDOM_WRITER = """
 import random, sys, kvql
 from kvql_server.engines.hashtable.upkeep import rules
-rules.PROGRAM = rules.Limits(commits=20, bytes=8192)  # save and merge often
+rewrites = sys.argv[3] == "True"
+if rewrites:
+    rules.PROGRAM = rules.Limits(commits=20, bytes=8192)  # save and merge often
 rng = random.Random(sys.argv[2])
 con = kvql.connect(sys.argv[1], autocommit=True)
 for line in sys.stdin:
@@ -68,7 +70,7 @@ for line in sys.stdin:
             con.execute("DELETE FROM main WHERE key = ?", keys[:1])
         elif roll < 0.99:
             con.execute("UPDATE main SET n = (n + 1) % 100 WHERE key BETWEEN ? AND ?", keys)
-        else:
+        elif rewrites:
             con.execute("VACUUM")
         print(flush=True)
 """
@@ -187,7 +189,11 @@ def leftovers(folder):
 
 @pytest.mark.parametrize("seed", range(enough(1, soak=10)))
 @pytest.mark.parametrize("script", SCRIPTS)
-def test_indexes_equal_a_scan_although_other_processes_write_and_are_killed(con, folder, during_build, seed, script):
+@pytest.mark.parametrize("rewrites", [False, True])
+def test_indexes_equal_a_scan_although_other_processes_write_and_are_killed(
+    con, folder, during_build, seed, script, rewrites
+):
+    """If the writers rewrite the layers, the build scans them again. Otherwise, it only applies their changes."""
     rng = random.Random(seed)
     writers = []
 
@@ -202,7 +208,7 @@ def test_indexes_equal_a_scan_although_other_processes_write_and_are_killed(con,
     with ExitStack() as stack:
         for statement in (PLAIN, UNIQUE):
             while len(writers) < 2:
-                writers.append(stack.enter_context(closing(Process(RANDOM_WRITER, folder, rng.random()))))
+                writers.append(stack.enter_context(closing(Process(RANDOM_WRITER, folder, rng.random(), rewrites))))
             during_build.append(write_and_kill)
             con.executescript(script.format(statement))
         writers[0].send(100)
