@@ -186,8 +186,8 @@ def warn(message: str, category: type[Warning] = errors.TransactionWarning) -> N
 def undone_error() -> errors.Error:
     return errors.error(
         errors.CONFLICT,
-        "the transaction was rolled back: it was nested in the transaction of another task, "
-        "which has since resumed or finished",
+        "the transaction was rolled back, because it began inside another task's transaction "
+        "and was still open when that task continued",
         hint="do not await inside store.transaction(), or use kvql.aio",
     )
 

@@ -85,10 +85,10 @@ class _Filterer(Replacer):
 
     def report(self, what: str, hint: str) -> None:
         """Record that something stays unfiltered. In strict mode, raise an error instead."""
-        message = f"filter_tables cannot confine {what}"
+        message = f"filter_tables cannot enforce the condition for {what}"
         if self._is_strict:
             raise errors.error(errors.NOT_SUPPORTED, message, hint=hint)
-        warning = f"{message}, so it may read or change rows that don't match the condition\nHINT: {hint}"
+        warning = f"{message}, so the statement may read or change rows that don't match\nHINT: {hint}"
         if not self._is_inside_reported and warning not in self.warnings:
             self.warnings.append(warning)
 
@@ -111,7 +111,7 @@ class _Filterer(Replacer):
         return isinstance(node, _UNDERSTOOD)
 
     def _report_node(self, node: Node) -> None:
-        hint = "use SELECT instead, or INSERT, UPDATE or DELETE with strict=True"
+        hint = "only SELECT can be filtered, or INSERT, UPDATE and DELETE if you pass strict=True"
         self.report(f"this statement (ast.{type(node).__name__})", hint)
 
     def _source(self, node: Any, scope: Scope, as_of: ast.AsOf | None, *, is_first: bool = True) -> Any:
@@ -165,7 +165,7 @@ class _Filterer(Replacer):
         if isinstance(write, ast.Merge) or _overwrites(write):
             self.report(f"{what}, because it can change any existing row", "use separate INSERT and UPDATE statements")
         elif not filter_writes.inserts_only_matching_rows(write, condition, table):
-            hint = "use a condition such as tenant = 7, list that column, and give it the same constant in VALUES"
+            hint = "use a condition such as tenant = 7, and insert the same constant into that column with VALUES"
             self.report(f"{what}, because the new rows may not match the condition", hint)
         return write
 
@@ -176,7 +176,7 @@ class _Filterer(Replacer):
             raise TypeError(f"{message}; use kvql.parse_expression(text)")
         if (positions := _positional_parameters(condition)) and positions & _positional_parameters(self._tree):
             hint = "use named parameters, such as :tenant, or put the value into the condition with ast.Literal"
-            self.report("a statement whose ? parameter would also be used for the ? in the condition", hint)
+            self.report("this statement, because the statement and the condition both use ? parameters", hint)
         if scope.named:
             replacer = Replacer(
                 partial(self._bypass_with, scope=scope, condition=condition), self._in_use.namespace.text
@@ -193,7 +193,7 @@ class _Filterer(Replacer):
         if self._is_strict or isinstance(name, InPublic) or self._means_table(condition, table):
             return table.replace(namespace=ast.Name(BesideWith(name)))
         hint = f'if the condition should read a table called "{name}", pass strict=True'
-        self.report(f'a statement whose WITH query "{name}" hides a table used in the condition', hint)
+        self.report(f'this statement, because its WITH query "{name}" hides a table that the condition uses', hint)
         return table
 
     def _means_table(self, condition: ast.Expression | None, table: ast.Source) -> bool:

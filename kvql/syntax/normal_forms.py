@@ -93,7 +93,9 @@ def _printable(node: Any) -> Any:
         case ast.Joined():
             return _joined(node)
         case ast.With(recursive=True) if any(map(_hides_recursion, node.queries)):
-            raise unprintable("a recursive query can't have clauses around its UNION; add them to its operands")
+            raise unprintable(
+                "a recursive query can't have clauses that apply to the whole UNION; move them into its branches"
+            )
     return node
 
 

@@ -181,7 +181,7 @@ def _consequences(changes: Sequence[Change]) -> str:
     if extra:
         parts.append(f"saving the object would drop {listed(extra)}")
     if missing:
-        parts.append(f"it lacks {listed(missing)}, so Python sees a default that SQL doesn't")
+        parts.append(f"it lacks {listed(missing)}, so Python fills in a default that SQL queries won't see")
     return "; ".join(parts)
 
 

@@ -37,7 +37,7 @@ PUTS_AT_ONCE_MAX: Final = 2_048
 """The number of PUT statements that the server carries out before it lets other requests run. This takes about 2 ms."""
 READ_HINT: Final = "use HAS to check whether a key exists, or SHOW KEYS to list all keys"
 UPDATE_HINT: Final = "use PUT to insert a new pair, or UPSERT to insert or replace one"
-DELETE_HINT: Final = "DELETE FROM … WHERE key IN (…) ignores missing keys"
+DELETE_HINT: Final = "to ignore missing keys, use DELETE FROM … WHERE key IN (…)"
 RESTORE_HINT: Final = "the key did not exist at that point either"
 KEY_VALUE: Final = (ResultColumn("key", Type.TEXT), ResultColumn("value", None))
 KEY_EXISTS: Final = (ResultColumn("key", Type.TEXT), ResultColumn("exists", Type.BOOLEAN))

@@ -48,8 +48,8 @@ def show(call: Call, result: Result, namespaces: Collection[str]) -> None:
     """Change the result of a statement whose transaction has opened these namespaces with collections."""
     name = next(iter(namespaces)) if len(namespaces) == 1 else "ns"
     kind = Notice if call.principal.local else WarningNotice  # see ``kvql.protocol.codec.decode_notices``
-    hint = f"to see its members, use SELECT * FROM {members_of(ast.Name(name))}"
-    notice = kind("the value of a collection is only a summary", hint, errors.SUMMARY)
+    hint = f"to see the members, use SELECT * FROM {members_of(ast.Name(name))}"
+    notice = kind("the value column shows only a summary of each collection", hint, errors.SUMMARY)
     if type(result.rows) is Pages:
         result.rows.convert = partial(_summarized, result.notices, notice)
     elif isinstance(result.rows, list):

@@ -43,7 +43,7 @@ if TYPE_CHECKING:
 _LEAVING: Final = frozenset({"exit", "quit", ".exit", ".quit", "\\q", "\\quit"})
 _INSTEAD: Final = {
     "\\du": "SHOW USERS",
-    "\\copy": "IMPORT FROM 'f' INTO n, or COPY (SELECT …) TO 'f'",
+    "\\copy": "IMPORT FROM 'file.csv' INTO table_name, or COPY (SELECT …) TO 'file.csv'",
     "\\!": "SELECT … \\| PROGRAM",
 }
 """Commands of psql that this shell does not have, and what to type instead."""

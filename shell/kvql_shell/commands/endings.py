@@ -50,7 +50,7 @@ class Endings:
             return "type ; to run this statement"
         # earlier statements may choose a namespace, or fill it
         if not earlier and self._reads_namespace(statement) and self._namespace_is_unused():
-            return f"add FROM, or type ; to query empty namespace {safe(self._first_namespace)}"
+            return f"add FROM, or type ; to query the empty namespace {safe(self._first_namespace)}"
         return ""
 
     def _may_name_table(self, statement: ast.UpdateKey, text: str) -> bool:

@@ -204,7 +204,8 @@ class Command:
             one = copy.previewed
             is_equal &= copy.preview_definition(output) and _is_clean(one)
             if copy.reordered:
-                output.info(f"NOTICE: {counted(copy.reordered, copy.noun)} with equivalent content would be rewritten")
+                rewritten = counted(copy.reordered, copy.noun)
+                output.info(f"NOTICE: {rewritten} would be rewritten, although the content is equivalent")
             if one.rejected:
                 output.warning(f"{counted(one.rejected, copy.noun)} would be rejected, such as {one.reason}")
             counts = f"{one.pairs:,} {copy.noun}s compared, {one.written:,} to write, {one.deleted:,} to delete"

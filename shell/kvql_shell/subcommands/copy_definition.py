@@ -108,8 +108,8 @@ def report_minor(differences: comparison.Differences, subject: str, output: Outp
 def warn_of_rules(definition: Definition, output: Output) -> None:
     if older.depends_on_rules(definition):
         output.warning(
-            f"{definition.name} has subscripts or ORDER BY, and was copied using KVQL's dialect; if it was declared "
-            "through the PostgreSQL port, upgrade the source and copy again"
+            f"{definition.name} uses array subscripts or ORDER BY, and was copied using KVQL's dialect; if it was "
+            "declared through the PostgreSQL port, upgrade the source and copy again"
         )
 
 

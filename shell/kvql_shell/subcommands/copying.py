@@ -306,7 +306,7 @@ class Copy:
         if isinstance(pair, str):
             raise _refused(pair)
         if isinstance(other, str):
-            raise _refused(f"the pair in the target cannot be compared: {other}")
+            raise _refused(f"cannot compare with the existing pair in the target: {other}")
         if self._target.text(pair.key) is None:
             raise errors.error(errors.INVALID, "key is not valid UTF-8")
         if pair.collection:

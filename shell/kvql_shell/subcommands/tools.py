@@ -94,7 +94,7 @@ def _check_migration(series: Series, path: str, report: _Report) -> None:
         report.add(series.mistakes(path, text), text)
     if series.are_independent and not were_independent:
         message = f"{path} creates something that already exists, so it and later scripts are checked independently"
-        report.output.notice(Notice(message, "as a migration, it would fail; if it is not a migration, add --alone"))
+        report.output.notice(Notice(message, "this script would fail as a migration; if it is not one, add --alone"))
     if (error := series.down_section(path)) is not None:
         report.reported.add((path, 0, error.span, error.message))
         report.output.error(error, error.file, error.first)

@@ -42,7 +42,10 @@ def run(serve: Callable[..., None], session: Session, file: str | None, output: 
 
     def on_link(link: str) -> None:
         nonlocal is_first
-        print(f"the console is at {link}\npress Ctrl-C to stop" if is_first else f"for another tab: {link}", flush=True)
+        print(
+            f"the console is at {link}\npress Ctrl-C to stop" if is_first else f"to open another tab, use {link}",
+            flush=True,
+        )
         if is_first and opens and _has_screen():
             threading.Thread(target=webbrowser.open, args=(link,), daemon=True).start()
         is_first = False

@@ -257,9 +257,9 @@ UNCONFINED = """
 
 def test_whatever_stays_unfiltered_is_reported():
     for tree in (*kvql.parse(UNCONFINED), FutureStatement(ast.Name("t")), list(kvql.parse("FROM t"))):
-        with pytest.raises(kvql.NotSupportedError, match="cannot confine"):
+        with pytest.raises(kvql.NotSupportedError, match="cannot enforce the condition"):
             confined(tree)
-        with pytest.warns(kvql.DoubtWarning, match="cannot confine") as seen:
+        with pytest.warns(kvql.DoubtWarning, match="cannot enforce the condition") as seen:
             confined(tree, strict=False)
         assert len(seen) == 1, tree
 

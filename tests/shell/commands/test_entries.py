@@ -30,7 +30,7 @@ def test_a_query_without_from_waits_if_the_namespace_is_unused(unused: Prompt) -
     runs = ["SELECT count(*);", "SELECT 1 + 2", "SELECT current_date", "SELECT id FROM orders", "COUNT", "SHOW KEYS"]
     runs += ["SELECT (SELECT count(*) FROM orders)", "PUT a 1; SELECT *", "SELECT :missing, id", "SELECT id \\gx"]
     assert waiting(unused, waits + runs) == waits
-    assert unused.shell.endings.reason_to_wait("SELECT id") == "add FROM, or type ; to query empty namespace main"
+    assert unused.shell.endings.reason_to_wait("SELECT id") == "add FROM, or type ; to query the empty namespace main"
 
 
 @pytest.mark.parametrize(("entry", "waits"), [("PUT a 1", False), ("USE orders", False), ("BEGIN", True)])

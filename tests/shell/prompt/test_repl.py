@@ -256,7 +256,7 @@ def test_commands(shell: Shell) -> None:
     for typed, meant in (
         ("\\hlep", "\\help"),
         ("\\reconect", "\\reconnect"),
-        ("\\copy", "IMPORT FROM 'f' INTO n, or COPY (SELECT …) TO 'f'"),
+        ("\\copy", "IMPORT FROM 'file.csv' INTO table_name, or COPY (SELECT …) TO 'file.csv'"),
         ("\\! date", "SELECT … \\| PROGRAM"),
     ):
         shell.run(typed)

@@ -191,8 +191,8 @@ class _Reader:
 
 
 def _unexpected(token: str) -> Error:
-    message = f"syntax error in a JSON path at {shorten(token) if token else 'its end'}"
-    return errors.error(errors.SYNTAX, message, hint="for example '$.items[*] ? (@.qty > 1).sku'")
+    message = f"syntax error at {shorten(token)} in JSON path" if token else "syntax error at end of JSON path"
+    return errors.error(errors.SYNTAX, message, hint="a JSON path looks like '$.items[*] ? (@.qty > 1).sku'")
 
 
 def _text(token: str) -> str:
@@ -262,7 +262,7 @@ def _number(items: list[Any]) -> Decimal:
 def _truth(items: list[Any]) -> Any:
     if len(items) != 1 or not isinstance(items[0], bool | None):
         raise errors.error(
-            errors.SYNTAX, "a JSON path filter must be a boolean condition", hint="for example @.qty > 1"
+            errors.SYNTAX, "a JSON path filter must be a boolean condition", hint="use a comparison, such as @.qty > 1"
         )
     return items[0]
 

@@ -102,7 +102,7 @@ def strptime(text: str, formats: str | Json) -> datetime:
     time = try_strptime(text, formats)
     if time is None:
         listed = _listed(formats)
-        hint = "try_strptime takes the same arguments, and returns NULL for such strings"
+        hint = "to get NULL for strings that can't be parsed, use try_strptime"
         if not any(map(letters_in, listed)):
             hint = "use format specifiers, such as '%Y-%m-%d'"
         message = f"could not parse {shorten(text)} with the format {' or '.join(map(shorten, listed))}"

@@ -791,7 +791,11 @@ class Names:
         """Return the columns that ``*`` stands for, or ``orders.*`` if ``qualifier`` is ``orders``."""
         if not qualifier:
             if not self.members:
-                raise errors.error(errors.SYNTAX, "SELECT * requires a FROM clause", hint="SELECT * FROM ns")
+                raise errors.error(
+                    errors.SYNTAX,
+                    "SELECT * requires a FROM clause",
+                    hint="name a table or namespace, as in SELECT * FROM ns",
+                )
             return self.columns
         for level in self._levels():
             if (member := level.member(qualifier)) is not None:

@@ -168,7 +168,9 @@ async def opened(
         named = [(at, source) for at, source in enumerate(query.sources) if source.name or source.kind in READ]
         if (one.history or one.HasField("as_of")) and not any(source.kind in READ for _, source in named):
             raise errors.error(
-                errors.INVALID, "AS OF and HISTORY OF require a namespace", hint="SELECT … FROM ns AS OF …"
+                errors.INVALID,
+                "AS OF and HISTORY OF require a namespace",
+                hint="name one in the FROM clause, as in SELECT … FROM ns AS OF …",
             )
         for item, (at, source) in enumerate(named, 1):
             await call.work.turn()

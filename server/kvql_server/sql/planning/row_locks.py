@@ -68,7 +68,7 @@ def _targets(context: Context, clauses: Clauses) -> list[Target]:
             message = f'cannot lock rows in materialized view "{target.table.namespace}"'
             raise errors.error(errors.WRONG_OBJECT, message)
     if members and not targets:
-        warn(context, "no rows are locked, because the query does not directly return a table's current rows")
+        warn(context, "no rows are locked, because the query's rows do not come directly from a table's current data")
     elif any(not lock.of for lock in locks) and _reads_set_operation(context, clauses.command):
         warn(context, "rows returned by UNION, INTERSECT or EXCEPT are not locked")
     return targets

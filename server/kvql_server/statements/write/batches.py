@@ -100,7 +100,7 @@ def alias_notices(call: Call, command: pb.UpdateRowsCommand | pb.DeleteRowsComma
         return []
     if not any(source.alias.lower() == "batches" for source in command.sources):
         return []
-    hint = "BATCHES is not supported with FROM or USING; if you mean the alias, choose another name"
+    hint = "BATCHES is not supported with FROM or USING; if you meant it as an alias, choose another name"
     return [Notice("BATCHES was interpreted as a table alias, so the statement is not split into batches", hint)]
 
 

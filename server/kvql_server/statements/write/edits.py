@@ -205,7 +205,7 @@ def _check_attached(document: Any, edits: Iterable[Edit]) -> None:
 
 
 def _assigned_twice(path: Path) -> Error:
-    hint = "all paths refer to the document before the update; use two statements in a transaction instead"
+    hint = "paths refer to the document as it was before the update; use two statements in a transaction instead"
     return errors.error(errors.SYNTAX, f"multiple assignments to {short(shown(path)) or 'value'}", hint=hint)
 
 

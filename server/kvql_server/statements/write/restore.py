@@ -272,11 +272,9 @@ class _Restoring:
             out.append(Notice(keys, f"to undo this, {'run ROLLBACK' if self.call.lane.transaction else undo}"))
         if renewed:
             pairs = "1 pair has" if renewed == 1 else f"{renewed:,} pairs have"
-            out.append(
-                Notice(
-                    f"{pairs} expired since then, so the TTL was restarted", "to stop a pair from expiring, use PERSIST"
-                )
-            )
+            ttls = "its TTL was" if renewed == 1 else "their TTLs were"
+            message = f"{pairs} expired since that point, so {ttls} restarted"
+            out.append(Notice(message, "to stop a pair from expiring, use PERSIST"))
         if figures["returned"]:
             from kvql_server.collections.restoring import returned_notice
 

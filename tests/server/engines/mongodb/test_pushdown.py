@@ -418,7 +418,7 @@ async def test_a_change_that_is_too_large_names_a_way(sessions, monkeypatch):
         ),
         (
             "ALTER NAMESPACE t SET (public = TRUE); ALTER TABLE t DROP b",
-            "neither the public nor",
+            "doesn't use the public or",
             "ALTER NAMESPACE t SET (public = FALSE); ALTER TABLE t DROP b",
         ),
     ]:

@@ -89,9 +89,11 @@ def test_other_rows_with_the_same_key_keep_their_history(store):
     store.save()
     store("PURGE FROM t WHERE name = 'secret'")
     assert not store.holders("secret")
-    with pytest.warns(kvql.DoubtWarning, match="computed from the mistake|missed revision"):
+    with pytest.warns(kvql.DoubtWarning, match="computed from the mistake|did not receive the update in revision"):
         assert store(f"RESTORE REVISION {accident}; SELECT name FROM t") == [("later",)]
-    with pytest.warns(kvql.DoubtWarning, match="computed from the mistake|missed revision|saved again"):
+    with pytest.warns(
+        kvql.DoubtWarning, match="computed from the mistake|did not receive the update in revision|saved again"
+    ):
         assert store(f"DELETE FROM t; RESTORE REVISION {first_gone}; SELECT name FROM t") == [("earlier",)]
     store("PURGE FROM t WHERE id = 1; INSERT INTO t VALUES (1, 'new')")
     store.reopen()

@@ -63,10 +63,13 @@ def test_unrelated_work_is_no_reason_for_a_notice(store: Store, commits: list[st
 @pytest.mark.parametrize(
     ("commits", "notice"),
     [
-        (["!DELETE FROM t WHERE id = 3", "UPDATE t SET price = price * 100"], "1 restored row missed revision"),
+        (
+            ["!DELETE FROM t WHERE id = 3", "UPDATE t SET price = price * 100"],
+            "1 restored row did not receive the update in revision",
+        ),
         (
             ["!DELETE FROM t WHERE id = 3", "UPDATE t SET price = 1 WHERE id > 0", "!DELETE FROM t WHERE id = 2"],
-            "1 restored row missed revision",
+            "1 restored row did not receive the update in revision",
         ),
         (
             ["!DELETE FROM t WHERE id = 3", "ALTER TABLE t ADD n int", "UPDATE t SET n = 1 WHERE id = 1"],

@@ -31,7 +31,10 @@ def test_a_later_write_of_another_table_blocks_nothing(store):
     last = store.revision_of("CREATE ROLE staff; UPDATE kept SET n = 3")
     store("INSERT INTO live VALUES (3)")
     assert store(f"RESTORE REVISION {first} TO {last}") is None
-    assert store.notices[0] == "no history was found for 1 revision in this range (logins, for example, leave none)"
+    assert (
+        store.notices[0]
+        == "no history was found for 1 revision in this range (some commits, such as logins, have no history)"
+    )
     assert len(store.notices) == 2 and store.notices[1].startswith("this undoes ")
     assert store("SELECT n FROM kept") == [(1,)]
 

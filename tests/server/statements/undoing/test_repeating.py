@@ -394,6 +394,8 @@ def test_an_expired_key_has_missed_only_the_updates_after_its_expiry(store, is_b
     wait(store, Wait(20, sweeps=True))
     if not is_before_expiry:
         store(update)
-    has_missed = any("missed revision" in notice.message for notice in store.first.result(MERGE).notices)
+    has_missed = any(
+        "did not receive the update in revision" in notice.message for notice in store.first.result(MERGE).notices
+    )
     assert store("SELECT value FROM main WHERE key = 'k'") == [(11 if is_before_expiry else 10,)]
     assert has_missed != is_before_expiry

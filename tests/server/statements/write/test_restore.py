@@ -185,7 +185,7 @@ def test_an_expired_ttl_starts_again(store: TimedStore) -> None:
     result = store.first.result(f"RESTORE a, b AS OF REVISION {then}")
     assert result.row_count == 1
     assert [(n.message, n.hint) for n in result.notices] == [
-        ("1 pair has expired since then, so the TTL was restarted", "to stop a pair from expiring, use PERSIST")
+        ("1 pair has expired since that point, so its TTL was restarted", "to stop a pair from expiring, use PERSIST")
     ]
     assert [str(row[0]) for row in store("SELECT key.ttl FROM main")] == ["0:01:40", "0:42:40"]
     # the lifetime that was left when the pair was last written

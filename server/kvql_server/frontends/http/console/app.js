@@ -52,7 +52,7 @@ function showKeys() {
     [`${COMMAND} Enter`, "Run all statements, or just the selection"],
     [`${COMMAND} Shift Enter`, "Show the plan of the statement at the cursor"],
     ["Ctrl Space", "Complete the word"],
-    ["Esc", "Stop the statement"],
+    ["Esc", "Stop the running statement"],
     ...Object.entries(SHORTCUTS).map(([code, [text]]) => [`Alt ${code.at(-1)}`, text]),
     ["Enter", "In the results: show the whole row"],
     ["F", "In the results: filter by this value"],

@@ -46,7 +46,7 @@ class Compared(Slip):
     def message(self, count: int) -> str:
         kind = "an array" if self.inside[:1] == (EACH,) else "an object"
         found = f"in {counted(count)}, {name_of(self.path)} is {kind}"
-        return f"{found} that contains the compared value, but is not equal to it"
+        return f"{found} that contains the value you compared it with, but is not equal to that value"
 
     def advice(self) -> str:
         return "to search an array, use x IN path, without parentheses; for an object, compare one of its fields"

@@ -66,8 +66,8 @@ class Sliced(Slip):
     path: Path
 
     def message(self, count: int) -> str:
-        rule = f"a slice of {name_of(self.path)} counts from 1, unlike a subscript"
-        return f"{rule}, which changes the result for {counted(count)}"
+        rule = "slices count from 1, but subscripts count from 0"
+        return f"{rule}; this affects the slice of {name_of(self.path)} in {counted(count)}"
 
     def advice(self) -> str:
         return "use slice(array, from, to), which counts from 0"

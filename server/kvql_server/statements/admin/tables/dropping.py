@@ -179,7 +179,9 @@ async def restored(schema: Schema, old: str, name: str, kept: records.Dropped) -
             await schema.change(
                 name, constraints=changed((await schema.get(name)).constraints, key.name, not_valid=True)
             )
-            message = f"constraint {key.name} is NOT VALID: table {key.parent} was recreated and lacks referenced rows"
+            message = (
+                f"constraint {key.name} is NOT VALID: table {key.parent} was recreated without the referenced rows"
+            )
             schema.notices.append(
                 Notice(message, "to use the original table, restore it before the tables that reference it")
             )

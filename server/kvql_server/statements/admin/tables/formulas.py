@@ -104,13 +104,13 @@ def _growth(node: Node, operands: list[float]) -> float:
     growth = max(operands, default=1)
     function = functions.find(node.name) if node.op == pb.OP_CALL else None
     if node.op in (pb.OP_MATCH, pb.OP_ANY, pb.OP_LIKE) and not _is_quick_search(node):
-        raise _refused("this search condition", "it could slow down every write")
+        raise _refused("this search condition", "computing it could slow down every write")
     if isinstance(function, Scalar):
         # a field of unknown type could be a pattern
         types = [exactly(type_of(one.value)) if one.op == pb.OP_CONSTANT else ANY_TYPE for one in node.children]
         has_pattern = any(one.is_pattern for own in function.fitting(types) for one in own.parameters)
         if function.is_slow or has_pattern:
-            raise _refused(node.name, "it could slow down every write")
+            raise _refused(node.name, "computing it could slow down every write")
         constants = [one.value for one in node.children]
         growth *= max(1, function.growth(constants) if callable(function.growth) else function.growth)
         if growth > _INDEX_GROWTH_MAX:

@@ -11,8 +11,8 @@ _NEW_TYPE: Final = (
 )
 _NEW_VALUES: Final = "ADD the column without a default, SET DEFAULT, and fill it with UPDATE … SET … BATCHES"
 _OPTIONS: Final = (
-    "DROP and RENAME COLUMN avoid rewriting rows only if the table keeps history, has neither the public nor the"
-    " max_bytes option, and has no index on its whole value, so adjust the table first"
+    "to drop or rename a column without rewriting every row, first make sure that the table keeps history, doesn't"
+    " use the public or max_bytes option, and has no index on the whole value"
 )
 _NEW_TABLE: Final = "create a new table, fill it with INSERT … SELECT for one range of rows at a time, and RENAME it"
 _UNDO: Final = (
@@ -25,8 +25,8 @@ def hint_for(request: pb.Request) -> str | None:
     """Return the hint for a request whose commit was too large, or None if the general one fits."""
     if request.HasField("transaction"):
         return (
-            "nothing was written; run the large statement outside a transaction, where UPDATE … SET, DELETE FROM and"
-            " RESTORE FROM accept BATCHES, and ALTER TABLE suggests an alternative if it fails"
+            "nothing was written; run the large statement outside a transaction, and add BATCHES if it is UPDATE … SET,"
+            " DELETE FROM or RESTORE FROM. If ALTER TABLE is still too large, its error suggests another way"
         )
     if request.HasField("restore_revision"):
         return f"nothing was written; {_UNDO}"

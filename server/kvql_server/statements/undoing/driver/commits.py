@@ -186,8 +186,8 @@ class Commits:
         self.lost_changes += [Notice(f"skipped the changes to one table: {reason}") for reason in reasons]
         if doubtful:
             message = (
-                f"no history was found for {counted(len(gaps), 'revision')} in this range (logins, "
-                "for example, leave none)"
+                f"no history was found for {counted(len(gaps), 'revision')} in this range (some commits, "
+                "such as logins, have no history)"
             )
             self.notices.append(
                 Notice(message, f"any changes to {listed(sorted({*doubtful}))} in those revisions are not undone")

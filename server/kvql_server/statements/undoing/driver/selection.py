@@ -356,7 +356,7 @@ class Selection:
         if whole := len(listed_commits & self.reverted.commits):
             parts.append(f"{counted(whole, 'commit')} that {'is' if whole == 1 else 'are'} already undone")
         if partly := len(listed_commits & self.reverted.partly):
-            parts.append(f"the changes that are already undone in {counted(partly, 'partly undone commit')}")
+            parts.append(f"the parts of {counted(partly, 'commit')} that are already undone")
         if not parts:
             return []
         hint = "SHOW HISTORY WHERE undone()" if whole else None

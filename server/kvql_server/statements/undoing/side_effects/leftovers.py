@@ -143,7 +143,8 @@ async def _missed_updates(commits: Commits, table: Relation, returned: Counter[i
             if filled or (is_whole and any(size > 1 or write.is_whole for write in updates)):
                 count = sum([count for revision, count in returned.items() if revision < commit.revision])
                 what = f"set the new column {listed(filled)}" if filled else "updated all rows"
-                message = f"{counted(count, 'restored row')} missed revision {commit.revision}, which {what}"
+                restored = counted(count, "restored row")
+                message = f"{restored} did not receive the update in revision {commit.revision}, which {what}"
                 return Notice(f"{table.title}: {message}", "run the later updates again on the restored rows")
     return None
 

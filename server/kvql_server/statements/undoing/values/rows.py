@@ -170,7 +170,9 @@ class PairUndo:
         if self._newcomers and self._revived:
             affected = counted(self._newcomers, "row")
             message = f"table {self.name}: {affected} received the default value for {listed(self._revived)}"
-            hint = "these rows were inserted or given a new primary key after the drop; to read the old rows, use AS OF"
+            hint = (
+                "these rows were inserted or given a new primary key after DROP COLUMN; to read the old rows, use AS OF"
+            )
             self._report.notices.append(Notice(message, hint))
 
     def _was_refreshed_later(self) -> bool:

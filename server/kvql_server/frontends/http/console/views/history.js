@@ -80,7 +80,7 @@ function drawHistory(namespace, commits) {
   const restoreAll = el(
     "button.primary",
     { onclick: () => restore(namespace, commits[slider.valueAsNumber].revision) },
-    "Restore this",
+    "Restore this state",
   );
 
   async function select(at) {

@@ -102,7 +102,7 @@ async function carryOut(task, explains) {
   if (task.text.length > LENGTH_MAX)
     throw new Failure({
       message: `the script is too long for the console (the limit is ${counted(LENGTH_MAX, "character")})`,
-      hint: "to run a long script: kvql run FILE TARGET",
+      hint: "save it to a file, and use kvql run FILE TARGET",
     });
   const at = offsets(task.text);
   const { statements: read, tokens, help } = await assist(task.text, null, store.namespace ?? "");

@@ -264,7 +264,7 @@ function narrowing(commit) {
     el("button", { title, onclick: () => narrow(what, label, condition) }, el("span.cut", label));
   const same = ([column, name]) =>
     commit[column] &&
-    button(column, `${name}: ${commit[column]}`, `${column} = ${literal(commit[column])}`, `List only this ${name}`);
+    button(column, `${name}: ${commit[column]}`, `${column} = ${literal(commit[column])}`, `Show only commits with this ${name}`);
   const { revision } = commit;
   return el(
     "div.tools.origin",
