@@ -42,7 +42,9 @@ class _OnErrorEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_OnError.Value
     ON_ERROR_CONTINUE: _OnError.ValueType  # 0
     """They are executed."""
     ON_ERROR_STOP: _OnError.ValueType  # 1
-    """They are skipped (57014, with Error.skipped), until the client sends error_seen for the lane."""
+    """They fail with 57014 and Error.skipped without being executed, until the client lists the lane in
+    ClientBatch.error_seen.
+    """
 
 class OnError(_OnError, metaclass=_OnErrorEnumTypeWrapper):
     """What happens to later requests of the lane, including those already sent, after this request fails."""
@@ -50,7 +52,9 @@ class OnError(_OnError, metaclass=_OnErrorEnumTypeWrapper):
 ON_ERROR_CONTINUE: OnError.ValueType  # 0
 """They are executed."""
 ON_ERROR_STOP: OnError.ValueType  # 1
-"""They are skipped (57014, with Error.skipped), until the client sends error_seen for the lane."""
+"""They fail with 57014 and Error.skipped without being executed, until the client lists the lane in
+ClientBatch.error_seen.
+"""
 Global___OnError: _TypeAlias = OnError  # noqa: Y015
 
 class _Mode:
@@ -369,22 +373,22 @@ class _WriteModeEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_WriteMode.V
     DESCRIPTOR: _descriptor.EnumDescriptor
     WRITE_MODE_UNSPECIFIED: _WriteMode.ValueType  # 0
     WRITE_MODE_PUT: _WriteMode.ValueType  # 1
-    """only if absent (23505)"""
+    """fails with 23505 if the key exists"""
     WRITE_MODE_UPDATE: _WriteMode.ValueType  # 2
-    """only if present (02000); keeps the time to live"""
+    """fails with 02000 if the key doesn't exist; keeps the time to live"""
     WRITE_MODE_UPSERT: _WriteMode.ValueType  # 3
-    """either"""
+    """inserts or replaces"""
 
 class WriteMode(_WriteMode, metaclass=_WriteModeEnumTypeWrapper):
     """── commands ────────────────────────────────────────────────────────────────────────────────────────────────────────"""
 
 WRITE_MODE_UNSPECIFIED: WriteMode.ValueType  # 0
 WRITE_MODE_PUT: WriteMode.ValueType  # 1
-"""only if absent (23505)"""
+"""fails with 23505 if the key exists"""
 WRITE_MODE_UPDATE: WriteMode.ValueType  # 2
-"""only if present (02000); keeps the time to live"""
+"""fails with 02000 if the key doesn't exist; keeps the time to live"""
 WRITE_MODE_UPSERT: WriteMode.ValueType  # 3
-"""either"""
+"""inserts or replaces"""
 Global___WriteMode: _TypeAlias = WriteMode  # noqa: Y015
 
 class _Right:
@@ -441,10 +445,10 @@ class _PartEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_Part.ValueType],
     PART_PATTERN: _Part.ValueType  # 4
     PART_TTL: _Part.ValueType  # 5
     PART_STEP: _Part.ValueType  # 6
-    """A step of an expression. The steps of all expressions are numbered in the order of the fields."""
+    """A Step of an expression. Steps are numbered consecutively across all of the command's expressions, in field order."""
     PART_COLUMN: _Part.ValueType  # 7
-    """A column of INSERT, an assignment of SET, or a declared field of CREATE NAMESPACE. In INSERT, the assignments follow
-    the columns.
+    """A column in INSERT, an assignment in SET, or a declared field in CREATE NAMESPACE. In INSERT, the assignments are
+    numbered after the columns.
     """
     PART_NAME: _Part.ValueType  # 8
     """The name of a savepoint."""
@@ -462,10 +466,10 @@ PART_NAMESPACE: Part.ValueType  # 3
 PART_PATTERN: Part.ValueType  # 4
 PART_TTL: Part.ValueType  # 5
 PART_STEP: Part.ValueType  # 6
-"""A step of an expression. The steps of all expressions are numbered in the order of the fields."""
+"""A Step of an expression. Steps are numbered consecutively across all of the command's expressions, in field order."""
 PART_COLUMN: Part.ValueType  # 7
-"""A column of INSERT, an assignment of SET, or a declared field of CREATE NAMESPACE. In INSERT, the assignments follow
-the columns.
+"""A column in INSERT, an assignment in SET, or a declared field in CREATE NAMESPACE. In INSERT, the assignments are
+numbered after the columns.
 """
 PART_NAME: Part.ValueType  # 8
 """The name of a savepoint."""
@@ -564,9 +568,11 @@ class Tokens(_message.Message):
     SERVERS_FIELD_NUMBER: _builtins.int
     MESSAGE_BYTES_MAX_FIELD_NUMBER: _builtins.int
     access_token: _builtins.str
-    """EdDSA-signed JWT with exp, iat, sub, iss, aud and jti."""
+    """A JWT, signed with EdDSA, with the claims exp, iat, sub, iss, aud and jti. Send it with other calls as the metadata
+    entry `authorization: Bearer TOKEN`.
+    """
     refresh_token: _builtins.str
-    """256 random bits."""
+    """A token of 256 random bits. Pass it to Refresh to get new tokens."""
     expires_in_s: _builtins.int
     """Seconds until the access token expires."""
     keeps_outcomes: _builtins.bool
@@ -574,7 +580,7 @@ class Tokens(_message.Message):
     server_version: _builtins.str
     """The version of the server, such as 0.1.0. To find out what it can do, use `features`."""
     message_bytes_max: _builtins.int
-    """The largest message that the server accepts, if that is more than 4 MiB. Otherwise 0."""
+    """The size in bytes of the largest message that the server accepts, or 0 if that limit is no more than 4 MiB."""
     @_builtins.property
     def features(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """What the server can do, for clients that must also work with older servers:
@@ -595,7 +601,7 @@ class Tokens(_message.Message):
 
     @_builtins.property
     def servers(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
-        """The addresses (host:port) of other servers with the same data. Empty for now."""
+        """The addresses (host:port) of other servers that have the same data. This list is currently always empty."""
 
     def __init__(
         self,
@@ -640,8 +646,9 @@ class ClientBatch(_message.Message):
     access_token: _builtins.str
     """A new access token for the same user. Unless you send one, the session ends when its current token expires."""
     sends_during_waits: _builtins.bool
-    """Set this if your client keeps sending while a request is waiting for a lock; see ServerBatch.waiting_lanes. Until
-    you set it, requests don't wait for ordinary writes while another lane of the session has an open transaction.
+    """Set this to promise that your client keeps sending requests while an earlier one is waiting for a lock; see
+    ServerBatch.waiting_lanes. Otherwise, a waiting request could hold up a COMMIT on another lane. So until you set
+    this flag, requests don't wait for ordinary writes while another lane of the session has an open transaction.
     """
     waited_ms: _builtins.int
     """When you retry a POP with WAIT, send it in a batch of its own, and set this to the milliseconds since the first
@@ -653,8 +660,9 @@ class ClientBatch(_message.Message):
     until you send a batch without this flag.
     """
     min_revision: _builtins.int
-    """The highest ServerBatch.write_revision that the client has received, on any of its connections. From now on, reads in
-    this session see at least this revision, even in a namespace with max_read_lag. Requests outside a session are exact.
+    """To read your own writes across several connections, set this to the highest ServerBatch.write_revision that you
+    have received on any of them. Later reads in this session then see at least that revision, even in a namespace with
+    max_read_lag. Reads outside a session are never stale.
     """
     @_builtins.property
     def cancel(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
@@ -668,7 +676,7 @@ class ClientBatch(_message.Message):
 
     @_builtins.property
     def error_seen(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
-        """Lanes to resume after an error; see ON_ERROR_STOP."""
+        """Lanes whose error the client has seen. The server stops skipping their requests; see ON_ERROR_STOP."""
 
     @_builtins.property
     def requests(self) -> _containers.RepeatedCompositeFieldContainer[Global___Request]: ...
@@ -678,8 +686,9 @@ class ClientBatch(_message.Message):
 
     @_builtins.property
     def prepare(self) -> _containers.RepeatedCompositeFieldContainer[Global___Request]:
-        """Statements to keep for this session: requests with a new number in `prepared`, and with `placeholders`. They are not
-        executed. Use a number only after it has appeared in ServerBatch.prepared. Older servers never confirm one.
+        """Statements to prepare for this session. Give each request a new number in `prepared`, and list its parameters in
+        `placeholders`. The server stores these requests without executing them. Don't use a number until the server has
+        confirmed it in ServerBatch.prepared. Older servers never confirm one.
         """
 
     def __init__(
@@ -724,8 +733,8 @@ class ServerBatch(_message.Message):
     it has no running requests, transactions, locks, temporary tables, current sequence values or settings.
     """
     write_revision: _builtins.int
-    """Set only if several servers share the store: a revision that includes all the writes of this session so far, even those
-    of a request that then failed. See ClientBatch.min_revision.
+    """A revision that includes every write that this session has made so far, even by a request that later failed. It is
+    only set if several servers share the store. See ClientBatch.min_revision.
     """
     @_builtins.property
     def responses(self) -> _containers.RepeatedCompositeFieldContainer[Global___Response]: ...
@@ -737,7 +746,9 @@ class ServerBatch(_message.Message):
 
     @_builtins.property
     def prepared(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
-        """The numbers of the statements that the server has just prepared. It ignores any that are invalid or exceed a limit."""
+        """The numbers of the statements that the server has just prepared. If a statement is invalid or exceeds a limit, the
+        server ignores it and never lists its number.
+        """
 
     def __init__(
         self,
@@ -857,7 +868,9 @@ class Request(_message.Message):
     POP_FIELD_NUMBER: _builtins.int
     SHOW_DIFF_FIELD_NUMBER: _builtins.int
     id: _builtins.int
-    """Chosen by the client, unique among its requests in flight. 0 in Execute and Select."""
+    """An ID that the client chooses. It must be unique among the client's unanswered requests. Use 0 in Execute and
+    Select.
+    """
     lane: _builtins.int
     namespace: _builtins.str
     """The current namespace. Defaults to the one chosen by the last USE on this lane."""
@@ -886,19 +899,21 @@ class Request(_message.Message):
     WriteCommand unless the server has the repeat_runs feature. A multi-statement TextCommand fails with 0A000.
     """
     repeat_sequence: _builtins.int
-    """Starts at 1, and must increase with each new request."""
+    """The sequence number for repeat_key. Start at 1, and increase it for each new request, but not for a retry."""
     tell_expiry: _builtins.bool
-    """Add a column `key.expires_at` to rows with the columns `key` and `value`: those of GET, DELETE, SHOW DATA, SELECT
-    and RETURNING (not grouped), and the events of WATCH. For a pair that was deleted or no longer matches, it contains
-    when the pair would have expired.
+    """Add a `key.expires_at` column to results that have the columns `key` and `value`. This applies to GET, DELETE, SHOW
+    DATA, WATCH events, and ungrouped SELECT and RETURNING results. If a pair was deleted or no longer matches, the
+    column contains the time at which it would have expired.
     """
     tell_changed: _builtins.bool
     """For a statement with BATCHES: send Response.changed after each commit."""
     resume: _builtins.str
-    """For WATCH, as a text or a command: continue an earlier watch after this Progress.position. Repeat the statement of
-    that watch; its WITH INITIAL and FROM REVISION no longer apply. Fails with 22023 if the position is damaged or belongs
-    to another namespace, with 3F000 if the namespace was dropped and created again, and with 72000 if this is a different
-    store or if the history since then is no longer kept.
+    """To resume a watch, send the same WATCH statement again (as text or as a command), and set this to the last
+    Progress.position that you received. The statement's WITH INITIAL and FROM REVISION clauses are then ignored.
+    Errors:
+      22023  the position is corrupt, or belongs to another namespace
+      3F000  the namespace was dropped and created again
+      72000  this is a different store, or the history since that position is no longer kept
     """
     standalone: _builtins.bool
     """Set this if several callers share a lane. The request then ignores the lane's transaction and namespace, so it can
@@ -906,11 +921,13 @@ class Request(_message.Message):
     affect later requests, it fails with 0A000 before anything is executed.
     """
     export: _builtins.bool
-    """Restart the server's statement timeout for each page of results, so that a namespace of any size can be read from
-    one snapshot. This applies to SHOW DATA, and to a SELECT with only plain columns, FROM and WHERE. deadline_ms still
-    limits the whole request. A read that filters only by key also sees pairs that expired because of a clock jump that
-    the server doesn't trust yet. The same goes for BEGIN, INSERT and DELETE FROM, which are used for copying. Other
-    commands ignore this field.
+    """Set this when you export or copy data. It has two effects, and commands that aren't listed here ignore it.
+    - For SHOW DATA, and for a SELECT with only plain columns, FROM and WHERE, the server restarts its statement
+      timeout for each page of results. You can therefore read a namespace of any size from one snapshot. deadline_ms
+      still limits the whole request.
+    - If the server's clock has jumped and the server doesn't trust the new time yet, pairs that expired because of the
+      jump remain visible. This applies to reads that filter only by key, and to BEGIN, INSERT and DELETE FROM, which
+      are used for copying.
     """
     language: _builtins.int
     """The highest language level that the request uses, such as 2 for a field or Op marked "language 2". Older servers
@@ -922,21 +939,25 @@ class Request(_message.Message):
     lowercased.
     """
     time_zone: _builtins.str
-    """With `postgres`: the time zone of the session. Empty for UTC."""
+    """The session's time zone, or empty for UTC. This field and the next three only apply if `postgres` is set."""
     day_first: _builtins.bool
-    """With `postgres`: the session reads 01/02/2026 as 1 February."""
+    """Parse dates with the day first, so that 01/02/2026 is 1 February."""
     iso_intervals: _builtins.bool
-    """With `postgres`: the session writes intervals in ISO 8601."""
+    """Format intervals in ISO 8601."""
     escapes_bytes: _builtins.bool
-    """With `postgres`: the session writes bytea in PostgreSQL's format `escape`."""
+    """Format bytea values in PostgreSQL's `escape` format."""
     exact_values: _builtins.bool
     """For SELECT: if a result cannot represent a value exactly, return its stored string instead. This affects JSON null,
     and intervals whose months and days cannot be derived from their length.
     """
     resolves: _builtins.bool
-    """The statement names an enum or the schema pg_temp, so the server must look up its names first."""
+    """Set this if the statement refers to an enum or to the pg_temp schema. The server then resolves the statement's
+    names before it executes it.
+    """
     locks_rows: _builtins.bool
-    """Set this if any query in the request has `locks`. Otherwise they are ignored, as on older servers."""
+    """Set this if any query in the request has SelectCommand.locks. Otherwise the server ignores those locking clauses,
+    as older servers always do.
+    """
     application: _builtins.str
     """The application name shown by SHOW HISTORY VERBOSE, truncated to 63 characters. Send it with every request; a
     transaction records the name sent with its COMMIT. Servers without language_4 ignore this field and the next.
@@ -946,13 +967,14 @@ class Request(_message.Message):
     or, failing that, with its last write.
     """
     needs_namespace: _builtins.bool
-    """For PUT, UPSERT, INSERT and PUSH: fail with 3F000 if the namespace is absent, and do not create it. Servers without
-    language_6 ignore this field.
+    """Make PUT, UPSERT, INSERT and PUSH fail with 3F000 if the namespace doesn't exist, instead of creating it. Servers
+    without language_6 ignore this field.
     """
     has_parameters: _builtins.bool
     """A hint that some of the statement's values came from parameters, so the client will probably run it again. The
     server then prepares it on its first execution. The hint never changes a result, and older servers ignore it. Don't
-    combine it with idempotency_key: older servers would compare it when the request is repeated.
+    combine it with idempotency_key, because older servers include this field when they check that a retry matches the
+    original request.
     """
     may_hand_over: _builtins.bool
     """For `select` and `list` commands in a Session; requires the hand_over feature. The query runs outside any lane or
@@ -960,22 +982,25 @@ class Request(_message.Message):
     you get a `ticket` instead: to read the rows, resend the request to Select with that ticket.
     """
     ticket: _builtins.bytes
-    """In Select: the Response.ticket of this request. The server continues the query that it has begun in the session. If
-    it doesn't know the ticket, for example because ten seconds have passed, it executes the request from the start.
+    """When you resend a request to Select, set this to the Response.ticket that you received for it. The server then
+    continues the query that it started in the session. If the server doesn't recognise the ticket, for example because
+    it expired after ten seconds, it executes the request from the start.
     """
     has_built_json: _builtins.bool
-    """Set by IMPORT if it has built the JSON texts of a write itself. A store in the same process then doesn't check them
-    again. Servers ignore this field.
+    """Drivers don't need this field, and servers ignore it. IMPORT sets it if it generated the JSON values of a write
+    itself, so that an embedded store can skip validating them.
     """
     prepared: _builtins.int
-    """In a Session: execute the statement with this number; see ClientBatch.prepare. Such a call may only set `parameters`,
-    id, lane, deadline_ms, on_error, repeat_key, repeat_sequence and may_hand_over. The statement supplies the rest.
+    """The number of the prepared statement to execute in a Session; see ClientBatch.prepare. The only other fields that
+    you may set are parameters, id, lane, deadline_ms, on_error, repeat_key, repeat_sequence and may_hand_over. All
+    other fields come from the prepared statement.
     """
     @_builtins.property
     def queries(self) -> _containers.RepeatedCompositeFieldContainer[Global___SelectCommand]:
-        """The queries inside the command: subqueries, those after FROM and WITH, and the operands of UNION. Steps and sources
-        refer to them by index. They are a flat list, because protobuf limits the depth to 100. For PART_STEP, they
-        follow the command in this order. For PART_NAMESPACE, their namespaces have no number.
+        """The queries that are nested in the command: subqueries, queries in FROM and WITH, and the operands of UNION. A Step
+        or Source refers to one by its index in this list. The list is flat because protobuf limits nesting to 100 levels.
+        When an error gives a position (see Error.item), PART_STEP counts the command's own steps first, and then those of
+        these queries in order. PART_NAMESPACE doesn't count the namespaces in these queries.
         """
 
     @_builtins.property
@@ -988,13 +1013,14 @@ class Request(_message.Message):
 
     @_builtins.property
     def parameters(self) -> Global___Values:
-        """With `prepared`: one value for each placeholder, at most 64 KiB in total."""
+        """The parameters for a prepared statement: one value for each placeholder, and at most 64 KiB in total."""
 
     @_builtins.property
     def placeholders(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
-        """In ClientBatch.prepare: the values that each call replaces, in the order of their field numbers. Each is the path of
-        a field and an index in it, such as get.keys.0, select.where.constants.1 or select.limit.0. The field must be set,
-        and be named key, keys, values, constants, limit, offset, ttl_ms, lease_ms or job_wait_ms.
+        """For a request in ClientBatch.prepare, this lists the values that `parameters` will replace in each execution. Each
+        entry is a field path followed by an index into that field, such as get.keys.0, select.where.constants.1 or
+        select.limit.0. List the entries in the order of their field numbers. Each field must be set in the request, and
+        must be named key, keys, values, constants, limit, offset, ttl_ms, lease_ms or job_wait_ms.
         """
 
     @_builtins.property
@@ -1091,7 +1117,7 @@ class Request(_message.Message):
     def merge(self) -> Global___MergeCommand: ...
     @_builtins.property
     def writing_select(self) -> Global___SelectCommand:
-        """A SELECT that has a write in its WITH, or calls nextval or setval."""
+        """A SELECT that has a data-modifying statement in its WITH clause, or that calls nextval or setval."""
 
     @_builtins.property
     def show_create(self) -> Global___ShowCreateCommand: ...
@@ -1375,8 +1401,9 @@ class Values(_message.Message):
     def expressions(self) -> _containers.RepeatedCompositeFieldContainer[Global___Expression]: ...
     @_builtins.property
     def infinite(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
-        """The positions in `types`, from 0, of the timestamps that are infinite. Their payloads are the first microsecond of
-        the year 1 for -infinity, and the last one of 9999 for infinity. A reader that ignores this field gets those times.
+        """The zero-based positions in `types` of any infinite timestamps. The payload of -infinity is the first microsecond
+        of the year 1, and the payload of infinity is the last microsecond of 9999. A client that ignores this field sees
+        those finite times instead.
         """
 
     def __init__(
@@ -1486,8 +1513,8 @@ Global___Step: _TypeAlias = Step  # noqa: Y015
 
 @_typing.final
 class WriteCommand(_message.Message):
-    """PUT, UPDATE, UPSERT. One command can contain a run of statements with the same mode and time to live. To load many
-    pairs, send 1,000 to 2,000 in each command.
+    """PUT, UPDATE or UPSERT. One command can contain several statements that have the same mode and time to live; this is
+    called a run. To load many pairs, send 1,000 to 2,000 in each command.
     """
 
     DESCRIPTOR: _descriptor.Descriptor
@@ -1501,9 +1528,9 @@ class WriteCommand(_message.Message):
     TELL_REVISIONS_FIELD_NUMBER: _builtins.int
     mode: Global___WriteMode.ValueType
     each: _builtins.bool
-    """A run in which each pair is a statement; replaces statement_sizes."""
+    """Treat each pair as a separate statement. Use this instead of statement_sizes."""
     ttl_ms: _builtins.int
-    """Time to live in milliseconds; 0: unlimited. Not allowed with WRITE_MODE_UPDATE."""
+    """The time to live in milliseconds, or 0 for no expiry. Not allowed with WRITE_MODE_UPDATE."""
     tell_revisions: _builtins.bool
     """Whether to return Done.revisions."""
     @_builtins.property
@@ -1514,9 +1541,9 @@ class WriteCommand(_message.Message):
 
     @_builtins.property
     def statement_sizes(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
-        """For a run: the number of pairs of each statement. If empty, all pairs are one statement. Each statement is atomic
-        and commits on its own. If one fails, the rest of the run is executed (ON_ERROR_CONTINUE) or skipped
-        (ON_ERROR_STOP).
+        """For a run: the number of pairs in each statement. If this is empty, all the pairs form one statement. Each
+        statement is atomic and commits separately. If one fails, Request.on_error decides whether the rest of the run is
+        executed (ON_ERROR_CONTINUE) or skipped (ON_ERROR_STOP).
         """
 
     def __init__(
@@ -1547,9 +1574,9 @@ class GetCommand(_message.Message):
     KEYS_FIELD_NUMBER: _builtins.int
     EACH_FIELD_NUMBER: _builtins.int
     each: _builtins.bool
-    """Treat each key as a statement of its own; all read the same snapshot. The rows are those of the existing keys, in
-    order. With ON_ERROR_CONTINUE, missing keys are reported in Done.errors. With ON_ERROR_STOP, and in a transaction,
-    the first missing key ends the run.
+    """Treat each key as a separate statement. All the statements read the same snapshot, and the result has a row for
+    each key that exists, in order. With ON_ERROR_CONTINUE, missing keys are reported in Done.errors. With
+    ON_ERROR_STOP, or inside a transaction, execution stops at the first missing key.
     """
     @_builtins.property
     def keys(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
@@ -1613,7 +1640,9 @@ Global___DeleteCommand: _TypeAlias = DeleteCommand  # noqa: Y015
 
 @_typing.final
 class RenameCommand(_message.Message):
-    """RENAME KEY. 02000 with item 1 if there is no `key`, 23505 with item 2 if there is a `new_key`."""
+    """RENAME KEY. Fails with 02000 (Error.item is 1) if `key` doesn't exist, and with 23505 (Error.item is 2) if `new_key`
+    already exists.
+    """
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -1696,8 +1725,8 @@ class PopCommand(_message.Message):
     WAIT_MS_FIELD_NUMBER: _builtins.int
     key: _builtins.str
     wait_ms: _builtins.int
-    """WAIT: the milliseconds to wait for an item. They do not count for the server's statement timeout, but for
-    Request.deadline_ms. Fails with 25001 inside a transaction.
+    """WAIT: how long to wait for an item, in milliseconds. This time counts towards Request.deadline_ms, but not towards
+    the server's statement timeout. Waiting inside a transaction fails with 25001.
     """
     def __init__(
         self,
@@ -2444,7 +2473,7 @@ class InsertCommand(_message.Message):
     width: _builtins.int
     """Number of values in a row."""
     ttl_ms: _builtins.int
-    """Time to live in milliseconds; 0: unlimited."""
+    """The time to live in milliseconds, or 0 for no expiry."""
     alias: _builtins.str
     """Language 3:"""
     default_values: _builtins.bool
@@ -3214,11 +3243,11 @@ class TransactionCommand(_message.Message):
     name: _builtins.str
     """The savepoint, for SAVEPOINT, ROLLBACK_TO and RELEASE: 1 to 64 printable characters, case-insensitive."""
     read_committed: _builtins.bool
-    """For BEGIN: each statement sees the newest commits. Otherwise, on MongoDB and on older servers, the transaction is
-    serializable.
+    """For BEGIN: use READ COMMITTED, so that each statement sees the latest commits. The transaction is serializable if
+    this isn't true. It is always serializable on MongoDB and on older servers.
     """
     immediate: _builtins.bool
-    """For BEGIN: keep others from writing to the namespaces that the user may write."""
+    """For BEGIN: lock every namespace that the user can write to, so that nobody else can write to them."""
     def __init__(
         self,
         *,
@@ -4793,8 +4822,8 @@ Global___VacuumCommand: _TypeAlias = VacuumCommand  # noqa: Y015
 
 @_typing.final
 class TextCommand(_message.Message):
-    """One or more statements as text, with parameters, for clients without a parser. Statements that read or write files of
-    the client fail with 0A000.
+    """One or more statements as text, with parameters, for clients without a parser. A statement that would read or write a
+    file on the client fails with 0A000.
     """
 
     DESCRIPTOR: _descriptor.Descriptor
@@ -4805,7 +4834,7 @@ class TextCommand(_message.Message):
     text: _builtins.str
     @_builtins.property
     def parameters(self) -> Global___Values:
-        """Positional parameters in order, then the named ones."""
+        """The values of the positional parameters in order, followed by those of the named parameters."""
 
     @_builtins.property
     def parameter_names(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
@@ -4828,7 +4857,7 @@ Global___TextCommand: _TypeAlias = TextCommand  # noqa: Y015
 
 @_typing.final
 class Response(_message.Message):
-    """── answers ─────────────────────────────────────────────────────────────────────────────────────────────────────────
+    """── responses ───────────────────────────────────────────────────────────────────────────────────────────────────────
 
     One part of the reply to a request. A statement that returns rows sends rows_header, any number of rows, and then
     done or error. Other statements send only done or error. `last` marks the request's final response. In a
@@ -4853,12 +4882,13 @@ class Response(_message.Message):
     last: _builtins.bool
     statement: _builtins.int
     ticket: _builtins.bytes
-    """For Request.may_hand_over: the result is too large for the session. This Response is the last, and has no outcome.
-    If you don't want the rows, put the id of the request into ClientBatch.cancel.
+    """Set if the request had may_hand_over, and its result is too large to send in the session; see Request.ticket. This
+    is then the request's last Response, and it has neither `done` nor `error`. If you don't want the rows, send the
+    request's ID in ClientBatch.cancel.
     """
     same_header: _builtins.bool
-    """For a call of a prepared statement, instead of rows_header: the columns are those of the most recent Response to this
-    statement that had both rows_header and `last`.
+    """Sent instead of rows_header when a prepared statement's columns haven't changed. Reuse the header from the most
+    recent Response for this statement that had both rows_header and `last`.
     """
     @_builtins.property
     def rows_header(self) -> Global___RowsHeader: ...
@@ -4911,7 +4941,7 @@ class Changed(_message.Message):
     COMMITS_FIELD_NUMBER: _builtins.int
     PERCENT_FIELD_NUMBER: _builtins.int
     pairs: _builtins.int
-    """The number of pairs that were changed, and of commits."""
+    """The number of pairs changed and the number of commits made."""
     commits: _builtins.int
     percent: _builtins.int
     """How much of the namespace was read, in percent; 0 if unknown."""
@@ -4950,32 +4980,35 @@ class Progress(_message.Message):
     PAIRS_FIELD_NUMBER: _builtins.int
     PAIR_BYTES_FIELD_NUMBER: _builtins.int
     store: _builtins.str
-    """The id of the store. A copy of a store has a different one, because revisions are only comparable in one store."""
+    """The store's ID. A copy of a store has a different ID, because revisions can only be compared within one store."""
     since: _builtins.int
     """The revision in which the namespace was created; 0 if it does not exist yet."""
     revision: _builtins.int
-    """All events up to this revision have been sent; if `initial` is set, only INITIAL events, as of this revision."""
+    """All events up to this revision have been sent. If `initial` is set, the watch has sent only INITIAL events so far,
+    and they show the data as of this revision.
+    """
     initial: _builtins.bool
     key: _builtins.str
     """If set, the events of this revision (or the INITIAL events) have only been sent up to this key."""
     position: _builtins.str
-    """The position after all events sent so far. Keep it, and pass it as Request.resume to continue the watch from there.
-    It consists of the characters 0-9, a-f and dots, at most 4,096. Its content can change with each release.
+    """The position after all the events sent so far. To resume the watch from here, pass it as Request.resume. It is at
+    most 4,096 characters long, and contains only 0-9, a-f and dots. Its contents may change between releases.
 
-    If you stop between two events of a message, use the last position before them and add the event that you read last:
+    To resume between two events of the same message, compute a new position from the last position before that message
+    and the last event that you processed:
       text = revision + "." + hex(key in UTF-8) + "." + position
       position = text + "." + hex(CRC-32 of text, 8 digits)
     """
     time: _builtins.int
-    """All changes that were acknowledged up to this time have been sent: microseconds since 1970 UTC, by the server's clock.
-    0 in the first Progress, and until LIVE has been sent.
+    """The watch has sent every change that was acknowledged up to this time. The time is in microseconds since 1970-01-01
+    UTC, by the server's clock. It is 0 in the first Progress, and until the LIVE event has been sent.
     """
     now: _builtins.int
-    """Only in the first Progress of a call: the server's clock, and the newest revision of the store."""
+    """The server's current time and the store's latest revision. These are only set in the first Progress of a call."""
     newest: _builtins.int
     pairs: _builtins.int
-    """Only in the first Progress of WatchCommand.replica, and 0 if the user may not read all keys: the number of pairs, and
-    their approximate memory on the server.
+    """The number of pairs, and roughly how many bytes of memory they use on the server. These are only set in the first
+    Progress of a watch with WatchCommand.replica, and are 0 unless the user can read all keys.
     """
     pair_bytes: _builtins.int
     def __init__(
@@ -5009,7 +5042,9 @@ class RowsHeader(_message.Message):
     TYPES_FIELD_NUMBER: _builtins.int
     DECLARED_FIELD_NUMBER: _builtins.int
     types: _builtins.bytes
-    """The ValueType of each column: TRUE for BOOLEAN, NULL if the rows may have different types."""
+    """One byte (a ValueType) for each column. VALUE_TYPE_TRUE means that the column is BOOLEAN, and VALUE_TYPE_NULL means
+    that its type can vary from row to row.
+    """
     @_builtins.property
     def names(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
     @_builtins.property
@@ -5083,7 +5118,9 @@ class Done(_message.Message):
     failed: _builtins.int
     """For a run with ON_ERROR_CONTINUE: the number of statements that failed."""
     committed: _builtins.int
-    """The revision of the last commit that the request made. 0 if it wrote nothing, or only into an open transaction."""
+    """The revision of the last commit that the request made. It is 0 if the request wrote nothing, or if its writes
+    belong to a transaction that is still open.
+    """
     of_tables: _builtins.bool
     """True if a SQL write affected only tables with declared columns, so a client can report "rows" rather than "pairs"."""
     @_builtins.property
@@ -5098,8 +5135,9 @@ class Done(_message.Message):
 
     @_builtins.property
     def changes(self) -> _containers.RepeatedCompositeFieldContainer[Global___TableChanges]:
-        """For a write and its DRY RUN: the changes in each table, cascades included. For a run: the sum of its statements.
-        Pairs that the user may not read are not counted, and tables without a change are left out.
+        """The changes that a write made to each table (or would make, for DRY RUN), including cascaded changes. For a run,
+        these are the totals of all its statements. Pairs that the user can't read are not counted, and unchanged tables
+        are omitted.
         """
 
     def __init__(
@@ -5242,9 +5280,10 @@ class Error(_message.Message):
     """
     span_end: _builtins.int
     statement: _builtins.int
-    """For a run: the index of the failed statement, from 0. With ON_ERROR_STOP, those before it have succeeded.
-    For a text in Execute: the number of statements that succeeded and remain in effect. If a transaction was rolled
-    back, these are the statements before its BEGIN.
+    """For a run (see WriteCommand), this is the zero-based index of the statement that failed. With ON_ERROR_STOP, all
+    earlier statements succeeded.
+    For a TextCommand in Execute, this is the number of statements that succeeded and remain in effect. If a
+    transaction was rolled back, only the statements before its BEGIN count.
     """
     item: _builtins.int
     """The operand that caused the error. `part` is its kind, and `item` is its one-based position among the operands of

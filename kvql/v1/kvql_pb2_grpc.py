@@ -90,7 +90,8 @@ class KvqlServicer(object):
         raise NotImplementedError('Method not implemented!')
 
     def Logout(self, request, context):
-        """Revoke the access token of this call, and the refresh token. Later calls with them fail with 28000.
+        """Revoke the access token that authenticates this call, and the refresh token in the request. Later calls that use
+        either token fail with 28000.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

@@ -52,7 +52,9 @@ class KvqlStub:
     were derived from it are revoked.
     """
     Logout: _grpc.UnaryUnaryMultiCallable[_kvql_pb2.LogoutRequest, _kvql_pb2.LogoutReply]
-    """Revoke the access token of this call, and the refresh token. Later calls with them fail with 28000."""
+    """Revoke the access token that authenticates this call, and the refresh token in the request. Later calls that use
+    either token fail with 28000.
+    """
     Session: _grpc.StreamStreamMultiCallable[_kvql_pb2.ClientBatch, _kvql_pb2.ServerBatch]
     """Execute many requests on one stream. When the client half-closes it, open transactions are rolled back."""
     Execute: _grpc.UnaryUnaryMultiCallable[_kvql_pb2.Request, _kvql_pb2.ExecuteReply]
@@ -84,7 +86,9 @@ class KvqlAsyncStub(KvqlStub):
     were derived from it are revoked.
     """
     Logout: _aio.UnaryUnaryMultiCallable[_kvql_pb2.LogoutRequest, _kvql_pb2.LogoutReply]  # type: ignore[assignment]
-    """Revoke the access token of this call, and the refresh token. Later calls with them fail with 28000."""
+    """Revoke the access token that authenticates this call, and the refresh token in the request. Later calls that use
+    either token fail with 28000.
+    """
     Session: _aio.StreamStreamMultiCallable[_kvql_pb2.ClientBatch, _kvql_pb2.ServerBatch]  # type: ignore[assignment]
     """Execute many requests on one stream. When the client half-closes it, open transactions are rolled back."""
     Execute: _aio.UnaryUnaryMultiCallable[_kvql_pb2.Request, _kvql_pb2.ExecuteReply]  # type: ignore[assignment]
@@ -131,7 +135,9 @@ class KvqlServicer(metaclass=_abc_1.ABCMeta):
         request: _kvql_pb2.LogoutRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_kvql_pb2.LogoutReply, _abc.Awaitable[_kvql_pb2.LogoutReply]]:
-        """Revoke the access token of this call, and the refresh token. Later calls with them fail with 28000."""
+        """Revoke the access token that authenticates this call, and the refresh token in the request. Later calls that use
+        either token fail with 28000.
+        """
 
     @_abc_1.abstractmethod
     def Session(
