@@ -23,6 +23,8 @@ from kvql.hosts import greenlets
 from kvql.transport import FRESH_S, forks
 
 T = TypeVar("T")
+_LAST_ROUNDS_MAX: Final = 10
+"""How many generations of callbacks may still run after a call has ended. Sending a message takes several."""
 
 
 class Loop(asyncio.SelectorEventLoop):
@@ -32,9 +34,11 @@ class Loop(asyncio.SelectorEventLoop):
     connection alive. They cancel the current call instead.
     """
 
+    _closed: bool
     _ready: deque[asyncio.Handle]
     _selector: selectors.BaseSelector
     _thread_id: int | None
+    _write_to_self: Callable[[], None]
     get_debug: Any = bool  # false, without a call in Python: each future and callback asks
 
     def __init__(self) -> None:
@@ -135,6 +139,9 @@ class Loop(asyncio.SelectorEventLoop):
         try:
             if sharing is not None:
                 sharing.hold()
+            # Run what was scheduled between calls first, so that an earlier ``cancel`` can't affect this call.
+            while self._ready and self._step(0):
+                pass
             return function(*arguments, self._step)
         finally:
             if sharing is not None:
@@ -143,9 +150,13 @@ class Loop(asyncio.SelectorEventLoop):
             self._thread_id = None
 
     def _step(self, timeout_s: float) -> bool:
-        """Run one callback, or wait for an event. Return False after the timeout, or if a signal handler has raised."""
+        """Run one callback, or wait for an event. Return False after the timeout, or if the caller was interrupted."""
         if not self._ready:
-            events = self._selector.select(timeout_s)
+            try:
+                events = self._selector.select(timeout_s)
+            except BaseException as e:  # noqa: BLE001 - the shield raises it again, once the call has been cancelled
+                self.shield.pending = e  # another thread can inject one, for example to enforce a time limit
+                return False
             self._process_events(events)
             if not self._ready:
                 return False
@@ -157,6 +168,18 @@ class Loop(asyncio.SelectorEventLoop):
     def call_soon(self, callback: Any, *arguments: Any, context: Any = None) -> asyncio.Handle:  # type: ignore[override]  # any callback
         """Add a callback, without asyncio's checks. Only KVQL and gRPC use this loop."""
         self._ready.append(handle := asyncio.Handle(callback, arguments, self, context))
+        return handle
+
+    def call_soon_threadsafe(self, callback: Any, *arguments: Any, context: Any = None) -> asyncio.Handle:  # type: ignore[override]  # any callback
+        """Add a callback from any thread, or drop it if the loop is closed.
+
+        After an interrupted connect or close, gRPC still passes events to this loop, from a callback of another loop.
+        That loop would log the ``RuntimeError`` that asyncio raises.
+        """
+        handle = asyncio.Handle(callback, arguments, self, context)
+        if not self._closed:
+            self._ready.append(handle)
+            self._write_to_self()
         return handle
 
     def _run_once(self) -> None:
@@ -173,8 +196,11 @@ class Loop(asyncio.SelectorEventLoop):
                 self._poll_s = time.monotonic() + FRESH_S
             elif not (handle := ready.popleft())._cancelled:
                 handle._run()
-        if ready:  # such as the message that cancels an abandoned statement, which must not wait for the next call
+        # The message that cancels an abandoned statement must not wait for the next call.
+        rounds = 0
+        while ready and rounds < _LAST_ROUNDS_MAX:
             super()._run_once()  # type: ignore[misc]  # see above
+            rounds += 1
         self.stop()
 
     def _interrupt(self, thrown: BaseException) -> None:

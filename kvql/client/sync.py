@@ -433,7 +433,14 @@ def _connected(connect: Callable[[], Coroutine[Any, Any, Transport]], take: Call
     """Connect in a new event loop, and pass both to ``take``."""
     from kvql.client.event_loop import Loop
 
-    loop = Loop()
+    loop: Loop | None = None
+    try:
+        with Shield(lambda: None):  # asyncio's finalizer would print an error for a half-built loop
+            loop = Loop()
+    except BaseException:
+        if loop is not None:
+            loop.close()
+        raise
     with loop.shield:
         try:
             return take(loop(connect()), loop)

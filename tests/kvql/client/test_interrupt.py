@@ -7,7 +7,9 @@ A trace function raises the signal just before a given line runs, so each run ca
 from __future__ import annotations
 
 import gc
+import os
 import signal
+import socket
 import sys
 import threading
 from collections.abc import Callable, Iterator
@@ -19,6 +21,7 @@ import pytest
 import kvql
 from kvql import ast
 from kvql.client import connect
+from kvql.client.event_loop import Loop
 from kvql.client.shield import Shield
 from kvql.client.sync import Client
 from tests.repetitions import enough
@@ -229,6 +232,39 @@ def test_a_second_interrupt_does_not_wait_for_the_server(faulty: Any) -> None:
     finally:
         signal.setitimer(signal.ITIMER_REAL, 0)
         signal.signal(signal.SIGALRM, before)
+
+
+def test_an_interrupted_connect_logs_nothing(client: Client, caplog: pytest.LogCaptureFixture) -> None:
+    """gRPC reports the end of the attempt to whichever event loop runs next, after its own has been closed."""
+    accepted = []
+
+    def interrupt(listener: socket.socket) -> None:
+        accepted.append(listener.accept()[0])
+        os.kill(os.getpid(), signal.SIGALRM)
+
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        for _ in range(5):
+            threading.Thread(target=interrupt, args=[listener]).start()
+            with pytest.raises(_Pressed):
+                kvql.connect(f"kvql://ann@127.0.0.1:{listener.getsockname()[1]}", password="word", insecure=True)
+            accepted.pop().close()
+            client.run("SELECT 1")
+    assert not [record for record in caplog.records if record.name == "asyncio"]
+
+
+def test_an_interrupt_leaves_no_half_built_event_loop(client: Client, monkeypatch: pytest.MonkeyPatch) -> None:
+    loops = []
+    initialize = Loop.__init__
+
+    def interrupted(loop: Loop) -> None:
+        loops.append(loop)
+        signal.raise_signal(signal.SIGALRM)
+        initialize(loop)
+
+    monkeypatch.setattr(Loop, "__init__", interrupted)
+    with socket.create_server(("127.0.0.1", 0)) as listener, pytest.raises(_Pressed):
+        kvql.connect(f"kvql://ann@127.0.0.1:{listener.getsockname()[1]}", password="word", insecure=True)
+    assert [loop.is_closed() for loop in loops] == [True]
 
 
 def test_signals_during_the_shield_itself() -> None:

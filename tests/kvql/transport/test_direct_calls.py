@@ -172,6 +172,51 @@ def test_ctrl_c_ends_the_wait(con, monkeypatch):
     assert con.execute("GET ?", ["n"]).fetchall() == [("n", 0)], "the late answer reaches nobody"
 
 
+@pytest.mark.parametrize("timeout", [None, WAIT_S], ids=["direct", "general"])
+@pytest.mark.parametrize("by_signal", [True, False], ids=["signal", "injected"])
+def test_an_interrupted_write_is_cancelled_before_the_next_call(con, connect, monkeypatch, timeout, by_signal):
+    loop = con._client._loop
+    select = loop._selector.select
+    is_due = threading.Event()
+    is_cancelled = threading.Event()
+
+    def interrupted_select(timeout_s):
+        events = select(timeout_s)
+        if is_due.is_set():
+            is_due.clear()
+            if not by_signal:
+                raise KeyboardInterrupt  # as if another thread had called PyThreadState_SetAsyncExc
+            signal.raise_signal(signal.SIGINT)
+        return events
+
+    async def note_cancellation(_):
+        is_cancelled.set()
+
+    async def interrupt(_):
+        before_next_request(monkeypatch, note_cancellation)
+        await asyncio.sleep(0.01)  # long enough for the client to doubt that its stream is still open
+        is_due.set()
+        loop.call_soon_threadsafe(lambda: None)
+
+    monkeypatch.setattr(loop._selector, "select", interrupted_select)
+    with connect("admin") as other, other.transaction() as tx:
+        tx.execute("SELECT value FROM main WHERE key = 'n' FOR UPDATE")
+        before_next_request(monkeypatch, interrupt)
+        with pytest.raises(KeyboardInterrupt):
+            con.execute(ADD, [1], timeout=timeout)
+        assert is_cancelled.wait(WAIT_S)
+    assert con.get("n") == 0
+
+
+def test_cancelling_an_idle_connection_spares_the_next_call(con, monkeypatch):
+    monkeypatch.setattr("kvql.transport.wire.FRESH_S", WAIT_S)
+    cancelled = count(monkeypatch, Conversation, "cancel")
+    con.cancel()
+    con.cancel()
+    assert con.execute(ADD, [1]).fetchall() == [(1,)]
+    assert not cancelled
+
+
 def test_another_thread_cancels_a_write_that_waits_for_a_lock(con, connect, monkeypatch):
     adopted = count(monkeypatch, Conversation, "adopt")
 
