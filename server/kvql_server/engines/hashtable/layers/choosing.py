@@ -18,10 +18,10 @@ _WIDE_BYTES: Final = 512
 """With more bytes for each key, twice as many are merged: to copy such pairs costs more than to search the levels."""
 SMALL_LAYERS: Final = 8
 """The number of small layers of similar size that become one."""
-DEAD_SHARE: Final = 1 / 3
+DEAD_SHARE: Final = 0.45
 TIGHT_SHARE: Final = 1 / 32
 """The share of dead bytes from which a layer is rewritten: usually, and on a disk that is nearly full."""
-_URGENT_SHARE: Final = 1 / 2
+_URGENT_SHARE: Final = 0.6
 _SMALL_BYTES: Final = 16 << 10
 """All levels or layers up to this size count as similar, and fewer dead bytes cause no merge."""
 
