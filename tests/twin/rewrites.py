@@ -20,7 +20,8 @@ _SUBTRACTION: Final = (
 )
 _PRODUCT: Final = "CASE WHEN abs({0}::numeric * {1}::numeric) < 2e-324 THEN 0::float8 * {0} * {1} ELSE {0} * {1} END"
 _RECORDS: Final = (None, '{"a": 1, "b": 2}', '{"a": 3, "b": 0}')
-"""Stand-ins for the argument of ``json_to_record``, which rejects most of the usual documents."""
+"""Stand-ins for the argument of a function that accepts only objects, and so rejects most of the usual documents."""
+_NEEDS_OBJECT: Final = re.compile("_to_record|_each|_object_keys")
 
 
 def readings(statement: Sql, refusal: Answer) -> Iterator[tuple[intended.Entry, list[Sql]]]:
@@ -52,7 +53,7 @@ def readings(statement: Sql, refusal: Answer) -> Iterator[tuple[intended.Entry, 
         for node in dict.fromkeys(tree.walk(statement)):
             if others := _stand_ins(node.type):
                 yield intended.UNNEEDED, [tree.rewritten(statement, {node: other}) for other in others]
-            if node.type in ("json", "jsonb") and "_to_record" in " ".join(tree.labels(statement)):
+            if node.type in ("json", "jsonb") and _NEEDS_OBJECT.search(" ".join(tree.labels(statement))):
                 records = [Constant(type=node.type, values=(text,)) for text in _RECORDS]
                 yield intended.UNNEEDED, [tree.rewritten(statement, {node: other}) for other in records]
 
