@@ -264,7 +264,12 @@ function narrowing(commit) {
     el("button", { title, onclick: () => narrow(what, label, condition) }, el("span.cut", label));
   const same = ([column, name]) =>
     commit[column] &&
-    button(column, `${name}: ${commit[column]}`, `${column} = ${literal(commit[column])}`, `Show only commits with this ${name}`);
+    button(
+      column,
+      `${name}: ${commit[column]}`,
+      `${column} = ${literal(commit[column])}`,
+      `Show only commits with this ${name}`,
+    );
   const { revision } = commit;
   return el(
     "div.tools.origin",
