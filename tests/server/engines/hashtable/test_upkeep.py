@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import itertools
 import os
 from collections.abc import Callable, Iterator
 from contextlib import closing
@@ -10,6 +9,7 @@ from pathlib import Path
 
 import pytest
 from kvql_server.engines.base import Clear, Delete, Put, PutRun, Transaction
+from kvql_server.engines.disk.files import write_all
 from kvql_server.engines.hashtable.layers import writer
 from kvql_server.engines.hashtable.store import EXPIRE_STEP, FEW_STEPS, FORGET_STEP, FREE_STEP, UPKEEP_STEPS
 from kvql_server.engines.hashtable.upkeep import rules
@@ -125,8 +125,8 @@ def test_a_long_log_is_replaced_when_the_store_is_closed(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, fails: bool
 ) -> None:
     if fails:
-        numbers = itertools.count()
-        monkeypatch.setattr(writer, "crc32", lambda *data: next(numbers))
+        # The disk stores zeros instead of the layer, which the writer notices when it reads the file back.
+        monkeypatch.setattr(writer, "write_all", lambda file, data, at: write_all(file, bytes(len(data)), at))
     with kvql.connect(tmp_path / "store", autocommit=True) as connection:
         connection.executemany("UPSERT ? ?", [(f"k{n % 7}", "x" * 1_000) for n in range(200)])
     assert any(name.startswith("layer-") for name in os.listdir(tmp_path / "store")) != fails
