@@ -137,16 +137,19 @@ def _loop(random: Random, field: str) -> tuple[str, str, list[Path]]:
     inside = _paths(array.items.shape)
     tested = random.choice([one for one in inside if one.shape in (int, str) and not one.wild])
     name, constant = tested.text("i"), _CONSTANTS[tested.shape]
+    is_subscript = bool(tested.steps) and type(tested.steps[-1]) is int
+    is_null = f". == null and ($item | is_sql_null({tested.places}))" if is_subscript else ". == null"
     tests = [
         ("", "true"),
         (f" WHEN {name} = {constant}", f". == {constant}"),
         (f" WHEN {name} <> {constant}", f"known(. != {constant})"),
-        (f" WHEN {name} IS NULL", ". == null"),
+        (f" WHEN {name} IS NULL", is_null),
     ]
     if tested.shape is int:
         tests += [(f" WHEN {name} > $n", "above($n)"), (f" WHEN {name} = @n", "known(. == $old.n)")]
     when, test = random.choice(tests)
-    return f"FOR i IN {array.text()}{when} END", f"({array.items.places} | select({tested.value} | {test}))", inside
+    items = f"({array.items.places} | select(. as $item | {tested.value} | {test}))"
+    return f"FOR i IN {array.text()}{when} END", items, inside
 
 
 def _assignment(random: Random, field: str) -> tuple[str, str]:

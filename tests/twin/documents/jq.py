@@ -19,6 +19,9 @@ INTENDED = {
         def known(f): if . == null then null else f end;
         def among($x): known(if any(.[]; . == $x) then true elif any(.[]; . == null) then null else false end);
     """,
+    "on the PostgreSQL port, a subscript returns JSON null, which isn't NULL": """
+        def is_sql_null(places): ($on_port | not) or isempty(places);
+    """,
     "values of different types have no order": 'def above($n): type == "number" and . > $n;',
     "null in a patch removes the field (RFC 7396); jq's * stores it": """
         def patched($patch):

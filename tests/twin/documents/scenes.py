@@ -94,7 +94,8 @@ class Scene:
             f"(.[{at}] | map(.n as $n | .t as $t | .documents | [.[] | try [{task.program}] catch null]))"
             for at, (task, _) in enumerate(self._tasks)
         ]
-        answers = jq.run("".join(jq.INTENDED.values()) + ", ".join(programs), inputs)
+        definitions = f"{json.dumps(self._road.is_postgres)} as $on_port | {''.join(jq.INTENDED.values())}"
+        answers = jq.run(definitions + ", ".join(programs), inputs)
         for (task, checks), given, answered in zip(self._tasks, inputs, answers, strict=True):
             for check, one, results in zip(checks, given, answered, strict=True):
                 before, error = one["documents"], outcomes[check.at]["error"]
