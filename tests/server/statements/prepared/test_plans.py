@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import gc
+import pkgutil
 import sys
 from collections import deque
 from contextlib import suppress
@@ -17,7 +18,7 @@ from kvql_server.request.work import Work
 from kvql_server.sql.operators import stopping, tables
 from kvql_server.sql.operators.batches import Batch
 from kvql_server.sql.planning import implied, queries
-from kvql_server.statements.prepared import plan_cache, policy
+from kvql_server.statements.prepared import plan_cache, plan_state, policy
 from kvql_server.transaction import Transaction
 from msgspec.structs import replace
 
@@ -123,6 +124,40 @@ def test_a_plan_with_state_of_an_unknown_class_is_not_kept(con, plannings, monke
         plannings.clear()
         assert ask(con, QUERIES[2], number) == [(number,)]
         assert plannings
+
+
+@pytest.mark.parametrize("name", sorted(plan_state._UNCHANGED))
+def test_each_class_that_needs_no_saving_is_listed_under_its_current_name(name):
+    """An outdated name raises no error, but every query that uses the class is planned again each time."""
+    is_standard = name.partition(".")[0] in sys.stdlib_module_names
+    full_name = name if is_standard else f"kvql_server.{name}"
+    listed = pkgutil.resolve_name(full_name)
+    assert f"{listed.__module__}.{listed.__name__}" == full_name
+
+
+@pytest.mark.filterwarnings("ignore::kvql.DoubtWarning")
+@pytest.mark.parametrize(
+    ("text", "has_notice"),
+    [
+        ("SELECT key FROM docs WHERE zip = ? + 5200", True),
+        ("SELECT key FROM docs WHERE n = ?", False),
+        ("SELECT a.key FROM docs a JOIN docs b ON a.zip = b.n + ?", True),
+        ("SELECT (n + ?) / 100 FROM docs", True),
+    ],
+)
+def test_a_plan_on_untyped_fields_is_kept_and_repeats_its_notice(con, plannings, text, has_notice):
+    con.executescript("""CREATE NAMESPACE docs; INSERT INTO docs (key, value) VALUES ('a', {"zip": "05201", "n": 1})""")
+
+    def notices(number):
+        cursor = con.execute(text, [number])
+        cursor.fetchall()
+        return [notice.message for notice in cursor.notices if notice.reason]
+
+    expected = [notices(number) for number in (1, 2)]
+    plannings.clear()
+    assert [notices(number) for number in (1, 2)] == expected
+    assert not plannings
+    assert bool(expected[0]) == has_notice
 
 
 @pytest.mark.parametrize("text", QUERIES)
