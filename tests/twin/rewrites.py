@@ -53,6 +53,9 @@ def readings(statement: Sql, refusal: Answer) -> Iterator[tuple[intended.Entry, 
         for node in dict.fromkeys(tree.walk(statement)):
             if others := _stand_ins(node.type):
                 yield intended.UNNEEDED, [tree.rewritten(statement, {node: other}) for other in others]
+                if call := re.match(r"(\w+)\(", node.label):  # in RETURNING, a call also names its column
+                    named = [sql("(SELECT ", other, f' AS "{call[1]}")') for other in others]
+                    yield intended.UNNEEDED, [tree.rewritten(statement, {node: other}) for other in named]
             if node.type in ("json", "jsonb") and _NEEDS_OBJECT.search(" ".join(tree.labels(statement))):
                 records = [Constant(type=node.type, values=(text,)) for text in _RECORDS]
                 yield intended.UNNEEDED, [tree.rewritten(statement, {node: other}) for other in records]
@@ -102,6 +105,15 @@ def with_wide_index(statement: Sql) -> Sql:
         return statement
     keys = [node for node in tree.walk(statement) if re.fullmatch(r'\([\w"]+ \+ 1\)', str(node))]
     return tree.rewritten(statement, {key: sql(str(key).removesuffix(")"), "::int8)") for key in keys})
+
+
+def with_reversed_rows(statement: Sql) -> Sql:
+    """Reverse the VALUES of an INSERT … ON CONFLICT DO UPDATE. Return any other statement itself."""
+    if "DO UPDATE" not in tree.labels(statement):
+        return statement
+    lists = [node.parts[-1] for node in tree.walk(statement) if node.parts[-2:-1] == ("VALUES ",)]
+    changes = {rows: replace(rows, parts=rows.parts[::-1]) for rows in lists if isinstance(rows, Sql)}
+    return tree.rewritten(statement, {**changes})
 
 
 def with_hidden_any(statement: Sql) -> Sql:

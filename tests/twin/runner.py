@@ -297,6 +297,8 @@ class Runner:
         """Return the intended difference that other statements on PostgreSQL show to be the cause."""
         if difference.expected.error == "23505" and self._is_unique_at_end(case, difference):
             return intended.UNIQUE_AT_END
+        if difference.expected.error == "23505" and self._is_unique_in_reverse(case):
+            return intended.UNIQUE_AT_END
         if difference.aspect.startswith("23503 insert") and self._is_checked_again(case, difference):
             return intended.UNCHANGED_KEY
         if difference.aspect.startswith("23503 update or delete") and self._is_freed_by_other_key(case, difference):
@@ -443,6 +445,17 @@ class Runner:
             self.theirs.ask(f"UPDATE pg_index SET indisunique = false WHERE indrelid = '\"{table}\"'::regclass{only}")
             copying.append(f'INSERT INTO "copy of {table}" SELECT * FROM "{table}"')
         return self._agrees_before(case, copying)
+
+    def _is_unique_in_reverse(self, case: Case) -> bool:
+        """Return whether PostgreSQL has KVQL's outcome if an upsert's rows come in the opposite order. This covers a
+        temporary duplicate in the index that ON CONFLICT uses, which ``_is_unique_at_end`` can't disable."""
+        statement = rewrites.with_reversed_rows(case.sql)
+        if statement is case.sql or case.executions > 1:
+            return False
+        self._refresh()
+        case = replace(case, is_undone=True)
+        expected = self.theirs.run(replace(case, sql=statement))
+        return not expected.has_failed and compare.difference(case, expected, self.ours.run(case)) is None
 
     def _has_lost_sort_key(self, case: Case) -> bool:
         """Return whether PostgreSQL has KVQL's answer once its planner cannot look into WHERE. Version 15 does not sort

@@ -17,7 +17,7 @@ from tests.twin.expressions import EXISTING
 from tests.twin.model import Case
 from tests.twin.roads import doors
 from tests.twin.runner import REFUSED_SHARE_MAX, Runner
-from tests.twin.tree import Trait, sql
+from tests.twin.tree import Trait, listed, sql
 
 pytestmark = pytest.mark.long
 SEED = 1
@@ -229,6 +229,36 @@ def test_a_duplicate_is_also_judged_beside_on_conflict(postgres, monkeypatch, va
     runner = Runner(theirs, other)
     runner.play([Case(sql(table), "setup", changes=True), Case(sql(insert), "writes", changes=True)])
     assert runner.results.intended[intended.UNIQUE_AT_END] == is_excused
+
+
+@pytest.mark.parametrize(("planted", "is_excused"), [("t.next", True), ("t.next + 1", False)])
+def test_a_duplicate_in_the_conflict_column_is_excused_only_for_its_order(
+    postgres, ours, monkeypatch, planted, is_excused
+):
+    ask = ours.ask
+    monkeypatch.setattr(ours, "ask", lambda text, *more: ask(text.replace("t.next", planted), *more))
+    table = "CREATE TABLE t (n int UNIQUE, next int); INSERT INTO t VALUES (1, 2), (2, 3)"
+    rows = sql("VALUES ", listed(["(1)", "(2)"]))
+    insert = sql("INSERT INTO t (n) ", rows, sql(" ON CONFLICT (n) DO UPDATE SET n = t.next", label="DO UPDATE"))
+    upsert = Case(insert, "writes", probes=("SELECT * FROM t",), changes=True)
+    runner = Runner(postgres[0], ours, shrinks_scripts=False)
+    runner.play([Case(sql(table), "setup", changes=True), upsert])
+    assert runner.results.intended[intended.UNIQUE_AT_END] == is_excused
+    assert bool(runner.results.of(Verdict.FORBIDDEN)) != is_excused
+
+
+@pytest.mark.parametrize(("rows", "is_excused"), [(0, True), (1, False)])
+def test_an_error_in_returning_is_excused_only_without_rows(postgres, monkeypatch, rows, is_excused):
+    theirs, other = postgres
+    ask = other.ask
+    monkeypatch.setattr(other, "ask", lambda text, *more: ask(text.replace("'a', -1", "'a', 0"), *more))
+    call = sql("get_byte('a', -1)", type="int4", label="get_byte(bytea, int4)")
+    setup = Case(sql(f"CREATE TABLE t AS SELECT generate_series(1, {rows}) AS n"), "setup", changes=True)
+    update = Case(sql("UPDATE t SET n = 2 RETURNING ", call), "writes", changes=True)
+    runner = Runner(theirs, other, shrinks_scripts=False)
+    runner.play([setup, update])
+    assert [*runner.results.intended] == ([intended.UNNEEDED] if is_excused else [])
+    assert bool(runner.results.of(Verdict.FORBIDDEN)) != is_excused
 
 
 @pytest.mark.parametrize(("value", "is_excused"), [("parent", True), ("8", False)])
