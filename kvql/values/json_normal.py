@@ -20,6 +20,7 @@ IMPORT_AFTER: Final = 2_000
 """The number of texts after which msgspec is imported. Importing it takes as long as reading so many texts without
 it."""
 _SCALARS: Final = frozenset({str, int, float, bool, type(None)})
+_FLAT: Final = _SCALARS - {float}
 _NAMES: Final = frozenset({str})
 _pieces: Any = json.JSONEncoder(ensure_ascii=False, allow_nan=False, check_circular=False).iterencode
 if _make := getattr(json.encoder, "c_make_encoder", None):  # ``iterencode`` would call it again for each value
@@ -86,11 +87,13 @@ class Reader:
         """Return the JSON text of a dict of strings, 64-bit integers, booleans and None, or else None.
 
         msgspec writes these in the same way as ``json``, which isn't true of floats."""
-        for name, item in value.items():
-            kind = type(item)
-            is_simple = kind is str or (kind is int and abs(item) <= INTEGER_MAX) or kind is bool or item is None
-            if not is_simple or type(name) is not str:
-                return None
+        kinds = set(map(type, value.values()))
+        if not (kinds <= _FLAT and _NAMES.issuperset(map(type, value))):
+            return None
+        if int in kinds:
+            for item in value.values():
+                if type(item) is int and abs(item) > INTEGER_MAX:
+                    return None
         codec = self._codec or self._load(0)
         if codec is None:
             return None

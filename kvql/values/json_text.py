@@ -72,7 +72,7 @@ class Json:
     @classmethod
     def dump(cls, value: Any) -> Json:
         """Convert a dict or list into JSON. Dates and times in it become texts in ISO 8601, times in UTC."""
-        if not isinstance(value, dict | list | tuple):
+        if not isinstance(value, (dict, list, tuple)):  # a union would be built again in every call
             raise errors.error(errors.BAD_CAST, "a JSON value must be an object or an array")
         try:
             return cls(json_normal.of_value(value) or _dumps(value))

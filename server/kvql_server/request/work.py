@@ -69,102 +69,70 @@ class Work:
     before any part of the result is sent.
     """
 
-    __slots__ = (
-        "_deadline_s",
-        "_end_s",
-        "_is_new",
-        "arrived_s",
-        "begun_s",
-        "binding",
-        "cancelled",
-        "computed_s",
-        "discarded",
-        "fingerprint",
-        "freshness",
-        "held",
-        "is_done",
-        "limit_s",
-        "misspelling",
-        "on_cancel",
-        "on_commit",
-        "on_result",
-        "on_wait",
-        "page_limit_s",
-        "pairs_expected",
-        "pairs_read",
-        "reply_bytes_max",
-        "request",
-        "revision",
-        "scheduler",
-        "spilled",
-        "standby",
-        "user",
-        "waited_ms",
-        "why",
-    )  # fmt: skip
+    # Most requests change none of these, so they are class attributes, which cost a new request nothing.
+    freshness: Freshness | None = None
+    """The state of the connection if the request's reads may lag, or None if they are always exact."""
+    _is_new = True
+    discarded = False
+    """Whether the client does not need the remaining rows of the result."""
+    why: Error | None = None
+    on_cancel: Callable[[], None] | None = None
+    """A function that is called when the request is cancelled, to wake it if it waits. Signal handlers and other
+    threads may call it."""
+    on_commit: Callable[[Changed], None] | None = None
+    """A function that is called after each commit of a statement with BATCHES, unless it was the last one."""
+    on_result: Callable[[Transaction], Awaitable[None]] | None = None
+    """A function that gets the transaction of a statement that has run and commits nothing. A cursor learns from it
+    which rights its rows need."""
+    on_wait: Callable[[], bool] | None = None
+    """A function that is called when the request begins to wait for a lock. It returns False if the request
+    should wait only for firm locks."""
+    request: pb.Request | None = None
+    """The statement that is being carried out, or None if the request still waits. A request with a text can
+    contain several statements."""
+    misspelling: Misspelling | None = None
+    """A probable typo in that statement. It outlives the attempt that found it, because it is reported whether
+    the statement succeeds or fails."""
+    fingerprint: bytes | None = None
+    """The fingerprint of ``request`` in the plan cache, once it has been computed."""
+    binding: Binding | None = None
+    """Set if the request came as a call of a prepared statement."""
+    waited_ms = 0
+    """For a repeated POP … WAIT, the part of its wait that has passed before it arrived."""
+    page_limit_s = 0.0
+    """For an export, the time that each page of pairs may take. Otherwise 0."""
+    reply_bytes_max: int | None = None
+    """The maximum size, in bytes, of a result that must fit into one message; otherwise None. Writes check it
+    before they commit."""
+    standby: tuple[Scheduler, Account] | None = None
+    """The arguments of ``share`` for a short request, in case it turns out to be long."""
+    user = ""
+    """The user who sent the request. Each user has one thread, for work that would block other requests for
+    long."""
+    pairs_read = pairs_expected = spilled = 0
+    """For progress: the pairs that the last large scan has read and will read, and the bytes in temporary files."""
+    computed_s = 0.0
+    """The CPU time, in seconds, that the request has spent on rows so far. The module ``time_slices`` uses it to
+    decide how many rows to compute at a time."""
 
     def __init__(self, limit_s: float, deadline_ms: int = 0) -> None:
         self.begun_s = now_s = time.monotonic()
         self.arrived_s = now_s
         """A time at which the client had already sent the request. An exact read sees all earlier commits."""
-        self.freshness: Freshness | None = None
-        """The state of the connection if the request's reads may lag, or None if they are always exact."""
         self._end_s = end_s = now_s + deadline_ms / 1000 if deadline_ms else math.inf
         self._deadline_s = min(end_s, now_s + limit_s) if deadline_ms else now_s + limit_s
-        self._is_new = True
         self.limit_s = limit_s
         self.cancelled = False
-        self.discarded = False
-        """Whether the client does not need the remaining rows of the result."""
         self.is_done = False
         """Whether the statement has committed a write, and only its rows are not sent yet. Then it cannot be cancelled,
         because the client could repeat the write."""
-        self.why: Error | None = None
-        self.on_cancel: Callable[[], None] | None = None
-        """A function that is called when the request is cancelled, to wake it if it waits. Signal handlers and other
-        threads may call it."""
-        self.on_commit: Callable[[Changed], None] | None = None
-        """A function that is called after each commit of a statement with BATCHES, unless it was the last one."""
-        self.on_result: Callable[[Transaction], Awaitable[None]] | None = None
-        """A function that gets the transaction of a statement that has run and commits nothing. A cursor learns from it
-        which rights its rows need."""
-        self.on_wait: Callable[[], bool] | None = None
-        """A function that is called when the request begins to wait for a lock. It returns False if the request
-        should wait only for firm locks."""
-        self.request: pb.Request | None = None
-        """The statement that is being carried out, or None if the request still waits. A request with a text can
-        contain several statements."""
-        self.misspelling: Misspelling | None = None
-        """A probable typo in that statement. It outlives the attempt that found it, because it is reported whether
-        the statement succeeds or fails."""
-        self.fingerprint: bytes | None = None
-        """The fingerprint of ``request`` in the plan cache, once it has been computed."""
-        self.binding: Binding | None = None
-        """Set if the request came as a call of a prepared statement."""
-        self.waited_ms = 0
-        """For a repeated POP … WAIT, the part of its wait that has passed before it arrived."""
-        self.page_limit_s = 0.0
-        """For an export, the time that each page of pairs may take. Otherwise 0."""
         self.revision = 0
-        self.reply_bytes_max: int | None = None
-        """The maximum size, in bytes, of a result that must fit into one message; otherwise None. Writes check it
-        before they commit."""
         self.scheduler: Scheduler | None = None
         """The scheduler that decides when a long request must let others run. None for short requests, and in a store
         that only this program uses."""
-        self.standby: tuple[Scheduler, Account] | None = None
-        """The arguments of ``share`` for a short request, in case it turns out to be long."""
-        self.user = ""
-        """The user who sent the request. Each user has one thread, for work that would block other requests for
-        long."""
         self.held: Held | None = None
         """Counts the memory that the request holds for its user. None for short requests, and in a store without a
         server."""
-        self.pairs_read = self.pairs_expected = self.spilled = 0
-        """For progress: the pairs that the last large scan has read and will read, and the bytes in temporary files."""
-        self.computed_s = 0.0
-        """The CPU time, in seconds, that the request has spent on rows so far. The module ``time_slices`` uses it to
-        decide how many rows to compute at a time."""
 
     def share(self, scheduler: Scheduler, account: Account) -> None:
         """Let the request share the server with others: let them run in between, and count its memory. Then call

@@ -54,6 +54,8 @@ class OsFile:
         parts: list[bytes] = []
         try:
             while length > 0 and (part := native.read_at(self._fd, length, offset)):
+                if len(part) == length and not parts:
+                    return part
                 parts.append(part)
                 offset += len(part)
                 length -= len(part)

@@ -54,8 +54,6 @@ _ACTIONS: Final = pb.TransactionCommand
 class _Work(Work):
     """Counts as a short request, which waits for no turn, until it has run for as long as one."""
 
-    __slots__ = ()
-
     async def turn(self) -> None:
         if self.cancelled or monotonic() > self.begun_s + TURN_S:
             await super().turn()

@@ -234,8 +234,6 @@ class ShortCommands:
 class _ShortWork(Work):
     """Ends a command as soon as it needs a thread, much time or much memory."""
 
-    __slots__ = ("_account", "bytes", "ends_s", "turns")
-
     def __init__(self, account: Account) -> None:
         super().__init__(math.inf)
         self._account = account
