@@ -27,7 +27,7 @@ from kvql.values.sql_types import OF_STORED, SQL_TYPES, SqlType, find, named, sp
 from kvql_server.sql.expressions.library import types
 from kvql_server.sql.expressions.library.environment import Rules
 from kvql_server.sql.expressions.library.operand_types import ANY_TYPE, OperandType, of_type
-from kvql_server.sql.expressions.plain_columns import family_of
+from kvql_server.sql.expressions.plain_columns import compare_as_stored, family_of
 
 _HOLD_ANY_VALUE: Final = ("any", "text", "varchar", "json", "jsonb")
 _REAL_BITS_MAX: Final = 24
@@ -86,6 +86,15 @@ class Cast(NamedTuple):
         """Whether the operand has exactly the target type already. PostgreSQL removes such a cast."""
         return self.source.sql == self.target and not self.is_try
 
+    def is_absorbed_by(self, final: SqlType) -> bool:
+        """Return whether a later conversion to ``final`` gives the same values with and without this cast."""
+        is_same_type = self.target.name == final.name or compare_as_stored(of_type(self.target), of_type(final))
+        if is_same_type and self.target.arguments in ((), final.arguments):
+            return not self.is_try
+        if _is_string(final) and not _is_string(self.target):
+            return self.is_transparent or self.is_redundant  # '007'::numeric keeps the number, but not its spelling
+        return self.keeps_all_values
+
     @property
     def can_fail(self) -> bool:
         """Whether some value of the operand makes the cast raise an error."""
@@ -134,6 +143,10 @@ def is_tie(scale: int, value: Any) -> bool:
         return abs(shifted - shifted.to_integral_value()) > _NEARLY_HALF
     except (ArithmeticError, TypeError):  # NULL, NaN or not a number at all
         return False
+
+
+def _is_string(sql: SqlType) -> bool:
+    return (sql.element or sql).category == "S"
 
 
 def _is_lossless(source: OperandType, target: SqlType) -> bool:

@@ -32,6 +32,52 @@ def test_old_values_follow_a_cast(store: Store) -> None:
     assert store(f"{undo}; SELECT total FROM orders WHERE id = 1") == [("9.99",)]
 
 
+@pytest.mark.parametrize(
+    ("old", "value", "new"),
+    [
+        ("numeric", "10.56", "numeric USING n::int"),
+        ("numeric", "10.56", "numeric USING n::numeric(5, 1)"),
+        ("numeric", "10.56", "text USING n::int::text"),
+        ("text", "'abcdef'", "text USING n::varchar(2)"),
+        ("text", "'007'", "text USING n::numeric::text"),
+        ("text", "'1.5'", "numeric USING n::numeric::int"),
+        ("timestamp", "'2026-01-01 10:00'", "timestamp USING n::date"),
+        ("int", "5", "text USING n::bool"),
+    ],
+)
+def test_a_using_conflicts_if_its_casts_change_values(store: Store, old: str, value: str, new: str) -> None:
+    store(f"CREATE TABLE t (id int PRIMARY KEY, n {old}); INSERT INTO t VALUES (1, {value})")
+    undo = store.happen("DELETE FROM t")
+    store(f"ALTER TABLE t ALTER n TYPE {new}")
+    assert "column n was changed later" in store.first.refusal(undo).message
+
+
+@pytest.mark.parametrize(
+    ("old", "value", "new"),
+    [
+        ("numeric", "10.56", "int USING n::int"),
+        ("numeric", "10.56", "numeric(5, 1) USING n::numeric(5, 1)"),
+        ("numeric", "10.56", "numeric(5, 1) USING n::numeric"),
+        ("numeric", "10.56", "varchar(9) USING n::text"),
+        ("int", "7", "text USING n::bigint::text"),
+        ("text", "'7'", "bigint USING n::int"),
+        ("text", "'7'", "int USING n::numeric::int"),
+        ("text", "'a'", "char USING n::char"),
+        ("text", "'[1]'", "jsonb USING n::json"),
+        ("text", "'a'", "letter USING n::letter"),
+        ("letter", "'a'", "grade USING n::text::grade"),
+        ("letter[]", "'{a}'", "grade[] USING n::text[]::grade[]"),
+    ],
+)
+def test_old_values_follow_casts_that_only_lead_to_the_new_type(store: Store, old: str, value: str, new: str) -> None:
+    store("CREATE TYPE letter AS ENUM ('a'); CREATE TYPE grade AS ENUM ('a', 'b')")
+    store(f"CREATE TABLE t (id int PRIMARY KEY, n {old}); INSERT INTO t VALUES (1, {value}), (2, {value})")
+    undo = store.happen("DELETE FROM t WHERE id = 1")
+    store(f"ALTER TABLE t ALTER n TYPE {new}")
+    restored, converted = store(f"{undo}; SELECT n FROM t ORDER BY id")
+    assert restored == converted
+
+
 @pytest.mark.parametrize("later", [CENTS, DOUBLE])
 def test_an_undone_change_does_not_count_until_it_is_redone(store: Store, later: str) -> None:
     state = store.state()

@@ -18,12 +18,12 @@ from kvql.v1 import kvql_pb2 as pb
 from kvql.values.sql_types import SqlType, named
 from kvql_server.catalog.records import CHECK, FOREIGN_KEY, ON_NULL, Field, Namespace
 from kvql_server.sql.costing import costs
-from kvql_server.sql.expressions import Scope
+from kvql_server.sql.expressions import Builder, Scope, binder
 from kvql_server.sql.expressions.decoding import decoded, tree_of
 from kvql_server.sql.expressions.library.assigning import is_assignable
 from kvql_server.sql.expressions.library.ordering import json_python
 from kvql_server.sql.expressions.scope import type_of_field
-from kvql_server.sql.expressions.trees import without_casts
+from kvql_server.sql.expressions.trees import walk, without_casts
 from kvql_server.statements.admin.tables import column_changes, columns, constraints, fields, formulas, sequences, views
 from kvql_server.statements.admin.tables.schema import INVALID_DEFINITION, Schema, field_of
 
@@ -69,18 +69,29 @@ async def retype(schema: Schema, table: str, actions: Sequence[pb.Alteration]) -
         indexes = {index: index for name in names for index in columns.indexes_on(table, record, name)}
         await columns.build_again(schema, table, indexes)
         await _check_again(schema, table, set(names))
-    scope = Scope(table, record.fields)
-    uncast = [field.number for field, action in zip(old, actions, strict=True) if not _is_cast(scope, field, action)]
+    builder = Builder.of(schema.call, Scope(table, record.fields), schema.transaction.time, places=False)
+    uncast = [
+        field.number
+        for field, action in zip(old, actions, strict=True)
+        if not _is_cast(builder, field, new[field.name], action)
+    ]
     if has_changed or uncast or any(named(one.type).stored is not named(new[one.name].type).stored for one in old):
         await column_changes.follow(schema, table, record.fields, [field.number for field in old], computed=uncast)
 
 
-def _is_cast(scope: Scope, old: Field, action: pb.Alteration) -> bool:
-    """Return whether an action only casts the column's own values."""
+def _is_cast(builder: Builder, old: Field, new: Field, action: pb.Alteration) -> bool:
+    """Return whether an action only casts the column's own values to the new type, which an undo can repeat."""
     if not action.HasField("using"):
         return True
-    node = without_casts(tree_of(action.using), with_sizes=True)
-    return node.op == pb.OP_COLUMN and scope.find(node.parts).declared == old
+    using = tree_of(action.using)
+    operand = without_casts(using, with_sizes=True)
+    if operand.op != pb.OP_COLUMN or builder.scope.find(operand.parts).declared != old:
+        return False
+    typed = binder.preview(builder, using)
+    if typed is None:
+        return False
+    target = named(new.type, new.arguments)
+    return all(node.cast.is_absorbed_by(target) for node in walk([typed], bool) if node.cast is not None)
 
 
 async def _computed(
