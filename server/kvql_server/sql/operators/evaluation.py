@@ -55,7 +55,8 @@ class Evaluator:
         self._context, self._work, self._nodes = context, context.work, nodes
         self.nodes = nodes
         """All expressions, also those that are not used."""
-        self._rules = builder.rules
+        self.rules = builder.rules
+        """The rules for these expressions. Inside a view, they can differ from those of the statement."""
         steps, extra, builder.heavy = builder.steps, builder.extra, False
         self.parts: Bindings = {}
         self.items: list[Item] = [binder.bind(builder, node, self.parts).item for node in nodes]
@@ -112,7 +113,7 @@ class Evaluator:
         if not batch.is_columnar or batch.size < batches.VECTOR_ROWS:
             return None
         if self._terms is None:
-            with self._context.under(self._rules):
+            with self._context.under(self.rules):
                 self._terms = columnar().evaluation.Terms(self._context, self._nodes, self.parts, self.slow)
         return self._terms
 

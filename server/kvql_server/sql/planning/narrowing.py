@@ -189,7 +189,7 @@ def _plain_kind(type: OperandType) -> object:
 
 def narrow(last: Operator, conditions: Sequence[Node]) -> None:
     """Let the scans of a plan leave out pairs, if their rows cannot satisfy conditions on its result."""
-    for origin in [*tracing.origins(last, [one for one in conditions if one.contains in (0, SUBQUERY)])]:
+    for origin in _origins(last, [one for one in conditions if one.contains in (0, SUBQUERY)]):
         scan, way = origin.scan, origin.way
         own = [one for one in origin.nodes if one is not None]
         own = _of_whole_groups(scan, own) if way.is_grouped else own
@@ -202,6 +202,16 @@ def narrow(last: Operator, conditions: Sequence[Node]) -> None:
             access.choose_by_subqueries(origin.claim(), [one for one in own if one.contains])
         if way.joins and not scan.is_whole:
             spread(origin, Narrowed())
+
+
+def _origins(last: Operator, conditions: Sequence[Node]) -> list[Origin]:
+    """Trace conditions back to the scans. A table with an expression index also gets those on computed columns."""
+    found = {origin.scan: origin for origin in tracing.origins(last, conditions)}
+    if any(map(access.has_formulas, last.context.scans)):
+        for origin in tracing.origins(last, conditions, inlines=True):
+            if access.has_formulas(origin.scan):
+                found[origin.scan] = origin
+    return list(found.values())
 
 
 def part_read(last: Operator, conditions: Sequence[Node]) -> float:

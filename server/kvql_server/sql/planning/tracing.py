@@ -7,13 +7,15 @@ others. So a query that needs only some values can narrow the scan.
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Mapping, Sequence
+from itertools import islice
+from typing import Final
 
 from kvql.support.records import NamedTuple
 from kvql.values import Type
 from kvql_server.sql.expressions import binder
 from kvql_server.sql.expressions.library.environment import OWN
-from kvql_server.sql.expressions.plain_columns import compare_as_stored
-from kvql_server.sql.expressions.trees import SUBQUERY, VOLATILE, Node, Nodes, Slot, rebuilt
+from kvql_server.sql.expressions.plain_columns import compare_as_stored, family_of
+from kvql_server.sql.expressions.trees import SUBQUERY, VOLATILE, Node, Nodes, Slot, rebuilt, walk
 from kvql_server.sql.operators.aggregation import Aggregate
 from kvql_server.sql.operators.base import Operator
 from kvql_server.sql.operators.joins import HashJoin, Join
@@ -25,6 +27,8 @@ from kvql_server.sql.operators.windows import Window
 
 Traced = Sequence[Node | None]
 """Expressions at some point of a plan. One that cannot be followed so far is None."""
+_INLINED_MAX: Final = 2000
+"""The most nodes that inlining may produce. Each of several nested views can double the size of an expression."""
 
 
 class Way(NamedTuple):
@@ -66,9 +70,12 @@ class Origin(NamedTuple):
         return self.scan
 
 
-def origins(last: Operator, nodes: Sequence[Node]) -> Iterator[Origin]:
-    """Yield each scan to which one of the expressions leads."""
-    for source, found, way in _sources(last, nodes):
+def origins(last: Operator, nodes: Sequence[Node], *, inlines: bool = False) -> Iterator[Origin]:
+    """Yield each scan to which one of the expressions leads.
+
+    With ``inlines``, a computed column is replaced with its expression, so ``qty = 5`` can become ``s::int = 5``. Use
+    such a result only to choose an index. Computing it could fail for a row that the plan filters out."""
+    for source, found, way in _sources(last, nodes, inlines=inlines):
         if isinstance(source, Scan) and not (way.is_grouped and source.pushed is not None):
             own = _within(found, {source.keys, source.entries})
             if any(own):
@@ -79,13 +86,15 @@ def origins_of(last: Operator, slots: Sequence[Slot]) -> Iterator[Origin]:
     return origins(last, [last.context.nodes.of_slot(slot) for slot in slots])
 
 
-def _sources(last: Operator, nodes: Traced) -> Iterator[tuple[Operator, Traced, Way]]:
+def _sources(last: Operator, nodes: Traced, *, inlines: bool = False) -> Iterator[tuple[Operator, Traced, Way]]:
     waiting = [(last, nodes, Way())]
     while waiting:
         operator, found, way = waiting.pop()
         if not operator.inputs:
             yield operator, found, way
         elif any(found):
+            if inlines and isinstance(operator, Compute):
+                found = _inlined(operator, found)
             waiting += reversed([*_inputs(operator, found, way)])
 
 
@@ -131,6 +140,26 @@ def _within(nodes: Traced, slots: Collection[Slot]) -> Traced:
 def _replaced(operator: Operator, nodes: Traced, sources: Mapping[Slot, Node]) -> Traced:
     made = operator.context.nodes
     return [node if node is None or node.slots.isdisjoint(sources) else as_read(made, sources, node) for node in nodes]
+
+
+def _inlined(compute: Compute, nodes: Traced) -> Traced:
+    """Replace the integer and string columns that an operator computes with their expressions.
+
+    Other types are left alone, because GROUP BY merges values such as 1 and 1.0 that a condition can tell apart."""
+    if compute.evaluator.rules != compute.context.builder.rules:
+        return nodes  # under the current rules, the expressions could have other values
+    expressions = {
+        slot: node
+        for slot, node in zip(compute.added, compute.nodes, strict=True)
+        if node.children and node.slots and not node.contains and family_of(slot.type) in ("int8", "text")
+    }
+
+    def inline(root: Node) -> Node:
+        inlined = rebuilt(root, bool, lambda node: expressions.get(node.plain, node) if node.plain else node)
+        is_too_large = any(islice(walk([inlined], bool), _INLINED_MAX, None))
+        return root if is_too_large else inlined
+
+    return [inline(node) if node and not node.contains else node for node in nodes]
 
 
 def _of_side(operator: Operator, added: Sequence[Slot], side: Side, nodes: Traced) -> Traced:
