@@ -6,20 +6,17 @@ The plan keeps its filter and its sort. So these choices change no answer, and o
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Any, Final
+from typing import Any
 
 from kvql.language.names import MEMBER
 from kvql.v1 import kvql_pb2 as pb
+from kvql_server.sql.expressions.restrictions import MIRRORED
 from kvql_server.sql.expressions.trees import Node
 from kvql_server.sql.operators.member_tables import Items, MemberTable
 from kvql_server.sql.operators.rows import Compute, Filter, Pass
 from kvql_server.sql.operators.sorting import Sort
 from kvql_server.sql.operators.sources import Scan
 from kvql_server.sql.operators.subqueries import Subquery
-
-_MIRRORED: Final[dict[int, int]] = {
-    pb.OP_EQ: pb.OP_EQ, pb.OP_LT: pb.OP_GT, pb.OP_LE: pb.OP_GE, pb.OP_GT: pb.OP_LT, pb.OP_GE: pb.OP_LE,
-}  # fmt: skip
 
 
 def by_positions(scan: Scan, conditions: Sequence[Node], subqueries: Sequence[tuple[Node, Subquery]]) -> None:
@@ -30,10 +27,10 @@ def by_positions(scan: Scan, conditions: Sequence[Node], subqueries: Sequence[tu
     for condition in conditions:
         op: int = condition.op
         operands = list(condition.children)
-        if op in _MIRRORED and _is_member(scan, operands[-1]):
-            op = _MIRRORED[op]
+        if op in MIRRORED and _is_member(scan, operands[-1]):
+            op = MIRRORED[op]
             operands.reverse()
-        if condition.step.flags or op not in (*_MIRRORED, pb.OP_IN, pb.OP_BETWEEN) or not _is_member(scan, operands[0]):
+        if condition.step.flags or op not in (*MIRRORED, pb.OP_IN, pb.OP_BETWEEN) or not _is_member(scan, operands[0]):
             continue
         values = [_constant(scan, one) for one in operands[1:]]
         if op in (pb.OP_EQ, pb.OP_IN):

@@ -10,6 +10,7 @@ import numpy as np
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.engines.columns.growing import Array
 from kvql_server.request.work import Work
+from kvql_server.sql.expressions.restrictions import MIRRORED
 from kvql_server.sql.vectors.base import Constant
 from kvql_server.sql.vectors.dictionary import FIRST, NULL, TRUE, Words
 from kvql_server.sql.vectors.kernels import Answer, numbers
@@ -21,7 +22,6 @@ TESTS: Final[dict[int, Any]] = {
     pb.OP_EQ: np.equal, pb.OP_NE: np.not_equal, pb.OP_LT: np.less, pb.OP_LE: np.less_equal, pb.OP_GT: np.greater,
     pb.OP_GE: np.greater_equal,
 }  # fmt: skip
-_MIRRORED: Final[dict[int, int]] = {pb.OP_LT: pb.OP_GT, pb.OP_LE: pb.OP_GE, pb.OP_GT: pb.OP_LT, pb.OP_GE: pb.OP_LE}
 _FEW: Final = 8
 
 
@@ -33,7 +33,7 @@ def negated(answer: Answer) -> Answer:
 
 async def compared(op: int, a: Plain, b: Plain, work: Work) -> Answer:
     if isinstance(a, Constant):
-        a, b, op = b, a, _MIRRORED.get(op, op)
+        a, b, op = b, a, MIRRORED.get(op, op)
     if isinstance(a, Coded):
         return await _of_texts(op, a, b, work)
     if not isinstance(a, Typed) or isinstance(b, Coded):
