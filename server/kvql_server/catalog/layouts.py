@@ -35,14 +35,21 @@ class Layouts:
         one, by default today's."""
         return self._computations(field, revision) != self._computations(field, until)
 
+    def cast_since(self, field: Field, revision: int) -> list[ColumnChange]:
+        """Return the changes after a revision that converted a column through other types, oldest first."""
+        changes = self._retypings(field, UNCOMMITTED)[::-1]
+        return [change for change in changes if change.casts and change.step.revision > revision]
+
     def _computations(self, field: Field, revision: int) -> list[ColumnChange]:
-        """Return the changes that had computed the values of a column at a revision, without those that were undone."""
+        return [change for change in self._retypings(field, revision) if change.is_computed]
+
+    def _retypings(self, field: Field, revision: int) -> list[ColumnChange]:
+        """Return the changes of a column's type up to a revision, newest first, without those that were undone."""
         found = []
         for change in reversed(self.changes):
             if change.is_retyped and change.step.number == field.number and change.step.revision <= revision:
                 revision = change.restores or revision
-                if change.is_computed:
-                    found.append(change)
+                found.append(change)
         return found
 
     def fields_at(self, revision: int) -> tuple[Field, ...]:

@@ -239,6 +239,8 @@ class ColumnChange(msgspec.Struct, frozen=True, omit_defaults=True):
     """The JSON text that older rows have in an added column, if its default was a constant."""
     is_computed: bool = False
     """Whether the values were computed for each row: by another default, or by a USING that is more than a cast."""
+    casts: tuple[Field, ...] = ()
+    """The types that a USING of only casts went through, in order, if a direct cast could give another value."""
     is_retyped: bool = False
     restores: int = 0
     """If an undo has retyped the column: the revision whose values it brought back."""

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.server.statements.undoing.twins import Store
+from tests.server.statements.undoing.twins import Store, findings_of
 
 CENTS = "ALTER TABLE orders ALTER total TYPE int USING total * 100"
 DOUBLE = "ALTER TABLE orders ALTER total TYPE numeric(8,2) USING total * 2"
@@ -43,13 +43,53 @@ def test_old_values_follow_a_cast(store: Store) -> None:
         ("text", "'1.5'", "numeric USING n::numeric::int"),
         ("timestamp", "'2026-01-01 10:00'", "timestamp USING n::date"),
         ("int", "5", "text USING n::bool"),
+        ("numeric", "10", "numeric USING n::int"),
+        ("text", "'7'", "numeric USING n::int"),
+        ("text[]", "'{abc}'", "text[] USING n::varchar(2)[]"),
+        ("numeric", "10.46", "numeric USING n::numeric(5, 1); ALTER TABLE t ALTER n TYPE text USING n::int::text"),
     ],
 )
-def test_a_using_conflicts_if_its_casts_change_values(store: Store, old: str, value: str, new: str) -> None:
-    store(f"CREATE TABLE t (id int PRIMARY KEY, n {old}); INSERT INTO t VALUES (1, {value})")
-    undo = store.happen("DELETE FROM t")
+@pytest.mark.parametrize("mistake", ["DELETE FROM t", "UPDATE t SET n = NULL"])
+def test_old_values_follow_casts_that_change_them(store: Store, mistake: str, old: str, value: str, new: str) -> None:
+    store(f"CREATE TABLE t (id int PRIMARY KEY, n {old}); INSERT INTO t VALUES (1, {value}), (2, {value})")
+    undo = store.happen(f"{mistake} WHERE id = 1")
     store(f"ALTER TABLE t ALTER n TYPE {new}")
-    assert "column n was changed later" in store.first.refusal(undo).message
+    restored, converted = store(f"{undo}; SELECT n FROM t ORDER BY id")
+    assert restored == converted
+
+
+ROUND = "ALTER TABLE t ALTER n TYPE numeric USING n::int"
+NUMBERS = "CREATE TABLE t (id int PRIMARY KEY, n numeric); INSERT INTO t VALUES (1, {})"
+
+
+def test_a_wrong_value_that_was_only_cast_is_no_conflict(store: Store) -> None:
+    store(NUMBERS.format(10.56))
+    undo = store.happen("UPDATE t SET n = 17.44")
+    assert store(f"{ROUND}; {undo}; SELECT n FROM t") == [(11,)]
+
+
+def test_an_undone_cast_is_not_repeated(store: Store) -> None:
+    store(NUMBERS.format(10.5) + ", (2, 0.5)")
+    undo = store.happen("DELETE FROM t WHERE id = 1")
+    store(store.happen(ROUND))
+    assert store(f"{undo}; SELECT n FROM t ORDER BY id") == [(10.5,), (0.5,)]
+
+
+def test_an_old_value_that_the_casts_reject_is_a_conflict(store: Store) -> None:
+    store(NUMBERS.format(2**70))
+    undo = store.happen("DELETE FROM t")
+    store(ROUND)
+    assert "out of range" in store.first.refusal(undo).message
+
+
+@pytest.mark.parametrize(("wrong", "merged"), [(17, 11), (17.44, 18)])
+def test_a_counter_is_merged_only_if_the_casts_kept_its_values(store: Store, wrong: float, merged: int) -> None:
+    store(NUMBERS.format(10))
+    undo = store.happen(f"UPDATE t SET n = {wrong}")
+    store(f"{ROUND}; UPDATE t SET n = n + 1")
+    [notice] = findings_of(store.first.result(f"{undo} ON CONFLICT MERGE"))
+    assert ("may still be wrong" in notice.message) == (wrong != 17)
+    assert store("SELECT n FROM t") == [(merged,)]
 
 
 @pytest.mark.parametrize(

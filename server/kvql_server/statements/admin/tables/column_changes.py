@@ -32,15 +32,20 @@ async def follow(
     retyped: Sequence[int] = (),
     *,
     computed: Sequence[int] = (),
+    casts: dict[int, tuple[Field, ...]] | None = None,
     restores: int = 0,
 ) -> None:
     """Let the rows follow the columns of a table, which were ``before`` until its record was just written. New columns
     are NULL. The caller must convert the members of ``retyped`` columns, and build the indexes of changed ones.
-    Those that are ``computed`` get more than a cast. ``restores`` is that of ``ColumnChange``."""
-    changes = [
-        replace(one, is_computed=one.step.number in computed, restores=restores) if one.is_retyped else one
-        for one in layouts.differences(before, (await schema.get(table)).fields, retyped)
-    ]
+    Those that are ``computed`` get more than a cast. ``casts``, which is indexed by column number, and ``restores``
+    are those of ``ColumnChange``."""
+    changes = []
+    for change in layouts.differences(before, (await schema.get(table)).fields, retyped):
+        if change.is_retyped:
+            number = change.step.number
+            types = casts.get(number, ()) if casts else ()
+            change = replace(change, is_computed=number in computed, casts=types, restores=restores)
+        changes.append(change)
     await apply(schema, table, changes)
 
 

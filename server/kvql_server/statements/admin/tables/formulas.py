@@ -178,8 +178,8 @@ def encoded(expression: pb.Expression) -> str:
     return b64encode(expression.SerializeToString(deterministic=True)).decode()
 
 
-def with_cast(expression: pb.Expression, name: str) -> pb.Expression:
-    return encoding.applied(pb.OP_CAST, [expression], name)
+def with_cast(expression: pb.Expression, name: str, sizes: Sequence[int] = ()) -> pb.Expression:
+    return encoding.applied(pb.OP_CAST, [expression, *map(encoding.constant, sizes)], name)
 
 
 def of_column(field: Field) -> pb.Expression:

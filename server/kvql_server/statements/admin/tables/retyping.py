@@ -70,28 +70,39 @@ async def retype(schema: Schema, table: str, actions: Sequence[pb.Alteration]) -
         await columns.build_again(schema, table, indexes)
         await _check_again(schema, table, set(names))
     builder = Builder.of(schema.call, Scope(table, record.fields), schema.transaction.time, places=False)
-    uncast = [
-        field.number
-        for field, action in zip(old, actions, strict=True)
-        if not _is_cast(builder, field, new[field.name], action)
-    ]
-    if has_changed or uncast or any(named(one.type).stored is not named(new[one.name].type).stored for one in old):
-        await column_changes.follow(schema, table, record.fields, [field.number for field in old], computed=uncast)
+    uncast = []
+    casts = {}
+    for field, action in zip(old, actions, strict=True):
+        types = _intermediate_types(builder, field, new[field.name], action)
+        if types is None:
+            uncast.append(field.number)
+        elif types:
+            casts[field.number] = types
+    is_stored_alike = all(named(one.type).stored is named(new[one.name].type).stored for one in old)
+    if has_changed or uncast or casts or not is_stored_alike:
+        numbers = [field.number for field in old]
+        await column_changes.follow(schema, table, record.fields, numbers, computed=uncast, casts=casts)
 
 
-def _is_cast(builder: Builder, old: Field, new: Field, action: pb.Alteration) -> bool:
-    """Return whether an action only casts the column's own values to the new type, which an undo can repeat."""
+def _intermediate_types(builder: Builder, old: Field, new: Field, action: pb.Alteration) -> tuple[Field, ...] | None:
+    """Return the casts that an undo must repeat to convert an earlier value as this action would have done.
+
+    The result is empty if a direct cast to the new type does the same, and None if USING has more than casts."""
     if not action.HasField("using"):
-        return True
+        return ()
     using = tree_of(action.using)
     operand = without_casts(using, with_sizes=True)
     if operand.op != pb.OP_COLUMN or builder.scope.find(operand.parts).declared != old:
-        return False
+        return None
     typed = binder.preview(builder, using)
     if typed is None:
-        return False
-    target = named(new.type, new.arguments)
-    return all(node.cast.is_absorbed_by(target) for node in walk([typed], bool) if node.cast is not None)
+        return ()
+    casts = [node.cast for node in walk([typed], bool) if node.cast is not None]
+    if all(cast.is_absorbed_by(named(new.type, new.arguments)) for cast in casts):
+        return ()
+    # an enum keeps the text of its values, and may be dropped before the undo
+    types = [cast.target for cast in reversed(casts) if not cast.target.has_labels]
+    return tuple([Field("", one.key, one.arguments) for one in types])
 
 
 async def _computed(
