@@ -15,7 +15,7 @@ from kvql_server.sql.expressions import comparands, conditions, doubts, own_orde
 from kvql_server.sql.expressions.constants import Known
 from kvql_server.sql.expressions.items import EVERY, WIDE, Comparison, Item, deepest, malformed
 from kvql_server.sql.expressions.library import arrays, readings, types
-from kvql_server.sql.expressions.library.array_items import of_item
+from kvql_server.sql.expressions.library.array_items import of_item, with_infinities
 from kvql_server.sql.expressions.library.operand_types import FIELD_TYPE, TRUTH_TYPE, of_type
 from kvql_server.sql.expressions.library.ordering import group_key
 from kvql_server.sql.expressions.library.readings import OF_FIELD
@@ -66,6 +66,9 @@ def quantified(builder: Builder, step: pb.Step, operands: list[Item]) -> Item:
     if is_membership and (changing := _changing(builder, among.known, values[0].types)):
         return conditions.in_(builder, pb.Step(op=pb.OP_IN, flags=int(every)), [values[0], *changing])
     listed = readings.listed(among.value, values[0].types) if among.is_constant and among.value is not None else None
+    has_floats = op in _ORDERED and _compares_number_with_floats(builder, values[0], among)
+    if listed and has_floats:
+        listed = with_infinities(listed)
     if listed and is_membership and len(listed) > _LISTED_MAX and _are_exact(builder, values[0], listed):
         builder.is_special, keys = True, builder.bind(frozenset(map(group_key, listed)))
         code = f"among_keys({values[0].code}, {keys}, {None in listed})"
@@ -97,7 +100,19 @@ def quantified(builder: Builder, step: pb.Step, operands: list[Item]) -> Item:
         read = partial(of_item, element)
         items = f"{builder.bind(lambda found: found and [*map(read, found)])}({items})"
         return _loop(builder, comparison, values[0], items, Item(""), every)
+    if has_floats:
+        builder.needs_rows = True
+        items = f"{builder.bind(lambda found: found and with_infinities(found))}({items})"
+        return _loop(builder, comparison, values[0], items, Item(""), every)
     return _loop(builder, comparison, values[0], items, ordered or Item("", type=FIELD_TYPE), every)
+
+
+def _compares_number_with_floats(builder: Builder, value: Item, array: Item) -> bool:
+    """Return whether a number meets the items of a float array under KVQL's own rules, which keep them as JSON."""
+    element = array.type.element
+    if element is None or element.stored is not Type.FLOAT or builder.rules.dialect.resolves_overloads:
+        return False
+    return value.type.only in (Type.INTEGER, Type.DECIMAL, Type.FLOAT)
 
 
 def _item_with_own_order(builder: Builder, op: int, value: Item, array: Item) -> Item | None:

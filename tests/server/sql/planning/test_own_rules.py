@@ -141,3 +141,20 @@ def test_an_array_contains_a_huge_number_in_any_spelling(con, column, index):
         for operator in ("@>", "<@", "&&", "="):
             query = f"SELECT id FROM t WHERE c {operator} [{number}] ORDER BY id"
             assert con.execute(query).fetchall() == [(1,), (2,)], query
+
+
+@pytest.mark.parametrize("type", ["int", "numeric"])
+@pytest.mark.parametrize("comparison", ["< ANY", "> ALL", "= ANY", "<> ALL"])
+@pytest.mark.parametrize("special", ["Infinity", "-Infinity", "NaN"])
+def test_any_compares_a_number_with_floats_that_are_not_finite(con, type, comparison, special):
+    con.executescript(f"""
+        CREATE TABLE t (n {type}, a float8[]);
+        CREATE INDEX ON t (n);
+        INSERT INTO t SELECT n, '{{2, {special}}}' FROM generate_series(1, 600) AS s (n);
+    """)
+    floats = f"SELECT x::float8 FROM (VALUES ('2'), ('{special}')) AS f (x)"
+    queries = ("SELECT n, n {} ({}) FROM t ORDER BY n", "SELECT n FROM t WHERE n {} ({}) ORDER BY n")
+    for query in queries:
+        expected = con.execute(query.format(comparison, floats)).fetchall()
+        for array in ("a", f"ARRAY({floats})", f"'{{2, {special}}}'::float8[]"):
+            assert con.execute(query.format(comparison, array)).fetchall() == expected, array

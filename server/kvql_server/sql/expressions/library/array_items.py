@@ -52,6 +52,11 @@ def of_item(element: SqlType, item: Any) -> Any:
     return item if element.stored is Type.DECIMAL else as_value(element, item)
 
 
+def with_infinities(items: list[Any]) -> list[Any]:
+    """Read the items of a float array that JSON keeps as strings: the infinities and NaN. Numbers stay exact."""
+    return [as_value(OF_STORED[Type.FLOAT], item) for item in items] if str in map(type, items) else items
+
+
 def as_array(element: SqlType, value: Any) -> Any:
     """Return an array, or a text that spells one, as a column stores it."""
     record = types.of(element.sized(()).array)
