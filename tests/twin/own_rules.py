@@ -55,7 +55,7 @@ def _makes_text(node: Sql) -> bool:
 
 def _computes_array(node: Sql) -> bool:
     """Return whether arrays are put in order that may have got NULL from a column."""
-    is_ordering = re.match(r"([<>]=?\(|BETWEEN |greatest|least)\S*\[\]|m(in|ax)\(anyarray", node.label)
+    is_ordering = re.match(r"([<>]=?\(|BETWEEN |greatest|least)\S*\[\]|([<>]=?|min|max)\(anyarray", node.label)
     return bool(is_ordering) and any(label.lower().startswith("array") for label in tree.labels(node))
 
 
