@@ -10,7 +10,7 @@ import signal
 import sys
 import time
 from pathlib import Path
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 import click
 
@@ -25,6 +25,9 @@ from kvql_server.system.reloading import Reloader
 from kvql_server.tools.cli.health import health
 from kvql_server.tools.cli.user_commands import keys, users
 from kvql_server.tools.commands import backup, copy, reset_time, restore, status, verify
+
+if TYPE_CHECKING:
+    from kvql_server.system.certs import Renewal
 
 SWITCH_S: Final = 0.0005
 """The time, in seconds, after which a computing thread must give Python's global lock to the event loop. Python's
@@ -189,12 +192,24 @@ def make_certs(hosts: tuple[str, ...], out: str, renew: bool, authority: str | N
     folder = Path(out).absolute()
     try:
         if renew or authority is not None:
-            _renew(folder, hosts, None if authority is None else Path(authority).absolute())
+            source = None if authority is None else Path(authority).absolute()
+            _print_renewal(folder, certs.renew(folder, hosts, source), source)
+            return
+        if not force and certs.has_lost_key(folder):
+            renewal = certs.replace_lost_key(folder, hosts)
+            click.echo(f"{folder / certs.KEY} was missing, so a new key was created")
+            _print_renewal(folder, renewal, None)
             return
         are_first = certs.are_missing(folder)
         made = certs.make(folder, hosts or ("localhost",), force=force)
         if made and are_first:
             (folder / certs.UNUSED).touch()
+    except certs.AuthorityError as e:
+        hint = (
+            f"if {certs.CA_KEY} is in another folder, pass that folder to --authority; "
+            f"otherwise use --force to replace the CA, and give the new {certs.CA} to all clients"
+        )
+        fail(str(e), 1, hint=hint)
     except (certs.CertificateError, OSError) as e:
         fail(str(e), 1)
     if not made:
@@ -206,10 +221,9 @@ def make_certs(hosts: tuple[str, ...], out: str, renew: bool, authority: str | N
     )
 
 
-def _renew(folder: Path, hosts: tuple[str, ...], authority: Path | None) -> None:
+def _print_renewal(folder: Path, done: Renewal, authority: Path | None) -> None:
     from kvql_server.system import certs
 
-    done = certs.renew(folder, hosts, authority)
     made = f"created {folder / certs.CERTIFICATE}, valid for {done.days} days"
     if done.days is not None and done.old_end is None:
         click.echo(f"{made}; clients can keep their current {certs.CA}")

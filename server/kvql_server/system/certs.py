@@ -53,6 +53,10 @@ class CertificateError(Exception):
     """Raised if a certificate file cannot be used. The message names the file and says what to do."""
 
 
+class AuthorityError(CertificateError):
+    """Raised if a lost private key can only be replaced together with the CA."""
+
+
 def are_missing(folder: Path) -> bool:
     """Return whether the server still needs certificates. The private key is the last file that is written, so the
     certificates are complete if it exists."""
@@ -77,6 +81,30 @@ def has_authority(folder: Path) -> bool:
     """Return whether the folder contains a CA certificate that clients may already trust."""
     # os.path.exists returns False for a folder that we can't read, whereas Path.exists raises an error
     return os.path.exists(folder / CA) and not os.path.exists(folder / _INCOMPLETE)
+
+
+def has_lost_key(folder: Path) -> bool:
+    """Return whether the server's private key is missing from a folder whose CA clients may still rely on."""
+    if not (are_missing(folder) and has_authority(folder) and _is_ours(folder / CERTIFICATE)):
+        return False
+    try:
+        return any(one.not_valid_after_utc > _now() for one in _certificates(folder / CA, _read(folder / CA)))
+    except CertificateError:
+        return True  # clients may have an intact copy
+
+
+def replace_lost_key(folder: Path, hosts: Sequence[str]) -> Renewal:
+    """Create a private key for the server, and sign its certificate with the folder's existing CA.
+
+    Without ``hosts``, the certificate covers ``localhost`` and the names in the old certificate. If the CA can't sign,
+    raise AuthorityError and change nothing.
+    """
+    try:
+        _load_authority(folder)
+    except CertificateError as e:
+        raise AuthorityError(f"{folder / KEY} is missing, and the existing CA cannot sign a new key: {e}") from None
+    old_hosts = [] if hosts else [str(name.value) for name in _names_in(folder / CERTIFICATE)]
+    return renew(folder, hosts or [*old_hosts, "localhost"])
 
 
 def make(folder: Path, hosts: Sequence[str], *, force: bool = False, keep_authority: bool = False) -> bool:
@@ -118,12 +146,8 @@ def renew(folder: Path, hosts: Sequence[str] = (), authority: Path | None = None
         if not (source / CA_KEY).exists() and authority is None:
             _add_authority(folder)
             return Renewal(None, has_new_authority=True)
-        known, ca_key = _read(source / CA), _load_key(source / CA_KEY)
-        ca = next(
-            (each for each in _certificates(source / CA, known) if each.public_key() == ca_key.public_key()), None
-        )
-        if ca is None:
-            raise CertificateError(f"{source / CA_KEY} does not match any CA certificate in {source / CA}")
+        known = _read(source / CA)
+        ca, ca_key = _load_authority(source)
         end = ca.not_valid_after_utc
         if end <= _now() and authority is not None:
             raise CertificateError(
@@ -144,6 +168,15 @@ def renew(folder: Path, hosts: Sequence[str] = (), authority: Path | None = None
             private_file.write(folder / KEY, _private(key))
     days = round((server.not_valid_after_utc - _now()) / datetime.timedelta(days=1))
     return Renewal(days, end if is_ending else None, is_ending and authority is None)
+
+
+def _load_authority(folder: Path) -> tuple[x509.Certificate, ec.EllipticCurvePrivateKey]:
+    """Return the certificate in ``ca.pem`` that belongs to ``ca.key``, together with that key."""
+    key = _load_key(folder / CA_KEY)
+    for certificate in _certificates(folder / CA, _read(folder / CA)):
+        if certificate.public_key() == key.public_key():
+            return certificate, key
+    raise CertificateError(f"{folder / CA_KEY} does not match any CA certificate in {folder / CA}")
 
 
 def _add_authority(folder: Path) -> tuple[x509.Certificate, ec.EllipticCurvePrivateKey]:

@@ -96,6 +96,72 @@ def test_an_ended_authority_is_replaced_at_once(tmp_path: Path) -> None:
     assert verifies(tmp_path, tmp_path / certs.CA) and old not in (tmp_path / certs.CA).read_bytes()
 
 
+@pytest.mark.parametrize(
+    ("lost", "options", "expected"),
+    [
+        (["server.key"], [], ["db.example.com", "localhost"]),
+        (["server.key"], ["--host", "db.local"], ["db.local"]),
+        (["server.key", "server.pem"], [], ["localhost"]),
+    ],
+)
+def test_a_lost_key_is_replaced_without_a_new_authority(
+    lost: list[str], options: list[str], expected: list[str], tmp_path: Path
+) -> None:
+    certs.make(tmp_path, ["db.example.com", "192.0.2.1"])
+    authority = {name: (tmp_path / name).read_bytes() for name in (certs.CA, certs.CA_KEY)}
+    for name in lost:
+        (tmp_path / name).unlink()
+    result = run("--out", tmp_path, *options)
+    assert result.exit_code == 0
+    assert {name: (tmp_path / name).read_bytes() for name in authority} == authority
+    assert "server.key was missing" in result.output
+    assert "clients can keep their current ca.pem" in result.output
+    assert names(tmp_path) == expected
+    assert verifies(tmp_path, tmp_path / certs.CA)
+    assert not certs.are_unused(tmp_path)
+    certs.load(tmp_path)
+
+
+@pytest.mark.parametrize(
+    ("name", "content", "cause"),
+    [
+        ("ca.key", None, "ca.key: No such file"),
+        ("ca.key", "damaged", "ca.key is not an unencrypted private key"),
+        ("ca.pem", "damaged", "ca.pem is not a certificate"),
+    ],
+)
+def test_an_authority_that_cannot_sign_is_only_replaced_with_force(
+    name: str, content: str | None, cause: str, tmp_path: Path
+) -> None:
+    certs.make(tmp_path, ["localhost"])
+    (tmp_path / certs.KEY).unlink()
+    if content is None:
+        (tmp_path / name).unlink()
+    else:
+        (tmp_path / name).write_text(content)
+    before = {path.name: path.read_bytes() for path in tmp_path.iterdir()}
+    result = run("--out", tmp_path)
+    assert result.exit_code == 1
+    assert "server.key is missing" in result.output
+    assert cause in result.output
+    assert "--force" in result.output
+    assert {path.name: path.read_bytes() for path in tmp_path.iterdir()} == before
+    assert run("--out", tmp_path, "--force").exit_code == 0
+    assert verifies(tmp_path, tmp_path / certs.CA)
+
+
+@pytest.mark.parametrize("situation", ["expired", "interrupted"])
+def test_an_authority_that_no_client_can_use_is_replaced_without_force(situation: str, tmp_path: Path) -> None:
+    old = with_old_authority(tmp_path, -1 if situation == "expired" else 1000)
+    if situation == "interrupted":
+        (tmp_path / certs._INCOMPLETE).touch()
+    (tmp_path / certs.KEY).unlink()
+    (tmp_path / certs.CA_KEY).unlink()
+    assert "clients only need ca.pem" in run("--out", tmp_path).output
+    assert (tmp_path / certs.CA).read_bytes() != old
+    assert verifies(tmp_path, tmp_path / certs.CA)
+
+
 def test_a_certificate_counts_only_until_its_authority_ends(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     with_old_authority(tmp_path, 30)
     builder = certs._builder
