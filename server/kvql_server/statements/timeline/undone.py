@@ -14,7 +14,7 @@ to a time before an undo, the same replay runs on the history of each row in tha
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import AsyncIterator, Collection
+from collections.abc import AsyncIterator, Collection, Mapping
 from typing import Any, Final, NamedTuple, Self
 
 from kvql import errors
@@ -113,6 +113,8 @@ class Replay:
         self._uncommitted = sight.snapshot.revision + 1
         """Stands for the revision of the open transaction."""
         self._undos: dict[int, UndoRecord] = {}
+        self.with_own_changes: set[int] = set()
+        """The undos that may have done more than revert commits, with DO UPDATE or another statement."""
         self._unrecorded: dict[int, list[range]] = {}
         """The ranges of the undos that older releases have made."""
         self._restores = defaultdict[str, dict[int, _Restore]](dict)
@@ -130,6 +132,23 @@ class Replay:
         replay = cls(sight, after, writes)
         await replay._read_commits()
         return replay
+
+    @property
+    def undos(self) -> Mapping[int, UndoRecord]:
+        """The record of each undo by its revision, including those that have been reverted."""
+        return self._undos
+
+    async def changed_rows(self, revision: int) -> set[tuple[str, str]]:
+        """Return the storage and key of each row that a commit has changed. An open transaction has none."""
+        rows: set[tuple[str, str]] = set()
+        for storage, written in self._written.items():
+            if storage == SYSTEM_NAMESPACE or revision not in written:
+                continue
+            async for page in self._snapshot.changes(storage, revision - 1, revision):
+                await self._work.turn()
+                self._work.take(sum([_ROW_BYTES + len(change.key) for change in page]))
+                rows.update([(storage, change.key) for change in page])
+        return rows
 
     async def _read_commits(self) -> None:
         starts = {SYSTEM_NAMESPACE: self._after}
@@ -174,6 +193,8 @@ class Replay:
             return
         self._work.take(2 * _REVISION_BYTES * len(record.commits))
         self._undos[revision] = record
+        if any(write.overwrites or not write.undone for write in statements_of(lines)):
+            self.with_own_changes.add(revision)
         if not record.dropped or revision == self._uncommitted:
             return
         # if RESTORE NAMESPACE has brought back a table that the undo dropped, it is as if the undo had skipped it

@@ -64,6 +64,8 @@ class Commits:
         """The changes that the statement leaves out, because earlier undos have reverted them."""
         self.definers: dict[int, str] = {}
         """The statements of the commits that have changed definitions."""
+        self.has_undo = False
+        """Whether one of the commits is itself an undo with a record."""
         self.has_other_parts = False
         self.follows_writes = bool(transaction.writes)
         """Whether the transaction has written before the statement."""
@@ -278,6 +280,7 @@ class Commits:
                 if not commit.expired:
                     is_written = True
                     self._erased += commit.erased
+                    self.has_undo |= statement_lines.UNDO_RECORD in commit.meta.statements
                     if storage == SYSTEM_NAMESPACE:
                         self.definers[commit.revision] = commit.meta.statements
                     self.traces.add(commit.revision, commit.meta.statements)

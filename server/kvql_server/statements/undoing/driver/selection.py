@@ -34,6 +34,7 @@ from kvql_server.statements.timeline.commits import Commit, described, fullest
 from kvql_server.statements.timeline.condition import Condition, inputs_of
 from kvql_server.statements.timeline.sight import Sight, Table
 from kvql_server.statements.timeline.undone import Replay, Reverted, is_undo
+from kvql_server.statements.undoing.driver.redos import RedoCheck
 from kvql_server.transaction import Transaction
 
 _WINDOW: Final = 16_384
@@ -109,6 +110,9 @@ class Selection:
         """The number of chosen commits that SHOW HISTORY leaves out. The notices don't count them."""
         self._undos: list[int] = []
         """The chosen commits that are undos themselves."""
+        self._redos_left_out: set[int] = set()
+        """The matching redos whose changes another undo has reverted. ``undone()`` isn't true for them."""
+        self._redo_notices: list[Notice] = []
         self.of_condition: list[Notice] = []
         """The notices about the condition itself."""
 
@@ -129,6 +133,15 @@ class Selection:
             except Error as e:
                 raise placed(e, sql_context(call).places) from None
 
+    async def check_single_undo(self, transaction: Transaction) -> None:
+        """Call this instead of ``read`` for a single revision that is an undo. It may add a warning to the notices."""
+        with closing(transaction.newest()) as newest:
+            sight = await Sight.read(newest, self._call, self._user)
+            replay = await Replay.read(sight, self._last - 1, transaction.writes)
+            check = RedoCheck(sight, [self._last], transaction.writes)
+            await check.run(replay, may_leave_out=False)
+        self._redo_notices = check.notices()
+
     async def _read_all(self, transaction: Transaction, *, skips_undone: bool) -> None:
         after = self._first - 1
         until = self._last
@@ -144,6 +157,12 @@ class Selection:
         if skips_undone and self._matches:
             replay = await Replay.read(self._sight, min(self._matches) - 1, transaction.writes)
             self.reverted = await replay.run(self._matches)
+            check = RedoCheck(self._sight, self._matches.keys() - self.reverted.commits, transaction.writes)
+            await check.run(replay, may_leave_out=True)
+            self._redos_left_out = check.left_out
+            self._redo_notices = check.notices()
+            self.reverted.commits |= check.left_out
+            self.reverted.partly -= check.left_out
         await self._divide()
         for storage, table in self._sight.tables.items() if self._condition is not None else ():
             if not self._has_range and self.is_unrelated_cache(table):
@@ -335,7 +354,7 @@ class Selection:
             found.append(Notice(message))
         if not any(notice.reason == Reason.UNRECORDED_UNDO for notice in found):
             found += self.reverted.notices
-        left_out = self._of_undone()
+        left_out = self._of_undone() + self._redo_notices
         found += left_out
         if left_out and not self._count:
             return found
@@ -352,6 +371,7 @@ class Selection:
 
     def _of_undone(self) -> list[Notice]:
         listed_commits = {revision for revision, match in self._matches.items() if match.is_listed}
+        listed_commits -= self._redos_left_out
         parts = []
         if whole := len(listed_commits & self.reverted.commits):
             parts.append(f"{counted(whole, 'commit')} that {'is' if whole == 1 else 'are'} already undone")

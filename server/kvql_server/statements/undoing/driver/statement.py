@@ -74,6 +74,8 @@ class Undo:
             before, after, now = self.commits.catalogs
             self._counters = await counters.resolve(self.commits, command.counters, now, [before, after])
             if self.commits.last == self.commits.before + 1:
+                if self.commits.has_undo:
+                    await self._selection.check_single_undo(transaction)
                 return found
             await self._selection.read(transaction, None, skips_undone=True)
             if not self._selection.has_undone:

@@ -1,0 +1,208 @@
+"""A redo can be taken back directly, or by undoing the original commits again. Doing both must not subtract twice."""
+
+from collections.abc import Iterator
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+
+from kvql import errors
+from kvql.errors import Reason
+from kvql.result import Notice
+from tests.server.statements.undoing.mishaps import Wait, wait
+from tests.server.statements.undoing.twins import Store
+
+SETUP = "CREATE TABLE t (id int PRIMARY KEY, n int); INSERT INTO t VALUES (1, 1000), (2, 1000)"
+MISTAKE = "UPDATE t SET n = n + 100"
+INCREMENT = "UPDATE t SET n = n + 1"
+MERGE = "ON CONFLICT MERGE"
+COUNTERS = "COUNTERS (t.n)"
+
+with_each_clause = pytest.mark.parametrize("clause", [MERGE, COUNTERS])
+
+
+@pytest.fixture(params=["folder", pytest.param("memory", marks=pytest.mark.long)])
+def store(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Store]:
+    with closing(Store(tmp_path if request.param == "folder" else None, SETUP)) as made:
+        yield made
+
+
+def commit(store: Store, statement: str) -> int:
+    store(statement)
+    return store.revision
+
+
+def selecting(*revisions: int) -> str:
+    return f"RESTORE REVISION WHERE revision IN ({', '.join(map(str, revisions))})"
+
+
+def undo(store: Store, *revisions: int, clause: str = MERGE) -> int:
+    return commit(store, f"{selecting(*revisions)} {clause}")
+
+
+def undo_and_redo(store: Store, clause: str = MERGE) -> tuple[int, int]:
+    """Add 100 by mistake and 1 on purpose, and then undo and redo the mistake. Return the mistake and the redo."""
+    mistake = commit(store, MISTAKE)
+    store(INCREMENT)
+    first_undo = undo(store, mistake, clause=clause)
+    return mistake, undo(store, first_undo, clause=clause)
+
+
+def counters(store: Store) -> list[int]:
+    return [row[0] for row in store("SELECT n FROM t ORDER BY id")]
+
+
+def has_warning(notices: list[Notice]) -> bool:
+    return any(notice.sqlstate == errors.DOUBT and "reverted twice" in notice.message for notice in notices)
+
+
+@with_each_clause
+def test_a_condition_leaves_out_a_redo_that_is_already_reverted(store: Store, clause: str) -> None:
+    mistake, redo = undo_and_redo(store, clause)
+    second_undo = undo(store, mistake, clause=clause)
+    (notice,) = store.first.result(f"{selecting(redo)} {clause}").notices
+    assert notice.message == f"left out revision {redo}, whose changes another undo has already reverted"
+    assert notice.reason == Reason.ALREADY_UNDONE
+    assert counters(store) == [1001, 1001]
+    assert store.revision == second_undo
+
+
+@with_each_clause
+def test_a_range_reverts_only_its_other_commits(store: Store, clause: str) -> None:
+    mistake, redo = undo_and_redo(store, clause)
+    last = commit(store, INCREMENT)
+    undo(store, mistake, clause=clause)
+    store(f"RESTORE REVISION {redo} TO {last} {clause}")
+    assert counters(store) == [1001, 1001]
+
+
+@with_each_clause
+def test_a_single_revision_is_reverted_with_a_warning(store: Store, clause: str) -> None:
+    mistake, redo = undo_and_redo(store, clause)
+    undo(store, mistake, clause=clause)
+    statement = f"RESTORE REVISION {redo} {clause}"
+    assert has_warning(store.first.result(f"DRY RUN {statement}").notices)
+    assert has_warning(store.first.result(statement).notices)
+    assert counters(store) == [901, 901]
+    undo(store, store.revision, clause=clause)  # as the hint advises
+    assert counters(store) == [1001, 1001]
+
+
+def test_a_second_undo_in_the_same_transaction_counts(store: Store) -> None:
+    mistake, redo = undo_and_redo(store)
+    store(f"BEGIN; {selecting(mistake)} {COUNTERS}; {selecting(redo)} {COUNTERS}; COMMIT")
+    assert counters(store) == [1001, 1001]
+
+
+def test_a_change_that_was_repeated_on_purpose_stays(store: Store) -> None:
+    mistake = commit(store, "DELETE FROM t WHERE id = 2")
+    redo = undo(store, undo(store, mistake))
+    undo(store, mistake)
+    store("DELETE FROM t WHERE id = 2")
+    store(selecting(redo))
+    assert counters(store) == [1000]
+
+
+@with_each_clause
+def test_two_redos_of_one_mistake_are_subtracted_once(store: Store, clause: str) -> None:
+    mistake, first_redo = undo_and_redo(store, clause)
+    second_redo = undo(store, undo(store, mistake, clause=clause), clause=clause)
+    undo(store, first_redo, second_redo, clause=clause)
+    assert counters(store) == [1001, 1001]
+
+
+def test_a_redo_is_left_out_after_an_older_one_was_reverted(store: Store) -> None:
+    mistake, first_redo = undo_and_redo(store)
+    second_redo = undo(store, undo(store, mistake))
+    undo(store, first_redo)
+    assert counters(store) == [1001, 1001]
+    undo(store, second_redo, clause=COUNTERS)
+    assert counters(store) == [1001, 1001]
+
+
+def test_a_mistake_is_not_applied_twice(store: Store) -> None:
+    mistake = commit(store, MISTAKE)
+    first_undo = undo(store, mistake)
+    undo_of_redo = undo(store, undo(store, first_undo))
+    undo(store, first_undo)
+    undo(store, undo_of_redo, clause=COUNTERS)
+    assert counters(store) == [1100, 1100]
+
+
+def test_a_long_chain_is_followed_to_the_mistake(store: Store) -> None:
+    mistake, redo = undo_and_redo(store)
+    for _ in range(10):
+        redo = undo(store, redo)
+    undo(store, mistake)
+    undo(store, redo, clause=COUNTERS)
+    assert counters(store) == [1001, 1001]
+
+
+def test_a_redo_of_two_mistakes_gets_a_warning_if_one_is_undone(store: Store) -> None:
+    first = commit(store, MISTAKE)
+    second = commit(store, "UPDATE t SET n = n + 10")
+    redo = undo(store, undo(store, first, second))
+    undo(store, first, clause=COUNTERS)
+    assert counters(store) == [1010, 1010]
+    assert has_warning(store.first.result(f"{selecting(redo)} {COUNTERS}").notices)
+    undo(store, store.revision)  # as the hint advises
+    undo(store, first, second, clause=COUNTERS)
+    assert counters(store) == [1000, 1000]
+
+
+def test_a_redo_gets_a_warning_if_the_second_undo_skipped_a_row(store: Store) -> None:
+    mistake, redo = undo_and_redo(store)
+    store("UPDATE t SET n = 5000 WHERE id = 2")
+    undo(store, mistake)
+    assert has_warning(store.first.result(f"{selecting(redo)} {COUNTERS}").notices)
+
+
+def test_the_other_writes_in_the_transaction_of_a_redo_are_reverted(store: Store) -> None:
+    mistake = commit(store, "UPDATE t SET n = 0 WHERE id = 1")
+    first_undo = undo(store, mistake)
+    redo = commit(store, f"BEGIN; {selecting(first_undo)}; DELETE FROM t WHERE id = 2; COMMIT")
+    undo(store, mistake)
+    undo(store, redo, clause="ON CONFLICT DO NOTHING")
+    assert counters(store) == [1000, 1000]
+
+
+def test_a_redo_is_reverted_together_with_a_repair_by_hand(store: Store) -> None:
+    mistake = commit(store, "INSERT INTO t VALUES (3, 0)")
+    redo = undo(store, undo(store, mistake))
+    repair = commit(store, "DELETE FROM t WHERE id = 3")
+    undo(store, mistake)
+    undo(store, redo, repair)
+    assert counters(store) == [1000, 1000]
+
+
+@pytest.mark.parametrize(
+    ("statements", "expected"),
+    [
+        pytest.param("RESTORE REVISION {redo} TO {second_undo}", 1001, id="with the second undo"),
+        pytest.param("RESTORE REVISION {first_undo} TO {second_undo}", 1101, id="with both undos"),
+        pytest.param("RESTORE REVISION {first_undo} TO {redo}", 1001, id="with the first undo"),
+        pytest.param("RESTORE REVISION {second_undo}; RESTORE REVISION {redo}", 1001, id="after another redo"),
+        pytest.param("RESTORE FROM t AS OF REVISION {redo}; RESTORE REVISION {redo}", 1001, id="after a restore"),
+    ],
+)
+def test_a_redo_is_reverted_if_nothing_is_subtracted_twice(store: Store, statements: str, expected: int) -> None:
+    mistake, redo = undo_and_redo(store)
+    second_undo = undo(store, mistake)
+    *earlier, last = statements.format(first_undo=redo - 1, redo=redo, second_undo=second_undo).split("; ")
+    for statement in earlier:
+        store(statement)
+    assert not has_warning(store.first.result(f"{last} {COUNTERS}").notices)
+    assert counters(store) == [expected, expected]
+
+
+def test_a_redo_can_be_undone_after_the_mistake_has_left_the_history(store: Store) -> None:
+    store("ALTER TABLE t SET (history = '1h')")
+    mistake = commit(store, MISTAKE)
+    first_undo = undo(store, mistake)
+    store.clock.advance(3000)
+    redo = undo(store, first_undo)
+    undo(store, commit(store, INCREMENT))
+    wait(store, Wait(1000, sweeps=True))
+    assert store.first.refusal(f"RESTORE REVISION {mistake}").sqlstate == errors.COMPACTED
+    undo(store, redo)
+    assert counters(store) == [1000, 1000]
