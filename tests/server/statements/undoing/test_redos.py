@@ -206,3 +206,21 @@ def test_a_redo_can_be_undone_after_the_mistake_has_left_the_history(store: Stor
     assert store.first.refusal(f"RESTORE REVISION {mistake}").sqlstate == errors.COMPACTED
     undo(store, redo)
     assert counters(store) == [1000, 1000]
+
+
+def test_counters_warn_about_a_single_revision_that_is_already_undone(store: Store) -> None:
+    first = commit(store, MISTAKE)
+    second = commit(store, "UPDATE t SET n = n + 10")
+    redo = undo(store, undo(store, first, second))
+    store(INCREMENT)
+    undo(store, redo)
+    assert counters(store) == [1001, 1001]
+    assert has_warning(store.first.result(f"RESTORE REVISION {second} {COUNTERS}").notices)
+    assert counters(store) == [991, 991]
+
+
+def test_counters_give_no_warning_if_a_repeated_undo_changes_nothing(store: Store) -> None:
+    statement = f"RESTORE REVISION {commit(store, MISTAKE)} {COUNTERS} {MERGE}"
+    store(statement)
+    assert not has_warning(store.first.result(statement).notices)
+    assert counters(store) == [1000, 1000]

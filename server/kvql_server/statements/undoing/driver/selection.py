@@ -12,6 +12,7 @@ from contextlib import closing, suppress
 from functools import partial
 from typing import Final, NamedTuple
 
+from kvql import errors
 from kvql.errors import Error, Reason
 from kvql.language.names import counted, listed
 from kvql.result import Notice
@@ -113,6 +114,8 @@ class Selection:
         self._redos_left_out: set[int] = set()
         """The matching redos whose changes another undo has reverted. ``undone()`` isn't true for them."""
         self._redo_notices: list[Notice] = []
+        self._is_repeated = False
+        """Whether the statement applies COUNTERS to a single revision that is already undone."""
         self.of_condition: list[Notice] = []
         """The notices about the condition itself."""
 
@@ -133,13 +136,16 @@ class Selection:
             except Error as e:
                 raise placed(e, sql_context(call).places) from None
 
-    async def check_single_undo(self, transaction: Transaction) -> None:
-        """Call this instead of ``read`` for a single revision that is an undo. It may add a warning to the notices."""
+    async def check_single(self, transaction: Transaction, *, has_counters: bool) -> None:
+        """Look for reasons to warn about a single revision, which is never left out. Call this instead of ``read``."""
         with closing(transaction.newest()) as newest:
             sight = await Sight.read(newest, self._call, self._user)
             replay = await Replay.read(sight, self._last - 1, transaction.writes)
             check = RedoCheck(sight, [self._last], transaction.writes)
             await check.run(replay, may_leave_out=False)
+            if has_counters and any(self._last in record.commits for record in replay.undos.values()):
+                reverted = await replay.run()
+                self._is_repeated = self._last in reverted.commits
         self._redo_notices = check.notices()
 
     async def _read_all(self, transaction: Transaction, *, skips_undone: bool) -> None:
@@ -341,9 +347,13 @@ class Selection:
     def _count(self) -> int:
         return len(self.chosen) - self._unlisted
 
-    def notices(self) -> list[Notice]:
+    def notices(self, *, has_written: bool) -> list[Notice]:
         """Say whose commits these are, and where the condition could not look."""
         found = list(self.of_condition)
+        if self._is_repeated and has_written:
+            message = f"changes in revision {self._last} may be reverted twice, because it is already undone"
+            hint = "check the counters; if they are wrong, take back this undo"
+            found.append(Notice(message, hint, errors.DOUBT))
         if self._shortened:
             names = listed(sorted(self._shortened))
             message = (

@@ -74,8 +74,8 @@ class Undo:
             before, after, now = self.commits.catalogs
             self._counters = await counters.resolve(self.commits, command.counters, now, [before, after])
             if self.commits.last == self.commits.before + 1:
-                if self.commits.has_undo:
-                    await self._selection.check_single_undo(transaction)
+                if self.commits.has_undo or command.counters:
+                    await self._selection.check_single(transaction, has_counters=bool(command.counters))
                 return found
             await self._selection.read(transaction, None, skips_undone=True)
             if not self._selection.has_undone:
@@ -122,7 +122,7 @@ class Undo:
                     await self._record(report)
                 if self._newest is not None:
                     await readers.report_all(self._newest.commits, report)
-                notices = report.finish(self._selection.notices())
+                notices = report.finish(self._selection.notices(has_written=report.pairs > 0))
                 if not is_dry:
                     return Result(row_count=report.pairs, notices=notices, of_tables=not report.has_documents)
                 await self._call.check_quotas(transaction)
