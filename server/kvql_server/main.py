@@ -195,7 +195,9 @@ def make_certs(hosts: tuple[str, ...], out: str, renew: bool, authority: str | N
             source = None if authority is None else Path(authority).absolute()
             _print_renewal(folder, certs.renew(folder, hosts, source), source)
             return
-        if not force and certs.has_lost_key(folder):
+        has_lost_key = not force and certs.has_lost_key(folder)
+        # with no private key at all, the folder may be a checkout that ignores *.key, and needs a new set
+        if has_lost_key and (folder / certs.CA_KEY).exists():
             renewal = certs.replace_lost_key(folder, hosts)
             click.echo(f"{folder / certs.KEY} was missing, so a new key was created")
             _print_renewal(folder, renewal, None)
@@ -204,9 +206,12 @@ def make_certs(hosts: tuple[str, ...], out: str, renew: bool, authority: str | N
         made = certs.make(folder, hosts or ("localhost",), force=force)
         if made and are_first:
             (folder / certs.UNUSED).touch()
+        if has_lost_key:
+            message = f"the CA was replaced, because {certs.CA_KEY} and {certs.KEY} were both missing"
+            click.echo(f"WARNING: {message}; give the new {certs.CA} to all clients", err=True)
     except certs.AuthorityError as e:
         hint = (
-            f"if {certs.CA_KEY} is in another folder, pass that folder to --authority; "
+            f"if you have a copy of {certs.CA} and {certs.CA_KEY} in another folder, pass that folder to --authority; "
             f"otherwise use --force to replace the CA, and give the new {certs.CA} to all clients"
         )
         fail(str(e), 1, hint=hint)

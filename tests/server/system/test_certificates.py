@@ -125,20 +125,16 @@ def test_a_lost_key_is_replaced_without_a_new_authority(
 @pytest.mark.parametrize(
     ("name", "content", "cause"),
     [
-        ("ca.key", None, "ca.key: No such file"),
         ("ca.key", "damaged", "ca.key is not an unencrypted private key"),
         ("ca.pem", "damaged", "ca.pem is not a certificate"),
     ],
 )
 def test_an_authority_that_cannot_sign_is_only_replaced_with_force(
-    name: str, content: str | None, cause: str, tmp_path: Path
+    name: str, content: str, cause: str, tmp_path: Path
 ) -> None:
     certs.make(tmp_path, ["localhost"])
     (tmp_path / certs.KEY).unlink()
-    if content is None:
-        (tmp_path / name).unlink()
-    else:
-        (tmp_path / name).write_text(content)
+    (tmp_path / name).write_text(content)
     before = {path.name: path.read_bytes() for path in tmp_path.iterdir()}
     result = run("--out", tmp_path)
     assert result.exit_code == 1
@@ -147,6 +143,16 @@ def test_an_authority_that_cannot_sign_is_only_replaced_with_force(
     assert "--force" in result.output
     assert {path.name: path.read_bytes() for path in tmp_path.iterdir()} == before
     assert run("--out", tmp_path, "--force").exit_code == 0
+    assert verifies(tmp_path, tmp_path / certs.CA)
+
+
+def test_a_folder_without_any_private_key_gets_a_new_authority_and_a_warning(tmp_path: Path) -> None:
+    certs.make(tmp_path, ["localhost"])
+    for key in tmp_path.glob("*.key"):
+        key.unlink()
+    result = run("--out", tmp_path)
+    assert result.exit_code == 0
+    assert "the CA was replaced" in result.output
     assert verifies(tmp_path, tmp_path / certs.CA)
 
 
