@@ -59,6 +59,15 @@ def _computes_array(node: Sql) -> bool:
     return bool(is_ordering) and any(label.lower().startswith("array") for label in tree.labels(node))
 
 
+def _stores_null_item(node: Sql) -> bool:
+    """Return whether a write builds an array that may contain NULL, which a later statement could then sort."""
+    if not re.match(r"assign .*\[\]$", node.label):
+        return False
+    calls = [one for one in tree.walk(node) if one.label.lower().startswith("array")]
+    items = [item for call in calls for item in tree.operands(call)]
+    return not all(isinstance(item, Constant) and item.value(0) is not None for item in items)
+
+
 def _order_of(node: Sql) -> Sql | None:
     return next((one for one in node.parts if isinstance(one, Sql) and one.label.startswith("ORDER BY")), None)
 
@@ -203,6 +212,7 @@ AVOIDED: Final = (
     Avoided("NULL and arrays", _labelled(r"\|\|\(.*anycompatiblearray")),
     Avoided("NULL and arrays", _computes_array),
     Avoided("NULL and arrays", _sorts_built_arrays),
+    Avoided("NULL and arrays", _stores_null_item),
     Avoided("column aliases", _sorts_by_hidden_column),
     Avoided("column aliases", _hides_outer_column),
     Avoided("`INTERVAL '1.5' HOUR`", lambda node: node.label == "INTERVAL unit()" and "1.5" in str(node)),

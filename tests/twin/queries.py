@@ -53,7 +53,8 @@ class Queries:
         dice = self.dice
         first, second = dice.some(dice.pick((FAMILIES[0], FAMILIES[0][3:], *FAMILIES)), 2, 2)
         cells = [self.expressions.constant(first) for _ in range(3)]
-        others = [sql("(", one, f")::{second}") for one in cells[:2]] + [self.expressions.constant(second)]
+        others = [sql("(", one, f")::{second}", label=f"{first}::{second}") for one in cells[:2]]
+        others.append(self.expressions.constant(second))
         lists = [listed(sql("(", one, ")") for one in column) for column in (cells, others)]
         head = sql("WITH a (x) AS (VALUES ", lists[0], "), b (x) AS (VALUES ", lists[1], ") ")
         operator = dice.pick(COMPARISONS)
