@@ -85,8 +85,10 @@ def has_authority(folder: Path) -> bool:
 
 def has_lost_key(folder: Path) -> bool:
     """Return whether the server's private key is missing from a folder whose CA clients may still rely on."""
-    if not (are_missing(folder) and has_authority(folder) and _is_ours(folder / CERTIFICATE)):
+    if not are_missing(folder) or os.path.exists(folder / _INCOMPLETE) or not _is_ours(folder / CERTIFICATE):
         return False
+    if not os.path.exists(folder / CA):
+        return os.path.exists(folder / CA_KEY)  # any client has a copy of the certificate, but not of the key
     try:
         return any(one.not_valid_after_utc > _now() for one in _certificates(folder / CA, _read(folder / CA)))
     except CertificateError:

@@ -146,6 +146,17 @@ def test_an_authority_that_cannot_sign_is_only_replaced_with_force(
     assert verifies(tmp_path, tmp_path / certs.CA)
 
 
+def test_the_key_of_an_authority_without_a_certificate_is_kept(tmp_path: Path) -> None:
+    certs.make(tmp_path, ["localhost"])
+    key = (tmp_path / certs.CA_KEY).read_bytes()
+    (tmp_path / certs.KEY).unlink()
+    (tmp_path / certs.CA).unlink()
+    result = run("--out", tmp_path)
+    assert result.exit_code == 1
+    assert "ca.pem: No such file" in result.output
+    assert (tmp_path / certs.CA_KEY).read_bytes() == key
+
+
 def test_a_folder_without_any_private_key_gets_a_new_authority_and_a_warning(tmp_path: Path) -> None:
     certs.make(tmp_path, ["localhost"])
     for key in tmp_path.glob("*.key"):
