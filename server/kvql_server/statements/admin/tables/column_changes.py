@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from kvql.language.names import RESERVED
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog import layouts
-from kvql_server.catalog.records import MAX_BYTES, PUBLIC, ColumnChange, Field
+from kvql_server.catalog.records import MAX_BYTES, PUBLIC, ColumnChange, Field, UsingCast
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Put
 from kvql_server.engines.management import scrubbing
 from kvql_server.engines.row_layouts import Mapping
@@ -32,7 +32,7 @@ async def follow(
     retyped: Sequence[int] = (),
     *,
     computed: Sequence[int] = (),
-    casts: dict[int, tuple[Field, ...]] | None = None,
+    casts: dict[int, tuple[UsingCast, ...]] | None = None,
     restores: int = 0,
 ) -> None:
     """Let the rows follow the columns of a table, which were ``before`` until its record was just written. New columns

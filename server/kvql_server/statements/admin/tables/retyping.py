@@ -16,14 +16,14 @@ from kvql.language.dialects import Dialect, dialect_of
 from kvql.language.names import exact, sql_name
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values.sql_types import SqlType, named
-from kvql_server.catalog.records import CHECK, FOREIGN_KEY, ON_NULL, Field, Namespace
+from kvql_server.catalog.records import CHECK, FOREIGN_KEY, ON_NULL, Field, Namespace, UsingCast
 from kvql_server.sql.costing import costs
 from kvql_server.sql.expressions import Builder, Scope, binder
 from kvql_server.sql.expressions.decoding import decoded, tree_of
 from kvql_server.sql.expressions.library.assigning import is_assignable
 from kvql_server.sql.expressions.library.ordering import json_python
 from kvql_server.sql.expressions.scope import type_of_field
-from kvql_server.sql.expressions.trees import walk, without_casts
+from kvql_server.sql.expressions.trees import walk
 from kvql_server.statements.admin.tables import column_changes, columns, constraints, fields, formulas, sequences, views
 from kvql_server.statements.admin.tables.schema import INVALID_DEFINITION, Schema, field_of
 
@@ -73,25 +73,27 @@ async def retype(schema: Schema, table: str, actions: Sequence[pb.Alteration]) -
     uncast = []
     casts = {}
     for field, action in zip(old, actions, strict=True):
-        types = _intermediate_types(builder, field, new[field.name], action)
-        if types is None:
+        found = _casts_to_repeat(builder, field, new[field.name], action)
+        if found is None:
             uncast.append(field.number)
-        elif types:
-            casts[field.number] = types
+        elif found:
+            casts[field.number] = found
     is_stored_alike = all(named(one.type).stored is named(new[one.name].type).stored for one in old)
     if has_changed or uncast or casts or not is_stored_alike:
         numbers = [field.number for field in old]
         await column_changes.follow(schema, table, record.fields, numbers, computed=uncast, casts=casts)
 
 
-def _intermediate_types(builder: Builder, old: Field, new: Field, action: pb.Alteration) -> tuple[Field, ...] | None:
+def _casts_to_repeat(builder: Builder, old: Field, new: Field, action: pb.Alteration) -> tuple[UsingCast, ...] | None:
     """Return the casts that an undo must repeat to convert an earlier value as this action would have done.
 
     The result is empty if a direct cast to the new type does the same, and None if USING has more than casts."""
     if not action.HasField("using"):
         return ()
     using = tree_of(action.using)
-    operand = without_casts(using, with_sizes=True)
+    operand = using
+    while operand.is_cast:
+        operand = operand.children[0]
     if operand.op != pb.OP_COLUMN or builder.scope.find(operand.parts).declared != old:
         return None
     typed = binder.preview(builder, using)
@@ -100,9 +102,11 @@ def _intermediate_types(builder: Builder, old: Field, new: Field, action: pb.Alt
     casts = [node.cast for node in walk([typed], bool) if node.cast is not None]
     if all(cast.is_absorbed_by(named(new.type, new.arguments)) for cast in casts):
         return ()
-    # an enum keeps the text of its values, and may be dropped before the undo
-    types = [cast.target for cast in reversed(casts) if not cast.target.has_labels]
-    return tuple([Field("", one.key, one.arguments) for one in types])
+    # An enum may be dropped before the undo. A plain cast to it keeps the text of a value, so it can be left out.
+    if any(cast.is_try and cast.target.has_labels for cast in casts):
+        return None
+    repeated = [cast for cast in reversed(casts) if not cast.target.has_labels]
+    return tuple([UsingCast(cast.target.key, cast.target.arguments, cast.is_try) for cast in repeated])
 
 
 async def _computed(

@@ -183,8 +183,8 @@ async def cast_through(
         steps.append(await cast(schema, table, source, change.before))
         using = formulas.of_column(change.before)
         for one in change.casts:
-            using = formulas.with_cast(using, named(one.type).cast_name, one.arguments)
-        last = replace(change.casts[-1], name=change.before.name)
+            using = formulas.with_cast(using, named(one.type).cast_name, one.arguments, is_try=one.is_try)
+        last = Field(change.before.name, change.casts[-1].type, change.casts[-1].arguments)
         steps.append(await _computing(schema, table, change.before, using, last))
         steps.append(await cast(schema, table, last, change.after))
         source = change.after
