@@ -35,10 +35,9 @@ class Layouts:
         one, by default today's."""
         return self._computations(field, revision) != self._computations(field, until)
 
-    def cast_since(self, field: Field, revision: int) -> list[ColumnChange]:
-        """Return the changes after a revision that converted a column through other types, oldest first."""
-        changes = self._retypings(field, UNCOMMITTED)[::-1]
-        return [change for change in changes if change.casts and change.step.revision > revision]
+    def lossy_casts(self, field: Field) -> list[int]:
+        """Return the revisions of a column's changes that have ``has_lossy_casts``, unless they were undone."""
+        return [change.step.revision for change in self._retypings(field, UNCOMMITTED) if change.has_lossy_casts]
 
     def _computations(self, field: Field, revision: int) -> list[ColumnChange]:
         return [change for change in self._retypings(field, revision) if change.is_computed]

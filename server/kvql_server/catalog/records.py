@@ -222,14 +222,6 @@ class View(msgspec.Struct, frozen=True, omit_defaults=True):
     """For each renamed column: the position of its table in ``reads``, its number, and its name in the query."""
 
 
-class UsingCast(msgspec.Struct, frozen=True, omit_defaults=True):
-    """One cast in the USING of ``ALTER COLUMN … TYPE``. ``type`` and ``arguments`` are as in a ``Field``."""
-
-    type: str
-    arguments: tuple[int, ...] = ()
-    is_try: bool = False
-
-
 class ColumnChange(msgspec.Struct, frozen=True, omit_defaults=True):
     """The addition, removal, renaming or retyping of one column. Its fields have only name, type and number."""
 
@@ -247,8 +239,8 @@ class ColumnChange(msgspec.Struct, frozen=True, omit_defaults=True):
     """The JSON text that older rows have in an added column, if its default was a constant."""
     is_computed: bool = False
     """Whether the values were computed for each row: by another default, or by a USING that is more than a cast."""
-    casts: tuple[UsingCast, ...] = ()
-    """The casts of a USING that has nothing else, innermost first, if a direct cast could give another value."""
+    has_lossy_casts: bool = False
+    """Whether USING consisted only of casts, but a direct cast to the new type could give another value."""
     is_retyped: bool = False
     restores: int = 0
     """If an undo has retyped the column: the revision whose values it brought back."""

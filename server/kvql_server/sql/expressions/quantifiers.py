@@ -108,7 +108,7 @@ def quantified(builder: Builder, step: pb.Step, operands: list[Item]) -> Item:
 
 
 def _compares_number_with_floats(builder: Builder, value: Item, array: Item) -> bool:
-    """Return whether a number meets the items of a float array under KVQL's own rules, which keep them as JSON."""
+    """Return whether a number is compared with a float array under KVQL's own rules, which keep it as JSON."""
     element = array.type.element
     if element is None or element.stored is not Type.FLOAT or builder.rules.dialect.resolves_overloads:
         return False

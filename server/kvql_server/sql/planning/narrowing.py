@@ -205,7 +205,7 @@ def narrow(last: Operator, conditions: Sequence[Node]) -> None:
 
 
 def _origins(last: Operator, conditions: Sequence[Node]) -> list[Origin]:
-    """Trace conditions back to the scans. A table with an expression index also gets those on computed columns."""
+    """Trace conditions back to the scans. Trace through computed columns if the table has an expression index."""
     found = {origin.scan: origin for origin in tracing.origins(last, conditions)}
     if any(map(access.has_formulas, last.context.scans)):
         for origin in tracing.origins(last, conditions, inlines=True):

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from tests.server.statements.undoing.twins import Store, findings_of
+from kvql.errors import DOUBT
+from tests.server.statements.undoing.twins import Store
 
 CENTS = "ALTER TABLE orders ALTER total TYPE int USING total * 100"
 DOUBLE = "ALTER TABLE orders ALTER total TYPE numeric(8,2) USING total * 2"
@@ -32,6 +33,18 @@ def test_old_values_follow_a_cast(store: Store) -> None:
     assert store(f"{undo}; SELECT total FROM orders WHERE id = 1") == [("9.99",)]
 
 
+ROUND = "ALTER TABLE t ALTER n TYPE numeric USING n::int"
+
+
+def create(store: Store, type: str, value: str) -> None:
+    store(f"CREATE TABLE t (id int PRIMARY KEY, n {type}, note text); INSERT INTO t VALUES (1, {value}), (2, {value})")
+
+
+def warns_of_casts(store: Store, undo: str) -> bool:
+    notices = store.first.result(undo).notices
+    return any("column n may be wrong in 1 row" in one.message and one.sqlstate == DOUBT for one in notices)
+
+
 @pytest.mark.parametrize(
     ("old", "value", "new"),
     [
@@ -43,56 +56,15 @@ def test_old_values_follow_a_cast(store: Store) -> None:
         ("text", "'1.5'", "numeric USING n::numeric::int"),
         ("timestamp", "'2026-01-01 10:00'", "timestamp USING n::date"),
         ("int", "5", "text USING n::bool"),
-        ("numeric", "10", "numeric USING n::int"),
-        ("text", "'12'", "int USING TRY_CAST(n AS int)"),
-        ("text", "'n/a'", "int USING TRY_CAST(n AS int)"),
-        ("text", "'1.5'", "int USING TRY_CAST(n AS numeric(5, 1))::int"),
-        ("text", "'7'", "numeric USING n::int"),
-        ("text[]", "'{abc}'", "text[] USING n::varchar(2)[]"),
-        ("numeric", "10.46", "numeric USING n::numeric(5, 1); ALTER TABLE t ALTER n TYPE text USING n::int::text"),
     ],
 )
 @pytest.mark.parametrize("mistake", ["DELETE FROM t", "UPDATE t SET n = NULL"])
-def test_old_values_follow_casts_that_change_them(store: Store, mistake: str, old: str, value: str, new: str) -> None:
-    store(f"CREATE TABLE t (id int PRIMARY KEY, n {old}); INSERT INTO t VALUES (1, {value}), (2, {value})")
+def test_an_undo_warns_of_casts_that_change_values(store: Store, mistake: str, old: str, value: str, new: str) -> None:
+    create(store, old, value)
     undo = store.happen(f"{mistake} WHERE id = 1")
     store(f"ALTER TABLE t ALTER n TYPE {new}")
-    restored, converted = store(f"{undo}; SELECT n FROM t ORDER BY id")
-    assert restored == converted
-
-
-ROUND = "ALTER TABLE t ALTER n TYPE numeric USING n::int"
-NUMBERS = "CREATE TABLE t (id int PRIMARY KEY, n numeric); INSERT INTO t VALUES (1, {})"
-
-
-def test_a_wrong_value_that_was_only_cast_is_no_conflict(store: Store) -> None:
-    store(NUMBERS.format(10.56))
-    undo = store.happen("UPDATE t SET n = 17.44")
-    assert store(f"{ROUND}; {undo}; SELECT n FROM t") == [(11,)]
-
-
-def test_an_undone_cast_is_not_repeated(store: Store) -> None:
-    store(NUMBERS.format(10.5) + ", (2, 0.5)")
-    undo = store.happen("DELETE FROM t WHERE id = 1")
-    store(store.happen(ROUND))
-    assert store(f"{undo}; SELECT n FROM t ORDER BY id") == [(10.5,), (0.5,)]
-
-
-def test_an_old_value_that_the_casts_reject_is_a_conflict(store: Store) -> None:
-    store(NUMBERS.format(2**70))
-    undo = store.happen("DELETE FROM t")
-    store(ROUND)
-    assert "out of range" in store.first.refusal(undo).message
-
-
-@pytest.mark.parametrize(("wrong", "merged"), [(17, 11), (17.44, 18)])
-def test_a_counter_is_merged_only_if_the_casts_kept_its_values(store: Store, wrong: float, merged: int) -> None:
-    store(NUMBERS.format(10))
-    undo = store.happen(f"UPDATE t SET n = {wrong}")
-    store(f"{ROUND}; UPDATE t SET n = n + 1")
-    [notice] = findings_of(store.first.result(f"{undo} ON CONFLICT MERGE"))
-    assert ("may still be wrong" in notice.message) == (wrong != 17)
-    assert store("SELECT n FROM t") == [(merged,)]
+    assert warns_of_casts(store, undo)
+    assert store("SELECT count(n) FROM t") == [(2,)]
 
 
 @pytest.mark.parametrize(
@@ -114,11 +86,30 @@ def test_a_counter_is_merged_only_if_the_casts_kept_its_values(store: Store, wro
 )
 def test_old_values_follow_casts_that_only_lead_to_the_new_type(store: Store, old: str, value: str, new: str) -> None:
     store("CREATE TYPE letter AS ENUM ('a'); CREATE TYPE grade AS ENUM ('a', 'b')")
-    store(f"CREATE TABLE t (id int PRIMARY KEY, n {old}); INSERT INTO t VALUES (1, {value}), (2, {value})")
+    create(store, old, value)
     undo = store.happen("DELETE FROM t WHERE id = 1")
     store(f"ALTER TABLE t ALTER n TYPE {new}")
-    restored, converted = store(f"{undo}; SELECT n FROM t ORDER BY id")
+    assert not warns_of_casts(store, undo)
+    restored, converted = store("SELECT n FROM t ORDER BY id")
     assert restored == converted
+
+
+@pytest.mark.parametrize("mistake", ["UPDATE t SET note = 'x' WHERE id = 1", "INSERT INTO t VALUES (3, 1.5)"])
+def test_casts_do_not_matter_unless_their_column_is_restored(store: Store, mistake: str) -> None:
+    create(store, "numeric", "10.56")
+    undo = store.happen(mistake)
+    store(ROUND)
+    assert not warns_of_casts(store, f"{undo} ON CONFLICT DO UPDATE")
+
+
+def test_earlier_and_undone_casts_do_not_matter(store: Store) -> None:
+    create(store, "numeric", "10.5")
+    undo = store.happen("DELETE FROM t WHERE id = 1")
+    store(store.happen(ROUND))
+    assert not warns_of_casts(store, undo)
+    assert store("SELECT n FROM t") == [(10.5,), (10.5,)]
+    store(ROUND)
+    assert not warns_of_casts(store, store.happen("DELETE FROM t WHERE id = 1"))
 
 
 @pytest.mark.parametrize("later", [CENTS, DOUBLE])

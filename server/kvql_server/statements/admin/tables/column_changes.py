@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from kvql.language.names import RESERVED
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog import layouts
-from kvql_server.catalog.records import MAX_BYTES, PUBLIC, ColumnChange, Field, UsingCast
+from kvql_server.catalog.records import MAX_BYTES, PUBLIC, ColumnChange, Field
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Put
 from kvql_server.engines.management import scrubbing
 from kvql_server.engines.row_layouts import Mapping
@@ -32,19 +32,17 @@ async def follow(
     retyped: Sequence[int] = (),
     *,
     computed: Sequence[int] = (),
-    casts: dict[int, tuple[UsingCast, ...]] | None = None,
+    lossy: Sequence[int] = (),
     restores: int = 0,
 ) -> None:
     """Let the rows follow the columns of a table, which were ``before`` until its record was just written. New columns
     are NULL. The caller must convert the members of ``retyped`` columns, and build the indexes of changed ones.
-    Those that are ``computed`` get more than a cast. ``casts``, which is indexed by column number, and ``restores``
-    are those of ``ColumnChange``."""
+    Those that are ``computed`` get more than a cast. See ``ColumnChange`` for ``lossy`` casts and ``restores``."""
     changes = []
     for change in layouts.differences(before, (await schema.get(table)).fields, retyped):
         if change.is_retyped:
             number = change.step.number
-            types = casts.get(number, ()) if casts else ()
-            change = replace(change, is_computed=number in computed, casts=types, restores=restores)
+            change = replace(change, is_computed=number in computed, has_lossy_casts=number in lossy, restores=restores)
         changes.append(change)
     await apply(schema, table, changes)
 

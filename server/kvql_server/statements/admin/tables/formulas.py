@@ -178,11 +178,8 @@ def encoded(expression: pb.Expression) -> str:
     return b64encode(expression.SerializeToString(deterministic=True)).decode()
 
 
-def with_cast(
-    expression: pb.Expression, name: str, sizes: Sequence[int] = (), *, is_try: bool = False
-) -> pb.Expression:
-    op = pb.OP_TRY_CAST if is_try else pb.OP_CAST
-    return encoding.applied(op, [expression, *map(encoding.constant, sizes)], name)
+def with_cast(expression: pb.Expression, name: str) -> pb.Expression:
+    return encoding.applied(pb.OP_CAST, [expression], name)
 
 
 def of_column(field: Field) -> pb.Expression:

@@ -16,14 +16,14 @@ from kvql.language.dialects import Dialect, dialect_of
 from kvql.language.names import exact, sql_name
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values.sql_types import SqlType, named
-from kvql_server.catalog.records import CHECK, FOREIGN_KEY, ON_NULL, Field, Namespace, UsingCast
+from kvql_server.catalog.records import CHECK, FOREIGN_KEY, ON_NULL, Field, Namespace
 from kvql_server.sql.costing import costs
 from kvql_server.sql.expressions import Builder, Scope, binder
 from kvql_server.sql.expressions.decoding import decoded, tree_of
 from kvql_server.sql.expressions.library.assigning import is_assignable
 from kvql_server.sql.expressions.library.ordering import json_python
 from kvql_server.sql.expressions.scope import type_of_field
-from kvql_server.sql.expressions.trees import walk
+from kvql_server.sql.expressions.trees import walk, without_casts
 from kvql_server.statements.admin.tables import column_changes, columns, constraints, fields, formulas, sequences, views
 from kvql_server.statements.admin.tables.schema import INVALID_DEFINITION, Schema, field_of
 
@@ -69,44 +69,34 @@ async def retype(schema: Schema, table: str, actions: Sequence[pb.Alteration]) -
         indexes = {index: index for name in names for index in columns.indexes_on(table, record, name)}
         await columns.build_again(schema, table, indexes)
         await _check_again(schema, table, set(names))
-    builder = Builder.of(schema.call, Scope(table, record.fields), schema.transaction.time, places=False)
-    uncast = []
-    casts = {}
-    for field, action in zip(old, actions, strict=True):
-        found = _casts_to_repeat(builder, field, new[field.name], action)
-        if found is None:
-            uncast.append(field.number)
-        elif found:
-            casts[field.number] = found
-    is_stored_alike = all(named(one.type).stored is named(new[one.name].type).stored for one in old)
-    if has_changed or uncast or casts or not is_stored_alike:
+    scope = Scope(table, record.fields)
+    uncast = [field.number for field, action in zip(old, actions, strict=True) if not _is_cast(scope, field, action)]
+    if has_changed or uncast or any(named(one.type).stored is not named(new[one.name].type).stored for one in old):
+        builder = Builder.of(schema.call, scope, schema.transaction.time, places=False)
+        lossy = [
+            field.number
+            for field, action in zip(old, actions, strict=True)
+            if field.number not in uncast and _has_lossy_casts(builder, new[field.name], action)
+        ]
         numbers = [field.number for field in old]
-        await column_changes.follow(schema, table, record.fields, numbers, computed=uncast, casts=casts)
+        await column_changes.follow(schema, table, record.fields, numbers, computed=uncast, lossy=lossy)
 
 
-def _casts_to_repeat(builder: Builder, old: Field, new: Field, action: pb.Alteration) -> tuple[UsingCast, ...] | None:
-    """Return the casts that an undo must repeat to convert an earlier value as this action would have done.
-
-    The result is empty if a direct cast to the new type does the same, and None if USING has more than casts."""
+def _is_cast(scope: Scope, old: Field, action: pb.Alteration) -> bool:
+    """Return whether an action only casts the column's own values."""
     if not action.HasField("using"):
-        return ()
-    using = tree_of(action.using)
-    operand = using
-    while operand.is_cast:
-        operand = operand.children[0]
-    if operand.op != pb.OP_COLUMN or builder.scope.find(operand.parts).declared != old:
-        return None
-    typed = binder.preview(builder, using)
+        return True
+    node = without_casts(tree_of(action.using), with_sizes=True)
+    return node.op == pb.OP_COLUMN and scope.find(node.parts).declared == old
+
+
+def _has_lossy_casts(builder: Builder, new: Field, action: pb.Alteration) -> bool:
+    """Return whether the casts in USING can change a value that a direct cast to the new type would keep."""
+    typed = binder.preview(builder, tree_of(action.using)) if action.HasField("using") else None
     if typed is None:
-        return ()
-    casts = [node.cast for node in walk([typed], bool) if node.cast is not None]
-    if all(cast.is_absorbed_by(named(new.type, new.arguments)) for cast in casts):
-        return ()
-    # An enum may be dropped before the undo. A plain cast to it keeps the text of a value, so it can be left out.
-    if any(cast.is_try and cast.target.has_labels for cast in casts):
-        return None
-    repeated = [cast for cast in reversed(casts) if not cast.target.has_labels]
-    return tuple([UsingCast(cast.target.key, cast.target.arguments, cast.is_try) for cast in repeated])
+        return False
+    target = named(new.type, new.arguments)
+    return not all(node.cast.is_absorbed_by(target) for node in walk([typed], bool) if node.cast is not None)
 
 
 async def _computed(

@@ -65,8 +65,8 @@ class RedoCheck:
             if redo in cancelled:
                 continue  # the user has asked to revert this revision a second time
             effect = self._effects[redo]
-            opponents = await self._find_opponents(replay, redo, others)
-            if not opponents:
+            counteracting = await self._find_counteracting(replay, redo, others)
+            if not counteracting:
                 continue
             repeated = []
             async for piece in self._work.pieces(list(effect)):
@@ -74,7 +74,7 @@ class RedoCheck:
             if not repeated:
                 continue
             is_complete = len(repeated) == len(effect) and reverted.partly.isdisjoint(repeated)
-            if may_leave_out and is_complete and not await self._may_include_repair(replay, redo, opponents):
+            if may_leave_out and is_complete and not await self._may_include_repair(replay, redo, counteracting):
                 self.left_out.add(redo)
                 removed.subtract(effect)
             else:
@@ -121,7 +121,7 @@ class RedoCheck:
                     total[revision] += 1
         return total
 
-    async def _find_opponents(self, replay: Replay, redo: int, others: Collection[int]) -> list[int]:
+    async def _find_counteracting(self, replay: Replay, redo: int, others: Collection[int]) -> list[int]:
         """Return the later undos that have counteracted a redo without selecting it."""
         effect = self._effects[redo]
         found = []
@@ -133,18 +133,18 @@ class RedoCheck:
                 found.append(other)
         return found
 
-    async def _may_include_repair(self, replay: Replay, redo: int, opponents: list[int]) -> bool:
+    async def _may_include_repair(self, replay: Replay, redo: int, counteracting: list[int]) -> bool:
         """Return whether a chosen commit may have repaired a row of the redo by hand.
 
         An undo records a change as undone even if it finds the row already repaired. If the statement reverts that
         repair, it must revert the redo as well.
         """
-        last = max(opponents)
+        last = max(counteracting)
         if not any(redo < one < last and one not in replay.undos for one in self._chosen):
             return False
         rows = await replay.changed_rows(redo)
-        for opponent in opponents:
-            rows -= await replay.changed_rows(opponent)
+        for undo in counteracting:
+            rows -= await replay.changed_rows(undo)
         return bool(rows)
 
     def notices(self) -> list[Notice]:

@@ -6,7 +6,6 @@ A cell is kept as its JSON text, so no digit changes. A NULL column has no cell.
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
-from functools import reduce
 from typing import Any, Final, NamedTuple, TypeAlias
 
 import msgspec
@@ -18,7 +17,7 @@ from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json, display
 from kvql.values.sql_types import named
 from kvql_server.catalog.layouts import Layouts
-from kvql_server.catalog.records import ColumnChange, Field, Namespace
+from kvql_server.catalog.records import Field, Namespace
 from kvql_server.engines.base import Entry
 from kvql_server.model.facts import Path
 from kvql_server.sql.expressions import Scope
@@ -171,25 +170,6 @@ async def cast(schema: Schema, table: str, source: Field, target: Field) -> Cast
         except Error:  # the types have no cast, so each value decides
             using = formulas.with_cast(using, "text")
     return await _computing(schema, table, source, using, target)
-
-
-async def cast_through(
-    schema: Schema, table: str, source: Field, changes: Sequence[ColumnChange], target: Field
-) -> Cast:
-    """Do the same as ``cast``, but repeat the casts of each change on the way."""
-    steps = []
-    for change in changes:
-        assert change.before is not None and change.after is not None
-        steps.append(await cast(schema, table, source, change.before))
-        using = formulas.of_column(change.before)
-        for one in change.casts:
-            using = formulas.with_cast(using, named(one.type).cast_name, one.arguments, is_try=one.is_try)
-        last = Field(change.before.name, change.casts[-1].type, change.casts[-1].arguments)
-        steps.append(await _computing(schema, table, change.before, using, last))
-        steps.append(await cast(schema, table, last, change.after))
-        source = change.after
-    steps.append(await cast(schema, table, source, target))
-    return lambda cell: reduce(lambda value, step: step(value), steps, cell)
 
 
 async def _computing(schema: Schema, table: str, source: Field, using: pb.Expression, target: Field) -> Cast:

@@ -200,13 +200,6 @@ class _Retyped(NamedTuple):
     target_to_now: Cast
 
 
-class _Recast(NamedTuple):
-    """The casts of a column that a later USING has converted through other types, as in ``USING n::int::text``."""
-
-    before_to_target: Cast
-    after_to_now: Cast
-
-
 class Rows(Documents):
     """Merges the rows of a table. Methods raise an ``Error`` for a row that does not fit the target.
 
@@ -244,7 +237,6 @@ class Rows(Documents):
         self._revived = [field for field in target.fields if field.name not in self._now.fields]
         self._required = [one.name for one in target.fields if one.not_null and self._was_required(one)]
         self._retyped: dict[str, _Retyped] = {}
-        self._recast: dict[str, _Recast] = {}
         self._fitting: dict[str, Cast] = {}
         """The casts from a computed number to the types of counters."""
         self._transformed: list[str] = []
@@ -297,11 +289,6 @@ class Rows(Documents):
                 ways = (before, field), (after, now), (now, field), (field, now)
                 self._retyped[field.name] = _Retyped(
                     *[await cells.cast(self._schema, self._name, *one) for one in ways]
-                )
-            if changes := self._past.cast_since(field, self._span.last):
-                self._recast[field.name] = _Recast(
-                    await cells.cast_through(self._schema, self._name, before, changes, field),
-                    await cells.cast_through(self._schema, self._name, after, changes, now),
                 )
 
     # ── comparing ─────────────────────────────────────────────────────────────────────────────────────────────
@@ -379,11 +366,10 @@ class Rows(Documents):
         return self._likeness.fingerprint(texts)
 
     def _is_as_written(self, name: str, written: Cells, current: Cells) -> bool:
-        casts = self._recast.get(name) or self._retyped.get(name)
-        if casts is None:
+        if name not in self._retyped:
             return written.get(name) == current.get(name)
         with suppress(Error):
-            return casts.after_to_now(written.get(name)) == current.get(name)
+            return self._retyped[name].after_to_now(written.get(name)) == current.get(name)
         return False
 
     # ── merging ───────────────────────────────────────────────────────────────────────────────────────────────
@@ -414,7 +400,7 @@ class Rows(Documents):
             if is_cast and not is_as_written:
                 continue
             sides = Sides(old.get(name), (current if is_as_written else written).get(name), current.get(name))
-            if is_as_written or (self._is_comparable(name) and self._is_kept_by_casts(name, old, written)):
+            if is_as_written or self._is_comparable(name):
                 cell, found = await paths.merged((name,), sides, later)
             else:
                 is_changed = not self._is_as_written(name, written, current)
@@ -437,10 +423,8 @@ class Rows(Documents):
 
     async def without_counted(self, after: Entry, now: Entry, later: Later) -> Any:
         current = cells.of_row(now.value)
-        written = self._after.cells(after)
-        counts = await _later_counts(written, current, later)
+        counts = await _later_counts(self._after.cells(after), current, later)
         names = [name for name in self._compared if name in counts and self._is_comparable(name)]
-        names = [name for name in names if self._is_kept_by_casts(name, {}, written)]
         if not names or self.changes_all:
             return now.value
         undone = {name: await self._fitted(name, counts[name]) for name in names}
@@ -454,15 +438,6 @@ class Rows(Documents):
         if name in self._transformed or name in self._reconverted:
             return False
         return name not in self._retyped or counters.is_number(self._field(name))
-
-    def _is_kept_by_casts(self, name: str, old: Cells, written: Cells) -> bool:
-        """Return whether the casts of a later USING would leave both cells as they are, so that they can be merged."""
-        if name not in self._recast:
-            return True
-        with suppress(Error):
-            pairs = zip(self._recast[name], (old.get(name), written.get(name)), strict=True)
-            return all(cells.decoded(cast(cell)) == cells.decoded(cell) for cast, cell in pairs)
-        return False
 
     async def _fitted(self, name: str, cell: Cell) -> Cell:
         """Give a computed number the type of its column."""
@@ -482,8 +457,7 @@ class Rows(Documents):
         return False
 
     def _earlier_cell(self, name: str, old: Cells) -> Cell:
-        casts = self._recast.get(name) or self._retyped.get(name)
-        return old.get(name) if casts is None else casts.before_to_target(old.get(name))
+        return self._retyped[name].before_to_target(old.get(name)) if name in self._retyped else old.get(name)
 
     async def _with(self, now: Entry, undone: Cells, old: Cells | None, clashes: list[str]) -> Merged:
         """Give the present row the ``undone`` cells, and the columns of the target."""
