@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import json
 import re
+from collections import Counter
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 from decimal import Decimal
@@ -185,8 +186,11 @@ def _overflow_in_postgres(case: Case, difference: Difference) -> bool:
             return is_scaled and "#" in ours and (has_limit or has_wrapped)
         return "-(inet, int8)" in labels and ":8000:" in theirs and ":8000:" in ours
 
-    theirs, ours = ([cell for row in one.rows for cell in row] for one in (difference.expected, difference.found))
-    if len(theirs) != len(ours):
+    # the sides may return their rows in different orders, so pair up only those that differ
+    expected, found = Counter(difference.expected.rows), Counter(difference.found.rows)
+    unmatched = [sorted(rows.elements(), key=repr) for rows in (expected - found, found - expected)]
+    theirs, ours = ([cell for row in rows for cell in row] for rows in unmatched)
+    if not theirs or len(theirs) != len(ours):
         return False
     return all(one == other or is_fault(one, other) for one, other in zip(theirs, ours, strict=True))
 

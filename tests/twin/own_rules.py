@@ -118,6 +118,11 @@ def _has_bare_point(node: Sql) -> bool:
     return node.label.startswith("to_char(") and re.search(r"\.(S|MI|PR|PL| %)'", str(node)) is not None
 
 
+def _has_empty_template(node: Sql) -> bool:
+    is_of_time = node.label.startswith(("to_char(time", "to_char(interval"))
+    return is_of_time and any(one.value(0) == "" for one in tree.constants(node))
+
+
 def _compares_cast_decimal(node: Sql) -> bool:
     """Return whether a float meets a constant with the type ``numeric`` that no float equals."""
     operands = [*tree.operands(node)] if _COMPARING.match(node.label) else []
@@ -216,6 +221,7 @@ AVOIDED: Final = (
     Avoided("column aliases", _sorts_by_hidden_column),
     Avoided("column aliases", _hides_outer_column),
     Avoided("`INTERVAL '1.5' HOUR`", lambda node: node.label == "INTERVAL unit()" and "1.5" in str(node)),
+    Avoided("`to_char(now(), '')`", _has_empty_template),
     Avoided("`to_char(5, '9.PL')`", _has_bare_point),
     Avoided("`FM` before quotes in `to_char`", lambda node: node.label.startswith("to_char(") and 'FM"' in str(node)),
     Avoided("comparing a float", _compares_cast_decimal),
