@@ -19,9 +19,11 @@ _SUBTRACTION: Final = (
     "CASE WHEN jsonb_typeof({0}) IN ('number', 'null') THEN to_jsonb(({0} #>> '{}')::numeric - {1}) ELSE {0} - {1} END"
 )
 _PRODUCT: Final = "CASE WHEN abs({0}::numeric * {1}::numeric) < 2e-324 THEN 0::float8 * {0} * {1} ELSE {0} * {1} END"
-_RECORDS: Final = (None, '{"a": 1, "b": 2}', '{"a": 3, "b": 0}')
-"""Stand-ins for the argument of a function that accepts only objects, and so rejects most of the usual documents."""
-_NEEDS_OBJECT: Final = re.compile("_to_record|_each|_object_keys")
+_DOCUMENTS: Final = {
+    "_to_record|_each|_object_keys": (None, '{"a": 1, "b": 2}', '{"a": 3, "b": 0}'),
+    "_array_elements|_array_length": (None, "[1]", '["a", 2]'),
+}
+"""Stand-ins for the argument of functions that accept only objects or arrays, and so reject most usual documents."""
 
 
 def readings(statement: Sql, refusal: Answer) -> Iterator[tuple[intended.Entry, list[Sql]]]:
@@ -56,9 +58,10 @@ def readings(statement: Sql, refusal: Answer) -> Iterator[tuple[intended.Entry, 
                 if call := re.match(r"(\w+)\(", node.label):  # in RETURNING, a call also names its column
                     named = [sql("(SELECT ", other, f' AS "{call[1]}")') for other in others]
                     yield intended.UNNEEDED, [tree.rewritten(statement, {node: other}) for other in named]
-            if node.type in ("json", "jsonb") and _NEEDS_OBJECT.search(" ".join(tree.labels(statement))):
-                records = [Constant(type=node.type, values=(text,)) for text in _RECORDS]
-                yield intended.UNNEEDED, [tree.rewritten(statement, {node: other}) for other in records]
+            for functions, texts in _DOCUMENTS.items() if node.type in ("json", "jsonb") else ():
+                if re.search(functions, " ".join(tree.labels(statement))):
+                    documents = [Constant(type=node.type, values=(text,)) for text in texts]
+                    yield intended.UNNEEDED, [tree.rewritten(statement, {node: other}) for other in documents]
 
 
 def spelt_out(statement: Sql, label: str, template: str) -> Sql:

@@ -403,9 +403,10 @@ class Runner:
         self.theirs.ask(f'ALTER TABLE "{table}" DROP CONSTRAINT "{name}"')
         return self._agrees_before(case, [f'ALTER TABLE "{table}" ADD {str(key).removesuffix(" NOT VALID")}'])
 
-    def _agrees_before(self, case: Case, checks: Sequence[str]) -> bool:
-        """Return whether the case succeeds alike on both sides, and PostgreSQL then accepts these statements."""
-        expected = self.theirs.run(replace(case, probes=(*case.probes, *checks)))
+    def _agrees_before(self, case: Case, checks: Sequence[str], instead: tree.Sql | None = None) -> bool:
+        """Return whether the case succeeds alike on both sides, and PostgreSQL then accepts these statements.
+        PostgreSQL can be given another text ``instead``."""
+        expected = self.theirs.run(replace(case, sql=instead or case.sql, probes=(*case.probes, *checks)))
         has_passed = not expected.has_failed and not any(one.error for one in expected.probes)
         return has_passed and compare.difference(case, expected, self.ours.run(case)) is None
 
@@ -431,8 +432,8 @@ class Runner:
 
     def _is_unique_at_end(self, case: Case, difference: Difference) -> bool:
         """Return whether PostgreSQL has KVQL's outcome if it checks no unique index, and its rows then satisfy all."""
-        if case.executions > 1 or "; " in str(case.sql):
-            return False  # a later statement could remove a duplicate
+        if case.executions > 1:
+            return False  # a later execution could remove a duplicate
         self._refresh()
         self._is_stale = True
         only = ""
@@ -443,8 +444,13 @@ class Runner:
         for (table,) in self.theirs.ask(_TABLES).rows:
             self.theirs.ask(f'CREATE TABLE "copy of {table}" (LIKE "{table}" INCLUDING INDEXES)')
             self.theirs.ask(f"UPDATE pg_index SET indisunique = false WHERE indrelid = '\"{table}\"'::regclass{only}")
+            copying.append(f'DELETE FROM "copy of {table}"')
             copying.append(f'INSERT INTO "copy of {table}" SELECT * FROM "{table}"')
-        return self._agrees_before(case, copying)
+        if "; " not in str(case.sql):
+            return self._agrees_before(case, copying)
+        # a later statement could remove a duplicate, so check between the statements too
+        checked = str(case.sql).replace("; ", f"; {'; '.join(copying)}; ")
+        return self._agrees_before(case, copying, instead=tree.sql(checked))
 
     def _is_unique_in_reverse(self, case: Case) -> bool:
         """Return whether PostgreSQL has KVQL's outcome if an upsert's rows come in the opposite order. This covers a

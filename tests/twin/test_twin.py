@@ -179,12 +179,14 @@ def test_a_planted_difference_is_found_and_shrunk(postgres, words, monkeypatch):
 
 
 @pytest.mark.parametrize(("value", "is_excused"), [("3 - n", True), ("1", False)])
-def test_a_duplicate_is_excused_only_if_the_statement_removes_it(postgres, monkeypatch, value, is_excused):
+@pytest.mark.parametrize("script", ["{}", "SAVEPOINT s; {}; ROLLBACK TO s"])
+def test_a_duplicate_is_excused_only_if_the_statement_removes_it(postgres, monkeypatch, script, value, is_excused):
     theirs, other = postgres
     ask = other.ask
     monkeypatch.setattr(other, "ask", lambda text, *more: ask(text.replace(" UNIQUE", ""), *more))
     setup = Case(sql("CREATE TABLE t (n int UNIQUE); INSERT INTO t VALUES (1), (2)"), "setup", changes=True)
-    update = Case(sql(f"UPDATE t SET n = {value}"), "writes", probes=("SELECT * FROM t",), changes=True)
+    text = script.format(f"UPDATE t SET n = {value}")
+    update = Case(sql(text), "writes", probes=("SELECT * FROM t",), changes=True, is_undone="; " in text)
     runner = Runner(theirs, other)
     runner.play([setup, update])
     assert runner.results.intended[intended.UNIQUE_AT_END] == is_excused
