@@ -186,13 +186,16 @@ def _overflow_in_postgres(case: Case, difference: Difference) -> bool:
             return is_scaled and "#" in ours and (has_limit or has_wrapped)
         return "-(inet, int8)" in labels and ":8000:" in theirs and ":8000:" in ours
 
-    # the sides may return their rows in different orders, so pair up only those that differ
+    def has_only_faults(*sides: Sequence[Sequence[str | None]]) -> bool:
+        theirs, ours = ([cell for row in rows for cell in row] for rows in sides)
+        if not theirs or len(theirs) != len(ours):
+            return False
+        return all(one == other or is_fault(one, other) for one, other in zip(theirs, ours, strict=True))
+
+    # the sides may return their rows in different orders, so also try to pair up only those that differ
     expected, found = Counter(difference.expected.rows), Counter(difference.found.rows)
     unmatched = [sorted(rows.elements(), key=repr) for rows in (expected - found, found - expected)]
-    theirs, ours = ([cell for row in rows for cell in row] for rows in unmatched)
-    if not theirs or len(theirs) != len(ours):
-        return False
-    return all(one == other or is_fault(one, other) for one, other in zip(theirs, ours, strict=True))
+    return has_only_faults(difference.expected.rows, difference.found.rows) or has_only_faults(*unmatched)
 
 
 def _any_case(case: Case, difference: Difference) -> bool:

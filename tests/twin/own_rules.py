@@ -60,8 +60,8 @@ def _computes_array(node: Sql) -> bool:
 
 
 def _stores_null_item(node: Sql) -> bool:
-    """Return whether a write builds an array that may contain NULL, which a later statement could then sort."""
-    if not re.match(r"assign .*\[\]$", node.label):
+    """Return whether a write or view builds an array that may contain NULL, which a later statement could sort."""
+    if not re.match(r"assign .*\[\]$|CREATE VIEW", node.label):
         return False
     calls = [one for one in tree.walk(node) if one.label.lower().startswith("array")]
     items = [item for call in calls for item in tree.operands(call)]
@@ -121,6 +121,17 @@ def _has_bare_point(node: Sql) -> bool:
 def _has_empty_template(node: Sql) -> bool:
     is_of_time = node.label.startswith(("to_char(time", "to_char(interval"))
     return is_of_time and any(one.value(0) == "" for one in tree.constants(node))
+
+
+def _reads_trailing_minus(node: Sql) -> bool:
+    texts = [one.value(0) or "" for one in tree.constants(node)] if node.label.startswith("to_number(") else []
+    return any(text.endswith("-") for text in texts) and any(re.search("PR|PL", text) for text in texts)
+
+
+def _shifts_small_integer(node: Sql) -> bool:
+    """The label can name a wider type than the operand has, and PostgreSQL chooses by the operand."""
+    first = next(tree.operands(node), node)
+    return node.label.startswith(("<<(int", ">>(int")) and first.type in ("int2", "int4")
 
 
 def _compares_cast_decimal(node: Sql) -> bool:
@@ -222,6 +233,7 @@ AVOIDED: Final = (
     Avoided("column aliases", _hides_outer_column),
     Avoided("`INTERVAL '1.5' HOUR`", lambda node: node.label == "INTERVAL unit()" and "1.5" in str(node)),
     Avoided("`to_char(now(), '')`", _has_empty_template),
+    Avoided("`to_number('12-', '99PR')`", _reads_trailing_minus),
     Avoided("`to_char(5, '9.PL')`", _has_bare_point),
     Avoided("`FM` before quotes in `to_char`", lambda node: node.label.startswith("to_char(") and 'FM"' in str(node)),
     Avoided("comparing a float", _compares_cast_decimal),
@@ -233,6 +245,7 @@ AVOIDED: Final = (
     Avoided("whole rows", _labelled(r"row of a source|ROW$|row\(|unnamed columns: (s|count)")),
     Avoided("converting values to strings", _makes_text),
     Avoided("integers", _labelled(r"(to_hex|<<|>>)\(int[24]|pg_typeof")),
+    Avoided("integers", _shifts_small_integer),
     Avoided("integers", _divides_sum),
     Avoided("converting values to strings", lambda node: node.type == "bytea[]"),
     Avoided("floats and other numbers in one result column", _mixes_floats),
