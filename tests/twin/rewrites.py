@@ -55,8 +55,9 @@ def readings(statement: Sql, refusal: Answer) -> Iterator[tuple[intended.Entry, 
         for node in dict.fromkeys(tree.walk(statement)):
             if others := _stand_ins(node.type):
                 yield intended.UNNEEDED, [tree.rewritten(statement, {node: other}) for other in others]
-                if call := re.match(r"(\w+)\(", node.label):  # in RETURNING, a call also names its column
-                    named = [sql("(SELECT ", other, f' AS "{call[1]}")') for other in others]
+                if "RETURNING" in tree.labels(statement):  # a stand-in must also keep the name of its column
+                    name = call[1] if (call := re.match(r"(\w+)\(", node.label)) else "?column?"
+                    named = [sql("(SELECT ", other, f' AS "{name}")') for other in others]
                     yield intended.UNNEEDED, [tree.rewritten(statement, {node: other}) for other in named]
             for functions, texts in _DOCUMENTS.items() if node.type in ("json", "jsonb") else ():
                 if re.search(functions, " ".join(tree.labels(statement))):

@@ -256,7 +256,7 @@ def test_an_error_in_returning_is_excused_only_without_rows(postgres, monkeypatc
     monkeypatch.setattr(other, "ask", lambda text, *more: ask(text.replace("'a', -1", "'a', 0"), *more))
     call = sql("get_byte('a', -1)", type="int4", label="get_byte(bytea, int4)")
     setup = Case(sql(f"CREATE TABLE t AS SELECT generate_series(1, {rows}) AS n"), "setup", changes=True)
-    update = Case(sql("UPDATE t SET n = 2 RETURNING ", call), "writes", changes=True)
+    update = Case(sql("UPDATE t SET n = 2", sql(" RETURNING ", call, label="RETURNING")), "writes", changes=True)
     runner = Runner(theirs, other, shrinks_scripts=False)
     runner.play([setup, update])
     assert [*runner.results.intended] == ([intended.UNNEEDED] if is_excused else [])
