@@ -285,6 +285,7 @@ def _changed(value: Any, path: Json, edit: _Edit) -> Json:
     """Apply ``edit`` to the object or array in which a path ends. If the path leads nowhere, nothing changes."""
     if not json_scalars.is_nested(value):
         raise errors.error(errors.INVALID, f"cannot change a path in a value of type {type_of(value).name}")
+    _one_dimension(path)
     names = list(map(text_of, items_in(path)))
 
     def inside(json: Json, depth: int) -> Json:

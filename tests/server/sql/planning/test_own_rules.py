@@ -158,3 +158,14 @@ def test_any_compares_a_number_with_floats_that_are_not_finite(con, type, compar
         expected = con.execute(query.format(comparison, floats)).fetchall()
         for array in ("a", f"ARRAY({floats})", f"'{{2, {special}}}'::float8[]"):
             assert con.execute(query.format(comparison, array)).fetchall() == expected, array
+
+
+@pytest.mark.parametrize(
+    "call", ["jsonb_set({}, {}, '2')", "jsonb_set_lax({}, {}, '2')", "jsonb_insert({}, {}, '2')", "{} #- {}"]
+)
+def test_only_a_path_with_one_dimension_can_change_a_document(con, call):
+    document = """'{"a": {"b": 1}}'::jsonb"""
+    [(changed,)] = con.execute("SELECT " + call.format(document, "'{a,c}'::text[]")).fetchall()
+    assert changed["a"]["b"] == 1
+    with pytest.raises(kvql.Error, match="wrong number of array subscripts"):
+        con.execute("SELECT " + call.format(document, "'{{a},{c}}'::text[]"))
