@@ -36,6 +36,9 @@ def readings(statement: Sql, refusal: Answer) -> Iterator[tuple[intended.Entry, 
         for node in dict.fromkeys(tree.walk(statement)):
             if node.type in ("json", "jsonb"):
                 yield intended.JSON_AS_NAME, [tree.rewritten(statement, {node: _scalar_as_text(node)})]
+            if "_build_object(" in node.label:  # it may have several such names
+                names = [one for one in [*tree.operands(node)][::2] if one.type in ("json", "jsonb")]
+                yield intended.JSON_AS_NAME, [tree.rewritten(statement, {one: _scalar_as_text(one) for one in names})]
     if refusal.message == "cannot delete from scalar":
         yield intended.JSON_MINUS, [spelt_out(statement, r"-\(jsonb, int", _SUBTRACTION)]
     if refusal.message == "value out of range: underflow":
