@@ -81,6 +81,11 @@ def _sorts_built_arrays(node: Sql) -> bool:
     return any(one.type.endswith("[]") and one.label.lower().startswith("array") for one in inside)
 
 
+def _sorts_interval_arrays(node: Sql) -> bool:
+    is_ordering = _sorts(node) or re.match(r"(min|max|least|greatest)\(", node.label)
+    return bool(is_ordering) and any(one.type == "interval[]" for one in tree.walk(node))
+
+
 def _orders_items(node: Sql) -> bool:
     """Return whether a query unnests labels or addresses, and puts something in order."""
     calls = [one for one in tree.walk(node) if one.label.startswith("unnest(")] if node.type == "query" else []
@@ -229,6 +234,7 @@ AVOIDED: Final = (
     Avoided("NULL and arrays", _computes_array),
     Avoided("NULL and arrays", _sorts_built_arrays),
     Avoided("NULL and arrays", _stores_null_item),
+    Avoided("sorting `interval[]`", _sorts_interval_arrays),
     Avoided("column aliases", _sorts_by_hidden_column),
     Avoided("column aliases", _hides_outer_column),
     Avoided("`INTERVAL '1.5' HOUR`", lambda node: node.label == "INTERVAL unit()" and "1.5" in str(node)),
