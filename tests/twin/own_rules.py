@@ -210,7 +210,9 @@ def _inverts_bits(node: Sql) -> bool:
 
 
 def _stores_nan(node: Sql) -> bool:
-    return node.label.startswith(("INSERT", "UPDATE", "MERGE")) and "NaN" in str(node)
+    """Return whether a write contains NaN, or a variance of infinity, which is NaN too."""
+    pattern = r"NaN|(var|stddev)\w*\([^()]*Infinity"
+    return node.label.startswith(("INSERT", "UPDATE", "MERGE")) and re.search(pattern, str(node)) is not None
 
 
 def _replaces_rows(node: Sql) -> bool:
@@ -305,7 +307,7 @@ def _splits_month(case: Case, difference: Difference) -> bool:
         return abs(Decimal(seconds(theirs)) - Decimal(seconds(ours))) <= Decimal("0.0432")
 
     has_column = any(one.type == "interval" and _is_column(one) for one in tree.walk(case.sql))
-    has_months = has_column or re.search(r"\d (mon|year)|P1Y", str(case.sql)) is not None
+    has_months = has_column or re.search(r"\d (mon|year)|P1Y|' (YEAR|MONTH)", str(case.sql)) is not None
     rows = zip(expected.rows, difference.found.rows, strict=True)
     return has_months and all(all(map(is_near, theirs, ours, expected.types)) for theirs, ours in rows)
 
