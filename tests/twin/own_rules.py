@@ -306,10 +306,23 @@ def _splits_month(case: Case, difference: Difference) -> bool:
             return theirs == ours
         return abs(Decimal(seconds(theirs)) - Decimal(seconds(ours))) <= Decimal("0.0432")
 
+    def order(row: Sequence[str | None]) -> list[tuple[str, Decimal]]:
+        cells = zip(row, expected.types, strict=True)
+        return [
+            ("", Decimal(seconds(cell))) if cell and type == "interval" else (repr(cell), Decimal())
+            for cell, type in cells
+        ]
+
     has_column = any(one.type == "interval" and _is_column(one) for one in tree.walk(case.sql))
     has_months = has_column or re.search(r"\d (mon|year)|P1Y|' (YEAR|MONTH)", str(case.sql)) is not None
-    rows = zip(expected.rows, difference.found.rows, strict=True)
-    return has_months and all(all(map(is_near, theirs, ours, expected.types)) for theirs, ours in rows)
+    rows = zip(sorted(expected.rows, key=order), sorted(difference.found.rows, key=order), strict=True)
+    # if the rows were exactly the same, only their order would differ, which is no matter of rounding
+    is_reordered = sorted(map(order, expected.rows)) == sorted(map(order, difference.found.rows))
+    return (
+        has_months
+        and not is_reordered
+        and all(all(map(is_near, theirs, ours, expected.types)) for theirs, ours in rows)
+    )
 
 
 def _multiplied_degrees(statement: Sql) -> Sql:
