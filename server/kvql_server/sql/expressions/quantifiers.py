@@ -100,7 +100,7 @@ def quantified(builder: Builder, step: pb.Step, operands: list[Item]) -> Item:
         read = partial(of_item, element)
         items = f"{builder.bind(lambda found: found and [*map(read, found)])}({items})"
         return _loop(builder, comparison, values[0], items, Item(""), every)
-    if has_floats:
+    if has_floats and values[0].type.only is not Type.FLOAT:  # a constant float must still match an item's digits
         builder.needs_rows = True
         items = f"{builder.bind(lambda found: found and with_infinities(found))}({items})"
         return _loop(builder, comparison, values[0], items, Item(""), every)
