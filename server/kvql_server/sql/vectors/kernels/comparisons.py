@@ -33,7 +33,8 @@ def negated(answer: Answer) -> Answer:
 
 async def compared(op: int, a: Plain, b: Plain, work: Work) -> Answer:
     if isinstance(a, Constant):
-        a, b, op = b, a, MIRRORED.get(op, op)
+        a, b = b, a
+        op = MIRRORED.get(op, op)
     if isinstance(a, Coded):
         return await _of_texts(op, a, b, work)
     if not isinstance(a, Typed) or isinstance(b, Coded):
