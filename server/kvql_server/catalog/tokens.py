@@ -28,6 +28,7 @@ import jwt
 import msgspec
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey, Ed25519PublicKey
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
+from jwt.algorithms import OKPAlgorithm
 
 from kvql import __version__, errors
 from kvql.errors import Error
@@ -114,6 +115,11 @@ async def _keys(transaction: Transaction) -> dict[str, Any]:
     }
 
 
+def _as_jwk(key: Ed25519PrivateKey | Ed25519PublicKey) -> jwt.PyJWK:
+    """Bind a key to its algorithm. PyJWT 2.16 deprecates plain keys, and older versions lack ``jwt.Key``."""
+    return jwt.PyJWK.from_json(OKPAlgorithm.to_jwk(key), ALGORITHM)
+
+
 class Revocations:
     """Remembers which logins and access tokens were revoked. Each is remembered until its access tokens have expired.
 
@@ -166,8 +172,8 @@ class Tokens:
         self._refresh_lifetime_s = refresh_lifetime_s
         self._revoked_s = lifetime_s + LEEWAY_S
         self._kid = ""
-        self._private: Ed25519PrivateKey | None = None
-        self._public: dict[str, Ed25519PublicKey] = {}
+        self._private: jwt.PyJWK | None = None
+        self._public: dict[str, jwt.PyJWK] = {}
         self._verified: Recent[str, Claims] = Recent(_VERIFIED_MAX)
         self._revoked = Revocations(self._clock)
         self._grace_ends = 0
@@ -222,9 +228,10 @@ class Tokens:
         self._public.clear()
         self._verified.clear()
         for kid, record in keys.items():
-            self._private = Ed25519PrivateKey.from_private_bytes(b64decode(record.load()["private"]))
+            private = Ed25519PrivateKey.from_private_bytes(b64decode(record.load()["private"]))
+            self._private = _as_jwk(private)
             self._kid = kid
-            self._public[kid] = self._private.public_key()
+            self._public[kid] = _as_jwk(private.public_key())
 
     # ── access tokens ─────────────────────────────────────────────────────────────────────────────────────────
 

@@ -118,7 +118,7 @@ def test_wrong_claims(tokens: Tokens, changed: dict[str, Any]) -> None:
         b"="
     )
     assert tokens._private is not None
-    signature = base64.urlsafe_b64encode(tokens._private.sign(head + b"." + body)).rstrip(b"=")
+    signature = base64.urlsafe_b64encode(tokens._private.key.sign(head + b"." + body)).rstrip(b"=")
     assert refuses(tokens, b".".join((head, body, signature)).decode())
 
 
@@ -136,7 +136,7 @@ def test_no_algorithm(tokens: Tokens, algorithm: str) -> None:
 
 
 def test_the_public_key_as_a_shared_secret(tokens: Tokens) -> None:
-    raw = tokens._public[tokens._kid].public_bytes(Encoding.Raw, PublicFormat.Raw)
+    raw = tokens._public[tokens._kid].key.public_bytes(Encoding.Raw, PublicFormat.Raw)
     assert refuses(tokens, jwt.encode(claims(), raw, "HS256", headers={"kid": tokens._kid}))
 
 
