@@ -29,6 +29,7 @@ if TYPE_CHECKING:
     from kvql_server.executor.limits import eviction as eviction
     from kvql_server.executor.limits import growth as growth
     from kvql_server.executor.limits import reversibility as reversibility
+    from kvql_server.executor.limits import review_budget as review_budget
     from kvql_server.executor.locking import key_queues as key_queues
     from kvql_server.executor.locking import statement_locks as statement_locks
     from kvql_server.executor.prepared import autocommit_writes as autocommit_writes
@@ -75,6 +76,7 @@ PACKAGES: Final = {
     "counting": "kvql_server.executor",
     "changed_rows": "kvql_server.executor.limits",
     "reversibility": "kvql_server.executor.limits",
+    "review_budget": "kvql_server.executor.limits",
     "eviction": "kvql_server.executor.limits",
     "growth": "kvql_server.executor.limits",
     "in_block": "kvql_server.executor.transactions",

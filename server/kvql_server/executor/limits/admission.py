@@ -69,25 +69,21 @@ class Admission:
         """
         account = call.lane.account
         permit = self._permit
-        charge = None
-        if account is not None and account.rows_max is not None:
-            if not has_locks or isinstance(writes, PutRun):
-                raise NotAdmitted
-            pages = writes.pages() if isinstance(writes, WriteSet) else [writes]
-            charge = await on_demand.changed_rows.check(call, pages, account.limits, self._space)
-            permit = Permit(self, charge)
-            if charge is not None and not isinstance(writes, WriteSet):
-                await charge.wait_for_large_commits()
-        await self._fetch(writes)
         locks = None if has_locks or not call.is_served else self._sessions.locks
-        if locks is not None:
-            assert not isinstance(writes, WriteSet)  # only transactions are large
-            if self._must_wait(call, writes):
-                raise NotAdmitted
-            locks.unlocked.add(call)  # a transaction that locks these rows now waits for this commit
-        if charge is not None and isinstance(writes, WriteSet):
-            charge.account.large_commits += 1
         try:
+            if account is not None and account.rows_max is not None:
+                if not has_locks or isinstance(writes, PutRun):
+                    raise NotAdmitted
+                await on_demand.review_budget.queue_up(call, account, is_large=isinstance(writes, WriteSet))
+                pages = writes.pages() if isinstance(writes, WriteSet) else [writes]
+                charge = await on_demand.changed_rows.check(call, pages, account.limits, self._space)
+                permit = Permit(self, charge)
+            await self._fetch(writes)
+            if locks is not None:
+                assert not isinstance(writes, WriteSet)  # only transactions are large
+                if self._must_wait(call, writes):
+                    raise NotAdmitted
+                locks.unlocked.add(call)  # a transaction that locks these rows now waits for this commit
             if not self._space.is_limited:
                 yield permit
             elif isinstance(writes, WriteSet):
@@ -98,8 +94,8 @@ class Admission:
                 async with self._space.evicting(writes, call.work.pause):
                     yield permit
         finally:
-            if charge is not None and isinstance(writes, WriteSet):
-                charge.account.large_commits -= 1
+            if account is not None and account.large_commits:
+                account.large_commits.pop(call, None)
             if locks is not None:
                 locks.unlocked.discard(call)
 

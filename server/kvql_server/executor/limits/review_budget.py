@@ -11,6 +11,7 @@ commit must fit into half the room. The other half is left for other users, and 
 from __future__ import annotations
 
 import asyncio
+import itertools
 from collections import Counter
 from collections.abc import Sequence
 from contextlib import closing
@@ -31,12 +32,13 @@ from kvql_server.engines.sizes import pair_bytes
 from kvql_server.executor.limits.commit_effects import CommitEffects
 from kvql_server.executor.limits.space import Space
 from kvql_server.request.context import Call
-from kvql_server.system.accounts import MAX_UNREVIEWED_ROWS, limit_text
+from kvql_server.system.accounts import MAX_UNREVIEWED_ROWS, Account, limit_text
 from kvql_server.transaction import Transaction
 
 EXTRA_COMMITS_MAX: Final = 10_000
 """How many more unreviewed commits than rows a ledger may have. Changing a definition can count as no rows at all."""
 _POLL_S: Final = 0.01
+_PLACES: Final = itertools.count()
 _ASK_FOR_REVIEW: Final = "ask an administrator to review and accept the earlier changes"
 
 
@@ -76,11 +78,27 @@ def _with_expiring(limit: HistoryLimit, used: Totals) -> HistoryLimit:
     return limit._replace(recent=recent)
 
 
+async def queue_up(call: Call, account: Account, *, is_large: bool) -> None:
+    """Wait for the user's earlier large commits, which would otherwise always lose the race for the ledger.
+
+    A large commit also adds itself to ``account.large_commits``. The caller must remove it when it has ended.
+    """
+    if MAX_UNREVIEWED_ROWS not in account.limits:
+        return
+    if peers.of(call.engine) is not None:
+        return  # this engine gives precedence to a commit that keeps losing
+    place = next(_PLACES)  # a statement that is repeated after a conflict goes to the back of the queue
+    if is_large:
+        account.large_commits[call] = place
+    while min(account.large_commits.values(), default=place) < place:
+        call.work.check()
+        await asyncio.sleep(_POLL_S)
+
+
 class Charge:
     """What one commit takes from its user's budget and from the room for history."""
 
     def __init__(self, call: Call, space: Space, count: RowCount) -> None:
-        self.account = call.sessions.account(call.principal.name)
         self.needs_review = True
         """False if the commit changes nothing permanent. Its temporary tables must still leave room for history."""
         self._call = call
@@ -113,14 +131,6 @@ class Charge:
             async for piece in effects.call.work.pieces([*effect.pairs.values(), *effect.members.values()]):
                 charge._data_bytes += sum(pair_bytes(one.key, one.value) for one in piece if isinstance(one, Put))
         return charge
-
-    async def wait_for_large_commits(self) -> None:
-        """Let the user's large commits finish, or a busy loop would always beat them to the ledger."""
-        if peers.of(self._call.engine) is not None:
-            return  # this engine gives precedence to a commit that keeps losing
-        while self.account.large_commits and self._call.work.yields:
-            self._call.work.check()
-            await asyncio.sleep(_POLL_S)
 
     async def __call__(self) -> tuple[Sequence[Guard], Sequence[Put]]:
         """See ``transaction.interfaces.Bookkeeping``."""

@@ -122,6 +122,30 @@ def test_small_commits_do_not_starve_a_large_one(servers):
         assert admin.execute("SELECT unreviewed_rows FROM pg_user_budgets").fetchone() == (key_count(admin),)
 
 
+def insert_until_error(server, prefix):
+    insert = "INSERT INTO main SELECT ? || i, i FROM generate_series(1, 300) i"
+    with server.connect("main", USER) as agent, pytest.raises(kvql.Error, match="max_unreviewed_rows"):
+        for number in count():
+            agent.execute(insert, [f"{prefix}_{number}_"])
+
+
+@pytest.mark.parametrize("servers", ["hashtable"], indirect=True)
+def test_large_commits_do_not_starve_a_larger_one(servers):
+    [server] = servers
+    with server.connect() as admin, server.connect("main", USER) as agent:
+        admin.execute("ALTER USER user SET (max_unreviewed_rows = 200000)")
+        agent.execute("BEGIN")
+        agent.execute("INSERT INTO main SELECT 'large' || i, i FROM generate_series(1, 5000) i")
+        with ThreadPoolExecutor(4) as pool, ExitStack() as stack:
+            loops = [pool.submit(insert_until_error, server, f"key{number}") for number in range(4)]
+            stack.callback(admin.execute, "ALTER USER user SET (max_unreviewed_rows = 0)")  # ends the loops
+            wait_until(lambda: key_count(admin) > 0)
+            agent.execute("COMMIT")
+        for loop in loops:
+            loop.result()
+        assert admin.execute("SELECT unreviewed_rows FROM pg_user_budgets").fetchone() == (key_count(admin),)
+
+
 def test_nologin_stops_every_session(servers):
     other = servers[-1]
     with ExitStack() as stack, servers[0].connect() as admin:
