@@ -25,11 +25,11 @@ if TYPE_CHECKING:
     from kvql_server.executor.commands import purging as purging
     from kvql_server.executor.commands import sweeping as sweeping
     from kvql_server.executor.commands import taking as taking
+    from kvql_server.executor.limits import budget_queue as budget_queue
     from kvql_server.executor.limits import changed_rows as changed_rows
     from kvql_server.executor.limits import eviction as eviction
     from kvql_server.executor.limits import growth as growth
     from kvql_server.executor.limits import reversibility as reversibility
-    from kvql_server.executor.limits import review_budget as review_budget
     from kvql_server.executor.locking import key_queues as key_queues
     from kvql_server.executor.locking import statement_locks as statement_locks
     from kvql_server.executor.prepared import autocommit_writes as autocommit_writes
@@ -76,7 +76,6 @@ PACKAGES: Final = {
     "counting": "kvql_server.executor",
     "changed_rows": "kvql_server.executor.limits",
     "reversibility": "kvql_server.executor.limits",
-    "review_budget": "kvql_server.executor.limits",
     "eviction": "kvql_server.executor.limits",
     "growth": "kvql_server.executor.limits",
     "in_block": "kvql_server.executor.transactions",
@@ -85,6 +84,7 @@ PACKAGES: Final = {
     "statement_locks": "kvql_server.executor.locking",
     "modes": "kvql_server.executor.commands",
     "naming": "kvql_server.executor",
+    "budget_queue": "kvql_server.executor.limits",
     "cache_lookup": "kvql_server.executor.prepared",
     "popping": "kvql_server.executor.commands",
     "purging": "kvql_server.executor.commands",

@@ -75,6 +75,8 @@ class Work:
     _is_new = True
     discarded = False
     """Whether the client does not need the remaining rows of the result."""
+    runs_alone = False
+    """Whether the statement has had so many conflicts that no other request may run until it has ended."""
     why: Error | None = None
     on_cancel: Callable[[], None] | None = None
     """A function that is called when the request is cancelled, to wake it if it waits. Signal handlers and other

@@ -83,8 +83,8 @@ class Account:
         """Delays the user's statements, or None if the user may run as many as the server can."""
         self.rows_max: int | None = None
         """The lowest of the user's ``row_limits``, which no commit may exceed, or None if the user isn't limited."""
-        self.large_commits: dict[object, int] = {}
-        """The calls that are making a large commit under the user's budget, each with its place in the queue."""
+        self.large_commits: set[int] = set()
+        """The places of the user's large commits that are under way (``executor.limits.budget_queue``)."""
         self.user = user
         self.is_admin = False
         """Whether the user was an administrator a second ago. It decides only on limits, never on rights."""

@@ -69,15 +69,20 @@ class Admission:
         """
         account = call.lane.account
         permit = self._permit
+        place = None
         locks = None if has_locks or not call.is_served else self._sessions.locks
         try:
             if account is not None and account.rows_max is not None:
                 if not has_locks or isinstance(writes, PutRun):
                     raise NotAdmitted
-                await on_demand.review_budget.queue_up(call, account, is_large=isinstance(writes, WriteSet))
+                place = on_demand.budget_queue.Place(account, is_large=isinstance(writes, WriteSet))
                 pages = writes.pages() if isinstance(writes, WriteSet) else [writes]
                 charge = await on_demand.changed_rows.check(call, pages, account.limits, self._space)
                 permit = Permit(self, charge)
+                if charge is None:
+                    place.leave()
+                elif not call.work.runs_alone and self._hold.call is not call:  # other users would have to wait too
+                    await place.wait(call)
             await self._fetch(writes)
             if locks is not None:
                 assert not isinstance(writes, WriteSet)  # only transactions are large
@@ -94,8 +99,8 @@ class Admission:
                 async with self._space.evicting(writes, call.work.pause):
                     yield permit
         finally:
-            if account is not None and account.large_commits:
-                account.large_commits.pop(call, None)
+            if place is not None:
+                place.leave()
             if locks is not None:
                 locks.unlocked.discard(call)
 

@@ -10,8 +10,6 @@ commit must fit into half the room. The other half is left for other users, and 
 
 from __future__ import annotations
 
-import asyncio
-import itertools
 from collections import Counter
 from collections.abc import Sequence
 from contextlib import closing
@@ -24,7 +22,6 @@ from kvql.language.full_names import is_temporary
 from kvql.language.names import counted
 from kvql.protocol import phrases
 from kvql_server.catalog.review_ledger import Ledger, Totals, storage_hash
-from kvql_server.engines import peers
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Guard, Put, members_storage
 from kvql_server.engines.definitions import UNDO_KEY
 from kvql_server.engines.history_limits import HistoryLimit
@@ -32,13 +29,11 @@ from kvql_server.engines.sizes import pair_bytes
 from kvql_server.executor.limits.commit_effects import CommitEffects
 from kvql_server.executor.limits.space import Space
 from kvql_server.request.context import Call
-from kvql_server.system.accounts import MAX_UNREVIEWED_ROWS, Account, limit_text
+from kvql_server.system.accounts import MAX_UNREVIEWED_ROWS, limit_text
 from kvql_server.transaction import Transaction
 
 EXTRA_COMMITS_MAX: Final = 10_000
 """How many more unreviewed commits than rows a ledger may have. Changing a definition can count as no rows at all."""
-_POLL_S: Final = 0.01
-_PLACES: Final = itertools.count()
 _ASK_FOR_REVIEW: Final = "ask an administrator to review and accept the earlier changes"
 
 
@@ -76,23 +71,6 @@ def _with_expiring(limit: HistoryLimit, used: Totals) -> HistoryLimit:
         return limit
     recent = {name: limit.recent[name] + used.expiring.get(storage_hash(name), 0) for name in limit.sizes}
     return limit._replace(recent=recent)
-
-
-async def queue_up(call: Call, account: Account, *, is_large: bool) -> None:
-    """Wait for the user's earlier large commits, which would otherwise always lose the race for the ledger.
-
-    A large commit also adds itself to ``account.large_commits``. The caller must remove it when it has ended.
-    """
-    if MAX_UNREVIEWED_ROWS not in account.limits:
-        return
-    if peers.of(call.engine) is not None:
-        return  # this engine gives precedence to a commit that keeps losing
-    place = next(_PLACES)  # a statement that is repeated after a conflict goes to the back of the queue
-    if is_large:
-        account.large_commits[call] = place
-    while min(account.large_commits.values(), default=place) < place:
-        call.work.check()
-        await asyncio.sleep(_POLL_S)
 
 
 class Charge:

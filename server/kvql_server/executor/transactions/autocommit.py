@@ -185,6 +185,7 @@ class Autocommit(Scope):
         """Let no other request run: neither between two turns, nor while the statement reads a file."""
         await on_demand.time_slices.expiry(self.call)
         self.call.work.scheduler = None
+        self.call.work.runs_alone = True
         if self._alone is None:
             self._alone = ExitStack()
             if (files := file_reading(self.call.engine)) is not None:
@@ -212,6 +213,7 @@ class Autocommit(Scope):
             if self._alone is not None:
                 self._alone.close()
                 self._alone = None
+                call.work.runs_alone = False
             call.work.scheduler = self._scheduler
             self._hold.release(call)
             self._leave_queue()
