@@ -192,6 +192,8 @@ def _overflow_in_postgres(case: Case, difference: Difference) -> bool:
             return False
         return all(one == other or is_fault(one, other) for one, other in zip(theirs, ours, strict=True))
 
+    if case.is_ordered:
+        return has_only_faults(difference.expected.rows, difference.found.rows)
     # the sides may return their rows in different orders, so also try to pair up only those that differ
     expected, found = Counter(difference.expected.rows), Counter(difference.found.rows)
     unmatched = [sorted(rows.elements(), key=repr) for rows in (expected - found, found - expected)]

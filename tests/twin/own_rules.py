@@ -63,7 +63,7 @@ def _stores_null_item(node: Sql) -> bool:
     """Return whether a write or view builds an array that may contain NULL, which a later statement could sort."""
     if not re.match(r"assign .*\[\]$|CREATE VIEW", node.label):
         return False
-    calls = [one for one in tree.walk(node) if one.label.lower().startswith("array")]
+    calls = [one for one in tree.walk(node) if one.type.endswith("[]") and one.label.lower().startswith("array")]
     items = [item for call in calls for item in tree.operands(call)]
     return not all(isinstance(item, Constant) and item.value(0) is not None for item in items)
 
@@ -315,7 +315,8 @@ def _splits_month(case: Case, difference: Difference) -> bool:
 
     has_column = any(one.type == "interval" and _is_column(one) for one in tree.walk(case.sql))
     has_months = has_column or re.search(r"\d (mon|year)|P1Y|' (YEAR|MONTH)", str(case.sql)) is not None
-    rows = zip(sorted(expected.rows, key=order), sorted(difference.found.rows, key=order), strict=True)
+    sides = [one.rows if case.is_ordered else sorted(one.rows, key=order) for one in (expected, difference.found)]
+    rows = zip(*sides, strict=True)
     # if the rows were exactly the same, only their order would differ, which is no matter of rounding
     is_reordered = sorted(map(order, expected.rows)) == sorted(map(order, difference.found.rows))
     return (
