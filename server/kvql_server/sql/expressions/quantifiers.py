@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import math
 from dataclasses import replace
+from decimal import Decimal
 from functools import partial
 from operator import itemgetter
 from typing import TYPE_CHECKING, Any, Final
@@ -100,10 +102,9 @@ def quantified(builder: Builder, step: pb.Step, operands: list[Item]) -> Item:
         read = partial(of_item, element)
         items = f"{builder.bind(lambda found: found and [*map(read, found)])}({items})"
         return _loop(builder, comparison, values[0], items, Item(""), every)
-    if has_floats and values[0].type.only is not Type.FLOAT:  # a constant float must still match an item's digits
-        builder.needs_rows = True
+    if has_floats:
         items = f"{builder.bind(lambda found: found and with_infinities(found))}({items})"
-        return _loop(builder, comparison, values[0], items, Item(""), every)
+        return _loop(builder, comparison, _with_digits(builder, values[0]), items, Item(""), every)
     return _loop(builder, comparison, values[0], items, ordered or Item("", type=FIELD_TYPE), every)
 
 
@@ -113,6 +114,17 @@ def _compares_number_with_floats(builder: Builder, value: Item, array: Item) -> 
     if element is None or element.stored is not Type.FLOAT or builder.rules.dialect.resolves_overloads:
         return False
     return value.type.only in (Type.INTEGER, Type.DECIMAL, Type.FLOAT)
+
+
+def _with_digits(builder: Builder, value: Item) -> Item:
+    """Turn a finite float constant into a decimal, so that it matches the digits of an item in a JSON array."""
+    if value.known is None or value.kind is not float:
+        return value
+    return comparands.given(builder, builder.constants.derive(_digits, value.known))
+
+
+def _digits(number: float) -> Decimal | float:
+    return Decimal(repr(number)) if math.isfinite(number) else number
 
 
 def _item_with_own_order(builder: Builder, op: int, value: Item, array: Item) -> Item | None:

@@ -160,6 +160,16 @@ def test_any_compares_a_number_with_floats_that_are_not_finite(con, type, compar
             assert con.execute(query.format(comparison, array)).fetchall() == expected, array
 
 
+@pytest.mark.parametrize("type", ["float8", "real"])
+def test_any_compares_a_float_parameter_with_every_item(con, type):
+    con.execute(f"CREATE TABLE t (id int PRIMARY KEY, a {type}[])")
+    con.execute("INSERT INTO t VALUES (1, '{4.7}'), (2, '{Infinity}'), (3, '{-Infinity}')")
+    expected = {("=", 4.7): [1], ("=", float("inf")): [2], ("<", 4.7): [2], ("<", 1.5): [1, 2], (">", 1.5): [3]}
+    for (operator, number), ids in [*expected.items()] * 2:  # the second round uses the prepared statements
+        rows = con.execute(f"SELECT id FROM t WHERE ? {operator} ANY (a) ORDER BY id", [number])
+        assert [id for (id,) in rows] == ids, (operator, number)
+
+
 @pytest.mark.parametrize(
     "call", ["jsonb_set({}, {}, '2')", "jsonb_set_lax({}, {}, '2')", "jsonb_insert({}, {}, '2')", "{} #- {}"]
 )

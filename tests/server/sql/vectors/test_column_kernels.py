@@ -58,6 +58,16 @@ def test_powers_and_logarithms(connection: Any, call: str) -> None:
     assert same_without_columns(connection, f"SELECT {call.format('(price + 2)')}") < FEW
 
 
+@pytest.mark.parametrize("test", ["n = ANY (a)", "3 = ANY (a)", "2.5 < ALL (a)"])
+def test_any_of_a_float_array_has_a_kernel(test: str) -> None:
+    with kvql.connect(":memory:", autocommit=True) as con:
+        con.execute("CREATE TABLE t (id int PRIMARY KEY, n int, a float8[])")
+        con.execute("INSERT INTO t SELECT i, i % 9, ARRAY[3.5, i]::float8[] FROM generate_series(1, ?) i", [ROWS])
+        assert same_without_columns(con, f"SELECT count(*) FROM t WHERE {test}") < FEW
+        con.execute("UPDATE t SET a = '{Infinity, NaN}' WHERE id % 7 = 0")
+        same_without_columns(con, f"SELECT count(*) FROM t WHERE {test}")
+
+
 def test_nested_values(connection: Any) -> None:
     same_without_columns(connection, 'SELECT "inner"::text, "inner".a::text WHERE g > 1')
 
