@@ -12,7 +12,7 @@ from contextvars import copy_context
 from typing import Any, Final
 
 from prompt_toolkit import PromptSession
-from prompt_toolkit.application import get_app, run_in_terminal
+from prompt_toolkit.application import Application, get_app, run_in_terminal
 from prompt_toolkit.auto_suggest import AutoSuggestFromHistory, Suggestion
 from prompt_toolkit.buffer import Buffer
 from prompt_toolkit.cursor_shapes import ModalCursorShapeConfig
@@ -24,6 +24,7 @@ from prompt_toolkit.history import History as BaseHistory
 from prompt_toolkit.history import InMemoryHistory
 from prompt_toolkit.input.typeahead import get_typeahead, store_typeahead
 from prompt_toolkit.key_binding import KeyPress
+from prompt_toolkit.keys import Keys
 from prompt_toolkit.layout.processors import ConditionalProcessor, TabsProcessor
 from prompt_toolkit.output.color_depth import ColorDepth
 
@@ -66,7 +67,7 @@ def loop(shell: Shell) -> int:
             # The first call takes a moment. Ctrl-C must neither end the shell nor leave a module half imported.
             with Interrupt(lambda: None) as interrupt:
                 load_all()  # completion waits only briefly for its statements, so they must not import
-            if interrupt.count:
+            if interrupt.count or _is_taken_back(prompt):
                 shell.output.info("cancelled: the input was not run")
                 continue
             shell.run(text)
@@ -92,6 +93,21 @@ def read(prompt: PromptSession[str], shell: Shell, draft: str | None) -> str:
     prompt.bottom_toolbar = None
     prompt.reserve_space_for_menu = 0
     return prompt.prompt(lambda: _fragments(shell), default=draft or "", pre_run=begin, set_exception_handler=False)
+
+
+def _read_last_keys(app: Application[str]) -> None:
+    """Read the keys that were pressed while the editor drew a finished entry, so that they become typeahead."""
+    if app.is_done:
+        app.key_processor.feed_multiple(app.input.read_keys())
+        app.key_processor.process_keys()  # now it only handles the terminal's reports of the cursor position
+
+
+def _is_taken_back(prompt: PromptSession[str]) -> bool:
+    """Return whether Ctrl-C came right after Enter. Until the editor has closed, it is a key and not a signal."""
+    keys = get_typeahead(prompt.input)
+    is_taken_back = bool(keys) and keys[0].key == Keys.ControlC
+    store_typeahead(prompt.input, keys[1:] if is_taken_back else keys)
+    return is_taken_back
 
 
 def _report(prompt: PromptSession[str], output: Output, details: dict[str, Any]) -> None:
@@ -133,6 +149,7 @@ def make_prompt(shell: Shell, names: Names, history: BaseHistory, **streams: Any
     )
     guide.show_syntax(prompt)
     guide.place_menu(prompt)
+    prompt.app.after_render += _read_last_keys
     return prompt
 
 

@@ -121,6 +121,7 @@ def test_control_c_while_the_first_entry_loads_the_code(shell: Shell, monkeypatc
 
     monkeypatch.setattr(repl, "load_all", load_all)
     monkeypatch.setattr(repl, "make_prompt", lambda *_: None)
+    monkeypatch.setattr(repl, "_is_taken_back", lambda _: False)
     monkeypatch.setattr(repl, "_history", lambda _: None)
     monkeypatch.setattr(repl, "read", lambda *_: next(entries))
     try:
@@ -130,6 +131,20 @@ def test_control_c_while_the_first_entry_loads_the_code(shell: Shell, monkeypatc
     out, err = shown(shell)
     assert "cancelled: the input was not run" in err
     assert (out + err).count("1 pair put") == 1
+
+
+@pytest.mark.parametrize("is_late", [False, True], ids=["with Enter", "while the entry is drawn"])
+def test_control_c_right_after_enter_cancels_the_entry(shell, monkeypatch, is_late):
+    rest = ["\x03PUT b 2;\rGET half\x03exit\r"]  # the second Ctrl-C only clears its line
+    with create_pipe_input() as keys:
+        prompt = make_prompt(shell, Known(), InMemoryHistory(), input=keys, output=DummyOutput())
+        prompt.app.before_render += lambda app: app.is_done and rest and keys.send_text(rest.pop())
+        monkeypatch.setattr(repl, "make_prompt", lambda *_: prompt)
+        monkeypatch.setattr(repl, "_history", lambda _: None)
+        keys.send_text("PUT a 1;\r" + ("" if is_late else rest.pop()))
+        assert repl.loop(shell) == 0
+    assert shown(shell)[1].count("cancelled: the input was not run") == 1
+    assert [row[0] for row in shell.session.client.run("SHOW KEYS").rows] == ["b"]
 
 
 @pytest.mark.parametrize("entry", ["exit", "\\q", ".exit", "QUIT", "exit;", "help", "\\format csv"])
