@@ -67,7 +67,7 @@ def loop(shell: Shell) -> int:
             # The first call takes a moment. Ctrl-C must neither end the shell nor leave a module half imported.
             with Interrupt(lambda: None) as interrupt:
                 load_all()  # completion waits only briefly for its statements, so they must not import
-            if interrupt.count or _is_taken_back(prompt):
+            if interrupt.count or (text.strip() and _is_taken_back(prompt)):
                 shell.output.info("cancelled: the input was not run")
                 continue
             shell.run(text)
@@ -173,9 +173,11 @@ def ask(question: str, prompt: PromptSession[str]) -> bool:
     dropped after a no.
     """
     asking: PromptSession[str] = PromptSession(input=prompt.input, output=prompt.output, enable_suspend=True)
+    asking.app.after_render += _read_last_keys
     try:
         ahead = _typed_ahead(prompt)
-        agreed = asking.prompt(question).strip().lower() in ANSWERS
+        answer = asking.prompt(question)
+        agreed = answer.strip().lower() in ANSWERS and not _is_taken_back(prompt)
     except (KeyboardInterrupt, EOFError):
         agreed = False
     if not agreed:

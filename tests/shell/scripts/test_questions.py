@@ -122,7 +122,7 @@ def test_a_question_with_the_number_of_pairs(prompt: Terminal) -> None:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("answer", ["\r", "\x03", "\x04", "yesterday\r"])
+@pytest.mark.parametrize("answer", ["\r", "\x03", "\x04", "yesterday\r", "y\r\x03"])
 def test_all_other_answers_mean_no(prompt: Terminal, answer: str) -> None:
     prompt.keys("TRUNCATE NAMESPACE main;\r")
     prompt.wait_for("this deletes all 3 pairs of main. Continue? [y/N]")
