@@ -78,7 +78,8 @@ def quantified(builder: Builder, step: pb.Step, operands: list[Item]) -> Item:
         return Item(f"negation({code})" if every else code, values[0].depth + 2, TRUTH_TYPE, comparison=as_list)
     ordered = _item_with_own_order(builder, op, values[0], among)
     if listed and ordered is None and (is_membership or len(listed) <= _WRITTEN_OUT_MAX):
-        return _written_out(builder, comparison, values[0], listed, every, is_membership)
+        value = _with_digits(builder, values[0]) if has_floats and values[0].is_given else values[0]
+        return _written_out(builder, comparison, value, listed, every, is_membership)
     if among.is_constant and among.value is not None and listed is None:
         hint = "use ARRAY[1, 2] or '{1,2}', or pass a list"
         raise errors.error(errors.TYPE_MISMATCH, "ANY and ALL require an array or a subquery", hint=hint)

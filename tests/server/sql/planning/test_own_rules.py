@@ -170,6 +170,12 @@ def test_any_compares_a_float_parameter_with_every_item(con, type):
         assert [id for (id,) in rows] == ids, (operator, number)
 
 
+@pytest.mark.parametrize("array", ["'{0.3, 4.7}'::float8[]", "ARRAY[0.3, 4.7]::float8[]", "'{0.3, 4.7}'::real[]"])
+def test_any_finds_a_float_parameter_in_a_constant_array(con, array):
+    for number, expected in [(4.7, (True, True)), (0.3, (True, True)), (0.2, (False, False)), (5.5, (False, True))]:
+        assert con.execute(f"SELECT ? = ANY ({array}), ? >= ANY ({array})", [number] * 2).fetchone() == expected
+
+
 @pytest.mark.parametrize(
     "call", ["jsonb_set({}, {}, '2')", "jsonb_set_lax({}, {}, '2')", "jsonb_insert({}, {}, '2')", "{} #- {}"]
 )
