@@ -81,9 +81,15 @@ def _sorts_built_arrays(node: Sql) -> bool:
     return any(one.type.endswith("[]") and one.label.lower().startswith("array") for one in inside)
 
 
+def _has_interval_array(node: Sql) -> bool:
+    """Return whether an argument, a sort key or a column of a query is an ``interval[]``."""
+    operands = tree.operands(node)
+    return any(_has_interval_array(one) if one.type == "query" else one.type == "interval[]" for one in operands)
+
+
 def _sorts_interval_arrays(node: Sql) -> bool:
     is_ordering = _sorts(node) or re.match(r"(min|max|least|greatest)\(", node.label)
-    return bool(is_ordering) and any(one.type == "interval[]" for one in tree.walk(node))
+    return bool(is_ordering) and _has_interval_array(node)
 
 
 def _orders_items(node: Sql) -> bool:

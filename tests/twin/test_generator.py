@@ -151,6 +151,15 @@ def test_the_own_rules_account_for_exactly_the_listed_differences():
     assert subjects == rows.keys()
 
 
+def test_an_array_of_intervals_is_avoided_only_if_it_may_be_sorted():
+    array = sql("spans", type="interval[]")
+    length = sql("cardinality(", array, ")", type="int4")
+    for item, is_avoided in ((array, True), (length, False)):
+        query = sql("SELECT ", item, " FROM t", type="query")
+        assert own_rules._sorts_interval_arrays(sql(query, " ORDER BY 1")) == is_avoided
+        assert own_rules._sorts_interval_arrays(sql("max(", item, ")", label="max(any)")) == is_avoided
+
+
 def test_a_wrong_table_after_a_right_answer_is_a_silent_difference():
     case = Case(sql("UPDATE"), "writes", probes=("SELECT * FROM t",))
     expected = Outcome([Answer(tag="UPDATE 1")], [answer("int4", "1")], [])
