@@ -147,6 +147,17 @@ def test_control_c_right_after_enter_cancels_the_entry(shell, monkeypatch, is_la
     assert [row[0] for row in shell.session.client.run("SHOW KEYS").rows] == ["b"]
 
 
+@pytest.mark.parametrize(("late_keys", "agreed"), [("", True), ("\x03", False)])
+def test_control_c_while_a_yes_is_drawn_takes_it_back(monkeypatch, late_keys, agreed):
+    with create_pipe_input() as keys:
+        prompt = repl.PromptSession(input=keys, output=DummyOutput())
+        asking = repl.PromptSession(input=keys, output=DummyOutput())
+        asking.app.before_render += lambda app: app.is_done and keys.send_text(late_keys)
+        asking.app.pre_run_callables.append(lambda: keys.send_text("y\r"))
+        monkeypatch.setattr(repl, "PromptSession", lambda **_: asking)
+        assert repl.ask("Continue? ", prompt) == agreed
+
+
 @pytest.mark.parametrize("entry", ["exit", "\\q", ".exit", "QUIT", "exit;", "help", "\\format csv"])
 def test_commands_are_complete_on_their_line(typed: Callable[[str], str], entry: str) -> None:
     assert typed(entry + "\r") == entry

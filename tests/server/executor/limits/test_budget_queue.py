@@ -5,6 +5,7 @@ import asyncio
 import pytest
 from kvql_server.engines import opening
 from kvql_server.executor import retry_policy
+from kvql_server.executor.limits import changed_rows
 from kvql_server.executor.limits.budget_queue import Place
 from kvql_server.system.clock import SystemClock
 
@@ -86,6 +87,40 @@ async def test_a_small_commit_waits(admin, ann, large_commit, waiting, statement
     large_commit.leave()
     await task
     assert await admin.get("counter") == 1
+
+
+async def test_a_large_commit_stays_in_the_queue_until_it_ends(here, admin, ann, waiting, monkeypatch):
+    await admin.execute("ALTER USER ann SET (max_unreviewed_rows = 10000)")
+    has_arrived = asyncio.Event()
+    may_continue = asyncio.Event()
+    check = changed_rows.check
+
+    async def pause_first_commit(*arguments):
+        if not has_arrived.is_set():
+            has_arrived.set()
+            await may_continue.wait()
+        return await check(*arguments)
+
+    monkeypatch.setattr(changed_rows, "check", pause_first_commit)
+    async with await connect(here, "ann") as other, asyncio.timeout(WAIT_S):
+        insert = "INSERT INTO main (key, value) SELECT 'k' || n, n FROM generate_series(1, 5000) AS n"
+        large = asyncio.ensure_future(other.execute(insert))
+        await has_arrived.wait()
+        try:
+            small = await start_waiting(ann, "UPSERT counter 1", waiting)
+        finally:
+            may_continue.set()
+        assert (await large).rowcount == 5000
+        await small
+    assert await admin.get("counter") == 1
+
+
+async def test_the_statement_timeout_ends_the_wait(admin, ann, large_commit):
+    await admin.execute("ALTER USER ann SET (statement_timeout = 200ms)")
+    async with asyncio.timeout(WAIT_S):
+        with pytest.raises(kvql.OperationalError, match="statement timeout"):
+            await ann.execute("UPSERT counter 1")
+    assert await admin.get("counter") == 0
 
 
 async def test_the_budget_may_be_lifted_during_the_wait(admin, ann, account, large_commit, waiting):
