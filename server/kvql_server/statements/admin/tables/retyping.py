@@ -71,7 +71,8 @@ async def retype(schema: Schema, table: str, actions: Sequence[pb.Alteration]) -
         await _check_again(schema, table, set(names))
     scope = Scope(table, record.fields)
     uncast = [field.number for field, action in zip(old, actions, strict=True) if not _is_cast(scope, field, action)]
-    # Lossy casts alone aren't recorded, because RESTORE … AS OF can't go back past a recorded change of type.
+    # If no value changed, lossy casts are not a reason to record the ALTER, because RESTORE … AS OF can't go back
+    # past a recorded type change.
     if has_changed or uncast or any(named(one.type).stored is not named(new[one.name].type).stored for one in old):
         builder = Builder.of(schema.call, scope, schema.transaction.time, places=False)
         lossy = [
