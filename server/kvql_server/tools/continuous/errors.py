@@ -25,6 +25,14 @@ class NoPlace(Denied):
     """The bucket or the folder does not exist."""
 
 
+class NoBucket(NoPlace):
+    """The bucket does not exist. Unlike a missing folder, this never applies to just one line of a backup."""
+
+
+class StillListed(Denied):
+    """S3 says that an object does not exist, but still lists it. The object may be lost, or may return shortly."""
+
+
 class Refused(NoBackup):
     """This store or key does not fit the backup."""
 

@@ -17,7 +17,7 @@ from typing import Final, Generic, NamedTuple, TypeVar
 
 from kvql_server.system.backup_options import Address, FolderAddress
 from kvql_server.tools.continuous import objects
-from kvql_server.tools.continuous.errors import Away, Busy, Denied, Refused
+from kvql_server.tools.continuous.errors import Away, Busy, Denied, Refused, StillListed
 from kvql_server.tools.continuous.in_folder import InFolder
 from kvql_server.tools.continuous.objects import TEMPORARY, Listed, Objects
 
@@ -123,7 +123,7 @@ class FarEnd:
 
     def _answers(self, within_s: float) -> bool:
         with suppress(Away):
-            probe = self._start(partial(self._place.exists, f"{TEMPORARY}/probe"))
+            probe = self._start(partial(self._place.is_visible, f"{TEMPORARY}/probe"))
             if probe.done.wait(within_s):
                 with suppress(Busy, Denied):  # these are answers, too
                     probe.result()
@@ -170,7 +170,12 @@ class FarEnd:
         return self._call(self._place.create, name, data) or self.get(name) == data
 
     def get(self, name: str) -> bytes | None:
-        return self._call(self._place.get, name, size=objects.TRANSFER_BYTES_MAX, is_read=True)
+        """Return None if the object is missing. If it is still listed, give it a few seconds to return."""
+        for pause_s in PAUSES_S:
+            with suppress(StillListed):
+                return self._call(self._place.get, name, size=objects.TRANSFER_BYTES_MAX, is_read=True)
+            time.sleep(pause_s)
+        return None
 
     def get_all(self, wanted: Iterable[tuple[str, int]]) -> Iterator[bytes | None]:
         """Yield objects in the order of these names and sizes, and read the next ones meanwhile."""
@@ -185,6 +190,9 @@ class FarEnd:
 
     def exists(self, name: str) -> bool:
         return self._call(self._place.exists, name, is_read=True)
+
+    def is_visible(self, name: str) -> bool:
+        return self._call(self._place.is_visible, name, is_read=True)
 
     def page(self, folder: str, after: str) -> tuple[list[Listed], bool]:
         return self._call(self._place.page, folder, after, size=_PAGE_BYTES, is_read=True)

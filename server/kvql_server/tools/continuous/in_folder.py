@@ -120,6 +120,8 @@ class InFolder:
     def exists(self, name: str) -> bool:
         return os.path.exists(self._path(name))
 
+    is_visible = exists
+
     def page(self, folder: str, after: str) -> tuple[list[Listed], bool]:
         found = []
         with self._translated():

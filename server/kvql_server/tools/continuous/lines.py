@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from kvql.values import from_micros, timestamp_text
 from kvql_server.tools.continuous import signs
 from kvql_server.tools.continuous.choosing import Chooser, Moment
-from kvql_server.tools.continuous.errors import NoPlace, Refused
+from kvql_server.tools.continuous.errors import NoBucket, NoPlace, Refused
 from kvql_server.tools.continuous.objects import PIECES, POINTS, SIGNS, TEMPORARY
 from kvql_server.tools.continuous.points import Point, Points, Replaced
 
@@ -80,9 +80,12 @@ def select(main: Points, store: str | None, moment: Moment) -> Chooser:
 
 
 def _side(main: Points, entry: Replaced) -> Chooser | None:
-    with suppress(NoPlace):
+    try:
         return Chooser(main.side_line(entry))
-    return None
+    except NoBucket:
+        raise
+    except NoPlace:
+        return None
 
 
 def _refuse_rivals(main: Points, newest: Point) -> None:

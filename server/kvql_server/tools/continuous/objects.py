@@ -39,9 +39,13 @@ class Objects(Protocol):
     def create(self, name: str, data: bytes) -> bool:
         """Write an object unless it exists. Return whether it was written."""
 
-    def get(self, name: str) -> bytes | None: ...
+    def get(self, name: str) -> bytes | None:
+        """Return None only if the object is certainly missing."""
 
     def exists(self, name: str) -> bool: ...
+
+    def is_visible(self, name: str) -> bool:
+        """Look for an object with one cheap request. Unlike ``exists``, this may miss it during an outage."""
 
     def page(self, folder: str, after: str) -> tuple[list[Listed], bool]:
         """Return the first objects of a folder whose names come after this one, and whether there may be more."""

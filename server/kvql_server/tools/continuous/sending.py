@@ -163,8 +163,9 @@ class Sender:
             number = self._next
             if not (number and self._is_admitted):
                 return
-            exists = self.points.far.exists
-            is_overtaken = exists(point_name(number)) or (number > 1 and not exists(point_name(number - 1)))
+            far = self.points.far
+            # The next point is normally missing, and proving that would add a listing to every heartbeat.
+            is_overtaken = far.is_visible(point_name(number)) or (number > 1 and not far.exists(point_name(number - 1)))
         if is_overtaken or self._is_closed():
             self.is_outdated = True
         else:

@@ -2,17 +2,21 @@
 
 import base64
 import hashlib
+import itertools
 import random
 import shutil
 import signal
 import ssl
 import threading
 from contextlib import closing
+from datetime import UTC, datetime
 
 import pytest
+from kvql_server.engines.disk.os_files import OsReader
 from kvql_server.system import backup_options, certs
 from kvql_server.tools.continuous import far_end, in_folder, objects, sending
 from kvql_server.tools.continuous.points import Points, point_name
+from kvql_server.tools.status import read_manifest
 
 from tests.server.tools.continuous import seaweed
 from tests.server.tools.continuous.fake_s3 import FakeS3
@@ -164,3 +168,93 @@ def test_a_private_ca_is_trusted_through_aws_ca_bundle(s3, con, data, tmp_path, 
         succeeds(*backup)
         succeeds("restore", private.url, tmp_path / "back")
     assert rows(tmp_path / "back") == rows(data)
+
+
+@pytest.fixture
+def moments(s3, con, data):
+    """Make five restore points, each with one row fewer. Return a time and a revision for each."""
+    found = []
+    for n in range(1, 6):
+        con.execute("DELETE FROM t WHERE id = ?", [n])
+        succeeds("backup", data, s3.url, "--no-encryption")
+        found.append((datetime.now(UTC).isoformat(), con.last_revision))
+    return found
+
+
+def failing(count, error, matches):
+    """Return a hook that answers the first ``count`` requests that match with an error."""
+    left = [error] * count
+    return lambda request: left.pop() if left and matches(request) else None
+
+
+@pytest.mark.parametrize("code", ["", "NoSuchKey"])
+def test_a_passing_404_never_changes_what_is_restored(code, s3, moments, tmp_path):
+    for number, count, as_of in itertools.product(range(2, 6), (1, 2, 4), moments[3]):
+        path = f"/bucket/shop/{point_name(number)}"
+        s3.before = failing(count, (404, code), lambda request, path=path: request.path == path)
+        done = run("restore", s3.url, tmp_path / "back", "--as-of", as_of)
+        if done.exit_code == 0:
+            assert len(rows(tmp_path / "back")) == 196, (number, count, as_of)
+            shutil.rmtree(tmp_path / "back")
+        else:  # S3 has insisted that the point is gone
+            assert code and count > 1 and "is missing" in done.output, done.output
+
+
+def test_verify_outlasts_404s_at_any_request(s3, moments):
+    requests = []
+    s3.before = requests.append
+    expected = succeeds("verify", s3.url).splitlines()[-1]
+    for start, (code, count) in itertools.product(range(1, len(requests)), [("", 8), ("NoSuchKey", 1)]):
+        seen = itertools.count()
+        s3.before = failing(count, (404, code), lambda request, seen=seen, start=start: next(seen) >= start)
+        assert succeeds("verify", s3.url).splitlines()[-1] == expected
+
+
+@pytest.mark.parametrize("code", ["", "NoSuchKey"])
+def test_a_missing_object_is_reported_without_retries(code, s3, moments):
+    name = max(name for name in s3.objects if "/pieces/" in name)
+    del s3.objects[name]
+    asked = []
+    s3.before = lambda request: asked.append(request) or (404, code) if request.path.endswith(name) else None
+    done = run("verify", s3.url)
+    assert done.exit_code == 11 and f"{name} is missing" in done.output and len(asked) == 1
+
+
+@pytest.mark.parametrize(("code", "message"), [("NoSuchBucket", "the bucket does not exist"), ("", "404 Not Found")])
+def test_a_wrong_bucket_or_endpoint_is_not_retried_for_minutes(code, message, s3):
+    s3.before = lambda request: (404, code)
+    done = run("verify", s3.url)
+    assert done.exit_code == 15 and message in done.output and "retrying" not in done.output
+
+
+def test_a_404_does_not_hide_the_original_store_that_came_back(s3, con, data, tmp_path):
+    succeeds("backup", data, s3.url, "--no-encryption")
+    succeeds("restore", s3.url, tmp_path / "second")
+    succeeds("backup", tmp_path / "second", s3.url, "--no-encryption")
+    con.execute("DELETE FROM t")
+    succeeds("backup", data, s3.url, "--no-encryption")
+    store = read_manifest(OsReader(), str(data)).store
+    s3.before = failing(1, (404, "NoSuchBucket"), lambda request: "line-" in request.path)
+    assert run("restore", s3.url, tmp_path / "back", "--store", store).exit_code == 15
+    s3.before = failing(1, (404, ""), lambda request: "line-" in request.path)
+    succeeds("restore", s3.url, tmp_path / "back", "--store", store)
+    assert rows(tmp_path / "back") == []
+
+
+@pytest.mark.parametrize("error", [(409, "ConditionalRequestConflict"), (404, "")])
+def test_a_backup_retries_a_refused_write(error, s3, con, data, tmp_path):
+    for folder in ("temporary", "points"):
+        con.execute("UPDATE t SET v = ? WHERE id = 1", [folder])
+        s3.before = failing(1, error, lambda request, at=folder: request.command == "PUT" and at in request.path)
+        succeeds("backup", data, s3.url, "--no-encryption")
+    succeeds("restore", s3.url, tmp_path / "back")
+    assert rows(tmp_path / "back") == rows(data)
+
+
+def test_a_provider_may_return_409_for_an_existing_object(s3, con, data):
+    def before(request):
+        exists = request.path.removeprefix("/bucket/") in s3.objects
+        return (409, "FileAlreadyExists") if exists and request.headers["If-None-Match"] else None
+
+    s3.before = before
+    succeeds("backup", data, s3.url, "--no-encryption")

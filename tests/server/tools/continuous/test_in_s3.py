@@ -4,7 +4,9 @@ import signal
 from contextlib import closing
 
 import pytest
-from kvql_server.tools.continuous import far_end, in_s3, objects
+from kvql_server.system import backup_options
+from kvql_server.tools.continuous import far_end, in_s3, objects, signs
+from kvql_server.tools.continuous.points import point_name
 
 from tests.repetitions import enough
 from tests.server.tools.continuous import seaweed
@@ -89,3 +91,13 @@ def test_errors_name_the_cause_without_secrets(port, con, data, tmp_path, monkey
 
 def test_kills_at_random_steps(port, tmp_path):
     backups.run(tmp_path, url_at(port, "kills"), seed=2, rounds=range(enough(1, soak=3)))
+
+
+def test_the_listing_shows_whether_an_object_exists(port, monkeypatch):
+    place = in_s3.InS3(backup_options.address_of(url_at(port, "a shop/listed")))
+    monkeypatch.setattr(place, "is_visible", lambda name: False)
+    names = [*map(point_name, range(8, 22)), signs.NAME]
+    for name in names[::2]:
+        place.put(name, b"")
+    assert [name for name in names if place.exists(name)] == names[::2]
+    assert [name for name in names if place.get(name) is None] == names[1::2]
