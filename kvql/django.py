@@ -18,7 +18,7 @@ from django.core.exceptions import ImproperlyConfigured
 
 from kvql import errors
 from kvql._sync.upserts import upsert_all
-from kvql.cache.invalidation import StaleKeys, delete_keys, try_to_delete
+from kvql.cache.invalidation import StaleKeys, delete_keys, seen_revision, try_to_delete
 from kvql.cache.namespace import is_loss
 from kvql.cache.store import Cache as Pairs
 from kvql.mapping.coding import pickled, unpickled
@@ -92,7 +92,7 @@ class Cache(BaseCache):  # type: ignore[misc]  # Django has no annotations
             result = self._run(work, _DAMAGED)
         except Exception as e:
             if isinstance(e, errors.Error) and is_loss(e):
-                self.__stale.add(keys)  # a second attempt to reach a lost server would double the caller's wait
+                self.__defer(keys)  # a second attempt to reach a lost server would double the caller's wait
             else:
                 self.__invalidate(keys)
             raise
@@ -106,7 +106,11 @@ class Cache(BaseCache):  # type: ignore[misc]  # Django has no annotations
         with suppress(errors.Error):
             if self._run(lambda pairs: try_to_delete(pairs, list(keys)), _DAMAGED) is not _DAMAGED:
                 return
-        self.__stale.add(keys)
+        self.__defer(keys)
+
+    def __defer(self, keys: Collection[str]) -> None:
+        pairs = _opened.get(self._settings)
+        self.__stale.add(keys, 0 if pairs is None else seen_revision(pairs))
 
     def __overrides(self, name: str) -> bool:
         """Return whether a subclass replaces a method, for example to encrypt values. A batch must not bypass it."""

@@ -21,6 +21,7 @@ from kvql.values import literal
 from kvql.values.limits import LARGE_VALUE_BYTES_MAX
 
 if TYPE_CHECKING:
+    from kvql.transport.own_writes import OwnWrites
     from kvql.transport.wire import WireTransport
 
 MAX_BYTES: Final = 1 << 30
@@ -45,6 +46,10 @@ class Namespace:
         self._plain_name = name
         self._name = in_quotes(name)
         self._silence = load("kvql.transport.silence") if backend.is_remote else None
+        self.own_writes: OwnWrites | None = None
+        """What this process knows about a server's revisions. This reference keeps it during an outage."""
+        if backend.is_remote:
+            self.own_writes = load("kvql.transport.own_writes").of(backend.access().places)
         self._paused_until_s = 0.0
         self._failed_s = -math.inf
         self.may_be_absent = backend.is_remote

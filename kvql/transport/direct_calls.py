@@ -149,6 +149,7 @@ class DirectCalls:
             return None
         finish(result, response.done)
         self._conversation.end_direct(call, answer.write_revision)
+        self._conversation.own_writes.seen = result.revision
         if write.waits_for is not None and write.waits_for.done():
             # the server has answered, so an error can only mean that the stream has broken since
             with suppress(core.grpc.aio.AioRpcError, asyncio.InvalidStateError):

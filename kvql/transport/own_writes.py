@@ -19,6 +19,8 @@ from kvql.transport.target import Target
 class OwnWrites:
     revision = 0
     """The revision that reads must see. It stays 0 unless several servers share the store."""
+    seen = 0
+    """The revision that the latest statement has read or committed."""
 
     def advance(self, revision: int) -> None:
         if revision > self.revision:

@@ -409,6 +409,7 @@ class Conversation:
             if exchange.kind in ("pop", "update_rows"):  # TAKE is an UPDATE
                 self.repeats.note_item(exchange, response)
             if response.last:
+                self.own_writes.seen = response.done.revision or self.own_writes.seen
                 self._remove(exchange)
                 self.repeats.take_back(exchange)
                 if lane in self._resume_later:

@@ -56,8 +56,6 @@ _RETRY_OR_EXPLAIN: Final = (
 _NO_ATTEMPT_LEFT: Final = "retry() was called, but no attempts are left"
 # A worker that reports a failure sets ``due`` to the time of that write. A later ``due`` is the end of a lease.
 _ABANDONED: Final = "tries >= max_tries AND due <= now() AND (error IS NULL OR due > key.updated_at)"
-_MARK_REPORTED: Final = "UPDATE {} SET due = key.updated_at" + _OWN + " AND due > key.updated_at"
-"""Keeps a dead job from looking abandoned. After the machine was paused, ``now()`` can be ahead of the commit time."""
 _LEASE_EXPIRED: Final = "the lease expired during the last attempt, so the worker may have crashed"
 _SWEPT_MAX: Final = 100
 _FOLDER_WAIT: Final = timedelta(seconds=1)
@@ -227,7 +225,6 @@ class AsyncQueue(Generic[V]):
             for (number,) in found:
                 update = f"UPDATE {table} SET error = {_WITH_EARLIER} WHERE id = ? AND {_ABANDONED} RETURNING tries"
                 for (tries,) in await _fetch(connection, update, [_LEASE_EXPIRED, number], timeout=timeout):
-                    await _fetch(connection, _MARK_REPORTED.format(table), [number, tries], timeout=timeout)
                     _log_death(self.name, number, tries, _LEASE_EXPIRED)
         except errors.Error as e:
             if e.sqlstate == errors.CANCELLED or is_server_outage(e, is_remote=self._table.backend.is_remote):
@@ -363,9 +360,6 @@ class AsyncJob(Generic[V]):
             rows = await self._settle(_RETRY, pause)
         if rows[0][0]:
             _log_death(self._table.name, self.id, self.tries, reason)
-            if not self._table.backend.is_in_transaction:
-                with suppress(errors.Error):  # at worst, the job's death is logged again
-                    await self._table.backend.run(self._execute, _MARK_REPORTED, ())
 
     async def _retry_with_error(self, statement: str, pause: timedelta, reason: str) -> list[Any]:
         try:

@@ -57,8 +57,6 @@ _RETRY_OR_EXPLAIN: Final = (
 _NO_ATTEMPT_LEFT: Final = "retry() was called, but no attempts are left"
 # A worker that reports a failure sets ``due`` to the time of that write. A later ``due`` is the end of a lease.
 _ABANDONED: Final = "tries >= max_tries AND due <= now() AND (error IS NULL OR due > key.updated_at)"
-_MARK_REPORTED: Final = "UPDATE {} SET due = key.updated_at" + _OWN + " AND due > key.updated_at"
-"""Keeps a dead job from looking abandoned. After the machine was paused, ``now()`` can be ahead of the commit time."""
 _LEASE_EXPIRED: Final = "the lease expired during the last attempt, so the worker may have crashed"
 _SWEPT_MAX: Final = 100
 _FOLDER_WAIT: Final = timedelta(seconds=1)
@@ -222,7 +220,6 @@ class Queue(Generic[V]):
             for (number,) in found:
                 update = f"UPDATE {table} SET error = {_WITH_EARLIER} WHERE id = ? AND {_ABANDONED} RETURNING tries"
                 for (tries,) in _fetch(connection, update, [_LEASE_EXPIRED, number], timeout=timeout):
-                    _fetch(connection, _MARK_REPORTED.format(table), [number, tries], timeout=timeout)
                     _log_death(self.name, number, tries, _LEASE_EXPIRED)
         except errors.Error as e:
             if e.sqlstate == errors.CANCELLED or is_server_outage(e, is_remote=self._table.backend.is_remote):
@@ -358,9 +355,6 @@ class Job(Generic[V]):
             rows = self._settle(_RETRY, pause)
         if rows[0][0]:
             _log_death(self._table.name, self.id, self.tries, reason)
-            if not self._table.backend.is_in_transaction:
-                with suppress(errors.Error):  # at worst, the job's death is logged again
-                    self._table.backend.run(self._execute, _MARK_REPORTED, ())
 
     def _retry_with_error(self, statement: str, pause: timedelta, reason: str) -> list[Any]:
         try:

@@ -237,6 +237,8 @@ class Transaction(msgspec.Struct, frozen=True, gc=False, array_like=True):
     makes_room: bool = False
     """Whether the commit helps to empty a full store although it writes values, so it may use the disk's spare
     space (``executor.limits.growth``)."""
+    began: int = 0
+    """The transaction's ``now()``. The commit is not dated earlier, even if the clock has been corrected since."""
 
 
 class PutRun(msgspec.Struct, frozen=True, gc=False):
@@ -603,6 +605,15 @@ class Engine(Protocol):
     @property
     def indexes(self) -> Indexes:
         """The indexes of all namespaces. They are in memory only: declare them after each opening."""
+
+    @property
+    def last_commit_time(self) -> int:
+        """A time that no commit so far is dated after, and no later commit is dated before."""
+
+    @property
+    def period_ahead(self) -> range:
+        """The latest period in which commit times ran ahead of ``now()``, because the system clock had been wrong. The
+        commits that were made during it are dated at its end."""
 
     # reading
 

@@ -52,6 +52,7 @@ def in_folder(path: str, clock: Clock, *, is_brief: bool = False, **options: Any
     from kvql_server.engines.hashtable import assembly
 
     if is_brief:
+        clock.follow_pauses()
         return assembly.for_lone_program(path, clock=clock, **options)
     return assembly.for_server(path, clock=clock, **options)
 
@@ -82,6 +83,7 @@ def beside_others(
     from kvql_server.engines.disk.program_lock import CannotShare
     from kvql_server.engines.hashtable import assembly
 
+    clock.follow_pauses()
     sync: Literal["always", "interval"] = "interval" if syncs_late else "always"
     try:
         return assembly.for_program(path, clock, read_only=read_only, wait_s=wait_s, sync=sync)
@@ -130,6 +132,7 @@ def in_foreign_store(address: str, clock: Clock) -> tuple[ManagedEngine, Foreign
         raise errors.error(
             errors.NOT_SUPPORTED, f"redis:// URLs require the {package} package", hint=install_hint("redis", "hiredis")
         ) from None
+    clock.follow_pauses()
     return ForeignEngine(store, clock), store
 
 

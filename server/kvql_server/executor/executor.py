@@ -114,6 +114,7 @@ class Executor:
         work.request = request
         work.is_done = False
         work.misspelling = None
+        work.clock_notice = None
         work.page_limit_s = work.limit_s if request.export and _only_reads_pairs(request) else 0.0
         call = self.call(request, lane, principal, work)
         work.fingerprint = None if steps is None else steps.fingerprint
@@ -130,6 +131,8 @@ class Executor:
                 result = await self.dispatch(call, command, steps)
             if work.misspelling is not None:
                 result.notices.append(Notice(*new_namespace_notice(*work.misspelling)))
+            if work.clock_notice is not None:
+                result.notices.append(work.clock_notice)
             if lane.locker is not None and lane.locker.table.shared is not None:
                 await lane.locker.table.shared.settle(lane.locker)
         except base.EngineError as e:

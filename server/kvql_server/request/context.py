@@ -182,6 +182,10 @@ class Call(Struct, eq=False):
         else:
             writes.limits_spilled = writes.bytes_max < usual.statement_bytes_max and not self.principal.local
 
+    def commit_time(self) -> int:
+        """Return the time that a commit would get now, in microseconds since 1970."""
+        return max(self.clock.statement_time(), self.engine.last_commit_time)
+
     def expires_at(self, ttl_ms: int) -> int | None:
         """Return when a pair that is written now expires, in microseconds since 1970; None if ``ttl_ms`` is 0."""
         return self.clock.statement_time() + ttl_ms * 1000 if ttl_ms else None

@@ -20,6 +20,7 @@ from kvql_server.system.settings import Settings
 from kvql_server.transaction import Transaction
 
 if TYPE_CHECKING:
+    from kvql.result import Notice
     from kvql_server.request.binding import Binding
     from kvql_server.request.scheduler import Scheduler
 
@@ -95,6 +96,8 @@ class Work:
     misspelling: Misspelling | None = None
     """A probable typo in that statement. It outlives the attempt that found it, because it is reported whether
     the statement succeeds or fails."""
+    clock_notice: Notice | None = None
+    """Set if that statement reads by a time that commit times don't reflect. Any of its parts may find this out."""
     fingerprint: bytes | None = None
     """The fingerprint of ``request`` in the plan cache, once it has been computed."""
     binding: Binding | None = None

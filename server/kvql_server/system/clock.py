@@ -1,26 +1,23 @@
 """Provide clocks for the store. All parts of the store get the time from such a clock, so that tests can set it.
 
-The *store's time* dates commits, and decides when pairs and history are erased. Erasure can't be undone, so this time
-distrusts a forward jump of the system's clock for a minute.
+A virtual machine that was paused looks the same as one whose clock was set ahead by mistake. So after a forward jump of
+up to three days, statements use the system's clock at once. That *statement time* is the time of ``now()``, of new
+expiry times and of the visibility of pairs, and commits are never dated earlier (``engines.hashtable.commit_times``).
 
-The *statement time* is that of ``now()``, new expiry times and the visibility of pairs. It only differs after a
-*pause*: a jump of up to three days that is found when a store is opened. A virtual machine that was paused looks like
-this, so statements use the system's clock at once::
+The *store's time* decides when pairs and history are erased. Erasure can't be undone, so this time doubts a jump for a
+minute::
 
-                     last commit   opening   a minute later
-    store's time     09:00         09:00     17:01
-    statement time   09:00         17:00     17:01
+                     before the jump   after it   a minute later
+    statement time   09:00             17:00      17:01
+    store's time     09:00             09:00      17:01
 
-The commits of that minute keep their early dates. The clock remembers the latest pause, so that ``AS OF TIMESTAMP`` can
-still tell that they hadn't happened yet at 16:55.
+If the jump is larger, or happens while a server is running, the statement time waits for that minute too.
 """
 
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
-from contextvars import ContextVar
+from collections.abc import Callable
 from datetime import timedelta
 from functools import partial
 from typing import Final, Protocol
@@ -43,18 +40,9 @@ LOGGED_US: Final = 5_000_000
 """If the store's time and the system's clock differ by more than this (5 s, in microseconds), a warning is logged."""
 PAUSE_MAX_US: Final = 3 * 86_400_000_000
 """The longest jump that counts as a pause. Three days cover a weekend."""
+_RELOAD_US: Final = 1_000_000
+"""The interval at which a program looks at the state that other programs have saved."""
 _REAL_TIME: Final = time.time_ns
-_IGNORES_PAUSES: Final = ContextVar("kvql_ignores_pauses", default=False)
-
-
-@contextmanager
-def ignoring_pauses() -> Iterator[None]:
-    """Make the stores that are opened in the block use the store's time for everything, so that a copy is complete."""
-    token = _IGNORES_PAUSES.set(True)
-    try:
-        yield
-    finally:
-        _IGNORES_PAUSES.reset(token)
 
 
 class Clock(Protocol):
@@ -70,8 +58,12 @@ class Clock(Protocol):
         The paths that every read takes compute this sum themselves, to save a call.
         """
 
-    def store_time_at(self, micros: int) -> int:
-        """Convert a time in the past, which may have been computed from ``now()``, for comparison with commit times."""
+    def follow_pauses(self) -> None:
+        """Let the statement time follow a pause at any time, and not only one that is found when a store is opened."""
+
+    def boot(self) -> tuple[str, int]:
+        """Return the ID of the machine's boot, or "" if it is unknown, and the time of that boot according to the
+        system's clock. That time moves whenever the clock is set."""
 
     def steady(self) -> int:
         """Return a time in microseconds for measuring intervals. It does not change if somebody sets the system's
@@ -79,7 +71,7 @@ class Clock(Protocol):
 
     def advance_to(self, micros: int) -> None:
         """Set the clock to ``micros``, unless it already shows a later time. A store calls this when it is opened, with
-        the newest time in its files. So new commits never get an earlier time than old ones."""
+        the newest trusted time in its files."""
 
 
 def _steady_clock() -> Callable[[], int]:
@@ -104,21 +96,6 @@ class Reading(NamedTuple):
         return self.time + uptime - self.uptime
 
 
-class MachinePause(NamedTuple):
-    """What the two clocks showed when a pause was first noticed."""
-
-    store_time: int
-    system: Reading
-
-    def is_disproved(self, system: Reading) -> bool:
-        """Return whether the system's clock has been set back since, which means that it was merely wrong."""
-        return system.time < self.system.at(system.uptime) - LOGGED_US
-
-    def has_skipped(self, micros: int) -> bool:
-        """Return whether the store's time passes over this time when it catches up, so that no commit has it."""
-        return self.store_time + JUMP_US + LOGGED_US < micros < self.system.time + JUMP_US - LOGGED_US
-
-
 class SavedClock(NamedTuple):
     """The state that one process passes on to the next during the same boot."""
 
@@ -126,7 +103,14 @@ class SavedClock(NamedTuple):
     """The store's time."""
     doubted: Reading | None = None
     """The system's clock when it was first seen to have jumped ahead, if the store has not followed it yet."""
-    pause: MachinePause | None = None
+
+
+class ClockFile(Protocol):
+    """The place where the processes of a store share a ``SavedClock``."""
+
+    def read(self) -> SavedClock | None: ...
+
+    def write(self, state: SavedClock) -> None: ...
 
 
 def _is_behind(system: Reading, newest: int) -> bool:
@@ -135,8 +119,8 @@ def _is_behind(system: Reading, newest: int) -> bool:
 
 
 def _continued(saved: SavedClock, system: Reading, newest: int) -> SavedClock:
-    """Return the state at the opening of a store, as if its clock had kept running. ``newest`` is the latest time in
-    the store's files."""
+    """Return the state at the opening of a store, as if its clock had kept running. ``newest`` is the latest trusted
+    time in the store's files."""
     expected = saved.trusted.at(system.uptime)
     doubted = saved.doubted
     if doubted is not None and newest > saved.trusted.at(doubted.uptime) + JUMP_US + LOGGED_US:
@@ -156,35 +140,41 @@ def _continued(saved: SavedClock, system: Reading, newest: int) -> SavedClock:
     return SavedClock(system)
 
 
+def _pause_limit(jump_us: int) -> int:
+    """Return how far the statement time may run ahead after a jump, or 0 if the jump is too large for a pause."""
+    return jump_us + LOGGED_US if jump_us <= PAUSE_MAX_US + LOGGED_US else 0
+
+
 class SystemClock:
     """A clock that follows the system's clock, but never goes back.
 
     If the system's clock is set back, this clock continues with the monotonic clock, 1 % slower, until both agree. If
     the system's clock is set ahead, this clock follows. But if it jumps by more than a minute, this clock waits for a
-    minute first, because the store would keep a wrong future time after a single commit.
+    minute first, because a wrong future time would erase pairs and history.
 
     With :meth:`resume`, these rules also hold from one process to the next.
     """
 
     def __init__(self, system: Callable[[], int] = _REAL_TIME, steady: Callable[[], int] | None = None) -> None:
         self.can_resume = system is _REAL_TIME or steady is not None
-        """False after :meth:`resume`, and for a simulated time without a matching uptime."""
+        """False once a writer has called :meth:`resume`, and for a simulated time without a matching uptime."""
         self._has_real_uptime = steady is None
         self._uptime_offset = 0
         """The machine's uptime minus the monotonic clock."""
         self._saved: SavedClock | None = None
-        self._save: Callable[[SavedClock], None] | None = None
+        self._file: ClockFile | None = None
+        self._reload_at = 0
         self._system = system
         self._steady = steady or _steady_clock()
         self._last = self._then = system() // 1000
         self._at = self.steady()  # the time of the monotonic clock when the store's time was ``_then``
         self._compare_at = 0
-        self._jumped_at: int | None = None
+        self._doubted: Reading | None = None
         self._differs = False
         self.pause_us = 0
         self._pause_limit_us = 0
-        """Keeps a further jump, while the store is running, from becoming part of the pause."""
-        self._pause: MachinePause | None = None
+        """The length of the pause that statements follow. A further jump only counts if ``_follows_pauses``."""
+        self._follows_pauses = False
 
     def now(self) -> int:
         system = self._system() // 1000
@@ -196,18 +186,14 @@ class SystemClock:
     def statement_time(self) -> int:
         return self.now() + self.pause_us
 
-    def store_time_at(self, micros: int) -> int:
-        now = self.now()
-        pause = self._pause
-        if pause is None:
-            return micros
-        if self.pause_us and micros > now:
-            length_us = self.pause_us
-        elif pause.has_skipped(micros):
-            length_us = pause.system.time - pause.store_time
-        else:
-            return micros
-        return max(micros - length_us, pause.store_time)  # nothing was committed during the pause
+    def follow_pauses(self) -> None:
+        self._follows_pauses = True
+
+    def boot(self) -> tuple[str, int]:
+        return uptime.boot(), self._system() // 1000 - self._uptime(self.steady())
+
+    def _uptime(self, steady: int) -> int:
+        return (uptime.from_kernel() if self._has_real_uptime else None) or steady
 
     def steady(self) -> int:
         return self._steady() // 1000
@@ -221,92 +207,88 @@ class SystemClock:
             self._compare_at = 0
             self.now()  # call this now, because it logs a warning if the store's time differs from the system's clock
 
-    def recall_pause(self, saved: SavedClock | None, newest: int) -> None:
-        """Take over the pause that an earlier process has noticed. This is all that a read-only process needs."""
-        steady = self.steady()
-        real_uptime = uptime.from_kernel() if self._has_real_uptime else None
-        self._uptime_offset = 0 if real_uptime is None else real_uptime - steady
-        if saved is not None and saved.pause is not None and not saved.pause.has_skipped(newest):
-            self._pause = saved.pause
-            self._compare_at = 0  # the next reading checks whether the pause still holds
-
-    def resume(self, saved: SavedClock | None, newest: int, save: Callable[[SavedClock], None]) -> None:
+    def resume(self, file: ClockFile, newest: int, *, may_write: bool) -> None:
         """Continue the clock of an earlier process. Call this instead of :meth:`advance_to` when the store is opened,
-        before anything depends on the time. ``save`` gets the state now, and whenever it changes."""
-        self.can_resume = False
-        self.recall_pause(saved, newest)
+        before anything depends on the time. The file gets the state now, and whenever it changes."""
+        if self._file is not None and not may_write:  # a read-only store has been reloaded
+            self.advance_to(newest)
+            return
+        self.can_resume = not may_write  # a store on a full disk may be opened for writing later
         steady = self.steady()
-        system = Reading(self._system() // 1000, steady + self._uptime_offset)
+        system = Reading(self._system() // 1000, self._uptime(steady))
+        self._uptime_offset = system.uptime - steady
+        saved = file.read()
         if saved is None or saved.trusted.uptime > system.uptime + LOGGED_US:
             state = SavedClock(system)
         else:
             state = _continued(saved, system, newest)
-        self._last = self._then = state.trusted.time
+        jump_us = system.time - max(state.trusted.time, newest)
+        self._pause_limit_us = 0 if state.doubted is None else _pause_limit(jump_us)
+        if not (may_write or self._pause_limit_us):
+            state = SavedClock(system)  # it can't erase anything, and could not record that a large jump has lasted
+        self._last = self._then = max(state.trusted.time, newest)
         self._at = steady
-        self._compare_at = 0
-        self._jumped_at = None if state.doubted is None else state.doubted.uptime - self._uptime_offset
-        self.advance_to(newest)
-        jump_us = system.time - state.trusted.time
-        if state.doubted is not None and jump_us <= PAUSE_MAX_US + LOGGED_US:
-            self._pause_limit_us = 0 if _IGNORES_PAUSES.get() else jump_us + LOGGED_US
-            if state.doubted is system:
-                self._pause = MachinePause(self._last, system)
-            elif self._pause is None or self._pause.system.uptime < state.doubted.uptime - LOGGED_US:
-                # a process that was already running has noticed the jump
-                self._pause = MachinePause(state.trusted.at(state.doubted.uptime), state.doubted)
-        self._save = save
+        self._doubted = state.doubted
+        self._file = file
+        self._reload_at = steady + _RELOAD_US
         # A process whose clock is far behind must not slow the store's time down for its successors, which would then
         # take the right time for a jump. So it leaves the saved state alone.
         is_behind = saved is not None and _is_behind(system, newest)
         self._saved = state if is_behind else None
         self._compare(self._system() // 1000)  # this saves the state
 
-    def _save_changes(self, now: int, system: int, steady: int) -> None:
+    def _reload(self, now: int, system: Reading) -> int:
+        """Take over what another program has found out about a jump since, and return the store's time."""
+        assert self._file is not None
+        saved = self._file.read()
+        known = self._saved
+        if saved is None or known is None or saved == known or saved.trusted.uptime < known.trusted.uptime - LOGGED_US:
+            return now
+        self._saved = saved
+        self._doubted = saved.doubted
+        return max(now, min(system.time, saved.trusted.at(system.uptime)))
+
+    def _save_changes(self, now: int, system: Reading) -> None:
         """Save the state if the next process could not compute it from the last one."""
-        assert self._save is not None
-        trusted = Reading(now, steady + self._uptime_offset)
-        is_doubting = self._jumped_at is not None and now != system
+        assert self._file is not None
         saved = self._saved
         if saved is not None:
-            is_predicted = now > system or abs(saved.trusted.at(trusted.uptime) - now) <= LOGGED_US
-            if is_predicted and is_doubting == (saved.doubted is not None):
+            is_predicted = now > system.time or abs(saved.trusted.at(system.uptime) - now) <= LOGGED_US
+            if is_predicted and saved.doubted == self._doubted:
                 return
-        doubted = None
-        if is_doubting and self._jumped_at is not None:
-            doubted = Reading(system - (steady - self._jumped_at), self._jumped_at + self._uptime_offset)
-        self._saved = SavedClock(trusted, doubted, self._pause)
-        self._save(self._saved)
+        self._saved = SavedClock(Reading(now, system.uptime), self._doubted)
+        self._file.write(self._saved)
 
     def _compare(self, system: int) -> int:
         """Compare the system's clock with the monotonic clock (which nobody can set), and return the store's time."""
         steady = self.steady()
+        reading = Reading(system, steady + self._uptime_offset)
         passed = steady - self._at
         now = self._then + passed
-        ahead = now - system
-        if ahead > -JUMP_US:
-            self._jumped_at = None
-        elif self._jumped_at is None:
-            self._jumped_at = steady
-        if ahead > 0:
-            now -= min(ahead, passed // SLOWER)
-        elif self._jumped_at is None or steady - self._jumped_at >= JUMP_US:
+        is_new_jump = system - now >= JUMP_US and self._doubted is None
+        if self._file is not None and self._follows_pauses and (is_new_jump or steady >= self._reload_at):
+            self._reload_at = steady + _RELOAD_US
+            now = self._reload(now, reading)
+        if self._doubted is not None and reading.uptime - self._doubted.uptime >= JUMP_US:
+            now = max(now, min(system, self._doubted.at(reading.uptime)))  # a further jump needs its own minute
+            self._doubted = None
+        self._doubted = (self._doubted or reading) if system - now >= JUMP_US else None
+        if now > system:
+            now -= min(now - system, passed // SLOWER)
+        elif self._doubted is None:
             now = system
         now = self._last = max(now, self._last)
-        if self._jumped_at is None or now >= system:
+        if self._doubted is None:
             self._pause_limit_us = 0
+        elif self._follows_pauses:
+            self._pause_limit_us = _pause_limit(system - now) or self._pause_limit_us
         self.pause_us = max(0, min(system - now, self._pause_limit_us))
-        if (
-            self._pause is not None
-            and not self.pause_us
-            and self._pause.is_disproved(Reading(system, steady + self._uptime_offset))
-        ):
-            self._pause = None
         self._compare_at = system + COMPARE_US if now == system else 0
         # if too little time has passed, do not set the clock, because the correction of 1 % would be rounded to 0
-        if now == system or passed >= COMPARE_US:
+        if now == system or now - self._then >= COMPARE_US:
             self._then, self._at = now, steady
-        if self._save is not None:
-            self._save_changes(now, system, steady)
+        if self._file is not None:
+            self._save_changes(now, reading)
         if (abs(now - system) > LOGGED_US) != self._differs:
             self._differs = not self._differs
             self._log_difference(now - system)
@@ -372,8 +354,11 @@ class ManualClock:
     def statement_time(self) -> int:
         return self.now()
 
-    def store_time_at(self, micros: int) -> int:
-        return micros
+    def follow_pauses(self) -> None:
+        """Do nothing, because this clock doubts no jump."""
+
+    def boot(self) -> tuple[str, int]:
+        return "", 0
 
     def steady(self) -> int:
         return self._now

@@ -15,6 +15,7 @@ from kvql_server.engines.disk import manifest, record
 from kvql_server.engines.disk.files import Files, Reader
 from kvql_server.engines.disk.folder import Folder
 from kvql_server.engines.hashtable.archive.reading import Archive
+from kvql_server.engines.hashtable.commit_times import read_lead
 from kvql_server.engines.hashtable.layers.file import Layer
 from kvql_server.engines.hashtable.layers.stack import Stack
 from kvql_server.engines.hashtable.resident import Resident
@@ -154,4 +155,5 @@ def _convert(layers: list[Layer], archive: Archive, folder: Folder) -> None:
     archive.follow(folder.manifest, stack := Stack(layers))
     resident.attach(stack)
     resident.load_all(HISTORY_BYTES)
-    Job(folder, store, layers[-1].directory.time).write(first_segment=0)
+    store.commit_time = stack.time
+    Job(folder, store, read_lead(store).trusted_time(stack.time)).write(first_segment=0)

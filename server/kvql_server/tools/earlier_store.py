@@ -39,6 +39,7 @@ from kvql_server.engines.hashtable.table import ALWAYS
 from kvql_server.engines.management import ManagedEngine
 from kvql_server.model.key_ranges import prefix_end
 from kvql_server.sql.history import retention
+from kvql_server.sql.history.as_of import describe_period
 from kvql_server.system.accounts import MAX_UNREVIEWED_ROWS
 from kvql_server.system.clock import SystemClock
 from kvql_server.system.settings import MONGODB
@@ -69,6 +70,14 @@ def point_of(text: str) -> tuple[int | None, int | None]:
     except Error:
         examples = "42, 2026-01-02T03:04:05Z or '5 minutes ago'"
         raise ValueError(f"{text!r} is neither a revision nor a time; use a value such as {examples}") from None
+
+
+def wrong_clock(time: int, period: range) -> NoBackup:
+    """Return the error for a time in a store's ``period_ahead``, which doesn't identify a state."""
+    return NoBackup(
+        f"cannot restore by the time {moment_text(None, time)}: {describe_period(period)}; find the commit with "
+        "SHOW HISTORY in the store or in a full copy, and pass its revision instead, as in --as-of 42"
+    )
 
 
 async def copy(
@@ -157,6 +166,8 @@ class _Earlier:
             raise NoBackup(
                 f"--as-of is in the future: the latest revision is {newest.revision}, and the store's time is {now}"
             )
+        if time is not None and time in engine.period_ahead:
+            raise wrong_clock(time, engine.period_ahead)
         try:
             self.revision = (revision or 0) if time is None else await self._revision_at(time)
             self.time = await self._time_of(self.revision) if time is None else time

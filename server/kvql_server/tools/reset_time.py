@@ -26,6 +26,7 @@ from kvql_server.engines.entries import ChangedEntry, Entry
 from kvql_server.engines.hashtable import assembly, recovery
 from kvql_server.engines.hashtable.archive.keeper import Keeper
 from kvql_server.engines.hashtable.archive.reading import Archive
+from kvql_server.engines.hashtable.commit_times import LEAD_KEY, Lead
 from kvql_server.engines.hashtable.layers.file import Section
 from kvql_server.engines.hashtable.layers.output import Output
 from kvql_server.engines.hashtable.layers.stack import BEFORE_ALL, Stack
@@ -51,6 +52,11 @@ class Found(NamedTuple):
     time: int
     now: int
 
+    @property
+    def is_followed(self) -> bool:
+        """Whether ``now()`` is ahead too. Otherwise only commit times are, and expiry times and queues are right."""
+        return self.store.lead.trusted_time(self.time) > self.now
+
 
 def read(files: Reader, folder: str, now: int) -> Found:
     """Load the store without changing its files. Raise ``Corrupted`` if it is damaged."""
@@ -62,6 +68,8 @@ def read(files: Reader, folder: str, now: int) -> Found:
 def stranded_queues(found: Found) -> list[stranded_jobs.StrandedQueue]:
     """Return the queues whose jobs a reset of this store would leave in the future."""
     found.store.start(found.revision)
+    if not found.is_followed:
+        return []
     first_wrong = min((time for time in _times(found.store) if time > found.now), default=found.time)
     return list(stranded_jobs.find(found.store, found.now, first_wrong, found.time - found.now))
 
@@ -87,7 +95,9 @@ def _replace(files: Files, found: Found) -> list[str]:
     right = max((time for time in _times(store) if time <= found.now), default=0)
     writer = _Writer(files, folder, before, Stack(), found.revision, found.now)
     writer.moved = _Moved(found.now, found.time - found.now, right)
-    writer.set_at = _origins_of_expiries(store)
+    writer.set_at = _origins_of_expiries(store) if found.is_followed else None
+    writer.period = store.lead.period_ahead(store.commit_time, SystemClock())
+    store.commit_time = found.now
     try:
         directory = Changes(store, Stack(), found.now, 2**62).write(writer)
         layers = writer.finish(replace(directory, expired=BEFORE_ALL), ())
@@ -164,7 +174,9 @@ class _Writer(Output):
     """Writes layers, and moves times in the future back."""
 
     moved: _Moved
-    set_at: dict[int, int]
+    period: range
+    set_at: dict[int, int] | None
+    """None if expiry times stay as they are."""
 
     def add_pairs(self, section: Section, keys: Sequence[str], entries: Sequence[Entry]) -> int:
         if section.namespace == SYSTEM_NAMESPACE:
@@ -187,14 +199,16 @@ class _Writer(Output):
             return entry and replace(entry, meta=self._meta(entry.meta))
         meta = self._meta(entry.meta)
         ends = entry.expires_at
-        if ends is not None:
+        if ends is not None and self.set_at is not None:
             set_at = self.set_at.get(ends, entry.updated_at)
             ends -= set_at - self.moved(set_at)
         return replace(entry, meta=meta, created_at=self.moved(entry.created_at), expires_at=ends)
 
     def _record(self, key: str, value: Any) -> Any:
-        """Return a value of the system namespace with corrected times, if it describes a namespace. Return other values
-        unchanged."""
+        """Return a value of the system namespace with corrected times, if it describes a namespace or the clock.
+        Return other values unchanged."""
+        if key == LEAD_KEY:
+            return Lead(period=(self.moved(self.period.start), self.moved(self.period.stop))).put().value
         if key.startswith(catalog.DROPPED):
             dropped = catalog.decode(value, catalog.Dropped)
             time = int(key.rpartition("/")[2])

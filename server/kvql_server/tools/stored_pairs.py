@@ -13,8 +13,10 @@ from kvql_server.engines.base import SYSTEM_NAMESPACE, Entry
 from kvql_server.engines.disk.files import Reader
 from kvql_server.engines.disk.manifest import Manifest
 from kvql_server.engines.hashtable import recovery
+from kvql_server.engines.hashtable.commit_times import read_lead
 from kvql_server.engines.hashtable.heap import without_collector
 from kvql_server.engines.hashtable.store import Store
+from kvql_server.system.clock import Clock
 from kvql_server.tools.check_rows import BrokenRow, RowsCheck
 from kvql_server.tools.content_hash import content_hash
 
@@ -64,6 +66,10 @@ class Loaded:
             if record.has_collections:
                 for collection, reason in disagreements(*map(self._pairs, record.storages(record.storage_of(name)))):
                     yield BrokenRow(name, collection, reason)
+
+    def period_ahead(self, clock: Clock) -> range:
+        """See ``base.Engine.period_ahead``."""
+        return read_lead(self._store).period_ahead(self._store.commit_time, clock)
 
     def has_system_key(self, key: str) -> bool:
         return self._store.current(SYSTEM_NAMESPACE, key) is not None

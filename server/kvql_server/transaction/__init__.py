@@ -127,7 +127,7 @@ class Transaction:
 
     @property
     def store_time(self) -> int:
-        """Use this instead of ``time`` to compare with commit times, or to decide about erasure (``system.clock``)."""
+        """Use this instead of ``time`` to decide about erasure (see ``system.clock``)."""
         return self.snapshots.store_time
 
     def use_store_time(self) -> None:

@@ -106,7 +106,8 @@ class ShortTransaction:
         self.revision += 1
         self.all_writes += writes
         user, comment, origin = self.author
-        self.commits.append(base.Transaction((), writes, user, comment, b"", self.direct.time, line, origin))
+        now = self.direct.time
+        self.commits.append(base.Transaction((), writes, user, comment, b"", now, line, origin, began=now))
 
     # ── as in ``Transaction`` and ``Writing`` ─────────────────────────────────────────────────────────────────
 

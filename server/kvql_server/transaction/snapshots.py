@@ -30,8 +30,13 @@ class Snapshots:
         self.time = self.current.time
         """The time at which pairs count as expired. It stays the same after a move."""
         self.store_time = self.time - self.current.pause_us
-        """The same moment by the clock that dates commits and ends history."""
+        """The same moment by the cautious clock, which ends history."""
         self._shared: SharedSnapshot | None = None
+
+    @property
+    def commit_time(self) -> int:
+        """The earliest time that the transaction's commit can get."""
+        return max(self.time, self.engine.last_commit_time)
 
     def use_store_time(self) -> None:
         if self.time != self.store_time:

@@ -19,8 +19,6 @@ from queue import Empty, SimpleQueue
 from threading import Thread
 from typing import Final
 
-from kvql_server.system.clock import ignoring_pauses
-
 from kvql import ast, errors
 from kvql.client import Client, connect
 from kvql.errors import Error
@@ -72,7 +70,7 @@ def run(named: config.Target, access: Access, options: Arguments, settings: conf
     is_file = named.parsed.kind == "folder" and os.path.isfile(os.path.expanduser(named.parsed.place))
     if is_file and (options.all or options.follow):
         raise Misuse("--all and --follow cannot be used when the source is a file")
-    with ignoring_pauses(), ExitStack() as opened:
+    with ExitStack() as opened:
         target = None
         if is_file:
             from kvql_shell.subcommands import copy_file
@@ -87,7 +85,7 @@ def run(named: config.Target, access: Access, options: Arguments, settings: conf
             command = Command(source, named.parsed, options, output, copy_file.definition(source))
         else:
             source = opened.enter_context(closing(_open_source(named, options, settings)))
-            source.exports = named.parsed.remote  # this asks a server to ignore a pause, too
+            source.exports = True  # include the pairs that only a jump of the clock hides
             command = Command(source, named.parsed, options, output)
         return command.run(target or _open_target(access, options, output, opened))
 
@@ -105,7 +103,7 @@ def _open_target(access: Access, options: Arguments, output: Output, opened: Exi
     if access.target.is_new and has_other_files(parsed.place):
         output.info(f"NOTICE: creating a new store alongside the existing files in {parsed.place}")
     target = opened.enter_context(closing(Session(access))).client
-    target.exports = parsed.remote  # after a pause, a server would otherwise drop pairs that may not have expired
+    target.exports = True  # after a jump of the clock, the store would otherwise drop pairs that may not have expired
     return target
 
 

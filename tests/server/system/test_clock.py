@@ -39,7 +39,7 @@ def test_it_always_advances(moves: list[tuple[int, float, int]]) -> None:
             machine.wait(seconds)
             now, system = clock.now(), machine.true + wrong_s * SECOND
             assert now - last >= seconds * SECOND * 0.98 - 1000
-            assert now - last <= seconds * SECOND + 1000 or now == system
+            assert now - last <= seconds * SECOND + 1000 or now <= system
             last = now
 
 

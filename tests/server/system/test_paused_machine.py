@@ -4,6 +4,7 @@ import subprocess
 import sys
 import time
 from contextlib import contextmanager
+from datetime import UTC, datetime
 
 import pytest
 import time_machine
@@ -13,9 +14,10 @@ from kvql_server.system import uptime
 from kvql_shell.main import main
 
 import kvql
-from kvql.cache.invalidation import StaleKeys
+from kvql.cache.invalidation import StaleKeys, seen_revision
 from tests.machine import DAY_S, SECOND, Machine
-from tests.servers import PASSWORD, Server
+from tests.server.tools.continuous.rig import Backup, run
+from tests.servers import PASSWORD, Server, wait_until
 
 pytestmark = pytest.mark.skipif(not uptime.boot(), reason="this system cannot detect a reboot")
 PAUSE_S = 8 * 3600
@@ -59,40 +61,12 @@ def test_a_pause_lasts_up_to_three_days(tmp_path, jump_s, used_s):
     assert leads_s(machine, clock) == [jump_s, jump_s]
 
 
-def test_a_jump_while_the_store_is_running_is_no_pause(tmp_path):
+def test_a_jump_while_a_server_is_running_is_no_pause(tmp_path):
     machine = Machine()
     clock = reopened(machine, tmp_path, PAUSE_S)
     for machine.wrong_s, used_s in (DAY_S, PAUSE_S), (0, 0), (PAUSE_S, 0):
         machine.wait(1)
         assert leads_s(machine, clock) == [0, pytest.approx(used_s, abs=5)]
-
-
-@pytest.mark.parametrize("reader", ["the same process", "a later process", "a read-only process"])
-def test_past_times_are_still_converted_after_the_minute(tmp_path, reader):
-    machine = Machine()
-    clock = reopened(machine, tmp_path, PAUSE_S)
-    machine.wait(10)
-    mistake = clock.now()
-    machine.wait(120)
-    if reader != "the same process":
-        clock = machine.clock()
-        clock_file.start(clock, OsFiles(), str(tmp_path), mistake, may_write=reader == "a later process")
-    now = clock.now()
-    assert [clock.store_time_at(now - ago_s * SECOND) for ago_s in (300, 120, 0)] == [machine.begun, mistake, now]
-    assert clock.store_time_at(mistake) == mistake
-
-
-@pytest.mark.parametrize("is_reopened", [False, True])
-def test_a_wrong_clock_is_not_remembered_as_a_pause(tmp_path, is_reopened):
-    machine = Machine()
-    clock = reopened(machine, tmp_path, PAUSE_S)
-    machine.wrong_s = 0
-    machine.wait(DAY_S)
-    if is_reopened:
-        clock = machine.clock()
-        clock_file.start(clock, OsFiles(), str(tmp_path), machine.begun, may_write=True)
-    an_hour_later = machine.begun + 3600 * SECOND
-    assert clock.store_time_at(an_hour_later) == an_hour_later
 
 
 def test_statements_use_the_system_clock(folder):
@@ -101,7 +75,7 @@ def test_statements_use_the_system_clock(folder):
     with after_pause(folder) as con, kvql.open(folder) as store:
         for _ in range(12):  # often enough to take the fast paths
             store.set("fresh", 1, 3600)
-            query = "SELECT now(), clock_timestamp(), key.expires_at - 1h, key.updated_at + 8h WHERE key = 'fresh'"
+            query = "SELECT now(), clock_timestamp(), key.expires_at - 1h, key.updated_at WHERE key = 'fresh'"
             assert [one.timestamp() for one in con.execute(query).fetchone()] == [
                 pytest.approx(time.time(), abs=60)
             ] * 4
@@ -189,6 +163,29 @@ def test_a_delayed_deletion_spares_a_value_from_after_the_pause(folder):
         assert (dict(cache), bool(stale)) == ({"lock": "theirs"}, False)
 
 
+def test_a_delayed_deletion_spares_a_value_from_between_the_failure_and_the_pause(folder):
+    with kvql.Cache(folder) as cache:
+        cache["page"] = "old"
+        stale = StaleKeys()
+        stale.add(["page", "lock"], seen_revision(cache))
+        cache["lock"] = "theirs"
+    with after_pause(folder), kvql.Cache(folder) as cache:
+        stale.delete(cache)
+        assert dict(cache) == {"lock": "theirs"}
+
+
+def test_a_delayed_deletion_works_while_commit_times_are_ahead(folder):
+    with after_pause(folder) as con:
+        con.execute("UPSERT a 2")
+    with kvql.Cache(folder) as cache:
+        cache.update(page="old", lock="old")
+        stale = StaleKeys()
+        stale.add(["page", "lock"], seen_revision(cache))
+        cache["lock"] = "theirs"
+        stale.delete(cache)
+        assert dict(cache) == {"lock": "theirs"}
+
+
 def test_a_dead_job_keeps_its_error(folder):
     with after_pause(folder) as con, kvql.open(folder) as store:
         jobs = store.queue("jobs")
@@ -208,6 +205,65 @@ def test_copies_and_exports_include_hidden_pairs(folder, tmp_path):
         assert main(["copy", str(folder), str(tmp_path / "copy")]) == 0
     with kvql.open(tmp_path / "copy") as copy:
         assert dict(copy) == {"a": 1, "token": "old"}
+
+
+def distinct_time():
+    """Return a time that is clearly between two statements. Processes know the machine's uptime only to 10 ms."""
+    time.sleep(0.03)
+    moment = datetime.now(UTC)
+    time.sleep(0.03)
+    return moment.isoformat()
+
+
+def assert_is_intact(folder):
+    with kvql.connect(folder, autocommit=True) as con:
+        assert column(con, "SELECT now()")[0].timestamp() < time.time() + 60
+        assert con.get("token") == "old"
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("sends_under_wrong_clock", [False, True])
+@pytest.mark.parametrize("then", ["UPSERT a 3", "UPSERT a 3; VACUUM"])
+def test_backups_know_about_a_wrong_clock(folder, tmp_path, sends_under_wrong_clock, then):
+    backup = Backup(tmp_path / "far")
+    with backup.writer(folder) as writer:
+        writer.send()
+        before = distinct_time()
+        with after_pause(folder) as con:
+            if sends_under_wrong_clock:
+                writer.send()
+            con.execute("UPSERT a 2")
+            revision = con.last_revision
+            if sends_under_wrong_clock:
+                writer.send()
+        inside = distinct_time()
+        with kvql.connect(folder, autocommit=True) as con:
+            con.executescript(then)
+        writer.send()
+    for command, source in ("restore", backup.url), ("backup", folder):
+        refused = run(command, source, tmp_path / "refused", "--as-of", inside)
+        assert refused.exit_code and "the system clock was wrong" in refused.output and "revision" in refused.output
+        for value, options in (1, ["--as-of", before]), (2, ["--as-of", revision]), (3, []):
+            copy = tmp_path / f"{command}{value}"
+            assert run(command, source, copy, *options).exit_code == 0
+            assert_is_intact(copy)
+            with kvql.open(copy) as store:
+                assert store["a"] == value
+
+
+def test_a_reset_of_commit_times_leaves_expiry_times_alone(folder):
+    with after_pause(folder) as con:
+        con.execute("UPSERT a 2")
+    with kvql.connect(folder, autocommit=True) as con:
+        con.execute("UPSERT token 'old' TTL 1h")
+    assert run("reset-time", folder, "--yes").exit_code == 0
+    assert_is_intact(folder)
+    with kvql.connect(folder, autocommit=True) as con:
+        con.execute("UPSERT a 3")
+        assert column(con, "SELECT max(key.updated_at) <= now() FROM main") == [True]
+        assert column(
+            con, "SELECT value FROM main AS OF TIMESTAMP now() - INTERVAL '1 microsecond' WHERE key = 'a'"
+        ) == [3]
 
 
 @pytest.fixture
@@ -271,3 +327,36 @@ def test_a_large_commit_on_a_server_displaces_hidden_rows(server):
     with server.start().connect("main") as con:
         assert column(con, "SELECT id FROM t WHERE id < 0") == [-2]
         assert column(con, "SELECT count(*) FROM t WHERE id = a AND key.version = 1") == [5000]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("rows", [1, 5000])
+def test_a_server_that_started_under_a_wrong_clock_recovers(server, rows):
+    with server.connect("main") as con:
+        con.execute("UPSERT token 'old' TTL 1h")
+    restart_after_pause(server)
+    with server.connect("main") as con:
+        [began] = column(con, "SELECT now()")
+        con.execute("INSERT (key, value) SELECT 'k' || n, repeat('v', 600) FROM generate_series(1, ?) AS g (n)", [rows])
+        assert column(con, "SELECT min(key.updated_at) FROM main")[0] >= began > datetime.now(UTC)
+    server.kill()
+    with server.start().connect("main") as con, kvql.open(server.url, replica=True) as replica:
+        con.execute("UPSERT last 1")
+        assert column(con, "SELECT key.updated_at WHERE key = 'last'")[0] >= began > column(con, "SELECT now()")[0]
+        wait_until(lambda: "last" in replica)
+        assert (con.get("token"), replica.get("token")) == ("old", "old")
+
+
+@pytest.mark.long
+def test_a_delayed_deletion_works_on_a_server_whose_commit_times_are_ahead(server):
+    restart_after_pause(server)
+    with server.connect("main") as con:
+        con.execute("UPSERT a 1")
+    server.stop()
+    with kvql.Cache(server.start().url) as cache:
+        cache.update(page="old", lock="old")
+        stale = StaleKeys()
+        stale.add(["page", "lock"], seen_revision(cache))
+        cache["lock"] = "theirs"
+        stale.delete(cache)
+        assert dict(cache) == {"lock": "theirs"}

@@ -253,8 +253,8 @@ def _recover_once(source: Follower, lock: Lock, clock: Clock, sync: SyncMode) ->
     begun_s = monotonic()
     state = source.recover()
     store = source.store
-    clock_file.start(clock, source.files, source.folder, state.time, may_write=True)
     store.start(state.revision)
+    clock_file.start(clock, source.files, source.folder, store.lead.trusted_time(state.time), may_write=True)
     folder = Folder(source.files, source.folder, manifest.opened_again(state.manifest), lock)
     segment = folder.new_segment()
     if state.manifest.format < folder.manifest.format:

@@ -89,6 +89,14 @@ class HashTableEngine:
     def store_id(self) -> str:
         return self._folder.manifest.store
 
+    @property
+    def last_commit_time(self) -> int:
+        return self._store.commit_time
+
+    @property
+    def period_ahead(self) -> range:
+        return self._store.lead.period_ahead(self._store.commit_time, self._clock)
+
     def snapshot(
         self, revision: int | None = None, time: int | None = None, pause: base.Pause = base.at_once
     ) -> base.Snapshot:
@@ -183,9 +191,10 @@ class HashTableEngine:
     async def find_revision(self, namespace: str, time: int) -> int:
         self._check()
         store = self._store
-        time = self._clock.store_time_at(time)
         await self.find_oldest(namespace)
         journal = store.history_of(namespace)
+        if not journal.keep_us and time < store.commit_time:
+            time = 0  # the newest state is too new, even if this time is after the store's time
         archived = journal.archived
         revision = await store.threads.read(journal.find_revision(time, self._clock.now(), store.revision))
         if revision < archived:

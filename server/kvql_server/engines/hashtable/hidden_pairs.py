@@ -1,6 +1,6 @@
 """Write over pairs that are hidden, but can't be removed yet.
 
-After a pause of the machine (see ``system.clock``), a pair can have expired for statements, but not by the store's
+After a jump of the system clock (see ``system.clock``), a pair can have expired for statements, but not by the store's
 clock. It stays in its table, in case the system clock turns out to be wrong. Guards treat it as absent. If a commit
 reuses its key or one of its unique values, that commit deletes it, so its value moves to the history. A separate commit
 for the expiry would conflict with the very transaction that needs it.

@@ -129,6 +129,7 @@ def _read_saved(files: Reader, folder: str, state: Recovered, store: Store) -> N
             )
         state.revision, state.time = header.revision, header.time
         state.began = header.time
+    store.commit_time = state.time
 
 
 def finish(files: Reader, folder: str, names: list[str], state: Recovered) -> Recovered:

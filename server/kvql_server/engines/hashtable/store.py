@@ -19,6 +19,7 @@ from kvql_server.engines.definitions import DEFINITIONS, SystemJournal, journal_
 from kvql_server.engines.entries import ChangedEntry, Entry, Meta, Tombstone, part
 from kvql_server.engines.hashtable.archive.reading import Archive
 from kvql_server.engines.hashtable.backlog import ALL, Backlog
+from kvql_server.engines.hashtable.commit_times import Lead, read_lead
 from kvql_server.engines.hashtable.expiry import ExpiryWheel
 from kvql_server.engines.hashtable.frame_cache import Frames
 from kvql_server.engines.hashtable.guards import Guards
@@ -90,6 +91,10 @@ class Store:
         self.mutex = threading.RLock()
         self.tables: dict[str, Table] = {}
         self.revision = 0
+        self.commit_time = 0
+        """The time of the newest commit, or of the newest save if that is later."""
+        self.lead = Lead()
+        """The record of commit times that are ahead of the store's time. Recovery and ``wal`` keep it up to date."""
         self.pair_bytes = 0
         """The approximate memory of the pairs of all namespaces, in bytes."""
         self.opened = 0
@@ -157,6 +162,7 @@ class Store:
             commit.start(meta, revision)
             commit.carry_out(ALL)
         self.revision = revision
+        self.commit_time = meta.time
 
     def _prefetch(self, writes: Sequence[base.Write]) -> None:
         """Read the entries that a commit replaces. They aren't cached yet if the commit is replayed from the log."""
@@ -214,6 +220,7 @@ class Store:
     def begin(self, commit: Backlog, meta: Meta, revision: int) -> None:
         """Begin to apply a large commit. Then call ``commit.carry_out`` until all its writes are in the tables."""
         self.backlog, self.revision = commit, revision
+        self.commit_time = meta.time
         commit.start(meta, revision)
 
     def puttable(self, run: base.PutRun) -> bool:
@@ -281,6 +288,7 @@ class Store:
         whole = len(table.entries) + len(run.keys)
         self._insert(run, table, run.keys, run.values, entries)
         self.revision = last
+        self.commit_time = meta.time
         table.journal.add(Puts(last, meta, run.keys, entries))
         return len(table.entries) == whole
 
@@ -661,6 +669,7 @@ class Store:
         """Make the store ready for commits after all files were read. ``revision`` is the last one that was used.
         ``is_known`` says that the files have all commits that anybody has seen."""
         self.revision = self.opened = revision
+        self.lead = read_lead(self)
         self.watchers.durable(revision)
         for table in self.tables.values():
             saved = self.resident.stack.sections.get(table.name) if is_known and self.resident is not None else None

@@ -124,12 +124,12 @@ class WriteAheadLog:
         log = self.log
         with store.mutex:
             now = self.clock.now()
-            (commit,), (payload,) = self._prepare((commit,), now)
+            (commit,), (payload,), time = self._prepare((commit,), now)
             if store.indexes.enforced and (duplicate := store.indexes.duplicate(commit.writes, now)) is not None:
                 return duplicate
             revision = store.revision + 1
-            meta = Meta(now, commit.user, commit.comment, commit.statements, commit.origin)
-            data, crc = record.frame(record.COMMIT, log.epoch, log.crc, revision, log.synced_revision, now, payload)
+            meta = Meta(time, commit.user, commit.comment, commit.statements, commit.origin)
+            data, crc = record.frame(record.COMMIT, log.epoch, log.crc, revision, log.synced_revision, time, payload)
             try:
                 # The tables come first: if a record that can't be applied were in the log, recovery would fail too.
                 store.apply(commit.writes, meta, revision)
@@ -151,19 +151,19 @@ class WriteAheadLog:
             if relied and store.guards.broken(relied) is not None:
                 raise base.Outdated
             now = self.clock.now()
-            transactions, payloads = self._prepare(transactions, now)
+            transactions, payloads, time = self._prepare(transactions, now)
             try:
                 with self.fail_stop:
-                    return self._commit(transactions, payloads, now)
+                    return self._commit(transactions, payloads, now, time)
             finally:
                 store.readers.trim(TRIM_STEP)
 
     def _prepare(
         self, transactions: Sequence[base.Transaction], now: int
-    ) -> tuple[Sequence[base.Transaction], list[bytes]]:
+    ) -> tuple[Sequence[base.Transaction], list[bytes], int]:
         """Remove the expired pairs that are in the way of some commits, encode the commits, and reserve disk space.
 
-        Return the transactions to apply, and their payloads."""
+        Return the transactions to apply, their payloads, and their time."""
         store = self.store
         if store.wheel.earliest <= now + self.clock.pause_us:
             due = transactions[0].time if len(transactions) == 1 and 0 < transactions[0].time < now else now
@@ -173,6 +173,11 @@ class WriteAheadLog:
                 from kvql_server.engines.hashtable import hidden_pairs
 
                 transactions = list(hidden_pairs.with_deletions(store, transactions))
+        began = 0
+        for transaction in transactions:
+            if transaction.began > began:
+                began = transaction.began
+        time = self.commit_time(began)
         payloads = record.encode_transactions(transactions)
         size = 0
         for payload in payloads:
@@ -183,9 +188,11 @@ class WriteAheadLog:
             makes_room = all(one.makes_room or not Additions(one.writes).found for one in transactions)
             if not (makes_room and self._reserve_spare(size, len(payloads))):
                 raise
-        return transactions, payloads
+        return transactions, payloads, time
 
-    def _commit(self, transactions: Sequence[base.Transaction], payloads: list[bytes], now: int) -> list[CommitOutcome]:
+    def _commit(
+        self, transactions: Sequence[base.Transaction], payloads: list[bytes], now: int, time: int
+    ) -> list[CommitOutcome]:
         store = self.store
         log = self.log
         revision = store.revision
@@ -201,7 +208,7 @@ class WriteAheadLog:
         indexes = store.indexes
         parts: list[bytes] = []
         outcomes: list[CommitOutcome] = []
-        meta = Meta(now, "", "")
+        meta = Meta(time, "", "")
         for transaction, payload in zip(transactions, payloads, strict=True):
             guards = transaction.guards
             if guards:
@@ -218,9 +225,9 @@ class WriteAheadLog:
                 or transaction.statements != meta.statements
                 or transaction.origin != meta.origin
             ):
-                meta = Meta(now, transaction.user, transaction.comment, transaction.statements, transaction.origin)
+                meta = Meta(time, transaction.user, transaction.comment, transaction.statements, transaction.origin)
             revision += 1
-            rest = pack_rest(crc, revision, durable, now, len(payload))
+            rest = pack_rest(crc, revision, durable, time, len(payload))
             header_crc = crc32(rest, prefix_crc)
             crc = crc32(payload, header_crc)
             parts += (prefix, rest, pack_crc(header_crc), payload, pack_crc(crc))
@@ -245,11 +252,12 @@ class WriteAheadLog:
                 return None
             payloads = record.encode_puts(run)
             size = sum(len(payload) + record.RECORD_EXTRA_BYTES for payload, _ in payloads)
+            time = self.commit_time()
             self.reserve(size, len(run.keys))
             first = store.revision + 1
             with self.fail_stop:
-                data, crc = self._frame_puts(payloads, first, now)
-                store.apply_puts(run, Meta(now, run.user, run.comment, run.statements, run.origin), first)
+                data, crc = self._frame_puts(payloads, first, time)
+                store.apply_puts(run, Meta(time, run.user, run.comment, run.statements, run.origin), first)
                 self.log.crc = crc
                 self.log.append(data, store.revision)
                 self._after_append()
@@ -297,16 +305,17 @@ class WriteAheadLog:
         with store.mutex:
             now = self.clock.now()
             while store.wheel.earliest <= now:
-                self._expire_page(store.due(now), now)
+                self._expire_page(store.due(now))
             if (refusal := commit.check_again()) is not None:
                 return refusal
+            time = self.commit_time(transaction.began)
             size = commit.size + record.RECORD_EXTRA_BYTES
             try:
                 self.reserve(size, 1)
             except base.StoreFull:
                 if additions.found or not self._reserve_spare(size, 1):
                     raise
-            revision = self._begin_large(commit, transaction, now)
+            revision = self._begin_large(commit, transaction, time)
         # The log already contains the commit. So apply all its writes to the tables, even if the caller is cancelled.
         await asyncio.shield(asyncio.ensure_future(self._carry_out(commit.backlog, pause)))
         return revision
@@ -348,6 +357,33 @@ class WriteAheadLog:
         first = last + 1 - (size or 1)
         data, log.crc = record.frame(kind, log.epoch, log.crc, first, log.synced_revision, now, payload, size)
         log.append(data, last)
+
+    # ── commit times ──────────────────────────────────────────────────────────────────────────────────────────
+
+    def commit_time(self, began: int = 0) -> int:
+        """Return the time for the next commit, whose transaction has ``began`` as its ``now()``.
+
+        This may first commit a record about the clock (see ``commit_times``), so call it before you reserve space or
+        choose a revision.
+        """
+        store = self.store
+        now = self.clock.now()
+        if began <= now and not (self.clock.pause_us or store.lead.limit):
+            return now
+        time = max(now + self.clock.pause_us, began)
+        with store.mutex:
+            last = store.commit_time
+            lead = store.lead.before_commit(time, last, now, self.clock)
+            if lead != store.lead:
+                self._commit_own([lead.put()], record.COMMIT, max(now, last))
+                store.lead = lead
+        return time if time >= last else last + 1
+
+    @property
+    def has_unrecorded_period(self) -> bool:
+        """Whether a jump of the clock has turned out to be wrong since the last commit."""
+        lead = self.store.lead
+        return lead.checked(self.store.commit_time, self.clock) is not lead
 
     # ── disk space and revisions ──────────────────────────────────────────────────────────────────────────────
 
@@ -422,7 +458,12 @@ class WriteAheadLog:
         store = self.store
         now = self.clock.now()
         # do nothing if the engine has failed, because it cannot log the removal of pairs any more
-        if store.wheel.earliest > now or self.failed is not None:
+        if self.failed is not None:
+            return False
+        if store.lead.jumped_at and self.has_unrecorded_period:
+            with suppress(base.StoreFull):
+                self.commit_time()  # a reboot or a pause would hide that the clock was wrong
+        if store.wheel.earliest > now:
             return False
         with store.mutex:
             return self._expire_some(now) and store.wheel.earliest <= now
@@ -445,18 +486,18 @@ class WriteAheadLog:
         """Before a commit, remove some expired pairs, and all those that its ``transactions`` read or write."""
         store = self.store
         everything = any(isinstance(part, _CONCERNS_ALL) for t in transactions for part in (*t.guards, *t.writes))
-        self._expire_page(store.due(now), now)
+        self._expire_page(store.due(now))
         while everything and store.wheel.earliest <= now:
-            self._expire_page(store.due(now), now)
+            self._expire_page(store.due(now))
         if transactions and store.wheel.earliest <= now:
-            self._expire_page(touched(store.current, now, transactions), now)
+            self._expire_page(touched(store.current, now, transactions))
 
-    def _expire_page(self, due: list[base.Delete], now: int) -> None:
+    def _expire_page(self, due: list[base.Delete]) -> None:
         if not due:
             return
         store = self.store
         try:
-            self._commit_expiry(due, now)
+            self._commit_expiry(due)
         except base.StoreFull:
             for delete in due:  # the disk is full, so remember these expired pairs, and try to remove them again later
                 entry = store.current(delete.namespace, delete.key)
@@ -469,22 +510,26 @@ class WriteAheadLog:
         with self.store.mutex:
             found = [pair for pair in pairs if self.store.guards.broken((pair,)) is None]
             if found:
-                self._commit_expiry([base.Delete(pair.namespace, pair.key) for pair in found], self.clock.now())
+                self._commit_expiry([base.Delete(pair.namespace, pair.key) for pair in found])
             if found and found[0].namespace.endswith(base.MEMBERS):
                 self.store.discount_reads(found[0].namespace, len(found))
         return found
 
-    def _commit_expiry(self, due: list[base.Delete], now: int) -> None:
-        store = self.store
-        (payload,) = record.encode_transactions([base.Transaction((), due)])
-        self._reserve_for_expiry(len(payload) + record.RECORD_EXTRA_BYTES)
+    def _commit_expiry(self, due: list[base.Delete]) -> None:
+        self._commit_own(due, record.EXPIRY, self.commit_time())
         self.removals += len(due)
+
+    def _commit_own(self, writes: Sequence[base.Write], kind: int, time: int) -> None:
+        """Commit writes of the engine's own, which may use the disk's spare space."""
+        store = self.store
+        (payload,) = record.encode_transactions([base.Transaction((), writes)])
+        self._reserve_for_own(len(payload) + record.RECORD_EXTRA_BYTES)
         with self.fail_stop:
-            store.apply(due, Meta(now, "", ""), store.revision + 1, expired=True)
-            self.append(record.EXPIRY, payload, now)
+            store.apply(writes, Meta(time, "", ""), store.revision + 1, expired=kind == record.EXPIRY)
+            self.append(kind, payload, time)
             self._after_append()
 
-    def _reserve_for_expiry(self, size: int) -> None:
+    def _reserve_for_own(self, size: int) -> None:
         try:
             self.reserve(size, 1)
         except base.StoreFull:
@@ -614,4 +659,4 @@ class Group:
         if records:
             wal.log.crc = self._crc
             size = wal.store.revision - self._revision
-            wal.append(record.GROUP, record.encode_group(records), wal.clock.now(), size)
+            wal.append(record.GROUP, record.encode_group(records), wal.store.commit_time, size)

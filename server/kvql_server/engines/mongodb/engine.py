@@ -234,6 +234,12 @@ class MongoEngine:
         return self.window.head.last
 
     @property
+    def last_commit_time(self) -> int:
+        return self.window.head.time
+
+    period_ahead = range(0)  # statements and commits always use the same clock
+
+    @property
     def confirmed_s(self) -> float:
         return self.log.confirmed_s
 

@@ -163,7 +163,8 @@ class InProcess:
         writes = io.writes
         io.writes = ()
         line = statement.line if len(writes) == 1 else for_writes(statement.line, writes)
-        commit = base.Transaction((), writes, io.user, io.comment, b"", io.direct.time, line, self._lane.origin.text)
+        now = io.direct.time
+        commit = base.Transaction((), writes, io.user, io.comment, b"", now, line, self._lane.origin.text, began=now)
         try:
             if executor.admission.is_clear(self._lane, writes):
                 outcome = self._engine.commit_one(commit)

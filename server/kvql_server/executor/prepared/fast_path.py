@@ -134,7 +134,7 @@ class FastPath:
         if writes:
             origin = call.lane.origin
             line = statement.line if len(writes) == 1 else for_writes(statement.line, writes)
-            commit = base.Transaction((), writes, io.user, origin.comment, b"", now, line, origin.text)
+            commit = base.Transaction((), writes, io.user, origin.comment, b"", now, line, origin.text, began=now)
             read_at = result.revision
             result.revision = await self.commit(call, io, (commit,), writes)
             if not result.revision:

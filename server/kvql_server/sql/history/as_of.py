@@ -21,6 +21,7 @@ from kvql import errors
 from kvql.errors import Error, Reason
 from kvql.language.names import sql_table
 from kvql.protocol import phrases
+from kvql.result import Notice
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import display, from_micros, parse_past, timestamp_text, to_micros, type_of
 from kvql_server.catalog import layouts
@@ -392,7 +393,8 @@ async def _revision_at(
             f"{shown} is in the future",
             hint=f"the current time is {timestamp_text(from_micros(transaction.time))}",
         )
-    store_time = call.clock.store_time_at(time)
+    if time < transaction.time:
+        check_time(call, time)
     if record.since:
         created_at = record.created_at
         if not created_at:
@@ -400,7 +402,7 @@ async def _revision_at(
             # creation
             created = await transaction.get(SYSTEM_NAMESPACE, NAMESPACE + namespace)
             created_at = time + 1 if created is None or not created.revision else created.created_at
-        if store_time < created_at:
+        if time < created_at:
             raise _before(namespace, record, f"at {shown}", 0 if created_at == time + 1 else created_at)
     if time == transaction.time:
         return transaction.revision, time  # the current pairs can be read even if the namespace keeps no history
@@ -409,8 +411,29 @@ async def _revision_at(
     except Compacted as e:
         raise compacted(call, namespace, record, f"the state at {shown}", e.oldest) from None
     # a change of columns need not be a commit of the namespace
-    revision = max([revision, *[change.revision for change in record.changes if change.time <= store_time]])
+    revision = max([revision, *[change.revision for change in record.changes if change.time <= time]])
     return max(revision, record.since + 1) if record.since else revision, time
+
+
+def check_time(call: Call, time: int) -> None:
+    """Give a notice if commit times don't show what had happened by ``time``. For a RESTORE, raise an error."""
+    period = call.engine.period_ahead
+    if time not in period:
+        return
+    cause = describe_period(period)
+    hint = "find the commit with SHOW HISTORY, and use its revision instead of a time"
+    if call.request.WhichOneof("command") in ("restore", "restore_revision"):
+        example = "RESTORE … AS OF REVISION 42" if call.request.HasField("restore") else "RESTORE REVISION 42"
+        message = f"cannot restore by the time {timestamp_text(from_micros(time))}: {cause}"
+        raise errors.error(errors.NOT_READY, message, hint=f"{hint}, as in {example}")
+    call.work.clock_notice = Notice(f"the result for this time may be wrong: {cause}", hint, errors.DOUBT)
+
+
+def describe_period(period: range) -> str:
+    """Explain what is wrong with the commit times of an ``Engine.period_ahead``."""
+    start = timestamp_text(from_micros(period.start))
+    end = timestamp_text(from_micros(period.stop))
+    return f"the system clock was wrong, so commits made between {start} and {end} are dated at the end of that period"
 
 
 def _before(namespace: str, record: Namespace, when: str, created_at: int = 0) -> Error:

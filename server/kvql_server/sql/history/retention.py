@@ -154,9 +154,9 @@ def follow(call: Call, writes: Iterable[Write]) -> bool:
     running watches. Return True if a namespace was dropped with PURGE: the caller should then remove its pairs
     immediately."""
     if call.engine.abilities.is_only_server:
-        return _take_effect(
-            call.engine, call.access.catalog, call.watches, call.sessions, writes, call.work.revision, call.clock.now()
-        )
+        catalog = call.access.catalog
+        time = call.commit_time()
+        return _take_effect(call.engine, catalog, call.watches, call.sessions, writes, call.work.revision, time)
     # the engine has reported these changes already, and perhaps later ones
     return any(isinstance(write, Put) and write.key.startswith(DROPPED) for write in writes)
 

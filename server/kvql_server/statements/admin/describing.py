@@ -257,7 +257,7 @@ async def _history(transaction: Transaction, call: Call, name: str, record: Name
     if reach is not None and reach.reads is not None:
         return {"oldest": f"revision {revision}"}  # the time may be that of a pair that the user may not read
     rows = {"oldest": f"revision {revision}, {timestamp_text(from_micros(time))}"}
-    if (age_us := call.clock.now() - time) < keep_us:
+    if (age_us := call.commit_time() - time) < keep_us:
         age, period = timedelta(seconds=age_us // 1_000_000), timedelta(microseconds=keep_us)
         rows["reach"] = f"only {display(age)} instead of {display(period)}"
     return rows

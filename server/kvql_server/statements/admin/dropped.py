@@ -111,7 +111,7 @@ async def put_away(
     assert entry is not None
     found = decode_entry(entry, Namespace)
     keep_us = 0 if purge else retention.of(found, call.engine.history_defaults)[0]
-    now, storage = call.clock.now(), found.storage_of(name)
+    now, storage = call.commit_time(), found.storage_of(name)
     files = management.archiving(call.engine)
     gives_way = bool(keep_us) and files is not None and any(map(files.needs_space_of, found.storages(storage)))
     if gives_way:

@@ -46,7 +46,7 @@ async def _times_of_names(transaction: Transaction, pause: Pause, *, with_earlie
                 name = key.split("/")[1]
                 if prefix == NAMESPACE:
                     table = decode_entry(entry, Namespace)
-                    found[name].append(range(entry.created_at, transaction.store_time + 1))
+                    found[name].append(range(entry.created_at, transaction.snapshots.commit_time + 1))
                 else:
                     table = decode_entry(entry, Dropped).namespace
                 first = first_name(table.storage_of(name))

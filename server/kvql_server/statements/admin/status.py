@@ -85,7 +85,7 @@ def gauges(engine: ManagedEngine, sessions: Sessions, watches: Sized, catalog: C
 
 
 def _history(histories: list[dict[str, Any]], now: int, default_us: int) -> Iterator[Gauge]:
-    reaches = [min(one["period"], now - (one["oldest_time"] or 0)) for one in histories]
+    reaches = [min(one["period"], max(0, now - (one["oldest_time"] or 0))) for one in histories]
     yield "history_disk_bytes", sum(one["disk_bytes"] for one in histories)
     yield "history_reach_seconds", min(reaches, default=default_us) // 1_000_000
     yield "history_shortened", sum(reach < one["period"] for reach, one in zip(reaches, histories, strict=True))

@@ -34,6 +34,7 @@ from kvql_server.sql.expressions.items import NEGATED
 from kvql_server.sql.expressions.library.types import class_of
 from kvql_server.sql.expressions.trees import STARS, Node, Nodes, terms_of
 from kvql_server.sql.functions.history import AFFECTED_BY, COMMIT_STATES, UNDONE, UNREVIEWED, Affected, CommitStates
+from kvql_server.sql.history.as_of import check_time
 from kvql_server.sql.reading.row_keys import key_of
 from kvql_server.statements.read.history_columns import ERASED, FIELDS, KEY, TOTALS
 from kvql_server.statements.timeline import undone, unreviewed
@@ -78,6 +79,8 @@ class Condition:
         self._required = _required_mistakes(constants, terms)
         """The arguments of those calls of ``affected_by`` that every selected commit must satisfy."""
         self.times = _range(constants, terms, "time")
+        for time in _compared_times(constants, terms) if call.engine.period_ahead else ():
+            check_time(call, time)
         self._only_unreviewed = any(term.op == pb.OP_CALL and term.name.lower() == UNREVIEWED for term in terms)
         self._users = _users(constants, terms)
         """The only users whose commits can satisfy the condition, or None if it doesn't name any."""
@@ -226,6 +229,20 @@ def _range(builder: Builder, terms: list[Node], column: str) -> range:
     return range(start, stop)
 
 
+def _compared_times(builder: Builder, nodes: Sequence[Node]) -> Iterator[int]:
+    """Yield the constants that the column ``time`` is compared with, anywhere in a condition."""
+    waiting = list(nodes)
+    while waiting:
+        node = waiting.pop()
+        waiting += node.children
+        if node.op in (*_LOWER, *_UPPER, pb.OP_BETWEEN) and any(_is_column(one, "time") for one in node.children):
+            yield from filter(None, [_constant(builder, one, "time") for one in node.children])
+
+
+def _is_column(node: Node, column: str) -> bool:
+    return node.op == pb.OP_COLUMN and [part.strip('"').lower() for part in node.parts] == [column]
+
+
 def inputs_of(call: Call, where: pb.Expression, now: int) -> set[str]:
     """Return the columns on which a condition depends within its ``revisions`` and ``times``. An empty name stands for
     anything else that can differ between two commits, such as ``random()``."""
@@ -252,7 +269,7 @@ def _comparisons(terms: list[Node], column: str) -> Iterator[tuple[int, Node]]:
         if not term.children or term.step.flags & NEGATED:
             continue
         left, *operands = term.children
-        if left.op != pb.OP_COLUMN or [part.strip('"').lower() for part in left.parts] != [column]:
+        if not _is_column(left, column):
             continue
         if term.op == pb.OP_BETWEEN:
             yield from zip((pb.OP_GE, pb.OP_LE), operands, strict=True)

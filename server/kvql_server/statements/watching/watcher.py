@@ -267,7 +267,9 @@ class Watcher:
                 )
             if rows or (due and whole):
                 await self._check()
-                progress = self._progress(self._seen, until=changes[self._at - 1][0].time) if whole else None
+                # a replica expires its pairs by this time, and a commit's time can be ahead of ``now()``
+                until = min(changes[self._at - 1][0].time, self._call.clock.statement_time()) if whole else 0
+                progress = self._progress(self._seen, until=until) if whole else None
                 self._is_inside_commit = not whole
                 return Shown(self._where.shown(rows) if self.follows_rights else rows, progress)
             await self._call.work.turn()

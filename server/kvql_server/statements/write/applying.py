@@ -231,7 +231,7 @@ async def _write_row(
                 part=pb.PART_KEY,
             )
         key, entry = rivals[0], entry if rivals[0] == key else await transaction.get(namespace, rivals[0])
-        excluded = WholeEntry(value, 0, 1, transaction.store_time, transaction.store_time, transaction.user, "", ends)
+        excluded = WholeEntry(value, 0, 1, transaction.time, transaction.time, transaction.user, "", ends)
         updated = await conflicts.update(key, entry, row.key, excluded)
         if updated is not None or not conflicts.record.constraints:
             seen[key] = None

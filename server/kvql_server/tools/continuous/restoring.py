@@ -24,7 +24,7 @@ from kvql_server.tools.continuous.errors import Away, Broken, Ended
 from kvql_server.tools.continuous.marks import Restored
 from kvql_server.tools.continuous.points import Piece, Point, Points, Whole, point_name
 from kvql_server.tools.continuous.retention import leased
-from kvql_server.tools.continuous.rewinding import rewind
+from kvql_server.tools.continuous.rewinding import check_time, rewind
 from kvql_server.tools.copying import copy_checkpoint
 from kvql_server.tools.examine import Examination, examine
 from kvql_server.tools.targets import NoBackup
@@ -84,6 +84,8 @@ def _restore(
     sign_age_s = max(0, time.time() - sign.time / 1_000_000)
     warnings = list(point.lacks)
     warnings += [f"{error}, but is not needed for this restore point" for error in chooser.damage.values()]
+    if moment.time is not None:
+        check_time(folder, moment.time, point)
     if choice.moment != Moment():
         warnings += rewind(folder, choice, oldest, show, is_partial=is_partial)
     done = examine(_Watched(show), folder)

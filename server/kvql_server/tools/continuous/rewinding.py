@@ -10,10 +10,11 @@ import asyncio
 import os
 import shutil
 from collections.abc import Callable, Iterator
-from contextlib import closing
+from contextlib import closing, suppress
 
 from msgspec.structs import replace
 
+from kvql_server.engines.base import Corrupted
 from kvql_server.engines.disk import manifest, record
 from kvql_server.engines.disk.files import write_all
 from kvql_server.engines.disk.manifest import History, Manifest
@@ -24,9 +25,11 @@ from kvql_server.engines.hashtable.archive import MAGIC
 from kvql_server.engines.hashtable.archive.draft import VOLUME_BYTES, Binder
 from kvql_server.engines.hashtable.archive.volume import Volume, read_bytes
 from kvql_server.engines.hashtable.layers.file import Layer
+from kvql_server.system.clock import ManualClock, SystemClock
 from kvql_server.system.os_calls import native
 from kvql_server.tools.continuous.choosing import Choice
 from kvql_server.tools.continuous.points import Point
+from kvql_server.tools.stored_pairs import Loaded
 from kvql_server.tools.targets import NoBackup
 
 
@@ -44,6 +47,18 @@ def rewind(folder: str, choice: Choice, oldest: Point, show: Callable[[str], Non
         return _compute(folder, found, choice, show, is_partial=is_partial)
     except NoBackup as e:
         raise _with_alternatives(e, choice, oldest) from None
+
+
+def check_time(folder: str, time: int, point: Point) -> None:
+    """Raise :class:`NoBackup` if the commit times of a downloaded point ran ahead of ``now()`` at this time."""
+    # the check of the restored store reports any damage
+    with suppress(Corrupted), closing(Loaded(OsReader(), folder, manifest.read(OsReader(), folder))) as loaded:
+        # either the present or the time of the backup can show that the last commits were dated ahead
+        for clock in (SystemClock(), ManualClock(point.until)):
+            if time in (period := loaded.period_ahead(clock)):
+                from kvql_server.tools.earlier_store import wrong_clock  # imported late, as in ``_compute``
+
+                raise wrong_clock(time, period)
 
 
 def _with_alternatives(error: NoBackup, choice: Choice, oldest: Point) -> NoBackup:

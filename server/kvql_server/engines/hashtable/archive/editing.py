@@ -348,7 +348,7 @@ class BulkHistory:
         self.draft.close()
         stamp = {"first": revision, "last": revision, "first_time": meta.time, "last_time": meta.time}
         pair_bytes = self._keeper.store.pair_bytes
-        with closing(self._keeper.edit(meta.time)) as edit:
+        with closing(self._keeper.edit(self._now)) as edit:
             for name, volumes in self.draft.volumes.items():
                 self._keeper.store.journal(name)
                 stamped = [replace(one, pair_bytes=pair_bytes, is_stamped=True, **stamp) for one in volumes]

@@ -94,7 +94,7 @@ class Keeper:
                 found.floors[name] = journal.floor, journal.floor_time
                 found.records[name] = journal.records(max(after, journal.floor), found.revision)
             elif (changed := max(journal.newest, journal.implied_until)) > after:
-                found.floors[name] = changed, now
+                found.floors[name] = changed, max(now, store.commit_time)
         return found
 
     def save(self, unsaved: Unsaved, *, erases: bool = False, layer_bytes: int = 0) -> tuple[History, ...]:

@@ -36,9 +36,15 @@ class Deadlines:
         journal = self._store.journals.get(namespace)
         return 0 if journal is None else journal.keep_us
 
+    def _end(self, namespace: str, time: int) -> int:
+        """Return when a value that was replaced at ``time`` must go. Without history, such as after a DROP with PURGE,
+        it doesn't wait for a commit time that is ahead."""
+        period = self._period(namespace)
+        return time + period if period else self._store.lead.trusted_time(time)
+
     def _has_ended(self, times: Mapping[str, int]) -> bool:
         return any(
-            time + self._period(namespace) <= self._now
+            self._end(namespace, time) <= self._now
             for namespace, time in times.items()
             if self._with_catalog or namespace != SYSTEM_NAMESPACE
         )

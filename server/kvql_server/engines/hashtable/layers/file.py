@@ -183,7 +183,7 @@ class Directory(msgspec.Struct, array_like=True, frozen=True):
     after: int
     revision: int
     time: Annotated[int, msgspec.Meta(le=2**63 - 1)]
-    """The clock of the store goes on from here, so it must fit into a record of the log."""
+    """Commit times go on from here, so it must fit into a record of the log."""
     expired: Expiry
     """All pairs that come before this one in the order of expiry are removed."""
     sections: list[Section]

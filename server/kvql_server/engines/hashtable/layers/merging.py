@@ -88,7 +88,7 @@ class Merge:
             if draft.stack.purged <= {LOG}:
                 draft.outdated.pop(LOG, None)
             if draft.layers.isdisjoint(job.layers):
-                draft.erased_at = max(draft.erased_at, job.erases_at)
+                draft.erased_at = job.erases_at
         unused = {name for name in draft.stack.namespaces if name in store.abandoned or name not in store.journals}
         return draft.write(self._output, unused)
 

@@ -32,6 +32,7 @@ class Changes:
     def __init__(self, store: Store, stack: Stack, now: int, budget: int) -> None:
         self.store, self.stack, self.now, self.budget = store, stack, now, budget
         self.revision = store.revision
+        self._time = max(now, store.commit_time)
         self._expired = store.expired(now)
         if store.archive is not None and store.archive.erasures:  # its key may be an erased one
             self._expired = *self._expired[:2], ""
@@ -42,7 +43,7 @@ class Changes:
     def write(self, writer: Output) -> Directory:
         """Write the pairs, and return the directory for the last layer."""
         sections = [section for table in self._tables for section in table.write(writer, self)]
-        return Directory(self.stack.revision, self.revision, self.now, self._expired, sections)
+        return Directory(self.stack.revision, self.revision, self._time, self._expired, sections)
 
     def close(self) -> None:
         self._snapshot.close()

@@ -32,7 +32,7 @@ class Job:
         self._store = store
         self._kept = checkpoint_history.keep(list(store.journals.values()), now, store.revision)
         self._namespaces = sorted(store.tables)
-        self._snapshot, store.keep_unused = store.newest(now), True
+        self._snapshot, store.keep_unused = store.newest(max(now, store.commit_time)), True
         self.state = store.revision, store.trimmed
 
     def write(self, first_segment: int) -> None:

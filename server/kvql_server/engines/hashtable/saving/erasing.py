@@ -34,7 +34,7 @@ def is_overdue(saver: LayerSaver) -> bool:
     if saver.owes_erasure and saver.merger.purge_lack(stack) is None:
         return True
     erased_at = stack.erased_at if stack.layers else saver.began
-    if saver.wal.clock.now() >= erased_at + saver.interval_us:
+    if not erased_at <= saver.wal.clock.now() < erased_at + saver.interval_us:  # a first layer may be dated ahead
         return _deadlines(saver).any_file()
     # an erasure that has waited for room goes on as soon as there is some
     left = _deadlines(saver).layers()
@@ -64,7 +64,7 @@ def begin(saver: LayerSaver, *, saves: bool, with_catalog: bool, everything: boo
         saver.save(erases=True)
     if had_layers or saver.stack.purged:
         merges.keep_room(saver)
-        now = max(saver.history_time(), saver.stack.time)
+        now = max(saver.history_time(), saver.store.lead.trusted_time(saver.stack.time))
         with_catalog = with_catalog or bool(saver.stack.purged)
         saver.merger.begin_erasure(saver.stack, now, with_catalog=with_catalog, everything=everything)
 

@@ -260,13 +260,15 @@ class LayerSaver:
         history = self.keeper.tend(self.history_time(), size)
         self.publish(replace(self.folder.manifest, history=history), keeps_log=False)
 
-    def bulk_layer(self, bulk: Bulk) -> BulkLayer:
-        """Begin the layers of a bulk commit. All earlier commits must be saved."""
+    def bulk_layer(self, bulk: Bulk, time: int = 0) -> BulkLayer:
+        """Begin the layers of a bulk commit. All earlier commits must be saved. ``time`` is a result of
+        ``wal.commit_time`` from before that save, unless the commit gets its time later."""
         from kvql_server.engines.hashtable.layers.bulk import BulkLayer
 
         about = bulk.transaction
-        meta = Meta(self.wal.clock.now(), about.user, about.comment, about.statements, about.origin)
-        layer = BulkLayer(self.folder, self.store, self.stack, bulk, meta, self.keeper.bulk(meta.time))
+        now = self.wal.clock.now()
+        meta = Meta(max(now, time), about.user, about.comment, about.statements, about.origin)
+        layer = BulkLayer(self.folder, self.store, self.stack, bulk, meta, self.keeper.bulk(now))
         layer.writer.reserve = self.reserve_layer
         return layer
 

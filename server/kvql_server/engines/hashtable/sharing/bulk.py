@@ -57,12 +57,13 @@ class ProgramHost:
     @asynccontextmanager
     async def new_layer(self, bulk: Bulk) -> AsyncIterator[BulkLayer]:
         self._expire_all(bulk.transaction.time)  # the statement has not seen these pairs
+        time = self.saver.wal.commit_time(bulk.transaction.began)
         if self.saver.store.holds_expired or not self._access.lock(saves=True, waits=True):
             raise GivenUp
         try:
             self._following.close_retired()
             self.saver.save()
-            with closing(self.saver.bulk_layer(bulk)) as layer:
+            with closing(self.saver.bulk_layer(bulk, time)) as layer:
                 yield layer
             is_committed = self.saver.revision >= layer.revision
             if is_committed and self.saver.wal.failed is None:

@@ -20,6 +20,7 @@ from kvql_server.engines.disk.log import Log, Segment, SyncMode
 from kvql_server.engines.disk.program_lock import CHAIN, END, LATE, OPENED, UNSURE, ProgramLock
 from kvql_server.engines.disk.published import Published, has_unpublished, pack, unpack
 from kvql_server.engines.hashtable import heap, recovery
+from kvql_server.engines.hashtable.commit_times import LEAD_KEY_BYTES, read_lead
 from kvql_server.engines.hashtable.follower import Gap
 from kvql_server.engines.hashtable.recovery import Recovered
 from kvql_server.engines.hashtable.resident import default_budget
@@ -155,6 +156,8 @@ class Following:
                     raise Gap
                 before = store.revision
                 recovery.carry_out(read, state, store, segment.path, segment.end + at)
+                if LEAD_KEY_BYTES in read.payload:  # this is faster than looking the pair up after each record
+                    store.lead = read_lead(store)
                 if not self.has_new_catalog and self._changes_catalog(before):
                     self.has_new_catalog = True
                     store.unsettle()
@@ -166,7 +169,7 @@ class Following:
         log.skip(at, store.revision, is_synced=is_synced)
         self.wal.reserved = state.reserved
         self._note_growth(0)
-        self.wal.clock.advance_to(state.time)
+        self.wal.clock.advance_to(store.lead.trusted_time(state.time))
 
     def _note_growth(self, size: int) -> None:
         if self.wal.on_growth is not None:
@@ -271,7 +274,7 @@ def load(
     end = state.scans[-1].end if state.scans else file.size()
     segment = Segment(file, os.path.join(lock.folder, last.file), last.number, end)
     store.start(state.revision, is_known=not is_new)
-    clock_file.start(clock, files, lock.folder, state.time, may_write=not lock.read_only)
+    clock_file.start(clock, files, lock.folder, store.lead.trusted_time(state.time), may_write=not lock.read_only)
     log = Log(segment, last.epoch, state.crc, state.revision, sync, lock, store.watchers.durable)
     if end > START:
         log.begun = -1  # the file has commits, so a save must begin a new one

@@ -408,7 +408,8 @@ class Sharing:
 
     def expire_due(self) -> bool:
         """Remove expired pairs, unless another program is writing. Snapshots hide them in any case."""
-        if self._following.wal.store.wheel.earliest > self._clock.now():
+        wal = self._following.wal
+        if wal.store.wheel.earliest > self._clock.now() and not wal.has_unrecorded_period:
             return False
         with self.writing() as may_write:
             return may_write and all(self._following.wal.expire_due() for _ in range(self._expiry_pages()))

@@ -100,9 +100,10 @@ class ServerHost:
         bulk.check()
         if (conflict := guards.conflict()) is not None:
             return conflict
+        time = self._wal.commit_time(bulk.transaction.began)
         if store.revision > saver.revision:
             saver.save()
-        layer.move_onto(saver.stack, self._wal.clock.now())
+        layer.move_onto(saver.stack, max(time, self._wal.clock.now()))
         return None
 
     def switch(self, layer: BulkLayer, late: Sequence[SortedWrites]) -> None:

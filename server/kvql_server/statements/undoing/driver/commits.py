@@ -78,7 +78,7 @@ class Commits:
         """The labels from before the commits that have other texts in the target."""
         self.renamed_after: Renamings = {}
         """The labels from after the commits that have other texts now."""
-        self.began_at = transaction.store_time
+        self.began_at = transaction.snapshots.commit_time
         """The time of the first commit."""
         self.notices: list[Notice] = []
         """They describe changes that the history may lack, or that were purged."""

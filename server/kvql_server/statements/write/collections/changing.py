@@ -173,7 +173,7 @@ class MemberChange(Change):
             score=score,
             revision=0,
             version=old.version + 1,
-            updated_at=transaction.store_time,
+            updated_at=transaction.snapshots.commit_time,
             updated_by=transaction.user,
             comment=transaction.writes.comment,
         )

@@ -22,6 +22,7 @@ from kvql_server.tools.examine import examine
 
 from tests.folders import add_layer, as_server
 from tests.hash_tables import commit
+from tests.machine import Machine
 from tests.server.engines.fake_disk import MUTATING, Disk
 from tests.server.engines.layers import tiny_layers
 
@@ -105,6 +106,23 @@ async def test_it_gets_its_revision_and_time_at_the_end(sync):
         engine.close_now()
         assert not examine(disk, "/store").findings
         engine = opened(disk, clock, sync)
+    engine.close_now()
+
+
+async def test_its_time_under_a_wrong_clock_advances_nothing():
+    disk, machine = Disk(), Machine()
+    clock = machine.clock()
+    clock.follow_pauses()  # as in the first minute of a server that starts after the jump
+    engine = filled(disk, clock)
+    machine.wrong_s = 8 * 3600
+    await commit_bulk(engine, lambda: None)
+    assert engine._store.current("a", KEYS[1]).updated_at == machine.true + 8 * HOUR_US
+    engine.close_now()
+    machine.wrong_s = 0
+    clock = machine.clock()
+    engine = opened(disk, clock)
+    assert (clock.now(), engine.last_commit_time) == (machine.true, machine.true + 8 * HOUR_US)
+    assert (await engine.find_oldest("a"))[0] == 0
     engine.close_now()
 
 
