@@ -52,6 +52,8 @@ class LayersCheck:
         """The findings that :func:`rebuild` repairs."""
         self.damaged_parts: dict[PartId, Finding] = {}
         """The parts with a damaged block of pairs, each with its first finding."""
+        self.unopened: set[str] = set()
+        """The layers whose header or directory is damaged."""
         self._slices: dict[tuple[Layer, int], list[Slice]] | None = None
         """The slices of each part, by its layer and offset."""
         self._with_unchecked_columns: set[Layer] = set()
@@ -61,6 +63,8 @@ class LayersCheck:
                 layer = Layer.open(files, path := os.path.join(folder, named.file))
             except (base.Corrupted, OSError) as e:
                 self.findings.append(refusal(path, e))
+                if isinstance(e, Damaged):
+                    self.unopened.add(named.file)
             else:
                 if (why := why_not_named(layer, found, at)) is not None:
                     reason = f"the layer does not match its entry in MANIFEST: {why}"
@@ -211,8 +215,8 @@ def rebuild(
         pass
     output = Output(files, folder, found, stack, stack.revision, stack.erased_at)
     shrunk = {name for name, salvage in salvages.items() if salvage.lost}
-    for name in shrunk:
-        stack.put(name, stack.sections[name]._replace(totals=salvages[name].totals))
+    for name, salvage in salvages.items():
+        stack.put(name, stack.sections[name]._replace(totals=salvage.totals))
     for name, levels in list(draft.levels.items()):
         is_affected = namespace_of(name) in shrunk or any(one.layer.name in names for one in slices_of(levels))
         if INDEX in name and is_affected:

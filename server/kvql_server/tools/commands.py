@@ -110,7 +110,7 @@ def _exit_codes(target: str) -> Iterator[None]:
 @click.command()
 @click.argument("target", metavar="DIR|URL")
 @click.option("--repair", is_flag=True, help="Repair the store after confirmation, keeping the original files.")
-@click.option("--discard-damaged", is_flag=True, help="With --repair, discard the pairs in damaged blocks.")
+@click.option("--discard-damaged", is_flag=True, help="With --repair, discard the pairs that can't be recovered.")
 @click.option("--hash", "hashed", is_flag=True, help="Print a hash of all the pairs, for comparing stores.")
 @click.option("--yes", is_flag=True, help="Repair without asking for confirmation.")
 @click.option("--key-file", metavar="FILE", help="Key file for an encrypted backup.")
@@ -236,7 +236,8 @@ def _verdict(done: Examination, *, has_warnings: bool) -> str:
                 f"the next startup will remove it and continue after revision {done.revision}"
             )
         case Effect.REFUSED:
-            whole = f" (the data is intact up to revision {done.revision})" if done.log is not None else ""
+            is_intact = done.log is not None and done.only_the_log
+            whole = f" (the data is intact up to revision {done.revision})" if is_intact else ""
             return f"damaged: the server will not start with this store{whole}"
         case Effect.READ:
             return "damaged: statements that read the damaged data will fail, and the server may not start"

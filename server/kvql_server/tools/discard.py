@@ -1,4 +1,5 @@
-"""Discard the damaged blocks of a store, for ``kvql-server verify --repair --discard-damaged``.
+"""Discard the damaged blocks of a store, for ``kvql-server verify --repair --discard-damaged``. A layer that can't be
+opened is read through a stand-in, in which the damage looks like damaged blocks too (``stand_ins``).
 
 1. Log an empty commit, so that the repaired state has a revision of its own. Watchers and replicas then notice the
    change, and a continuous backup still has the complete state under the revision before it.
@@ -29,6 +30,7 @@ from kvql_server.engines.hashtable import recovery
 from kvql_server.engines.hashtable.archive.keeper import Keeper
 from kvql_server.engines.hashtable.layers import purging
 from kvql_server.engines.hashtable.layers.draft import Draft
+from kvql_server.engines.hashtable.layers.file import Layer
 from kvql_server.engines.hashtable.layers.index_build import IndexBuild
 from kvql_server.engines.hashtable.layers.output import Output
 from kvql_server.engines.hashtable.layers.stack import Stack
@@ -57,6 +59,8 @@ class Discard(NamedTuple):
     salvages: Mapping[str, Salvage]
     with_history: set[str]
     """The storages that lose pairs, but keep the history of their other pairs."""
+    stand_ins: Mapping[str, Layer]
+    """The stand-ins for the layers whose header or directory is damaged, by their names."""
 
     def may_be_lost(self, storage: str, key: str) -> bool:
         return storage in self.salvages and self.salvages[storage].may_have_lost(key)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from contextlib import suppress
 
 from kvql.language.names import counted
@@ -11,6 +11,7 @@ from kvql_server.engines import base
 from kvql_server.engines.disk.files import Reader
 from kvql_server.engines.disk.manifest import Manifest
 from kvql_server.engines.hashtable import recovery
+from kvql_server.engines.hashtable.layers.file import INDEX, Layer
 from kvql_server.engines.hashtable.store import Store
 from kvql_server.tools import stored_catalog
 from kvql_server.tools.discard import Discard
@@ -26,10 +27,14 @@ def describe(files: Reader, folder: str, found: Manifest, discard: Discard) -> I
     with suppress(base.Corrupted):
         names = {storage: one.name for storage, one in stored_catalog.namespaces(store).items()}
     for layer in discard.layers:
-        yield f"{layer}: will be rewritten without its damaged blocks"
+        if layer in discard.stand_ins:
+            yield _describe_directory(discard.stand_ins[layer], names)
+        else:
+            yield f"{layer}: will be rewritten without its damaged blocks"
     for storage, salvage in discard.salvages.items():
-        main = stored_catalog.main_storage(storage)
-        name = names.get(main, main)
+        if not salvage.parts:
+            continue
+        name = _name_of(storage, names)
         if not salvage.lost:
             yield f"{name!r} will lose no pairs, because the damaged blocks contain no current values"
         elif storage == base.SYSTEM_NAMESPACE:
@@ -54,8 +59,28 @@ def describe(files: Reader, folder: str, found: Manifest, discard: Discard) -> I
     yield "the indexes will be rebuilt, and any rows with dangling foreign keys will be listed afterwards"
 
 
+def _name_of(storage: str, names: Mapping[str, str]) -> str:
+    main = stored_catalog.main_storage(storage)
+    return names.get(main, main)
+
+
+def _describe_directory(stand_in: Layer, names: Mapping[str, str]) -> str:
+    storages = [name for name, section in stand_in.sections.items() if section.parts and INDEX not in name]
+    affected = sorted({_name_of(storage, names) for storage in storages} - {base.SYSTEM_NAMESPACE})
+    return (
+        f"{stand_in.name}: its header or directory is damaged, so it will be replaced by what can be recovered "
+        f"(affected namespaces: {', '.join(map(repr, affected)) or 'none'})"
+    )
+
+
 def _describe_loss(store: Store, storage: str, name: str, salvage: Salvage) -> Iterator[str]:
-    if storage.endswith(base.MEMBERS):
+    if salvage.is_uncounted:
+        lost = "collection members" if storage.endswith(base.MEMBERS) else "pairs"
+        yield (
+            f"{name!r} will lose the {lost} in the damaged layer, and any older ones that they may have replaced; "
+            f"{salvage.totals.pairs:,} will be kept, in addition to the writes in the log"
+        )
+    elif storage.endswith(base.MEMBERS):
         yield f"{name!r} will lose up to {counted(salvage.lost, 'collection member')}"
         for gap in salvage.gaps:
             yield f"lost: {_member_range(gap)} in {name!r}"

@@ -18,11 +18,13 @@ from typing import Final
 import msgspec
 
 from kvql.language.names import counted
+from kvql_server.engines import base
 from kvql_server.engines.base import SYSTEM_NAMESPACE
 from kvql_server.engines.disk import manifest, record
 from kvql_server.engines.disk.files import Files, Reader
 from kvql_server.engines.disk.manifest import Manifest, Segment
 from kvql_server.engines.hashtable import recovery
+from kvql_server.engines.hashtable.layers.file import Layer
 from kvql_server.engines.hashtable.layers.levels import slices_of
 from kvql_server.engines.hashtable.layers.stack import Stack
 from kvql_server.request.idempotency import OUTCOME
@@ -34,6 +36,7 @@ from kvql_server.tools.examine import Examination, examine
 from kvql_server.tools.findings import Effect, Finding, revisions
 from kvql_server.tools.rebuild import rebuilt
 from kvql_server.tools.salvage import PartId, Salvage, part_id
+from kvql_server.tools.stand_ins import NoStandIn, WithStandIns, make_stand_ins
 
 UNKNOWN_REVISIONS: Final = 1_000_000
 """The number of revisions that the store leaves unused for each lost log file. Nobody knows how many commits the file
@@ -91,6 +94,10 @@ def plan(files: Reader, done: Examination, *, discards: bool = False) -> Plan:
         raise Unrepairable(
             f"{done.folder} was written by a newer release, or its headers are damaged; use the newer release"
         )
+    stand_ins = _stand_ins(files, done, discards=discards)
+    if stand_ins:
+        files = WithStandIns(files, stand_ins)
+        done = examine(files, done.folder)
     mendable = [] if done.layers is None else done.layers.rebuildable
     layers = sorted({finding.file for finding in mendable})
     lost = [] if done.history is None else done.history.findings
@@ -101,7 +108,7 @@ def plan(files: Reader, done: Examination, *, discards: bool = False) -> Plan:
     said = [
         f"{name}: will be rebuilt from its data blocks, without losing any data"
         for name in layers
-        if name not in damaged
+        if name not in damaged and not stand_ins
     ]
     if damaged or done.effect not in (None, Effect.CUT):
         fits = done.manifest is not None and done.only_the_log
@@ -129,10 +136,10 @@ def plan(files: Reader, done: Examination, *, discards: bool = False) -> Plan:
     made = Plan(done.folder, chosen.manifest, rewrite=chosen is not done, said=said)
     if chosen.effect is not None:
         _cut(made, chosen)
-    if damaged and chosen is done:
-        salvages = _salvage(files, made, parts, discards=discards)
+    if (damaged or stand_ins) and chosen is done:
+        salvages = _salvage(files, made, parts, discards=discards, recounts=bool(stand_ins))
         with_history = salvage_history.salvageable(files, done.folder, chosen.manifest, salvages)
-        made.discard = Discard(sorted({*layers, *damaged}), salvages, with_history)
+        made.discard = Discard(sorted({*layers, *damaged}), salvages, with_history, stand_ins)
         made.said += discard_report.describe(files, done.folder, chosen.manifest, made.discard)
         made.rewrite = True
     elif layers and chosen is done:
@@ -194,6 +201,27 @@ def _replays_layers(files: Reader, done: Examination, damaged: set[str], candida
     return LogCheck(files, done.folder, candidate).sequence.revision >= done.revision
 
 
+def _stand_ins(files: Reader, done: Examination, *, discards: bool) -> dict[str, Layer]:
+    """Return stand-ins for the layers that can't be opened, unless the store can do without those."""
+    found = done.manifest
+    if found is None or found.history is None or done.layers is None or not (names := done.layers.unopened):
+        return {}
+    if rebuilt(files, done.folder, found.store, partial(_replays_layers, files, done, names)) is not None:
+        return {}
+    unsafe = f"{done.folder} cannot be repaired safely (damage in {', '.join(sorted(names))})"
+    try:
+        stand_ins = make_stand_ins(files, done.folder, found, names)
+    except NoStandIn as e:
+        raise Unrepairable(f"{unsafe} because {e}; restore it from a backup") from None
+    except (base.Corrupted, OSError):  # another layer is missing, or doesn't fit
+        raise Unrepairable(f"{unsafe}; restore it from a backup") from None
+    if not discards:
+        raise Unrepairable(
+            f"{unsafe}; restore it from a backup, or add --discard-damaged to keep the data that can be recovered"
+        )
+    return stand_ins
+
+
 def _with_older_history(files: Reader, done: Examination, replayed: Examination) -> Examination:
     """Give a store that falls back to older layers its history up to those layers. The log provides the rest."""
     assert done.manifest is not None and replayed.manifest is not None
@@ -213,8 +241,11 @@ def _with_older_history(files: Reader, done: Examination, replayed: Examination)
     return examine(files, done.folder, msgspec.structs.replace(replayed.manifest, history=kept))
 
 
-def _salvage(files: Reader, made: Plan, parts: dict[PartId, Finding], *, discards: bool) -> dict[str, Salvage]:
-    """Return what survives of each storage with damaged parts, or raise :class:`Unrepairable`."""
+def _salvage(
+    files: Reader, made: Plan, parts: dict[PartId, Finding], *, discards: bool, recounts: bool
+) -> dict[str, Salvage]:
+    """Return what survives of each storage with damaged parts, or raise :class:`Unrepairable`. If it ``recounts``,
+    include all storages, because their totals may be lost."""
     names = ", ".join(sorted({name for name, _ in parts}))
     unsafe = Unrepairable(f"{made.folder} cannot be repaired safely (damage in {names}); restore it from a backup")
     if made.manifest.history is None:  # up to format 10, layers have no map and also hold the history
@@ -233,7 +264,7 @@ def _salvage(files: Reader, made: Plan, parts: dict[PartId, Finding], *, discard
             f"{made.folder} cannot be repaired safely (damage in {names}); "
             "restore it from a backup, or add --discard-damaged to discard the pairs in the damaged blocks"
         )
-    salvages = {name: Salvage(stack, name, parts) for name in storages}
+    salvages = {name: Salvage(stack, name, parts) for name in (stack.namespaces if recounts else storages)}
     if not all(part.ranges for salvage in salvages.values() for part in salvage.parts.values()):
         raise unsafe  # the checksums match but the contents are invalid, so the hash table proves nothing
     return salvages
@@ -241,7 +272,7 @@ def _salvage(files: Reader, made: Plan, parts: dict[PartId, Finding], *, discard
 
 def _discard(files: Files, made: Plan, discard: Discard) -> list[str]:
     """Discard the damaged blocks, and return the names of the additional copies."""
-    folder = log_empty_commit(files, made.folder)
+    folder = log_empty_commit(WithStandIns(files, discard.stand_ins), made.folder)
     try:
         repaired = write_files(folder, discard)
         copies = copy_all(files, made.folder, sorted(made.manifest.files - repaired.files - set(made.copied)))

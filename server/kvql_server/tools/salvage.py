@@ -50,6 +50,8 @@ class DamagedPart:
     def __init__(self, layer: Layer, part: Part) -> None:
         self.layer = layer
         self._part = part
+        self.is_unknown = not part.keys
+        """Whether this is the part of a stand-in, whose first and last key are only bounds."""
         self._bad_buckets: set[int] = set()
         self._keys = self._read_column_keys()
         self._first_keys = {part.offset: part.first}
@@ -117,7 +119,7 @@ class DamagedPart:
 
     def gaps_in(self, one: Slice) -> Iterator[Gap]:
         """Yield the gaps within a slice. The part's other rows no longer count."""
-        known = sorted(self._keys or {*self._first_keys.values(), self._part.last})
+        known = [] if self.is_unknown else sorted(self._keys or {*self._first_keys.values(), self._part.last})
         for low, high in self.ranges:
             start = max(low, one.first)
             end = min(high, one.end)
@@ -145,7 +147,9 @@ class Salvage:
         while page := dict(islice(survivors, PAGE_MAX // 16)):
             values = [entry.value for entry in page.values()]
             self.totals = self.totals.plus(list(page), values, [entry.expires_at for entry in page.values()])
-        self.lost = stack.totals(storage).pairs - self.totals.pairs
+        self.is_uncounted = any(part.is_unknown for part in self.parts.values())
+        """Whether nothing shows which pairs are lost, or how many. ``lost`` is then at least 1."""
+        self.lost = max(stack.totals(storage).pairs - self.totals.pairs, self.is_uncounted) if self.parts else 0
         """The number of saved pairs that are lost. The log may have newer values for some of them."""
 
     def _rows(self, level: Level, depth: int) -> Iterator[tuple[str, int, Entry]]:
@@ -174,7 +178,7 @@ class Salvage:
                 gap_depth, gap = ahead.pop()
                 nearest[gap_depth] = gap
             for gap_depth, gap in nearest.items():
-                if gap_depth > depth:
+                if gap_depth >= depth:
                     gap.keys.discard(key)
                 elif gap.may_hold(key):
                     gap.keys.add(key)

@@ -37,7 +37,7 @@ def salvageable(files: Reader, folder: str, found: Manifest, salvages: Mapping[s
         # If the log overwrites a lost value, that commit would look like an insertion, and its undo would delete the
         # pair. After a TRUNCATE, the table is no longer in layers, so this can't be ruled out.
         in_layers = store.table(storage).in_layers
-        if in_layers is not None and not in_layers.lost:
+        if in_layers is not None and not in_layers.lost and not salvage.is_uncounted:
             kept.add(storage)
     return kept
 
