@@ -104,7 +104,8 @@ def write_files(folder: Folder, discard: Discard) -> Manifest:
     incomplete = discard.incomplete
     for storage, namespace in stored_catalog.namespaces(store).items():
         if storage in incomplete and namespace.record.has_collections:
-            writes = list(CollectionRepair(store, storage, discard.may_be_lost, state.time).writes())
+            now = store.lead.trusted_time(state.time)  # a commit time that is ahead must not expire a collection
+            writes = list(CollectionRepair(store, storage, discard.may_be_lost, now).writes())
             store.apply(writes, Meta(state.time, "", ""), state.revision)
         store.indexes.declare(storage, index_definitions(namespace.record))
     saved = _save(salvaged, store, state.time, discard)

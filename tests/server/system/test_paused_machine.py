@@ -17,6 +17,7 @@ import kvql
 from kvql.cache.invalidation import StaleKeys, seen_revision
 from tests.machine import DAY_S, SECOND, Machine
 from tests.server.tools.continuous.rig import Backup, run
+from tests.server.tools.test_discard import damage_first_block, discarded
 from tests.servers import PASSWORD, Server, wait_until
 
 pytestmark = pytest.mark.skipif(not uptime.boot(), reason="this system cannot detect a reboot")
@@ -249,6 +250,19 @@ def test_backups_know_about_a_wrong_clock(folder, tmp_path, sends_under_wrong_cl
             assert_is_intact(copy)
             with kvql.open(copy) as store:
                 assert store["a"] == value
+
+
+@pytest.mark.long
+def test_a_repair_does_not_adopt_commit_times(folder):
+    with kvql.connect(folder, autocommit=True) as con:
+        con.executescript("CREATE TABLE t (n int); INSERT INTO t VALUES (1); VACUUM; UPSERT a 2")
+    with after_pause(folder) as con:
+        con.execute("UPSERT b 1")
+    damage_first_block(folder, "t")
+    discarded(folder)
+    assert_is_intact(folder)
+    with kvql.connect(folder, autocommit=True) as con:
+        assert column(con, "SELECT value FROM HISTORY OF main WHERE key = 'a'") == [1, 2]
 
 
 def test_a_reset_of_commit_times_leaves_expiry_times_alone(folder):
