@@ -226,9 +226,11 @@ class SystemClock:
         self._pause_limit_us = 0 if state.doubted is None else _pause_limit(jump_us)
         if not (may_write or self._pause_limit_us):
             state = SavedClock(system)  # it can't erase anything, and could not record that a large jump has lasted
-        self._last = self._then = max(state.trusted.time, newest)
+        self._last = self._then = state.trusted.time
         self._at = steady
+        self._compare_at = 0
         self._doubted = state.doubted
+        self.advance_to(newest)
         self._file = file
         self._reload_at = steady + _RELOAD_US
         # A process whose clock is far behind must not slow the store's time down for its successors, which would then
