@@ -1,7 +1,8 @@
 """Set up a new server on its first start: create an administrator and certificates, and print how to connect.
 
-This happens only if the server cannot be reached from other machines. The file with the password is written first and
-the certificates last, so if this is interrupted, the next start can complete it. The password is never printed.
+This happens only if the server cannot be reached from other machines. The file with the password is written first, then
+the certificates, and the user last. So if this is interrupted, the next start can complete it. The password is never
+printed.
 """
 
 from __future__ import annotations
@@ -31,16 +32,18 @@ PASSWORD: Final = "admin-password"
 """The name of the file with the first administrator's password. It is in the data folder."""
 
 
-async def complete(engine: ManagedEngine, settings: Settings, *, tls: bool) -> tuple[list[str], int]:
+async def complete(
+    engine: ManagedEngine, settings: Settings, *, tls: bool, is_new_store: bool = False
+) -> tuple[list[str], int]:
     """Create an administrator if the store has no users, and certificates if they are missing.
 
     Returns the names of the created users, and the revision that must be durable before the server goes on.
-    Certificates are only created while the file with the first password exists, and an existing CA is never replaced,
-    because clients trust it. Raises UsersFileError, CertificateError or OSError.
+    Certificates are only created while the file with the first password exists. Clients trust an existing CA, so it is
+    only replaced in a fresh checkout: one with a new store, and neither private key.
+    Raises UsersFileError, CertificateError or OSError.
     """
     file = Path(settings.data) / PASSWORD
-    made: list[str] = []
-    revision = 0
+    first_users = []
     if not await users.listing(engine):
         if not file.exists():
             # create the folder, because a store that is kept in memory has none
@@ -50,15 +53,23 @@ async def complete(engine: ManagedEngine, settings: Settings, *, tls: bool) -> t
             hashed = passwords.hash_password(_read(file))
         except Error as e:
             raise users.UsersFileError(f"{file}: {e.message}") from None
-        made, revision = await users.apply(engine, [users.Listed(users.ADMINISTRATOR, hashed, (ADMIN,))])
+        first_users.append(users.Listed(users.ADMINISTRATOR, hashed, (ADMIN,)))
     folder = Path(settings.certs)
     if tls and file.exists() and certs.are_missing(folder):
-        are_new = certs.make(folder, ("localhost",), keep_authority=True)
-        if are_new and not made:
+        had_authority = certs.has_authority(folder)
+        is_checkout = is_new_store and not (folder / certs.CA_KEY).exists()
+        are_new = certs.make(folder, ("localhost",), keep_authority=not is_checkout)
+        if are_new and had_authority:
+            _LOG.warning(
+                "the CA in %s was replaced, because ca.key and server.key were both missing and the store is new; "
+                "clients need the new ca.pem",
+                folder,
+            )
+        elif are_new and not first_users:
             _LOG.warning(
                 "no certificates were found in %s, so new ones were created; clients need the new ca.pem", folder
             )
-    return made, revision
+    return await users.apply(engine, first_users) if first_users else ([], 0)
 
 
 def _read(file: Path) -> str:

@@ -43,7 +43,7 @@ def read_users(settings: Settings, *, public: bool) -> list[users.Listed]:
         raise StartError(f"cannot rewrite {path}: {e.strerror or e}", exits.USERS) from e
 
 
-async def make_users(engine: Any, settings: Settings, port: int) -> None:
+async def make_users(engine: Any, settings: Settings, port: int, *, is_new_store: bool) -> None:
     """Create the users that are listed in users.json. If only this machine can reach the server and there is no user,
     create an administrator and certificates."""
     public = is_public(settings)
@@ -52,7 +52,8 @@ async def make_users(engine: Any, settings: Settings, port: int) -> None:
         await _refuse_known_passwords(engine)
     created, revision = await users.apply(engine, listed)
     if not public:
-        made, at = await _first_start(engine, settings, tls=port >= 0 and not settings.plain_text)
+        tls = port >= 0 and not settings.plain_text
+        made, at = await _first_start(engine, settings, tls=tls, is_new_store=is_new_store)
         created, revision = created + made, max(revision, at)
     await engine.synced(revision)
     certs.mark_as_used(Path(settings.certs))
@@ -63,9 +64,9 @@ async def make_users(engine: Any, settings: Settings, port: int) -> None:
         _LOG.warning("no users exist yet; stop %s and run: %s", servers, first_start.add_user(settings))
 
 
-async def _first_start(engine: Any, settings: Settings, *, tls: bool) -> tuple[list[str], int]:
+async def _first_start(engine: Any, settings: Settings, *, tls: bool, is_new_store: bool) -> tuple[list[str], int]:
     try:
-        return await first_start.complete(engine, settings, tls=tls)
+        return await first_start.complete(engine, settings, tls=tls, is_new_store=is_new_store)
     except users.UsersFileError as e:
         raise StartError(str(e), exits.USERS) from e
     except certs.CertificateError as e:

@@ -164,6 +164,8 @@ async def _serve_engine(
 ) -> int:
     settings = reloader.settings
     host, port = ports.host, ports.port
+    with contextlib.closing(engine.snapshot()) as snapshot:
+        is_new_store = snapshot.revision == 0
     executor = Executor(engine, clock, settings)
     ports.followed, ports.executor = None, executor
     executor.sessions.figures.sources += [ports.gauges, damage.gauges, partial(backup.gauges, engine)]
@@ -176,7 +178,7 @@ async def _serve_engine(
     with startup_step("counting the results saved for client retries"):
         await count_stored(engine, executor.sessions)
     with startup_step("setting up users and certificates"):
-        await make_users(engine, settings, port)
+        await make_users(engine, settings, port, is_new_store=is_new_store)
         certificates = ports.load_certificates(settings)
     tokens = Tokens(
         engine,

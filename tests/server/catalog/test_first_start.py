@@ -256,6 +256,33 @@ async def test_a_lost_private_key_does_not_replace_the_ca(lost: list[str], tmp_p
     assert first_start.commands_needed(settings)[0].startswith("kvql-server certs --renew --host NAME")
 
 
+@pytest.mark.long
+def test_a_fresh_checkout_without_private_keys_gets_new_certificates(tmp_path: Path) -> None:
+    def remove_keys() -> bytes:
+        for key in (tmp_path / "certs").glob("*.key"):
+            key.unlink()
+        return (tmp_path / "certs/ca.pem").read_bytes()
+
+    certs.make(tmp_path / "certs", ["localhost"])
+    committed = remove_keys()
+    with started(tmp_path) as command:
+        assert "42" in run(command, tmp_path, "SELECT 6 * 7")
+    assert "clients need the new ca.pem" in (tmp_path / "log").read_text()
+    trusted = remove_keys()
+    assert trusted != committed
+    assert refused(tmp_path)[0] == exits.CERTIFICATES  # now there is a store, whose clients trust this CA
+    assert (tmp_path / "certs/ca.pem").read_bytes() == trusted
+
+
+async def test_a_new_store_keeps_a_ca_that_can_still_sign(tmp_path: Path) -> None:
+    certs.make(tmp_path / "certs", ["localhost"])
+    (tmp_path / "certs/server.key").unlink()
+    before = (tmp_path / "certs/ca.pem").read_bytes()
+    settings = Settings(data=str(tmp_path / "data"), certs=str(tmp_path / "certs"))
+    await first_start.complete(Oracle(), settings, tls=True, is_new_store=True)
+    assert (tmp_path / "certs/ca.pem").read_bytes() == before
+
+
 async def test_new_certificates_for_an_existing_store_are_logged(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
