@@ -344,7 +344,7 @@ MUTANTS: Final = (
     ),
     Mutant(
         "one wrong moment of the system's clock puts the store years ahead", ".system.clock", "SystemClock._compare",
-        "elif self._jumped_at is None or steady - self._jumped_at >= JUMP_US:", "else:", "tests",
+        "elif self._doubted is None:", "else:", "tests",
     ),
     Mutant(
         "the clock is not moved to the time of the log", "hashtable.recovery", "carry_out",

@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import subprocess
 import sys
+import time
 from collections.abc import Callable
 from pathlib import Path
 
 import pytest
+from kvql_server.frontends import local
 from kvql_server.system.clock import SystemClock
 
 import kvql
@@ -34,8 +36,8 @@ def program(folder: Path, *statements: str) -> None:
 @pytest.fixture
 def wait(monkeypatch: pytest.MonkeyPatch) -> Callable[[int], None]:
     """Return a function that moves the clocks of all later programs forward by some minutes."""
-    now, ahead = SystemClock.now, []
-    monkeypatch.setattr(SystemClock, "now", lambda clock: now(clock) + sum(ahead) * MINUTE)
+    ahead: list[int] = []
+    monkeypatch.setattr(local, "SystemClock", lambda: SystemClock(lambda: time.time_ns() + sum(ahead) * MINUTE * 1000))
     return ahead.append
 
 

@@ -122,7 +122,7 @@ def compare_with_memory(open_folder: Opener = as_program, seed: int = 0, steps: 
                 for delete in sorted(engine._store.due(clock.now(), 10**6) + rest_due(engine, clock), key=repr):
                     entry = engine._store.current(delete.namespace, delete.key)
                     if entry is not None and entry.expires_at:  # two calls of due can name the same pair
-                        engine._wal._expire_page([delete], clock.now())
+                        engine._wal._expire_page([delete])
         elif roll < 0.85:
             engines[1]._saver.resident.budget = rng.choice([0, 0, 10**9])
             add_layer(engines[1])
