@@ -28,7 +28,6 @@ from kvql.transport.target import parse_target
 from kvql.values.limits import INTEGER_MAX, INTEGER_MIN
 
 T = TypeVar("T")
-_RETRIES: Final = 100
 _LONGEST_S: Final = 50 * 365 * 86_400
 _opened: Final[dict[str, Pairs[Any, Any]]] = {}
 """Django makes a backend for each thread and task. Those with the same settings share their connections."""
@@ -295,7 +294,7 @@ def _increment(pairs: Pairs[Any, Any], key: str, delta: Any) -> Any:
         pairs._rows(f"UPDATE {pairs._name} SET value = ?2 WHERE key = ?1", [pairs._stored_key(key), _encode(total)])
         return total
 
-    return pairs.transaction(retries=_RETRIES).run(add_in_python)
+    return pairs._kvql_atomically(add_in_python)
 
 
 def _is_small_int(value: object) -> bool:

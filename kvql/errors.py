@@ -93,6 +93,7 @@ STILL_WRONG: Final = "01K04"
 LATER_KEPT: Final = "01K05"
 """The code of an undo's notice about pairs that keep later values."""
 DOUBTS: Final = (DOUBT, STILL_WRONG, LATER_KEPT)
+CALL_IN_PROGRESS: Final = "HY010"
 CORRUPTED: Final = "XX001"
 INTERNAL: Final = "XX000"
 

@@ -17,7 +17,7 @@ from kvql import errors
 from kvql.client.opening import PoolOptions, absolute, ca_of, folder_of, options_of, place_of
 from kvql.dbapi import Connection, connect
 from kvql.errors import Error
-from kvql.hosts import greenlets, process
+from kvql.hosts import greenlets, process, signals
 from kvql.transport import forks
 from kvql.transport.target import parse_target
 
@@ -39,6 +39,8 @@ class _Loan:
     """One use of the pool. Signal handlers run at calls, so ``connection`` must change hands without one."""
 
     connection: Connection | None = None
+    thread = 0
+    """The borrower, if KVQL has borrowed the connection for one of its own calls."""
     gives_up: Callable[[], bool] | None = None
     """Returns True if the borrower no longer wants to wait for an absent server."""
 
@@ -114,7 +116,9 @@ class ConnectionPool:
 
         A forked process must open new connections, because the existing ones belong to its parent process.
         """
-        self._lock = threading.Lock()
+        self._lock = threading.RLock()  # a signal handler may use the pool while its thread holds the lock
+        self._first: Connection | None = None
+        """In ``:memory:``: the connection that has the store. Further connections are its siblings."""
         self._idle: deque[tuple[float, Connection]] = deque()
         """The unused connections, each with the time at which a thread returned it. The one that was returned last is
         lent first."""
@@ -147,6 +151,8 @@ class ConnectionPool:
     def _connect(self, timeout: float, gives_up: Callable[[], bool] | None = None) -> Connection:
         connection = self._open(timeout) if self._group is None else self._open_remote(self._group, timeout, gives_up)
         self._namespace = connection.namespace
+        if self._parsed.kind == "memory":
+            self._first = connection
         return connection
 
     def _open(self, timeout: float) -> Connection:
@@ -187,7 +193,7 @@ class ConnectionPool:
         An error is raised (53400) if no connection becomes free within ``timeout`` seconds, which defaults to the
         pool's ``timeout``. This method can also raise any of the errors of ``kvql.connect``.
         """
-        return self._lend(timeout, None)
+        return self._lend(timeout, None, is_own=False)
 
     @property
     def _is_exhausted(self) -> bool:
@@ -196,9 +202,6 @@ class ConnectionPool:
     @contextmanager
     def _waiting(self, connection: Connection) -> Iterator[None]:
         """Allow one more loan while a connection waits, perhaps for the thread that needs this loan."""
-        if self._parsed.kind == "memory":  # only a thread that has a connection can open another one
-            with self._lend(None, connection):
-                pass
         try:
             self._waiters[connection] = threading.get_ident()
             self._check_open()
@@ -233,21 +236,26 @@ class ConnectionPool:
         timeout: float | None,
         beside: Connection | None,
         *,
+        is_own: bool = True,
         is_urgent: bool = False,
         gives_up: Callable[[], bool] | None = None,
     ) -> Iterator[Connection]:
         """``beside`` is a connection that the thread already holds. Such a thread may exceed ``max_size``, because it
-        could wait for itself. So may an urgent one, except for ``:memory:``, where it could not connect."""
+        could wait for itself. So may a signal handler that has interrupted one of KVQL's own loans, and an urgent
+        loan, except for ``:memory:``."""
         ends = time.monotonic() + (self._timeout if timeout is None else timeout)
         process.notice()
         loan = _Loan()
         loan.gives_up = gives_up
+        thread = threading.get_ident()
+        is_nested = beside is not None or any(other.thread == thread for other in self._loans.copy())
+        loan.thread = thread if is_own else 0
         try:
-            if beside is None and (not is_urgent or self._parsed.kind == "memory"):
+            if not is_nested and (not is_urgent or self._parsed.kind == "memory"):
                 self._admit(loan, ends)
             else:
                 self._loans.add(loan)
-            connection = self._take(loan, ends, beside)
+            connection = self._take(loan, ends)
             yield connection
             if not connection.closed:
                 connection.commit()
@@ -269,13 +277,14 @@ class ConnectionPool:
         if not process.SAME[0]:
             process.notice()
         loan = _Loan()
+        loan.thread = threading.get_ident()
         idle = self._idle
         try:
             with self._lock:
-                if idle and self._autocommit and len(self._loans) < self._max_size:
-                    self._loans.add(loan)
+                if len(self._loans) < self._max_size and self._autocommit and idle:
                     loan.connection = idle[-1][1]
                     del idle[-1]
+                    self._loans.add(loan)
             connection = loan.connection
             if connection is None:
                 with self._lend(None, None) as connection:
@@ -283,8 +292,8 @@ class ConnectionPool:
             result = work(connection, argument)
             returned = time.monotonic(), connection
             with self._lock:
-                has_surplus = idle and len(idle) >= self._min_size and idle[0][0] < returned[0] - IDLE_S
-                if not (self._closed or has_surplus):
+                has_surplus = len(idle) >= self._min_size and idle and idle[0][0] < returned[0] - IDLE_S
+                if not (self._closed or has_surplus or idle is not self._idle):
                     loan.connection = None
                     idle.append(returned)
             return result
@@ -317,19 +326,20 @@ class ConnectionPool:
                 self._returned = queue.SimpleQueue()
             with suppress(queue.Empty):
                 self._returned.get(timeout=min(left_s, _LOOK_S))
+            signals.run_postponed()
 
-    def _take(self, loan: _Loan, ends: float, beside: Connection | None) -> Connection:
+    def _take(self, loan: _Loan, ends: float) -> Connection:
         self._check_open()
         with self._lock:
-            if self._idle:
-                loan.connection = self._idle[-1][1]
-                del self._idle[-1]
+            if idle := self._idle:
+                loan.connection = idle[-1][1]
+                del idle[-1]
                 return loan.connection
-        if beside is not None and self._parsed.kind == "memory":
+        if self._first is not None and not self._first.closed:
             self._min_size += 1  # close none of them early: the store ends with the first one
-            client = beside._client.sibling()
+            client = self._first._client.sibling()
             client.namespace = self._namespace or ""
-            client.claims = beside._first_claims
+            client.claims = self._first._first_claims
             loan.connection = Connection(client, autocommit=self._autocommit)
         else:
             loan.connection = self._connect(max(ends - time.monotonic(), 1.0), loan.gives_up)
@@ -370,9 +380,8 @@ class ConnectionPool:
 
     def _close_idle(self) -> None:
         with self._lock:
-            idle = list(self._idle)
-            self._idle.clear()
-        for _, connection in idle:
+            idle, self._idle = self._idle, deque()
+        for _, connection in list(idle):
             with suppress(Error):
                 connection.close()
 
@@ -386,12 +395,11 @@ class ConnectionPool:
         process.notice()
         with self._lock:
             self._closed = True
-            idle = [connection for _, connection in self._idle]
-            self._idle.clear()
+            idle, self._idle = self._idle, deque()  # in a signal handler, the interrupted call may be using the old one
         try:
             self._end_waits()
         finally:
-            for connection in idle:
+            for _, connection in list(idle):
                 connection.close()
 
     def __enter__(self) -> ConnectionPool:

@@ -294,8 +294,23 @@ class AsyncConnection:
         if not isinstance(parsed, _BEGIN_NONE):
             # check the statement before BEGIN is sent, so that an invalid statement opens no transaction
             client.check(parsed, parameters, source)
-            await client.run(_BEGIN, None, timeout)
+            await self._open_transaction(_BEGIN, timeout)
         return await client.run(parsed, parameters, timeout, source, key)
+
+    async def _open_transaction(
+        self, begin: ast.Begin, timeout: float | None = None, *, is_block: bool = False
+    ) -> bool:
+        """Begin a transaction unless one is open, and return whether this call has begun it.
+
+        A signal handler may begin a transaction just before the BEGIN, or commit this one just after it.
+        """
+        has_begun = False
+        while self._client.transaction_state == "none":
+            with self._client.shielded():
+                if has_begun := self._client.transaction_state == "none":
+                    await self._client.run(begin, None, timeout)
+                    self._is_in_block |= is_block
+        return has_begun
 
     async def _run_after_block(
         self,
@@ -353,8 +368,8 @@ class AsyncConnection:
         rows = parameter_sets(parsed, rows)
         if self._unsaved is not None:
             self._unsaved.note(parsed, -1)
-        if not self._autocommit and client.transaction_state == "none":
-            await client.run(_BEGIN, None, timeout)
+        if not self._autocommit:
+            await self._open_transaction(_BEGIN, timeout)
         carry_on = client.transaction_state == "none"
         if carry_on or bulk.merges(parsed) or not (client.is_local or inserts.merges(parsed)):
             return await client.run_rows(parsed, rows, carry_on=carry_on, timeout=timeout, source=source)
@@ -502,13 +517,13 @@ class AsyncConnection:
         """Begin a transaction, or set a savepoint if one is open. Return the connection and the savepoint's name."""
         if self.transaction_state == "none":
             try:
-                await self._client.run(statement)
-                self._is_in_block = True
+                if await self._open_transaction(statement, is_block=True):
+                    return self, None
             except (Exception, KeyboardInterrupt):  # sync: except BaseException:
+                self._is_in_block = False
                 if self.transaction_state != "none":  # a signal handler has raised, so the block will not run
                     await self.rollback()
                 raise
-            return self, None
         if statement.read_only:
             raise errors.error(
                 errors.ACTIVE_TRANSACTION,

@@ -173,15 +173,17 @@ class AsyncAttempts(Generic[C]):
         if savepoint is not None:
             await self._end_savepoint(connection, savepoint, well)
             return
-        connection._is_in_block = False
-        if connection._has_retries:
-            connection._has_retries = False
-        if well and state == "open":
-            await self._commit(connection)
-        elif state != "none" and not connection.closed:
-            await connection.rollback()
-            if well:
-                raise _aborted()
+        try:
+            if well and state == "open":
+                await self._commit(connection)
+            elif state != "none" and not connection.closed:
+                await connection.rollback()
+                if well:
+                    raise _aborted()
+        finally:  # until the transaction has ended, a signal handler's blocks belong to it
+            connection._is_in_block = False
+            if connection._has_retries:
+                connection._has_retries = False
 
     async def _commit(self, connection: AsyncConnection) -> None:
         """Commit the transaction. If this fails and the transaction is still open, roll it back.

@@ -295,8 +295,21 @@ class Connection:
         if not isinstance(parsed, _BEGIN_NONE):
             # check the statement before BEGIN is sent, so that an invalid statement opens no transaction
             client.check(parsed, parameters, source)
-            client.run(_BEGIN, None, timeout)
+            self._open_transaction(_BEGIN, timeout)
         return client.run(parsed, parameters, timeout, source, key)
+
+    def _open_transaction(self, begin: ast.Begin, timeout: float | None = None, *, is_block: bool = False) -> bool:
+        """Begin a transaction unless one is open, and return whether this call has begun it.
+
+        A signal handler may begin a transaction just before the BEGIN, or commit this one just after it.
+        """
+        has_begun = False
+        while self._client.transaction_state == "none":
+            with self._client.shielded():
+                if has_begun := self._client.transaction_state == "none":
+                    self._client.run(begin, None, timeout)
+                    self._is_in_block |= is_block
+        return has_begun
 
     def _run_after_block(
         self,
@@ -354,8 +367,8 @@ class Connection:
         rows = parameter_sets(parsed, rows)
         if self._unsaved is not None:
             self._unsaved.note(parsed, -1)
-        if not self._autocommit and client.transaction_state == "none":
-            client.run(_BEGIN, None, timeout)
+        if not self._autocommit:
+            self._open_transaction(_BEGIN, timeout)
         carry_on = client.transaction_state == "none"
         if carry_on or bulk.merges(parsed) or not (client.is_local or inserts.merges(parsed)):
             return client.run_rows(parsed, rows, carry_on=carry_on, timeout=timeout, source=source)
@@ -503,13 +516,13 @@ class Connection:
         """Begin a transaction, or set a savepoint if one is open. Return the connection and the savepoint's name."""
         if self.transaction_state == "none":
             try:
-                self._client.run(statement)
-                self._is_in_block = True
+                if self._open_transaction(statement, is_block=True):
+                    return self, None
             except BaseException:
+                self._is_in_block = False
                 if self.transaction_state != "none":  # a signal handler has raised, so the block will not run
                     self.rollback()
                 raise
-            return self, None
         if statement.read_only:
             raise errors.error(
                 errors.ACTIVE_TRANSACTION,

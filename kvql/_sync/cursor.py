@@ -127,7 +127,7 @@ class Cursor:
         if self._stream is not None or self._before:
             raise InterfaceError(
                 "the rows attribute is not available for large results",
-                sqlstate="HY010",
+                sqlstate=errors.CALL_IN_PROGRESS,
                 hint="iterate over the cursor, or call fetchall()",
             )
         return self._rows

@@ -174,15 +174,17 @@ class Attempts(Generic[C]):
         if savepoint is not None:
             self._end_savepoint(connection, savepoint, well)
             return
-        connection._is_in_block = False
-        if connection._has_retries:
-            connection._has_retries = False
-        if well and state == "open":
-            self._commit(connection)
-        elif state != "none" and not connection.closed:
-            connection.rollback()
-            if well:
-                raise _aborted()
+        try:
+            if well and state == "open":
+                self._commit(connection)
+            elif state != "none" and not connection.closed:
+                connection.rollback()
+                if well:
+                    raise _aborted()
+        finally:  # until the transaction has ended, a signal handler's blocks belong to it
+            connection._is_in_block = False
+            if connection._has_retries:
+                connection._has_retries = False
 
     def _commit(self, connection: Connection) -> None:
         """Commit the transaction. If this fails and the transaction is still open, roll it back.

@@ -48,7 +48,7 @@ class Claims:
         self._begin()
 
     def _begin(self) -> None:
-        self._lock = threading.Lock()
+        self._lock = threading.RLock()  # a signal handler may call a memoized function
         self._closed = threading.Event()
         self._held: set[Claim] = set()
         self._thread: threading.Thread | None = None

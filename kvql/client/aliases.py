@@ -1,7 +1,8 @@
 """Let several dicts use one connection and its transaction, each with its own current namespace.
 
 Each request names its namespace, which the client takes from its ``Lane``. An *alias* is a second object for the same
-connection. It shares every attribute with the original, except for that namespace::
+connection. It shares every attribute with the original, except for that namespace and the settings that a
+script, IMPORT or EXPORT changes temporarily::
 
     alias ──> client alias ──> lane alias (namespace "stock")
       ║            ║               │ everything else
@@ -24,10 +25,13 @@ C = TypeVar("C")
 
 def alias_of(connection: C, namespace: str) -> C:
     """Return an alias of a blocking or asyncio connection. It doesn't keep the original object alive."""
-    client = vars(connection)["_client"]
-    client_alias = _twin(client, "_lane", _LaneAlias(client._lane, namespace))
-    alias: C = _twin(connection, "_client", client_alias)
+    alias: C = _twin(connection, "_client", client_alias(vars(connection)["_client"], namespace))
     return alias
+
+
+def client_alias(client: Any, namespace: str) -> Any:
+    """Return an alias of a client, which may itself be an alias."""
+    return _twin(client, "_lane", _LaneAlias(client._lane, namespace))
 
 
 def _twin(original: Any, name: str, value: object) -> Any:
@@ -51,6 +55,9 @@ class _LaneAlias(Lane):
     def __init__(self, original: Lane, namespace: str) -> None:
         self.original = original
         self.namespace = namespace
+        self.dialect = original.dialect
+        self.exports = original.exports
+        self.tells_expiry = original.tells_expiry
 
 
 def _forwarded(name: str) -> property:
@@ -58,5 +65,5 @@ def _forwarded(name: str) -> property:
 
 
 for _name in Lane.__slots__:
-    if _name != "namespace":
+    if _name not in ("namespace", "dialect", "exports", "tells_expiry"):
         setattr(_LaneAlias, _name, _forwarded(_name))

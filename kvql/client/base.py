@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
-from contextlib import nullcontext
+from contextlib import AbstractContextManager, nullcontext
 from functools import partial
 from typing import TYPE_CHECKING, Any, cast
 
@@ -24,8 +24,8 @@ from kvql.transport.fetching import resume
 from kvql.v1 import kvql_pb2 as pb
 
 if TYPE_CHECKING:
-    from kvql.client.shield import Shield
     from kvql.compiler.single_keys import SingleKeyStatement
+    from kvql.hosts.signals import Shield
     from kvql.transport.prepared import PreparedStatements
 
 
@@ -114,10 +114,14 @@ class BaseClient:
     def dialect(self, dialect: Dialect) -> None:
         self._lane.dialect = dialect
 
+    def shielded(self) -> AbstractContextManager[object]:
+        """Return a ``with`` block that a signal handler can't break up. For asyncio, it does nothing."""
+        return self._shield or nullcontext()
+
     def finish_load(self) -> None:
         """Tell a store in this process that a call with many writes has ended."""
         if (finish := getattr(self._transport, "finish_load", None)) is not None:
-            with self._shield or nullcontext():
+            with self.shielded():
                 finish()
 
     def is_plain_namespace(self, name: str) -> bool:
@@ -125,7 +129,7 @@ class BaseClient:
         loads no further code."""
         self.check_open()
         ask = getattr(self._transport, "is_plain_namespace", None)
-        with self._shield or nullcontext():
+        with self.shielded():
             return ask is not None and bool(ask(self._lane.number, name))
 
     def on_commit(self, function: OnCommit | None) -> None:

@@ -18,8 +18,8 @@ from typing import Any, Final, TypeVar
 from kvql import errors
 from kvql.client.green_loops import GreenSelector, own_state
 from kvql.client.shared_socket import HAS_EPOLL, SharedSocketSelector
-from kvql.client.shield import Shield
 from kvql.hosts import greenlets
+from kvql.hosts.signals import Shield
 from kvql.transport import FRESH_S, forks
 
 T = TypeVar("T")
@@ -106,7 +106,9 @@ class Loop(asyncio.SelectorEventLoop):
         if self.is_running():
             work.close()
             hint = "use a separate connection in each thread, and in any generator passed to executemany"
-            raise errors.InterfaceError("another call is in progress on this connection", sqlstate="HY010", hint=hint)
+            raise errors.InterfaceError(
+                "another call is in progress on this connection", sqlstate=errors.CALL_IN_PROGRESS, hint=hint
+            )
         self._task = task = asyncio.Task(work, loop=self)
         if self.shield.pending is not None:
             # a signal arrived before the task was created; cancel it only after it has started, so that it cleans up

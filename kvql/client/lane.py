@@ -154,7 +154,7 @@ class Lane:
 
     def failed(self, statement: ast.Statement, error: Error) -> None:
         """Update the transaction state after a statement has failed with ``error``."""
-        if self.transaction == "none":
+        if self.transaction == "none" or error.sqlstate == errors.CALL_IN_PROGRESS:  # such a statement has no effect
             return
         if ends_transaction(statement) and (error.rolled_back or error.sqlstate not in _GOES_ON):
             self.transaction, self.lost, self.unsent = "none", False, False

@@ -12,12 +12,12 @@ from kvql.client.base import BaseClient
 from kvql.client.events import Events, watch_options
 from kvql.client.lane import CONTROL, Lane
 from kvql.client.rows import AsyncRows, Row, Rows, computed, whole_if_small
-from kvql.client.shield import Shield
 from kvql.client.texts import Texts
 from kvql.compiler import Given
 from kvql.compiler.statements import uses_file
 from kvql.errors import OUTCOME_UNKNOWN, Error
 from kvql.hosts import process
+from kvql.hosts.signals import Shield
 from kvql.language.dialects import KVQL
 from kvql.result import Result
 from kvql.support.stepping import step
@@ -39,7 +39,7 @@ T = TypeVar("T")
 class Client(BaseClient):
     """A low-level connection for use by one thread.
 
-    Only ``cancel`` is safe to call from a signal handler or another thread.
+    Only ``cancel`` is safe to call from another thread. On a server, the same goes for a signal handler.
     """
 
     def __init__(self, transport: Transport, drive: Drive) -> None:
@@ -48,8 +48,8 @@ class Client(BaseClient):
         self._loop = None if drive is step else cast("Loop", drive)
         self._direct = transport.direct
         self._set_busy: Callable[[int, bool], None] | None = getattr(transport, "set_busy", None)
-        self.shield = self._loop.shield if self._loop else Shield(transport.cancel)
-        """Delays exceptions of signal handlers while the client works."""
+        self.shield = self._loop.shield if self._loop else Shield(transport.cancel, postpones=self.foreign is None)
+        """Delays exceptions of signal handlers while the client works. In embedded mode, it postpones the handlers."""
         self._shield = self.shield
         self._generation = process.current()
         self._is_ended = False
@@ -191,11 +191,13 @@ class Client(BaseClient):
         if isinstance(statement, str):
             statement, source = self.read(statement)
         if self.files is not None and uses_file(statement, source):
+            from kvql.client.aliases import client_alias
             from kvql.client.files import Call
 
             self.check_open()
             call, cancels = Call(self.files, statement, parameters, timeout, source, key), self.shield.cancels
-            return call.run(self, lambda: self.shield.cancels != cancels)
+            # IMPORT and EXPORT change settings of their client, which must not affect a signal handler
+            return call.run(client_alias(self, self.namespace), lambda: self.shield.cancels != cancels)
         with self.shield:
             request = self._request(statement, parameters, timeout, source, key)
             if request is None:

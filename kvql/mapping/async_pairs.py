@@ -98,6 +98,10 @@ class AsyncPairs(ABC, OfTypes[V, K]):
     async def _call(self, work: Callable[..., Awaitable[T]], *arguments: Any, writes: bool = True) -> T:
         """Return ``work(connection, *arguments)``. It must not change the settings of the connection."""
 
+    async def _kvql_atomically(self, work: Callable[[AsyncConnection], Awaitable[T]]) -> T:
+        """Run an operation that needs several statements in a transaction, and repeat it after a conflict."""
+        return await self.transaction(retries=_RETRIES).run(work)
+
     async def _rows(self, statement: str, parameters: Given = (), *, writes: bool = True) -> list[Row]:
         return await self._call(self._fetch_own, statement, parameters, False, writes=writes)
 
@@ -302,7 +306,7 @@ class AsyncPairs(ABC, OfTypes[V, K]):
         if not is_number(by):
             raise TypeError(f"by must be a number, not {type(by).__name__}")
         if self._encode is not unchanged or self._has_decoder:
-            return await self.transaction(retries=_RETRIES).run(lambda _: self._incr_decoded(key, by, ttl))
+            return await self._kvql_atomically(lambda _: self._incr_decoded(key, by, ttl))
         if rows := await self._rows(_INCR, [self._stored_key(key), by, duration(ttl)]):
             return rows[0][0]
         raise _not_a_number(self._stored_key(key))
@@ -329,7 +333,7 @@ class AsyncPairs(ABC, OfTypes[V, K]):
     async def pop(self, key: K, default: Any = MISSING) -> Any:
         """Remove a pair and return its value. If several clients pop the same key, only one gets the value."""
         if self._has_decoder:  # the pair must stay if the decoder fails
-            values = await self.transaction(retries=_RETRIES).run(lambda _: self._take(key))
+            values = await self._kvql_atomically(lambda _: self._take(key))
         else:
             values = await self._take(key)
         if values:

@@ -16,10 +16,10 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar, cast
 
 from kvql import ast, errors
 from kvql.client.opening import access_of
-from kvql.client.shield import Shield
 from kvql.client.texts import GET_TEXT
 from kvql.dbapi import Attempts, Connection
 from kvql.hosts import greenlets
+from kvql.hosts.signals import Shield
 from kvql.mapping import separate_dicts
 from kvql.mapping.blocks import CLOSED, OUTLIVED, Block, Held, TransactionBlock, undone_error, warn
 from kvql.mapping.cancellation import ANSWER_S
@@ -198,7 +198,6 @@ class Backend:
         self._pooled_reads = 0
         client = connection._client
         template = client._texts.templates.get(GET_TEXT)
-        # In :memory:, a finalizer that interrupts a direct read couldn't get a second connection.
         if self.target.kind == "folder" and client.is_local and template is not None:
             transport = cast("LocalTransport", client._transport)
             shield = Shield(lambda: None)  # a read is too short to be worth cancelling
@@ -242,9 +241,9 @@ class Backend:
         blocks = self._held.blocks
         undone = self._held.undone
         connection._before_statement = self._held.make_way
-        blocks[block] = connection
         try:
-            block.cover_task()
+            block.cover_task()  # first, or a signal handler would look like another task
+            blocks[block] = connection
             yield connection
         finally:
             block.is_open = False
@@ -263,9 +262,9 @@ class Backend:
         try:
             with self._pool._lend(None, beside, is_urgent=is_urgent, gives_up=gives_up) as connection:
                 earlier = connection._client.last_revision
-                blocks[block] = connection
                 try:
                     block.cover_task()
+                    blocks[block] = connection
                     yield connection
                 finally:
                     block.is_open = False

@@ -99,6 +99,10 @@ class Pairs(ABC, OfTypes[V, K]):
     def _call(self, work: Callable[..., T], *arguments: Any, writes: bool = True) -> T:
         """Return ``work(connection, *arguments)``. It must not change the settings of the connection."""
 
+    def _kvql_atomically(self, work: Callable[[Connection], T]) -> T:
+        """Run an operation that needs several statements in a transaction, and repeat it after a conflict."""
+        return self.transaction(retries=_RETRIES).run(work)
+
     def _rows(self, statement: str, parameters: Given = (), *, writes: bool = True) -> list[Row]:
         return self._call(self._fetch_own, statement, parameters, False, writes=writes)
 
@@ -299,7 +303,7 @@ class Pairs(ABC, OfTypes[V, K]):
         if not is_number(by):
             raise TypeError(f"by must be a number, not {type(by).__name__}")
         if self._encode is not unchanged or self._has_decoder:
-            return self.transaction(retries=_RETRIES).run(lambda _: self._incr_decoded(key, by, ttl))
+            return self._kvql_atomically(lambda _: self._incr_decoded(key, by, ttl))
         if rows := self._rows(_INCR, [self._stored_key(key), by, duration(ttl)]):
             return rows[0][0]
         raise _not_a_number(self._stored_key(key))
@@ -326,7 +330,7 @@ class Pairs(ABC, OfTypes[V, K]):
     def pop(self, key: K, default: Any = MISSING) -> Any:
         """Remove a pair and return its value. If several clients pop the same key, only one gets the value."""
         if self._has_decoder:  # the pair must stay if the decoder fails
-            values = self.transaction(retries=_RETRIES).run(lambda _: self._take(key))
+            values = self._kvql_atomically(lambda _: self._take(key))
         else:
             values = self._take(key)
         if values:

@@ -23,7 +23,7 @@ from kvql.client.opening import options_of
 from kvql.client.rows import Row
 from kvql.compiler import Given
 from kvql.dbapi import Attempts, Connection
-from kvql.hosts import greenlets
+from kvql.hosts import greenlets, signals
 from kvql.language.names import in_quotes
 from kvql.mapping import overrides
 from kvql.mapping.backend import Backend
@@ -250,7 +250,7 @@ class Store(Pairs[V, K], MutableMapping[K, V]):
         self._decode = decoder
         self._kvql_backend = Backend(pool)
         self._kvql_listing = greenlets.per_thread(Listing)
-        self._registering = threading.Lock()
+        self._registering = threading.RLock()
         self._local = threading.local
         self._name = in_quotes(self._namespace)
         self._functions: Functions | None = None
@@ -393,6 +393,11 @@ class Store(Pairs[V, K], MutableMapping[K, V]):
 
     else:
         _call = property(attrgetter("_kvql_backend.run"))  # a method would add a Python call to every operation
+
+    def _kvql_atomically(self, work: Callable[[Connection], T]) -> T:
+        # the writes of a signal handler must not join a transaction that the program knows nothing about
+        run = super()._kvql_atomically
+        return run(work) if self._kvql_backend.is_remote else signals.postponing(run, work, is_private=True)
 
     def _waiting_rows(self, statement: str, parameters: Given) -> list[Row]:
         self._kvql_backend.check_write()
@@ -589,7 +594,7 @@ class Store(Pairs[V, K], MutableMapping[K, V]):
         self._kvql_backend.check_open()
         if self._local is not threading.local:  # gevent has replaced threads by greenlets, which need another lock
             self._local = threading.local
-            self._registering = threading.Lock()
+            self._registering = threading.RLock()
         with self._registering:
             if self._functions is None:
                 self._functions = self._listen()

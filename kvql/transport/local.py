@@ -11,6 +11,7 @@ import threading
 import time
 from collections import deque
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from functools import partial
 from getpass import getuser
 from importlib import import_module
 from itertools import islice
@@ -18,7 +19,7 @@ from typing import TYPE_CHECKING, Any, Final, Protocol, TypeVar, cast
 
 from kvql import __version__, errors
 from kvql.errors import Error
-from kvql.hosts import process
+from kvql.hosts import process, signals
 from kvql.protocol.origin import Claims
 from kvql.result import Result
 from kvql.support.imports import deferring_gc, fit_address_space
@@ -146,7 +147,10 @@ class LocalTransport:
         timeout: float = 10.0,
         limits: Mapping[str, Any] | None = None,
     ) -> LocalTransport:
-        store = opener()(target, read_only=read_only, sync=sync, timeout=timeout, limits=limits)
+        def open_store() -> LocalStore:
+            return opener()(target, read_only=read_only, sync=sync, timeout=timeout, limits=limits)
+
+        store = open_store() if "://" in target else signals.postponing(open_store)  # a handler may open it too
         try:
             return cls(store, namespace)
         except BaseException:
@@ -237,7 +241,10 @@ class LocalTransport:
             process.notice()
         if self._closed or self._stopped or (self._deferred and self._deferred.get(lane)):
             return None
-        return (self._lanes.get(lane) or self._of_lane(lane)).repeat(namespace, template, values, shield, claims)
+        session = self._lanes.get(lane) or self._of_lane(lane)
+        if shield is None and template.writes:
+            return signals.postponing(session.repeat, namespace, template, values, shield, claims)
+        return session.repeat(namespace, template, values, shield, claims)
 
     def key_reader(self, lane: int, namespace: str, template: Template, shield: Any) -> KeyReader | None:
         """Return a function with which any thread can run a prepared GET, if the store offers one."""
@@ -272,7 +279,7 @@ class LocalTransport:
         lane, outcomes = requests[0].lane, list[Result | Error]()
         session = self._lanes.get(lane)
         if session is not None and not (self._closed or lane in self._stopped or (self._deferred or {}).get(lane)):
-            outcomes = session.execute_group(requests, waits=self._deferred is None)
+            outcomes = signals.postponing(partial(session.execute_group, requests, waits=self._deferred is None))
         if outcomes and isinstance(outcomes[-1], Error) and requests[0].on_error == pb.ON_ERROR_STOP:
             self._stopped.add(lane)
         return [LocalExchange(self, outcome, lane) for outcome in outcomes] or [self.submit(requests[0])]

@@ -217,7 +217,7 @@ class WireTransport:
         if asyncio.get_running_loop() is not self._loop:  # nothing would wake a task of that other loop
             raise errors.InterfaceError(
                 "the connection belongs to a different event loop",
-                sqlstate="HY010",
+                sqlstate=errors.CALL_IN_PROGRESS,
                 hint="open a separate connection in each event loop",
             )
 

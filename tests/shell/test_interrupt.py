@@ -50,7 +50,7 @@ class _Press(Moment):
 
     def counts(self) -> bool:
         handler = signal.getsignal(signal.SIGINT)
-        return "Interrupt" in repr(handler) or "Shield" in repr(handler)
+        return "Interrupt" in repr(handler) or "_Replacement" in repr(handler)
 
 
 def run(client: Client, moment: Moment, *, pipelined: bool) -> tuple[Any, str]:

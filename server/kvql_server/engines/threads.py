@@ -17,6 +17,7 @@ from contextlib import contextmanager, suppress
 from itertools import islice
 from typing import TYPE_CHECKING, Any, Final, Protocol, TypeVar
 
+from kvql.hosts import signals
 from kvql_server.engines import base
 from kvql_server.engines.errors import Unusual
 
@@ -44,6 +45,7 @@ class _Own(threading.local):
     until_s = 0.0
     cached_bytes: int | None = None
     """Inside :meth:`Threads.read_cached`: the number of bytes that may still be read."""
+    admits_handlers = False
 
 
 _own: Final = _Own()
@@ -52,6 +54,8 @@ _own: Final = _Own()
 def pace() -> None:
     """In a thread of this module, release Python's lock from time to time. Call this often in long work, but not while
     you hold the store's mutex. Raises :class:`base.Closed` if the store is being closed."""
+    if signals.postponed and _own.admits_handlers and signals.is_overdue():
+        signals.run_postponed()
     if (threads := _own.threads) is not None and (over_s := time.monotonic() - _own.until_s) >= 0:
         if threads.is_cancelled:
             raise base.Closed("the store was closed")
@@ -60,6 +64,17 @@ def pace() -> None:
         elif threads.rest:
             time.sleep(min(threads.rest * (SLICE_S + over_s), _REST_MAX_S))
         _own.until_s = time.monotonic() + SLICE_S
+
+
+@contextmanager
+def admitting_handlers(is_safe: bool) -> Iterator[None]:
+    """If ``is_safe``, let :func:`pace` run a program's postponed signal handlers, which may read and commit."""
+    before = _own.admits_handlers
+    try:
+        _own.admits_handlers = is_safe
+        yield
+    finally:
+        _own.admits_handlers = before
 
 
 class ReadableFile(Protocol):

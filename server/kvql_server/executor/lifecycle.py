@@ -69,6 +69,7 @@ async def run(scope: Scope) -> Result:
     try:
         while True:
             try:
+                scope.call.work.is_interruptible = True
                 return await attempt(scope)
             except Repeat:
                 pass
@@ -79,6 +80,7 @@ async def run(scope: Scope) -> Result:
                 raise
             await scope.undo()
     finally:
+        scope.call.work.is_interruptible = False
         scope.end()
 
 

@@ -78,6 +78,9 @@ class Work:
     """Whether the client does not need the remaining rows of the result."""
     runs_alone = False
     """Whether the statement has had so many conflicts that no other request may run until it has ended."""
+    is_interruptible = False
+    """Whether other statements may run during ``turn`` and ``check``, because a snapshot or guards protect this one.
+    Embedded mode runs signal handlers there. It is False during a commit, and on the fast paths."""
     why: Error | None = None
     on_cancel: Callable[[], None] | None = None
     """A function that is called when the request is cancelled, to wake it if it waits. Signal handlers and other

@@ -245,7 +245,8 @@ class TransactionReader(Reader):
             raise Unusual
         [(start, end)] = ranges
         pairs = super().range(storage, start, end, order, first)
-        written = [key for key in own if key >= start and (end is None or key < end)]
+        # copy the keys, because a signal handler may add one
+        written = [key for key in list(own) if key >= start and (end is None or key < end)]
         if written:
             keys = sorted({*written, *[key for key, _ in pairs]}, reverse=order == "reverse")
             pairs = self.by_keys(storage, keys, self.look_up)

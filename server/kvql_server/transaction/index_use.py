@@ -9,6 +9,7 @@ from copy import copy
 from itertools import islice, pairwise
 from typing import TYPE_CHECKING, Any, Final, TypeVar, cast
 
+from kvql.hosts import signals
 from kvql_server.engines import base, peers
 from kvql_server.engines.base import Duplicate, IndexUnchanged, NoDuplicates, Put
 from kvql_server.engines.index_entries import (
@@ -30,7 +31,7 @@ from kvql_server.engines.unique import Check
 from kvql_server.transaction.interfaces import Decided
 from kvql_server.transaction.reading import Reading
 from kvql_server.transaction.scratch import lightened
-from kvql_server.transaction.write_set import PAGE_WRITES
+from kvql_server.transaction.write_set import PAGE_WRITES, Own
 
 if TYPE_CHECKING:
     from kvql_server.engines.index_builds import BuildRequest
@@ -123,6 +124,9 @@ class IndexUse:
         must be called first."""
         if not (own := self._writes.of(storage)):
             return found
+        return signals.postponing(self._add_own, storage, own, search, found)  # a short read has no shield
+
+    def _add_own(self, storage: str, own: Own, search: Search, found: Found) -> Found | None:
         if (index := self._own_for(storage, search)) is not None:
             return None if index.advance() else index.added_to(found, search)
         return None if len(own) > search.changed_max else found._replace(changed=[*found.changed, *own])

@@ -22,8 +22,8 @@ import kvql
 from kvql import ast
 from kvql.client import connect
 from kvql.client.event_loop import Loop
-from kvql.client.shield import Shield
 from kvql.client.sync import Client
+from kvql.hosts.signals import Shield
 from tests.repetitions import enough
 from tests.servers import PASSWORD, Server
 
@@ -52,7 +52,7 @@ class Moment:
     def __call__(self, frame: FrameType, event: str, argument: object) -> Any:
         file = frame.f_code.co_filename
         # a signal can interrupt the shield only at calls and jumps, not at each line; the last tests cover that
-        is_ours = any(location in file for location in _PATHS) and not file.endswith("shield.py")
+        is_ours = any(location in file for location in _PATHS) and not file.endswith("signals.py")
         # a resumed generator would keep its earlier function if this only returned None
         frame.f_trace = self._line if is_ours and not _in_del(frame) else None
         return frame.f_trace

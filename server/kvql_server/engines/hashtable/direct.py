@@ -75,7 +75,7 @@ class Direct:
                 self.store.want(table)
             elif entry is None:
                 with self._shield:
-                    entry = table.in_layers.get(key)
+                    entry = table.entries.get(key) or table.in_layers.get(key)  # a signal handler may have written it
                     assert self.store.resident is not None
                     self.store.resident.note_look_up(table, _LOOK_UP_PAIRS)
         if type(entry) is Entry and entry.revision <= self.revision:

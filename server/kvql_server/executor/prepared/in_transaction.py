@@ -32,7 +32,7 @@ if TYPE_CHECKING:
 class InTransaction:
     """Runs the functions of one lane, for as long as its transaction stays at the snapshot of ``io``."""
 
-    __slots__ = ("_lane", "_reads", "io", "transaction")
+    __slots__ = ("_lane", "_reads", "_used_s", "io", "transaction")
 
     def __init__(self, transaction: Transaction, io: TransactionReader, lane: Lane) -> None:
         self.transaction = transaction
@@ -40,11 +40,13 @@ class InTransaction:
         self._lane = lane
         self._reads = (0, 0)
         """The mark of the guards before the last function."""
+        self._used_s = 0.0
 
     def run(self, statement: Statement, values: Sequence[Any]) -> Result | None:
         """Return the result of a function. After None, the statement is already abandoned."""
         io = self.io
         writes = self.transaction.writes
+        self._used_s = self.transaction.last_used_s
         self._reads = self.transaction.guards.mark()
         io.comment = writes.comment or writes.session_comment
         if SYSTEM_NAMESPACE not in writes.writes:
@@ -59,7 +61,8 @@ class InTransaction:
         return result
 
     def abandon(self) -> None:
-        self.transaction.guards.forget_since(self._reads)
+        if self.transaction.last_used_s == self._used_s:  # otherwise some guards belong to a signal handler's statement
+            self.transaction.guards.forget_since(self._reads)
 
     def keep(
         self,

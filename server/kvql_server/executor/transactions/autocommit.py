@@ -136,6 +136,7 @@ class Autocommit(Scope):
             self.key.remember(transaction, result)
         call.work.check()
         at_once = retry_policy.commits_at_once(self._conflicts, yields=call.work.yields, takes_locks=self._takes_locks)
+        call.work.is_interruptible = False
         outcome = await transaction.commit(at_once=at_once, admit=call.admitted, work=call.work)
         self._close()
         if isinstance(outcome, Conflict):

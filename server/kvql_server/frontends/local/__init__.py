@@ -42,7 +42,7 @@ MEMORY: Final = ":memory:"
 
 _open: dict[str, Shared] = {}
 """The open stores, by their path. That of a read-only one is followed by a NUL character."""
-_open_lock = threading.Lock()
+_open_lock = threading.RLock()  # a signal handler may open a store while its thread waits for another process
 _syncs_late = False
 """Whether this process has opened a store whose commits are confirmed before they are written."""
 
@@ -54,7 +54,7 @@ def _forget_after_fork() -> None:
     for shared in _open.values():
         shared.is_inherited = True
     _open.clear()
-    _open_lock, _syncs_late = threading.Lock(), False
+    _open_lock, _syncs_late = threading.RLock(), False
 
 
 process.in_child(_forget_after_fork)
@@ -231,6 +231,14 @@ class LocalStore:
     def close(self) -> None:
         """Close this store. The engine is closed with the last store that uses it. Further calls do nothing."""
         if self._closed:
+            return
+        if (thread := threading.get_ident()) in self._shared.lock.callers:
+            # A signal handler has interrupted a statement, which still needs the engine. The process may end first.
+            self._shared.lock.deferred.setdefault(thread, []).append(self.close)
+            for work in self._shared.lock.callers[thread]:
+                if work is not None and work.writes and self._shared.users == 1:
+                    work.cancel(engine_error(base.Closed("the store was closed")))
+            _flush_at_exit()
             return
         self._closed = True
         with _open_lock:

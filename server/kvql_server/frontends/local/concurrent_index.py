@@ -20,6 +20,7 @@ from importlib import import_module
 from typing import TYPE_CHECKING, Final
 
 from kvql import errors
+from kvql.hosts import signals
 from kvql.support.stepping import step
 from kvql_server.engines import base, management
 from kvql_server.engines.index_builds import BuildRequest, IndexBuilder
@@ -63,7 +64,7 @@ class _SessionLocks:
 
     def sleep(self, seconds: float) -> None:
         self._shared.release()
-        self._shared.lock.pause(self._call.lane, partial(time.sleep, seconds))
+        self._shared.lock.pause(self._call.lane, partial(signals.sleep, seconds))
         self._call.work.check()
         self._take_write_lock()
 

@@ -5,6 +5,8 @@ point. An embedded store hands its lock to the threads that are waiting. Likewis
 thread (``Work.aside``) run without the lock here.
 
 Small pieces make a query slower, so they are only used once a second thread has used the store.
+
+These points are also where a long statement runs the signal handlers that were postponed (``nesting``).
 """
 
 from __future__ import annotations
@@ -14,6 +16,9 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any, Final, TypeVar
 
+from kvql.hosts import signals
+from kvql.protocol.commands import COMMANDS
+from kvql.v1 import kvql_pb2 as pb
 from kvql_server.frontends.local.shared import StoreLock
 from kvql_server.request.work import Work
 
@@ -25,11 +30,22 @@ _SLICES_MAX: Final = 4
 """After a long pause, a query gets up to this many slices in a row, so that busy writers can't starve it."""
 
 
+def may_write(request: pb.Request) -> bool:
+    """Return whether a request writes, locks rows or commits."""
+    command = COMMANDS.get(request.WhichOneof("command") or "")
+    commits = request.transaction.action == pb.TransactionCommand.COMMIT
+    return request.locks_rows or commits or (command is not None and command.writes)
+
+
 class LocalWork(Work):
     """A request to an embedded store. The session sets the attributes, which saves short statements a call."""
 
     lock: StoreLock
     session: object
+    submitted: pb.Request
+    """The request. Unlike ``request``, it is already set while the statement waits for a lock."""
+    savepoints: int | None = None
+    """The number of savepoints that its transaction had when the first nested statement began."""
     keep_turn: Callable[[], object] | None = None
     """Inside a transaction: renews its write turn, so that it doesn't count as idle while it computes."""
     may_pause = False
@@ -37,6 +53,10 @@ class LocalWork(Work):
     nothing but read from a snapshot."""
     _slice_end_s = 0.0
     _is_aside = False
+
+    @property
+    def writes(self) -> bool:
+        return may_write(self.request or self.submitted)
 
     @property
     def yields(self) -> bool:
@@ -47,8 +67,20 @@ class LocalWork(Work):
             self.keep_turn()
         if self.may_pause and (self.lock.waiting or self.lock.short_reads):
             self._hand_over()
+        if signals.postponed:
+            self._run_handlers()
         if self.cancelled or time.monotonic() > self._deadline_s:
             self.check()
+
+    def check(self) -> None:
+        if signals.postponed:  # a slow function calls only this method
+            self._run_handlers()
+        if self.cancelled or time.monotonic() > self._deadline_s:
+            super().check()
+
+    def _run_handlers(self) -> None:
+        if self.is_interruptible and signals.is_overdue():
+            self._without_lock(signals.run_postponed)  # a handler may wait for a thread that uses the store
 
     async def pause(self) -> None:
         if self.keep_turn is not None:
@@ -80,7 +112,7 @@ class LocalWork(Work):
             return function(*arguments)
 
     def sleep(self, seconds: float) -> None:
-        self._without_lock(partial(time.sleep, seconds))
+        self._without_lock(partial(signals.sleep if self.is_interruptible else time.sleep, seconds))
 
     def _without_lock(self, function: Callable[[], T]) -> T:
         if self._is_aside or not self.may_pause:

@@ -8,6 +8,7 @@ Results are returned only when all commits that they show are durable.
 from __future__ import annotations
 
 import gc
+import threading
 import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import AbstractContextManager, closing, contextmanager, nullcontext, suppress
@@ -17,7 +18,7 @@ from itertools import chain
 from typing import TYPE_CHECKING, Any, Final
 
 from kvql import errors
-from kvql.hosts import process
+from kvql.hosts import process, signals
 from kvql.protocol.commands import COMMANDS, wait_ms_of
 from kvql.protocol.origin import Claims
 from kvql.protocol.repeating import IS_REPEAT, TAKES_TURN
@@ -132,7 +133,7 @@ class LocalSession:
         self._tick_at_s = 0.0
         self._alone_until_s = 0.0
         self._principal = LOCAL
-        self._work: Work | None = None
+        self._work: LocalWork | None = None
         self._waiting: Work | None = None
         self._popping: _Wait | None = None
         self._grace_end_s = 0.0
@@ -147,6 +148,7 @@ class LocalSession:
         work = LocalWork(self._executor.settings.statement_timeout_s, deadline_ms)
         work.lock = self._shared.lock
         work.session = self._lane
+        work.submitted = request
         if self._lane.transaction is not None:
             work.keep_turn = partial(self._shared.turn.renew, self._lane)
         return work
@@ -155,7 +157,7 @@ class LocalSession:
         """Do the same as ``execute``, unless the request must wait for another program. Then return the number of
         seconds after which to call this again, with the same ``work``."""
         try:
-            return self.execute(request, work, waits=False)
+            return signals.postponing(partial(self.execute, request, work, waits=False))
         except Later as later:
             self._waiting = work
             return later.seconds
@@ -163,8 +165,20 @@ class LocalSession:
     def execute(self, request: pb.Request, work: LocalWork | None = None, *, waits: bool = True) -> list[Result]:
         """Carry out a request and return a list of results. A request with the text of several statements has one
         result for each; other requests have one. All changes are durable when this returns."""
+        work = work or self.work(request)
+        if threading.get_ident() not in self._shared.lock.callers:
+            return self._execute(request, work, waits)
+        from kvql_server.frontends.local import nesting
+
+        outer = self._work
+        try:
+            return nesting.run(self._shared, self._lane, request, partial(self._execute, request, work, waits))
+        finally:
+            self._work = outer  # ``cancel`` must reach the interrupted statement
+
+    def _execute(self, request: pb.Request, work: LocalWork, waits: bool) -> list[Result]:
         shared = self._shared
-        work = self._work = work or self.work(request)
+        self._work = work
         work.on_commit = self._between
         command = request.WhichOneof("command")
         if command in _LONG_QUERIES and shared.lock.note_thread():
@@ -176,6 +190,7 @@ class LocalSession:
             if command in ("pop", "update_rows") and wait_ms_of(request):
                 return [self._pop(request, work, waits)]
             if command == "create_index":
+                work.is_interruptible = True
                 with self._creating_index(request, work, waits):
                     return [step(self._executor.execute(request, self._lane, self._principal, work))]
             self._enter(request, command, work, waits)
@@ -327,36 +342,37 @@ class LocalSession:
         """Carry out a statement by its prepared function, or do nothing and return None. ``shield`` delays exceptions
         of signal handlers. It is None in an event loop, where the statement must not wait either."""
         shared = self._shared
+        lock = shared.lock
         transaction = self._lane.transaction
         begun_s = time.monotonic()
         if shared.is_inherited or self._lane.path.temporary:
             return None
+        if (lock.callers and threading.get_ident() in lock.callers) or lock.is_owned():
+            return None  # only ``execute`` can nest a statement in another one
         if template.writes:
             self._lane.origin.claim(claims)
         if transaction is None:
             is_quick = begun_s < self._tick_at_s and not template.writes
         elif (
-            transaction.failed
+            (block := self._lane.block) is None  # a signal handler has just ended the transaction
+            or transaction.failed
             or transaction.writes.cleared
             or (template.writes and transaction.read_only)
             or transaction.reads_committed
-            or self._lane.open_block.should_move
+            or block.should_move
         ):
             return None
         elif begun_s < self._alone_until_s and shared.turn.lane is self._lane:
             is_quick = True
         else:
-            is_alone = shared.turn.renew(self._lane) and self._lane.open_block.is_alone
+            is_alone = shared.turn.renew(self._lane) and block.is_alone
             self._alone_until_s = begun_s + _RENEW_S if is_alone else 0.0
             is_quick = is_alone or not template.writes
-        lock = shared.lock
         if is_quick and not lock.takers and self._lane not in lock.paused:
-            lock.short_reads += 1  # a long query may still get the lock first, and must know that this read waits
-            try:
-                with lock.plain:
-                    result = self._prepared.run_at_once(namespace, template, values, shield, begun_s)
-            finally:
-                lock.short_reads -= 1
+            if template.writes:
+                result = signals.postponing(self._run_at_once, namespace, template, values, shield, begun_s)
+            else:
+                result = self._run_at_once(namespace, template, values, shield, begun_s)
             if result is not None:
                 return result
         if transaction is None:
@@ -370,9 +386,28 @@ class LocalSession:
         if statement is None or shared.foreign is not None:
             return None
         with shield or NO_SHIELD:
+            if self._lane.transaction is not transaction:
+                return None  # a signal handler has begun or ended one
             if template.writes and transaction is None:
                 return self._commit_alone(namespace, template, statement, values, shield)
             return self._repeat_as_request(namespace, template, statement, values, shield)
+
+    def _run_at_once(
+        self, namespace: str, template: Template, values: list[Any], shield: Any, begun_s: float
+    ) -> Result | None:
+        """Run a prepared function with nothing but the lock.
+
+        Postponing signal handlers would cost a read too much, so its result is discarded if one has used the store.
+        """
+        lock = self._shared.lock
+        lock.short_reads += 1  # a long query may still get the lock first, and must know that this read waits
+        try:
+            with lock.plain:
+                requests = lock.requests
+                result = self._prepared.run_at_once(namespace, template, values, shield, begun_s)
+                return result if template.writes or lock.requests == requests else None
+        finally:
+            lock.short_reads -= 1
 
     def _commit_alone(
         self, namespace: str, template: Template, statement: Statement, values: list[Any], shield: Any
@@ -427,8 +462,11 @@ class LocalSession:
             lock.short_reads += 1
             try:
                 with lock.plain:
+                    requests = lock.requests
                     io = fast_path.reader(begun_s, None)
                     result = None if io is None else statement.run(io, (key,))
+                    if lock.requests != requests:  # a signal handler has used the store meanwhile
+                        return read(key)
                     if result is None or result.of_tables:
                         return None
                     count("get", begun_s)
@@ -464,8 +502,10 @@ class LocalSession:
 
     def execute_group(self, requests: Sequence[pb.Request], *, waits: bool) -> list[Result | errors.Error]:
         """Carry out the first of some writes outside a transaction, make them durable together, and return their
-        outcomes. Without ``waits``, return none if another program is writing."""
+        outcomes. Without ``waits``, return none if another program is writing. Nested writes aren't grouped."""
         shared, outcomes = self._shared, list[Result | errors.Error]()
+        if threading.get_ident() in shared.lock.callers:
+            return []
         work = self._work = self.work(requests[0])
         try:
             shared.lock.take(work, self._lane)
@@ -480,7 +520,9 @@ class LocalSession:
             return [copy(e) for _ in outcomes] or [e]
         return outcomes
 
-    def _write_some(self, requests: Sequence[pb.Request], work: Work, outcomes: list[Result | errors.Error]) -> None:
+    def _write_some(
+        self, requests: Sequence[pb.Request], work: LocalWork, outcomes: list[Result | errors.Error]
+    ) -> None:
         revision, ends_s = 0, time.monotonic() + GROUP_S
         try:
             for request in requests:
@@ -725,8 +767,10 @@ class LocalSession:
         """Wait for another program. Other threads can use the store meanwhile."""
         work.check()
         self._shared.lock.rest(seconds)
+        if work.cancelled:  # a signal handler may have ended the transaction
+            work.check()
 
-    def watch(self, request: pb.Request, work: Work | None = None) -> tuple[Result, LocalWatch]:
+    def watch(self, request: pb.Request, work: LocalWork | None = None) -> tuple[Result, LocalWatch]:
         """Start a WATCH. Returns a result with the columns of the events, and an object that delivers the events."""
         from kvql_server.statements.watching import watcher
 
@@ -782,7 +826,7 @@ class LocalSession:
                 self._shared.erase(_PURGED)
         return results
 
-    def _settle(self, results: list[Result], work: Work) -> list[Result]:
+    def _settle(self, results: list[Result], work: LocalWork) -> list[Result]:
         for result in results:
             if type(result.rows) is Pages:
                 rows: Any = chain.from_iterable(self._pages(result.rows, work))
@@ -794,9 +838,10 @@ class LocalSession:
                 result.rows = with_plain_intervals(result.rows)
         return results
 
-    def _pages(self, pages: Pages, work: Work) -> Iterator[list[tuple[Any, ...]]]:
+    def _pages(self, pages: Pages, work: LocalWork) -> Iterator[list[tuple[Any, ...]]]:
         """Yield the rows of a query in pages. The store is locked only while a page is computed, so other threads can
         use it in between."""
+        work.is_interruptible = True
         try:
             while not self._shared.is_inherited:
                 self._shared.lock.take(work, self._lane)
@@ -843,6 +888,8 @@ class LocalSession:
 
     def close(self) -> None:
         """Close the session: roll back its open transaction. Further calls do nothing."""
+        if self.in_transaction and self._work is not None and self._work.writes:
+            self._work.cancel()  # a signal handler may be rolling back in the middle of a write
         self._shared.lock.take(session=self._lane)
         try:
             self._shared.lanes.pop(self._lane, None)
@@ -869,7 +916,7 @@ def _engine_error(error: base.EngineError) -> errors.Error:
 class LocalWatch:
     """A running WATCH of a store in this process. While it waits for events, other threads can use the store."""
 
-    def __init__(self, shared: Shared, running: watcher.Watcher, work: Work) -> None:
+    def __init__(self, shared: Shared, running: watcher.Watcher, work: LocalWork) -> None:
         self._shared = shared
         self._watcher = running
         self._work = work
@@ -879,24 +926,27 @@ class LocalWatch:
     async def page(self) -> watcher.Shown:
         """Wait for the next events of the watch, or for the report that there are none. Raises the error that ends the
         watch."""
+        while (shown := signals.postponing(self._look)) is None:
+            await self._watcher.wait(TICK_S if self._shared.sharing is None else POLL_S)
+        return shown
+
+    def _look(self) -> watcher.Shown | None:
         shared = self._shared
-        while True:
-            shared.lock.take(self._work)
-            try:
-                if shared.sharing is not None:
-                    shared.sharing.follow()
-                if time.monotonic() - self._ticked_s > TICK_S:
-                    shared.tick()
-                    self._ticked_s = time.monotonic()
-                shown = step(self._watcher.page())
-                if shown is not None:
-                    shared.sync(self._work.revision)
-                    return shown
-            except base.EngineError as e:
-                raise _engine_error(e) from e
-            finally:
-                shared.lock.release()
-            await self._watcher.wait(TICK_S if shared.sharing is None else POLL_S)
+        shared.lock.take(self._work)
+        try:
+            if shared.sharing is not None:
+                shared.sharing.follow()
+            if time.monotonic() - self._ticked_s > TICK_S:
+                shared.tick()
+                self._ticked_s = time.monotonic()
+            shown = step(self._watcher.page())
+            if shown is not None:
+                shared.sync(self._work.revision)
+            return shown
+        except base.EngineError as e:
+            raise _engine_error(e) from e
+        finally:
+            shared.lock.release()
 
     def cancel(self) -> None:
         """End the watch with the error 57014. Signal handlers and other threads may call this."""

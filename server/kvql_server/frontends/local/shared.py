@@ -13,6 +13,7 @@ from time import monotonic
 from typing import TYPE_CHECKING, Any, Final, TypeVar, cast
 
 from kvql import errors
+from kvql.hosts import signals
 from kvql.support.stepping import step
 from kvql_server.engines import base, management, opening
 from kvql_server.engines.management import ManagedEngine
@@ -23,8 +24,9 @@ from kvql_server.system.clock import SystemClock
 from kvql_server.system.settings import MEBIBYTE, Settings
 
 if TYPE_CHECKING:
-    from kvql_server.executor import Executor, Lane, Work
+    from kvql_server.executor import Executor, Lane
     from kvql_server.executor.prepared.deferred_counters import Postponed
+    from kvql_server.frontends.local.local_work import LocalWork
     from kvql_server.frontends.local.write_turn import WriteTurn
 
 T = TypeVar("T")
@@ -53,6 +55,14 @@ class StoreLock:
     def __init__(self) -> None:
         self.plain = self._lock = threading.RLock()
         """Short reads take this lock in a ``with`` statement, which no signal handler can interrupt half-way."""
+        self.is_owned: Callable[[], bool] = cast(Any, self._lock)._is_owned
+        """Returns whether the calling thread holds the lock."""
+        self.callers: dict[int, tuple[LocalWork | None, ...]] = {}
+        """The requests of each thread that is between ``take`` and ``release``. With more than one, see ``nesting``."""
+        self.deferred: dict[int, list[Callable[[], None]]] = {}
+        """The functions to call when a thread has finished its outermost request."""
+        self.requests = 0
+        """Counts the requests that have taken the lock. A short read learns from it that it was interrupted by one."""
         self.short_reads = 0
         """The number of reads that hold ``plain`` or wait for it."""
         self.takers: list[None] = []
@@ -72,52 +82,69 @@ class StoreLock:
             self.has_threads = True
         return self.has_threads
 
-    def take(self, work: Work | None = None, session: object = None) -> None:
+    def take(self, work: LocalWork | None = None, session: object = None, *, resumes: bool = False) -> None:
         """Wait for the lock, and take it. If ``work`` is cancelled meanwhile, raise its error.
 
-        If another thread has paused a statement of ``session``, also wait until that statement has ended.
+        If another thread has paused a statement of ``session``, also wait until that statement has ended. ``resumes``
+        means that the caller's request has only suspended itself.
         """
         if self.waiting:
             time.sleep(_BETWEEN_S)
+        thread = threading.get_ident()
+        if not resumes:
+            self.callers[thread] = *self.callers.get(thread, ()), work
         self.takers.append(None)
         if not self._lock.acquire(False):
-            self._wait(work)
-        while session in self.paused and self.paused[session] != threading.get_ident():
+            self._wait(work, resumes)
+        if work is not None:
+            self.requests += 1
+        while session in self.paused and self.paused[session] != thread:
             self.release()
-            time.sleep(_POLL_S)
+            signals.sleep(_POLL_S)
             if work is not None:
                 work.check()
             self.take(work)
 
-    def _wait(self, work: Work | None) -> None:
+    def _wait(self, work: LocalWork | None, resumes: bool) -> None:
         thread = threading.get_ident()
         self.waiting.add(thread)
         try:
             while not self._lock.acquire(timeout=_LOOK_S):
+                signals.run_postponed()
                 if work is not None:
                     work.check()
         except BaseException:
-            self.takers.pop()
+            self.release(is_held=False, suspends=resumes)
             raise
         finally:
             self.waiting.discard(thread)
 
-    def release(self) -> None:
-        self._lock.release()
+    def release(self, *, is_held: bool = True, suspends: bool = False) -> None:
+        """Undo ``take``. With ``suspends``, the request hasn't ended, and will take the lock back."""
+        if is_held:
+            self._lock.release()
         self.takers.pop()
+        if suspends:
+            return
+        thread = threading.get_ident()
+        if outer := self.callers.pop(thread)[:-1]:
+            self.callers[thread] = outer
+        elif self.deferred:
+            for function in self.deferred.pop(thread, ()):
+                function()
 
     def rest(self, seconds: float) -> None:
-        """Let other threads use the store for this time."""
-        self.release()
+        """Let other threads use the store for this time, and then run the postponed signal handlers."""
+        self.release(suspends=True)
         try:
-            time.sleep(seconds)
+            signals.sleep(seconds)
         finally:  # ``gevent.Timeout`` is raised in a sleep
             self._take_back()
 
     def pause(self, session: object, function: Callable[[], T]) -> T:
         """Call a function without the lock, in the middle of a statement of ``session``."""
         self.paused[session] = threading.get_ident()
-        self.release()
+        self.release(suspends=True)
         try:
             return function()
         finally:
@@ -148,9 +175,9 @@ class StoreLock:
     def _take_back(self) -> None:
         """Take the lock even if a signal handler raises an exception, because the statement needs it to clean up."""
         try:
-            self.take()
+            self.take(resumes=True)
         except BaseException:
-            self.take()
+            self.take(resumes=True)
             raise
 
     def __enter__(self) -> None:

@@ -20,6 +20,7 @@ class SharedAccess:
         self._following = following
         self._sharing = sharing
         self._clock = following.wal.clock
+        self.is_locked = False
 
     @property
     def has_older_programs(self) -> bool:
@@ -45,9 +46,13 @@ class SharedAccess:
 
     def lock(self, *, saves: bool, waits: bool) -> bool:
         """Take the lock MERGE, and return whether this was possible."""
-        return wait_for(lambda: self._try_lock(saves=saves), writers.WAIT_S if waits else 0)
+        if self.is_locked:
+            return False
+        self.is_locked = wait_for(lambda: self._try_lock(saves=saves), writers.WAIT_S if waits else 0)
+        return self.is_locked
 
     def unlock(self) -> None:
+        self.is_locked = False
         self._following.lock.unlock("MERGE")
 
     def _try_lock(self, *, saves: bool) -> bool:

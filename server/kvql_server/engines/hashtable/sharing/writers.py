@@ -13,6 +13,7 @@ from contextlib import aclosing, contextmanager, suppress
 from typing import TYPE_CHECKING, Final
 
 from kvql import errors
+from kvql.hosts import signals
 from kvql_server.engines import base
 from kvql_server.engines.disk import manifest, record
 from kvql_server.engines.disk.files import SEE, write_all
@@ -303,7 +304,7 @@ class Sharing:
         if self.read_only:
             return
         try:
-            self.hold()
+            self.hold(signals.sleep)
         except base.Busy as e:  # an ``EngineError`` would end the transaction, instead of marking it as failed
             raise errors.error(errors.LOCK_NOT_AVAILABLE, str(e)) from None
         if self.on_late_hold is not None:

@@ -149,7 +149,8 @@ class IndexBuilder:
         for _ in range(_PASSES_MAX):
             if may_save and self._needs_save(build.namespace) and self._host.can_change_files():
                 with work.untimed():
-                    await self._host.save_log(work.turn)
+                    # in a program, no commit may come between the new log file and the save
+                    await self._host.save_log(work.turn if self._host.saver.store.threads.is_on else base.at_once)
             if not self._has_layers(build.namespace):
                 return False
             revision = self._host.saver.store.revision

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Final, Protocol
 
 from msgspec.structs import replace
 
-from kvql_server.engines import base
+from kvql_server.engines import base, threads
 from kvql_server.engines.disk.files import SparingFiles
 from kvql_server.engines.disk.log import FULL
 from kvql_server.engines.hashtable.saving import erasing, merges
@@ -46,6 +46,9 @@ _STEP_LOG_BYTES: Final = 128 << 10
 class Access(Protocol):
     """The way in which a program gets at the files: :class:`Alone`, or ``sharing.access.SharedAccess``."""
 
+    is_locked: bool
+    """Whether this program has the lock for changing MANIFEST. A signal handler's statement can't get it then."""
+
     def changing(self, *, saves: bool, waits: bool = False) -> AbstractContextManager[bool]:
         """Return a context in which only this program changes MANIFEST. It yields False if that is not possible now.
         With ``saves``, the log begins a new file first."""
@@ -63,6 +66,8 @@ class Access(Protocol):
 
 class Alone:
     """The access of a program that has locked all others out."""
+
+    is_locked = False  # there is no such lock
 
     def __init__(self, saver: LayerSaver) -> None:
         self._wal = saver.wal
@@ -156,7 +161,7 @@ class ProgramRunner:
 
     def steps(self) -> Iterator[None]:
         with self.optional():  # a damaged layer must not fail statements that do not need it
-            if not is_working(self._saver.wal):
+            if not is_working(self._saver.wal) or self._access.is_locked:
                 return
             yield from self._access.expire_in_steps()
             yield from self._saver.store.tidy(self._saver.history_time())
@@ -392,7 +397,9 @@ class ProgramRunner:
             with saver.wal.using_spare():
                 if begins:
                     erasing.begin(saver, saves=saves, with_catalog=is_asked, everything=everything)
-                erasing.go_on(saver, size, is_asked=is_asked)
+                # VACUUM and PURGE may take minutes. This part only merges layers, as a server does beside commits.
+                with threads.admitting_handlers(waits and self._access.is_locked):
+                    erasing.go_on(saver, size, is_asked=is_asked)
         saver.owes_erasure = False
         with saver.store.mutex:
             saver.move_tables()
