@@ -87,6 +87,13 @@ def opener() -> Opener:
     return loaded
 
 
+def pending_upgrade(folder: str) -> tuple[int, int] | None:
+    """Return the format of a folder and today's format, if opening it for writing would upgrade it."""
+    opener()  # this reports a missing package
+    formats: tuple[int, int] | None = import_module(f"{SERVER}.frontends.local").pending_upgrade(folder)
+    return formats
+
+
 def _missing(cause: ModuleNotFoundError) -> Error:
     from kvql.support import packages
 
@@ -152,6 +159,10 @@ class LocalTransport:
 
         store = open_store() if "://" in target else signals.postponing(open_store)  # a handler may open it too
         try:
+            if notice := getattr(store, "notice", ""):
+                from kvql.support.warning import advise
+
+                advise(errors.DoubtWarning(notice))
             return cls(store, namespace)
         except BaseException:
             store.close()

@@ -103,7 +103,9 @@ def _shell(options: Arguments) -> int:
     if file is not None and not texts and _is_standard_input(file):
         raise Misuse(f'cannot read both data and statements from standard input; use -c: kvql {file} -c "SELECT …"')
     access = _access(options if file is None else replace(options, target=config.MEMORY), settings, output)
-    with _session(_for_person(access, output) if interactive else access, options, output) as session:
+    if interactive:
+        access = _for_person(_ask_before_upgrade(access, output), output)
+    with _session(access, options, output) as session:
         if file is not None:
             from kvql_shell.scripts.data_file import Opened
 
@@ -129,6 +131,33 @@ def _shell(options: Arguments) -> int:
         if session.file is not None and not options.preview:
             session.file.report_changes(output)
         return runner.end()
+
+
+def _ask_before_upgrade(access: Access, output: Output) -> Access:
+    """Ask whether to upgrade a folder of an older release, and open it read-only unless the user agrees."""
+    from kvql.transport.local import pending_upgrade
+
+    parsed = access.target.parsed
+    place = os.path.expanduser(parsed.place)
+    if access.read_only or parsed.kind != "folder" or not os.access(place, os.W_OK):
+        return access
+    if (formats := pending_upgrade(place)) is None:
+        return access
+    output.info(f"The store in {parsed.place} has format {formats[0]}, from an older release of KVQL.")
+    output.info(f"To write to it, you must upgrade it to format {formats[1]}. Older releases then can't open it.")
+    while True:
+        try:
+            answer = input("Upgrade the store? [y]es, [N]o and open it read-only, or [q]uit: ").strip().lower()
+        except EOFError:
+            answer = "q"
+            output.info("")
+        if answer in ("y", "yes", "u", "upgrade"):
+            return access
+        if answer in ("", "n", "no", "r", "read-only"):
+            output.info("NOTICE: the store is open read-only, and keeps its format")
+            return replace(access, read_only=True)
+        if answer in ("q", "quit"):
+            raise SystemExit(exits.FINE)
 
 
 def _data_file(options: Arguments, settings: Config) -> str | None:

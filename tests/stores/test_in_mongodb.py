@@ -46,5 +46,6 @@ def test_pairs_history_users_and_indexes_are_there(kept, mongodb, tmp_path):
                 user.execute("SELECT value FROM admins")
     finally:
         server.stop()
+    assert ("converted the store" in server.logs[0].read_text()) == (kept.stem != f"mongodb-{FORMAT}")
     with pymongo.MongoClient(mongodb.url(kept.stem)) as client:
         assert client.get_database().store.find_one()["format"] == FORMAT

@@ -57,6 +57,18 @@ def in_folder(path: str, clock: Clock, *, is_brief: bool = False, **options: Any
     return assembly.for_server(path, clock=clock, **options)
 
 
+def pending_upgrade(path: str) -> tuple[int, int] | None:
+    """Return the format of a folder and today's format, if opening it for writing would upgrade it."""
+    from kvql_server.engines.disk import manifest
+    from kvql_server.engines.disk.os_files import OsReader
+
+    try:
+        found = manifest.read(OsReader(), path).format
+    except (OSError, base.EngineError):  # opening the store reports these
+        return None
+    return (found, manifest.FORMAT) if found < manifest.FORMAT else None
+
+
 def has_files(path: str) -> bool:
     """Return whether a folder has a store, or the remains of one."""
     from kvql_server.engines.hashtable import recovery

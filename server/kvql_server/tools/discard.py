@@ -26,6 +26,7 @@ from kvql_server.engines.disk.files import Files, write_all
 from kvql_server.engines.disk.folder import Folder
 from kvql_server.engines.disk.manifest import Manifest
 from kvql_server.engines.entries import Meta
+from kvql_server.engines.errors import CONVERTED
 from kvql_server.engines.hashtable import recovery
 from kvql_server.engines.hashtable.archive.keeper import Keeper
 from kvql_server.engines.hashtable.layers import purging
@@ -44,6 +45,7 @@ from kvql_server.engines.store_lock import Lock
 from kvql_server.model.statement_lines import TRANSACTION_LINE
 from kvql_server.sql.history.retention import index_definitions
 from kvql_server.system.clock import SystemClock
+from kvql_server.system.logs import logger
 from kvql_server.system.temporary import Quota, TemporaryFile
 from kvql_server.tools import check_layers, salvage_history, stored_catalog
 from kvql_server.tools.repair_collections import CollectionRepair
@@ -85,6 +87,8 @@ def log_empty_commit(files: Files, path: str) -> Folder:
     clock_file.start(clock, files, path, state.time, may_write=True)
     folder = Folder(files, path, manifest.opened_again(state.manifest), Lock())
     segment = folder.new_segment(reserves=False)
+    if state.manifest.format < folder.manifest.format:
+        logger(__name__).warning(CONVERTED, path, state.manifest.format, folder.manifest.format)
     payload = record.encode_transactions([Transaction((), ())])[0]
     epoch = folder.manifest.epoch
     data, _ = record.frame(record.COMMIT, epoch, state.crc, state.revision + 1, state.revision, clock.now(), payload)

@@ -25,6 +25,7 @@ from kvql.hosts import process
 from kvql.support.imports import deferring_gc
 from kvql_server.engines import base, opening
 from kvql_server.engines.management import ManagedEngine, Sharing
+from kvql_server.engines.opening import pending_upgrade
 from kvql_server.frontends.local.shared import Shared, settings
 from kvql_server.request.errors import engine_error
 from kvql_server.request.origin import new_session
@@ -35,7 +36,7 @@ from kvql_server.system.settings import Settings
 if TYPE_CHECKING:
     from kvql_server.frontends.local.session import LocalSession
 
-__all__ = ["LocalStore", "Shared", "open_folder"]
+__all__ = ["LocalStore", "Shared", "open_folder", "pending_upgrade"]
 
 MEMORY: Final = ":memory:"
 
@@ -114,6 +115,7 @@ def open_folder(
     )
     sync = "always" if read_only else sync
     key = place + "\0" * read_only
+    formats = None if read_only or key in _open else pending_upgrade(place)
     with _open_lock:
         found = _open.get(key)
         if found is None or found.is_replaced():
@@ -134,6 +136,8 @@ def open_folder(
         if found.users == 1 and found.sharing is not None:
             _watch_layers(found, found.sharing)
     store = LocalStore(found, key, given)
+    if formats is not None and pending_upgrade(place) is None:  # it keeps its format while an older release has it open
+        store.notice = base.CONVERTED % (place, *formats)
     store.reopen = partial(
         open_folder, place, read_only=read_only, sync=sync, timeout=max(timeout, 10.0), limits=limits
     )
@@ -202,6 +206,8 @@ class LocalStore:
 
     reopen: Callable[[], LocalStore] | None = None
     """Opens the same folder again, as a forked child must. None for other stores."""
+    notice = ""
+    """Says that opening the store has upgraded its format, or is empty."""
 
     def __init__(self, shared: Shared, place: str | None, settings: Settings | None = None) -> None:
         self._shared, self._settings = shared, settings

@@ -77,7 +77,7 @@ def test_a_kept_store_has_its_origins(etcd: FakeEtcd) -> None:
 
 
 @pytest.mark.parametrize("made", STORES, ids=lambda path: path.stem)
-def test_an_old_store_opens_and_can_be_written(made: Path, etcd: FakeEtcd) -> None:
+def test_an_old_store_opens_and_can_be_written(made: Path, etcd: FakeEtcd, caplog: pytest.LogCaptureFixture) -> None:
     pairs = restored(made, etcd)
     follower = Follower(files(etcd), "store")
     assert follower.follow()
@@ -92,6 +92,7 @@ def test_an_old_store_opens_and_can_be_written(made: Path, etcd: FakeEtcd) -> No
         engine.close_now()
     assert follower.follow()
     assert follower.store.tables["a"].entries["again"].value == 2
+    assert any(one.levelname == "WARNING" and "converted the store" in one.message for one in caplog.records)
 
 
 @pytest.mark.checkpoints
