@@ -1,6 +1,7 @@
 """Run the same programs under a release and under today's code, and judge each difference (make check-release).
 
-Programs that use a server also run with the client of one version and the server of the other.
+Programs that use a server also run with the client of one version and the server of the other. ``downgrade`` checks that
+the release can still use the stores of today's code.
 """
 
 import argparse
@@ -14,7 +15,7 @@ import tempfile
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
-from tests.release import attributes, catalog, edited_tests
+from tests.release import attributes, catalog, downgrade, edited_tests
 from tests.release.differences import Step, accepted, between_runs, complaints
 from tests.release.releases import ROOT, commits, newest_page, python_path, tree_of
 
@@ -119,7 +120,8 @@ def main(arguments):
             differences += found
             total += steps
     tests = list(filter(is_wanted, edited_tests.chosen(tree_of(last))))
-    if not total and not tests and not is_wanted("attributes"):
+    scenarios = [one for one in downgrade.SCENARIOS if is_wanted(f"downgrade/{one.__name__}")]
+    if not (total or tests or scenarios or is_wanted("attributes")):
         sys.exit(f"no program matches {options.words}")
     differences += edited_tests.failures(tree_of(last), tests)
     is_whole = not options.words and not options.only_changed
@@ -129,6 +131,10 @@ def main(arguments):
         added = attributes.added(tree_of(last), ROOT)
         print(f"new attributes of classes that users subclass: {', '.join(added) or 'none'}")
         found += attributes.complaints(added, upgrading)
+    if scenarios:
+        failed = downgrade.complaints(ROOT, tree_of(last), scenarios)
+        print(f"downgrades to the last release: {len(scenarios)} kinds of store, {len(failed)} failed", flush=True)
+        found += failed
     for complaint in found:
         print(complaint, end="\n\n")
     print(f"with {len(tests)} edited tests: {len(differences)} differences, {len(found)} complaints")

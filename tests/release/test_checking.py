@@ -4,7 +4,7 @@ import shutil
 
 import pytest
 
-from tests.release import attributes, checking
+from tests.release import attributes, checking, downgrade
 from tests.release.catalog import Program
 from tests.release.differences import Difference, Step, accepted, between_runs, complaints
 from tests.release.edited_tests import edited
@@ -128,3 +128,31 @@ def test_a_new_attribute_must_be_reserved_or_announced(tmp_path):
     assert added == ["kvql.Error._extra", "kvql.Error.extra"]
     [complaint] = attributes.complaints(added, "`Error.extra` is new.")
     assert complaint.startswith("kvql.Error._extra ")
+
+
+FAULTS = {
+    "a newer format": (
+        "from kvql_server.engines.disk import manifest\nmanifest.FORMAT += 1",
+        "the release fails in verify",
+    ),
+    "a record that is misread": (
+        """
+from msgspec.structs import replace
+from kvql_server.engines.disk import record
+encode = record.encode_transactions
+record.encode_transactions = lambda commits: encode([replace(one, comment="") for one in commits])
+""",
+        "the release sees other data",
+    ),
+}
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("fault", FAULTS)
+def test_the_downgrade_notices_a_store_that_the_release_cannot_use(tmp_path, fault):
+    code, expected = FAULTS[fault]
+    for name in "kvql", "server":
+        (tmp_path / name).symlink_to(ROOT / name)
+    (tmp_path / "sitecustomize.py").write_text(code)
+    [complaint] = downgrade.complaints(tmp_path, ROOT, [downgrade.killed_folder])
+    assert expected in complaint
