@@ -117,7 +117,7 @@ class ConnectionPool:
         A forked process must open new connections, because the existing ones belong to its parent process.
         """
         self._lock = threading.RLock()  # a signal handler may use the pool while its thread holds the lock
-        self._first: Connection | None = None
+        self.__first: Connection | None = None
         """In ``:memory:``: the connection that has the store. Further connections are its siblings."""
         self._idle: deque[tuple[float, Connection]] = deque()
         """The unused connections, each with the time at which a thread returned it. The one that was returned last is
@@ -152,7 +152,7 @@ class ConnectionPool:
         connection = self._open(timeout) if self._group is None else self._open_remote(self._group, timeout, gives_up)
         self._namespace = connection.namespace
         if self._parsed.kind == "memory":
-            self._first = connection
+            self.__first = connection
         return connection
 
     def _open(self, timeout: float) -> Connection:
@@ -335,11 +335,11 @@ class ConnectionPool:
                 loan.connection = idle[-1][1]
                 del idle[-1]
                 return loan.connection
-        if self._first is not None and not self._first.closed:
+        if self.__first is not None and not self.__first.closed:
             self._min_size += 1  # close none of them early: the store ends with the first one
-            client = self._first._client.sibling()
+            client = self.__first._client.sibling()
             client.namespace = self._namespace or ""
-            client.claims = self._first._first_claims
+            client.claims = self.__first._first_claims
             loan.connection = Connection(client, autocommit=self._autocommit)
         else:
             loan.connection = self._connect(max(ends - time.monotonic(), 1.0), loan.gives_up)

@@ -294,10 +294,10 @@ class AsyncConnection:
         if not isinstance(parsed, _BEGIN_NONE):
             # check the statement before BEGIN is sent, so that an invalid statement opens no transaction
             client.check(parsed, parameters, source)
-            await self._open_transaction(_BEGIN, timeout)
+            await self._kvql_ensure_begun(_BEGIN, timeout)
         return await client.run(parsed, parameters, timeout, source, key)
 
-    async def _open_transaction(
+    async def _kvql_ensure_begun(
         self, begin: ast.Begin, timeout: float | None = None, *, is_block: bool = False
     ) -> bool:
         """Begin a transaction unless one is open, and return whether this call has begun it.
@@ -369,7 +369,7 @@ class AsyncConnection:
         if self._unsaved is not None:
             self._unsaved.note(parsed, -1)
         if not self._autocommit:
-            await self._open_transaction(_BEGIN, timeout)
+            await self._kvql_ensure_begun(_BEGIN, timeout)
         carry_on = client.transaction_state == "none"
         if carry_on or bulk.merges(parsed) or not (client.is_local or inserts.merges(parsed)):
             return await client.run_rows(parsed, rows, carry_on=carry_on, timeout=timeout, source=source)
@@ -517,7 +517,7 @@ class AsyncConnection:
         """Begin a transaction, or set a savepoint if one is open. Return the connection and the savepoint's name."""
         if self.transaction_state == "none":
             try:
-                if await self._open_transaction(statement, is_block=True):
+                if await self._kvql_ensure_begun(statement, is_block=True):
                     return self, None
             except (Exception, KeyboardInterrupt):  # sync: except BaseException:
                 self._is_in_block = False

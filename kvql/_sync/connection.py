@@ -295,10 +295,10 @@ class Connection:
         if not isinstance(parsed, _BEGIN_NONE):
             # check the statement before BEGIN is sent, so that an invalid statement opens no transaction
             client.check(parsed, parameters, source)
-            self._open_transaction(_BEGIN, timeout)
+            self._kvql_ensure_begun(_BEGIN, timeout)
         return client.run(parsed, parameters, timeout, source, key)
 
-    def _open_transaction(self, begin: ast.Begin, timeout: float | None = None, *, is_block: bool = False) -> bool:
+    def _kvql_ensure_begun(self, begin: ast.Begin, timeout: float | None = None, *, is_block: bool = False) -> bool:
         """Begin a transaction unless one is open, and return whether this call has begun it.
 
         A signal handler may begin a transaction just before the BEGIN, or commit this one just after it.
@@ -368,7 +368,7 @@ class Connection:
         if self._unsaved is not None:
             self._unsaved.note(parsed, -1)
         if not self._autocommit:
-            self._open_transaction(_BEGIN, timeout)
+            self._kvql_ensure_begun(_BEGIN, timeout)
         carry_on = client.transaction_state == "none"
         if carry_on or bulk.merges(parsed) or not (client.is_local or inserts.merges(parsed)):
             return client.run_rows(parsed, rows, carry_on=carry_on, timeout=timeout, source=source)
@@ -516,7 +516,7 @@ class Connection:
         """Begin a transaction, or set a savepoint if one is open. Return the connection and the savepoint's name."""
         if self.transaction_state == "none":
             try:
-                if self._open_transaction(statement, is_block=True):
+                if self._kvql_ensure_begun(statement, is_block=True):
                     return self, None
             except BaseException:
                 self._is_in_block = False

@@ -14,8 +14,8 @@ needs a new format. A script has up to four sections, each of which begins with 
     release    the release runs it once, for example to undo a commit of ``first``
     last       today's code runs it once, after the release
 
-Check results with ASSERT. To expect an error, begin the statement with ``FAILS`` and the code. Begin it with ``ON DISK``
-if etcd and MongoDB don't support it.
+Check results with ASSERT. To expect an error, begin the statement with ``FAILS`` and the code. Begin it with
+``ON DISK`` if etcd and MongoDB don't support it.
 """
 
 import difflib
