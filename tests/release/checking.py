@@ -1,7 +1,7 @@
 """Run the same programs under a release and under today's code, and judge each difference (make check-release).
 
-Programs that use a server also run with the client of one version and the server of the other. ``downgrade`` checks that
-the release can still use the stores of today's code.
+Programs that use a server also run with the client of one version and the server of the other. ``downgrade`` checks
+that the release can still use the stores of today's code.
 """
 
 import argparse
