@@ -73,6 +73,8 @@ class Dialogue:
 
     async def query(self, body: bytes) -> None:
         session, text = self.session, wire.read_text(body)
+        if "" in session.portals:
+            session.close_portal("")  # in PostgreSQL, a simple query uses the unnamed portal too
         if (known := session.recent.get((text, ()))) is not None:
             await self._simple(self._remembered(await known.renewed(session)))
             return
@@ -139,6 +141,8 @@ class Dialogue:
         work = None if len(body) <= _INLINE_BYTES else await session.new_work()
         bind = wire.read_bind(body) if work is None else await work.aside(wire.read_bind, body)
         statement, rules = session.statement(bind.statement), session.rules
+        if not bind.portal and "" in session.portals:
+            session.close_portal("")  # it is replaced even if the new statement fails, or needs no portal
         try:
             arguments = (
                 statement.arguments(bind, rules) if work is None else await work.aside(statement.arguments, bind, rules)

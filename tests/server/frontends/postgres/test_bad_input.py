@@ -160,6 +160,33 @@ async def test_portals(door):
         assert await client.ask(parse(text), message(b"D", b"S\0"), SYNC) == "1 t T Z"
 
 
+async def test_the_next_statement_replaces_the_unnamed_portal(door):
+    client = await door.log_in()
+    await client.ask(query("CREATE TABLE t (id serial PRIMARY KEY, n int); INSERT INTO t (n) VALUES (0)"))
+    await client.ask(parse("INSERT INTO t (n) VALUES ($1)", "add"), SYNC)
+    add = message(b"B", texts("", "add") + struct.pack("!hh", 0, 1) + sized(b"1") + bytes(2)) + execute() + SYNC
+    for _ in range(5):  # a repeated statement is answered without a portal
+        await client.ask(add)
+    for statement in (add, query("SELECT 1")):
+        await client.ask(query("BEGIN"))
+        assert await client.ask(parse("DELETE FROM t"), bind(), SYNC) == "1 2 Z"
+        assert (await client.ask(statement)).endswith("C Z")
+        assert await client.ask(execute(), SYNC) == "34000 Z"
+        await client.ask(query("ROLLBACK"))
+
+
+async def test_a_portal_takes_its_snapshot_when_it_is_first_executed(door):
+    client = await door.log_in()
+    await client.ask(query("CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES (1), (2), (3)"))
+    await client.ask(query("BEGIN; DECLARE declared CURSOR FOR SELECT * FROM t"))
+    opened = parse("SELECT * FROM t"), bind(portal="bound"), bind(portal="started"), execute("started", 1)
+    assert await client.ask(*opened, SYNC) == "1 2 2 D s Z"
+    await client.ask(query("DELETE FROM t"))
+    assert await client.ask(execute("bound"), SYNC) == "C Z"
+    assert await client.ask(execute("started"), SYNC) == "D D C Z"
+    assert await client.ask(query("FETCH ALL FROM declared")) == "T D D D C Z"
+
+
 async def test_before_the_login(door, monkeypatch):
     for data, answer in [
         (b"GET / HTTP/1.1\r\n\r\n", "54000"),
