@@ -29,6 +29,10 @@ _ROW_COST: Final = 100
 value is added to it."""
 _ASIDE_COST: Final = 20 * _PIECE_COST
 """The estimated cost above which a single row is computed in a thread, because it would block other requests."""
+SEARCH_COST: Final = 512
+"""The least ``extra`` cost of a function with a regular expression. It is high because it may search many times."""
+SEARCHED_BYTES: Final = 6000
+"""The length of a row above which a thread does such searches. Their time can grow with the square of the length."""
 _FIRST: Final = 1 / 4
 """The size of the first piece of work of a statement, as a fraction of the normal size. It is smaller because the cost
 of the rows is only estimated, and not measured yet."""
@@ -70,7 +74,7 @@ def goes_aside(work: Work, steps: int) -> bool:
 async def aside(work: Work, steps: int, make: Callable[[], T]) -> T:
     """Call ``make``, which compiles an expression, and return its result. It runs in a thread if the expression has
     many operators."""
-    return await work.aside(make) if goes_aside(work, steps) else make()
+    return await work.aside(make) if goes_aside(work, steps) else work.compute(make)
 
 
 async def expiry(call: Call) -> None:
@@ -91,9 +95,9 @@ async def computed(work: Work, function: Callable[[Any], T], page: Any) -> T:
     if type(page) is Aside:
         return await work.aside(function, page)
     if type(page) is ShortPage:
-        return function(page)
+        return work.compute(function, page)
     started = time.thread_time()
-    rows = function(page)
+    rows = work.compute(function, page)
     work.computed_s += time.thread_time() - started
     return rows
 
@@ -110,6 +114,9 @@ async def in_turns(
     long values count as more."""
     weighed = builder.heavy and weighs
     step_cost = builder.steps + builder.extra + 1
+    size_max = _ASIDE_COST // step_cost - _ROW_COST
+    if builder.extra >= SEARCH_COST:
+        size_max = min(size_max, SEARCHED_BYTES)
     share, most = _FIRST, 1 if builder.heavy else _MOST
     async for page in pages:
         await work.turn()
@@ -121,7 +128,7 @@ async def in_turns(
             else:
                 end, size = min(len(page), at + max(1, budget // _ROW_COST)), 0
             await work.turn()
-            costly = end - at == 1 and work.yields and step_cost * (size + _ROW_COST) > _ASIDE_COST
+            costly = end - at == 1 and work.yields and size > size_max
             if at == 0 and end == len(page) and not costly:
                 piece = ShortPage(page.keys, page.entries) if end <= _FEW else page
             else:

@@ -6,7 +6,7 @@ import math
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Sequence
 from contextlib import contextmanager
-from contextvars import copy_context
+from contextvars import ContextVar, copy_context
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
@@ -33,6 +33,18 @@ SHORT_BYTES: Final = 1 << 20
 SPILLING_S: Final = 600.0
 CHECK_S: Final = 0.5
 """The time, in seconds, after which the rights of a user are checked again while rows are sent."""
+
+
+_COMPUTING: Final = ContextVar["Work | None"]("computing", default=None)
+
+
+def check_deadline() -> None:
+    """Raise error 57014 if the request whose expression is being computed was cancelled, or has run out of time.
+
+    This is for SQL functions that can take long. They get no request, because plans and constraints outlive it.
+    """
+    if (work := _COMPUTING.get()) is not None:
+        work.check()
 
 
 class Changed(NamedTuple):
@@ -189,8 +201,16 @@ class Work:
         """Call ``function`` and return its result. On a server, a thread does this, so that other requests can run
         meanwhile."""
         if self.scheduler is None:
+            return self.compute(function, *arguments)
+        return await self.scheduler.threads.run(self, partial(copy_context().run, self.compute, function, *arguments))
+
+    def compute(self, function: Callable[..., T], *arguments: Any) -> T:
+        """Call a function that computes expressions. The slow ones can then use :func:`check_deadline`."""
+        token = _COMPUTING.set(self)
+        try:
             return function(*arguments)
-        return await self.scheduler.threads.run(self, partial(copy_context().run, function, *arguments))
+        finally:
+            _COMPUTING.reset(token)
 
     def in_loop(self, function: Callable[..., T], *arguments: Any) -> T:
         """Call a function that uses sessions or locks, from an expression that a thread may be computing."""

@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from typing import TYPE_CHECKING, Any, TypeVar
+from functools import lru_cache
+from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from kvql import errors
 from kvql.language.extensions import check_not_text_search
 from kvql.language.functions import takes
 from kvql.language.names import short
+from kvql.support.patterns import lazy_pattern
+from kvql_server.request.time_slices import SEARCH_COST
 from kvql_server.sql.expressions import comparands, traps
 from kvql_server.sql.expressions.items import Item, deepest
 from kvql_server.sql.expressions.library import functions
@@ -18,6 +21,12 @@ if TYPE_CHECKING:
     from kvql_server.sql.expressions.builder import Builder
 
 T = TypeVar("T")
+
+_CLASS_SIZE: Final = 8
+"""RE2 needs about this many instructions for a class that includes characters beyond ASCII."""
+_GROUPS_PER_STEP: Final = 8
+"""Recording this many groups doubles the time of a step."""
+_REPEAT: Final = lazy_pattern(r"([0-9]{1,4}),?\}")
 
 
 def call(builder: Builder, name: str, operands: list[Item]) -> Item:
@@ -50,8 +59,27 @@ def prepared(builder: Builder, function: Scalar, operands: list[Item]) -> list[I
         if parameter.reads_json:
             out[at] = comparands.as_json(builder, out[at])
         elif parameter.is_pattern:
+            known = out[at].known
+            builder.extra += SEARCH_COST if known is None else builder.constants.derive(_search_cost, known).value
             out[0], out[at] = traps.regex(builder, out[0], out[at])
     return out
+
+
+def _search_cost(pattern: Any) -> int:
+    return _pattern_cost(pattern) if type(pattern) is str else 0
+
+
+@lru_cache(maxsize=256)
+def _pattern_cost(pattern: str) -> int:
+    """Estimate the time of a search for each byte of the text, relative to an ordinary operator.
+
+    The result decides which rows a server computes in a thread. It is rounded coarsely, because a prepared statement
+    needs new code for each different result.
+    """
+    repeats = sum(map(int, _REPEAT.findall(pattern)))
+    size = len(pattern) + repeats + _CLASS_SIZE * sum(map(pattern.count, (".", "[^", "\\")))
+    cost = size * (1 + pattern.count("(") // _GROUPS_PER_STEP)
+    return SEARCH_COST << (cost // SEARCH_COST).bit_length() // 2 * 2
 
 
 def plain(builder: Builder, function: Scalar, operands: list[Item]) -> Item:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import calendar
 import re
+import string
 from collections.abc import Callable, Sequence
 from datetime import UTC, date, datetime, timedelta
 from functools import lru_cache
@@ -19,6 +20,7 @@ from kvql.values.texts import shorten
 from kvql_server.sql.functions.time_templates import DAYS, LENGTH_MAX, MONTHS
 
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
+_COMPILED_TOKENS_MAX: Final = 32
 
 
 class _Number(NamedTuple):
@@ -129,10 +131,8 @@ def format_time(time: datetime, format: str) -> str:
     return "".join(pieces)
 
 
-@lru_cache(maxsize=256)
-def _parser(format: str) -> tuple[re.Pattern[str], list[str]]:
-    """Return the pattern for a format string, and the letter of each group. The pattern never backtracks."""
-    tokens = _tokens(format)
+def _pattern(tokens: Sequence[_Token]) -> str:
+    """Return a regular expression with a group for each specifier. It never backtracks."""
     pieces = []
     for text, letter in tokens:
         if letter in _NUMBERS:
@@ -141,16 +141,44 @@ def _parser(format: str) -> tuple[re.Pattern[str], list[str]]:
             pieces.append(f"((?>(?i:{_WORDS[letter][0]})))")
         else:
             pieces.append(r"\s++".join(map(re.escape, re.split(r"(?a)\s+", text))))
-    return re.compile(rf"\s*+{''.join(pieces)}\s*+", re.ASCII), [token.letter for token in tokens if token.letter]
+    return "".join(pieces)
+
+
+@lru_cache(maxsize=256)
+def _parser(format: str) -> tuple[re.Pattern[str] | None, list[str]]:
+    """Return the pattern for a format string, unless it would take long to compile, and the letter of each group."""
+    tokens = _tokens(format)
+    pattern = re.compile(rf"\s*+{_pattern(tokens)}\s*+", re.ASCII) if len(tokens) <= _COMPILED_TOKENS_MAX else None
+    return pattern, [token.letter for token in tokens if token.letter]
+
+
+@lru_cache(maxsize=256)
+def _token_parser(token: _Token) -> re.Pattern[str]:
+    return re.compile(_pattern([token]), re.ASCII)
+
+
+def _fields_by_token(text: str, format: str) -> Sequence[str] | None:
+    """Return the text of each specifier in a long format, or None if the text doesn't fit."""
+    fields: list[str] = []
+    at = len(text) - len(text.lstrip(string.whitespace))
+    for token in _tokens(format):
+        if (match := _token_parser(token).match(text, at)) is None:
+            return None
+        fields += match.groups()
+        at = match.end()
+    return None if text[at:].strip(string.whitespace) else fields
 
 
 def parse_time(text: str, format: str) -> datetime | None:
     """Return the time in UTC, or None if the text doesn't fit the format. Raise 22023 if the format is invalid."""
     pattern, letters = _parser(format)
-    match = pattern.fullmatch(text)
-    if match is None:
+    if pattern is None:
+        fields = _fields_by_token(text, format)
+    else:
+        fields = (match := pattern.fullmatch(text)) and match.groups()
+    if fields is None:
         return None
-    parts = dict(zip(letters, match.groups(), strict=True))
+    parts = dict(zip(letters, fields, strict=True))
     numbers = {letter: int(part) for letter, part in parts.items() if letter in _NUMBERS}
     if any(number not in _NUMBERS[letter].values for letter, number in numbers.items()):
         return None

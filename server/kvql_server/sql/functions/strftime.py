@@ -12,6 +12,7 @@ from kvql.result import Notice
 from kvql.values import Json, Type, display, parse_timestamp, zones
 from kvql.values.texts import shorten
 from kvql.values.times import is_infinite
+from kvql_server.request.work import check_deadline
 from kvql_server.sql.expressions import calls, file_times, traps
 from kvql_server.sql.expressions.items import Item
 from kvql_server.sql.expressions.library.functions import Help, Scalar, define
@@ -19,6 +20,7 @@ from kvql_server.sql.expressions.library.operand_types import exactly
 from kvql_server.sql.expressions.library.signatures import JSON, TEXT, TIME, Signature, either
 from kvql_server.sql.expressions.postgres.calls import Plain
 from kvql_server.sql.expressions.postgres.conversions import MOMENT, computed
+from kvql_server.sql.expressions.runtime import length_of
 from kvql_server.sql.functions.percent_formats import format_time, letters_in, parse_time
 from kvql_server.sql.functions.times import is_zoned
 
@@ -26,6 +28,11 @@ if TYPE_CHECKING:
     from kvql_server.sql.expressions.builder import Builder
 
 _FORMATS_MAX: Final = 100
+_SHORT_LENGTH: Final = 5000
+_LONG_COST: Final = 10**6
+"""The cost of constant formats above ``_SHORT_LENGTH`` in all. It makes a server compute each row in a thread."""
+_VARIABLE_COST: Final = 300
+"""The cost of each character in formats that come from the row, relative to an ordinary operator."""
 _SQLITE_SECONDS: Final = Notice(
     "%f prints only the microseconds, whereas in SQLite it includes the seconds",
     "for SQLite's result, use %S.%g instead of %f",
@@ -93,6 +100,7 @@ def _listed(formats: str | Json) -> list[str]:
 
 def try_strptime(text: str, formats: str | Json) -> datetime | None:
     for format in _listed(formats):
+        check_deadline()
         if (time := parse_time(text, format)) is not None:
             return time
     return None
@@ -114,10 +122,15 @@ def _has_zone(formats: Any) -> bool:
     return isinstance(formats, str | Json) and any(letters_in(one) & {"z", "Z", "s"} for one in _listed(formats))
 
 
+def _cost(formats: Any) -> int:
+    return _LONG_COST if length_of(formats) > _SHORT_LENGTH else 0
+
+
 def _translate_strptime(builder: Builder, function: Scalar, operands: list[Item]) -> Item:
     """Give the result the type ``timestamptz`` if a constant format reads a zone."""
     item = calls.plain(builder, function, operands)
     formats = operands[1].known
+    builder.extra += _VARIABLE_COST if formats is None else builder.constants.derive(_cost, formats).value
     if formats is not None and builder.constants.derive(_has_zone, formats).value:
         return replace(item, type=exactly(Type.TIMESTAMP))
     return item

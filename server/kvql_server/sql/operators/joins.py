@@ -10,8 +10,8 @@ from abc import abstractmethod
 from collections import Counter
 from collections.abc import AsyncIterator, Callable, Hashable, Iterable, Iterator, Sequence
 from contextlib import suppress
-from functools import partial
-from itertools import count, islice, repeat, zip_longest
+from functools import cached_property, partial
+from itertools import chain, count, islice, repeat, zip_longest
 from typing import TYPE_CHECKING, Any, Final, TypeAlias, cast
 
 from kvql import errors
@@ -23,10 +23,12 @@ from kvql.values import Type, type_of
 from kvql.values.limits import KEY_BYTES_MAX
 from kvql_server.catalog.records import Index
 from kvql_server.request.memory import Memory, Overflow
+from kvql_server.request.time_slices import SEARCHED_BYTES
 from kvql_server.request.work import PIECE_ROWS, Work
 from kvql_server.sql.expressions import text as sql
 from kvql_server.sql.expressions.library import functions
 from kvql_server.sql.expressions.library.readings import time_in
+from kvql_server.sql.expressions.runtime import length_of
 from kvql_server.sql.expressions.traps import searched
 from kvql_server.sql.expressions.trees import Node, Slot, blamed
 from kvql_server.sql.expressions.untyped import ComparedField
@@ -683,6 +685,15 @@ class Expand(Join):
         self.size *= 4
         self.context.is_small = False
 
+    @cached_property
+    def _searches(self) -> bool:
+        records = [functions.find(one.node.name) for one in self.functions]
+        return any(record is not None and record.takes_pattern for record in records)
+
+    def _is_slow(self, arguments: Iterable[Any]) -> bool:
+        """Return whether a call searches so much text that a server should make it in a thread."""
+        return self._searches and sum(map(length_of, arguments)) > SEARCHED_BYTES
+
     def _rows(self, function: Producer, arguments: tuple[Any, ...]) -> Iterable[Any]:
         rows = function.call(*arguments)
         if function.node.name.startswith("regexp_") and len(arguments) > 1:
@@ -735,9 +746,15 @@ class Expand(Join):
                     for value in found[1][start : start + PIECE_ROWS]:
                         self._rows(function, (value,))  # for the notice
                 return cast("Iterable[tuple[Any, Batch]] | None", found[0])
+
+        def call(*arguments: Any) -> Iterable[Any] | None:
+            return None if self._is_slow(arguments) else function.call(*arguments)  # None leaves it to ``_by_rows``
+
         return cast(
             "Iterable[tuple[Any, Batch]] | None",
-            await joining.of_different(function.call, columns, function.added, self.ordinality, work),
+            await joining.of_different(
+                call if self._searches else function.call, columns, function.added, self.ordinality, work
+            ),
         )
 
     async def _by_rows(self, whole: Batch) -> Partners:
@@ -748,8 +765,10 @@ class Expand(Join):
             for arguments in zip(*[batch.rows(one.arguments) for one in self.functions], strict=True):
                 await self.work.turn()
                 more = self._of_row(arguments)
+                is_slow = self._searches and self._is_slow(chain(*arguments))
                 while True:
-                    rows += islice(more, _EXPANDED_ROWS - len(rows))
+                    some = islice(more, _EXPANDED_ROWS - len(rows))
+                    rows += await self.work.aside(list, some) if is_slow else some
                     numbers += [at] * (len(rows) - len(numbers))
                     if len(rows) < _EXPANDED_ROWS:
                         break

@@ -58,6 +58,9 @@ class Projection(Evaluator):
         is_long = any(may_be_long(item.type) for item in items)
         self.items = [Item(self.code, type=ANY_TYPE if is_long else NULL_TYPE)]
         self._is_quick = feed.is_direct and not time_slices.goes_aside(self._work, self.steps)
+        if self.extra >= time_slices.SEARCH_COST:  # even a short INSERT can search a long stored value
+            self._is_quick = False
+            self._work.lengthen()
         if not context.is_prepared:  # a prepared statement needs only the code
             self.prepare_values([0])
 

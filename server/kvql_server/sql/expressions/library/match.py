@@ -4,10 +4,14 @@ of the text.
 The time also grows with the size of the regular expression. So there is a limit for the length of the text times the
 size of the regular expression. As in PostgreSQL, ``.`` matches a line break, and ``^`` and ``$`` match only at the ends
 of the text; ``(?-s)`` and ``(?m)`` change that.
+
+The time grows with the number of groups too, and a search can't be interrupted. So if a pattern has many groups and the
+text is long, the search first ignores the groups. They are found later, a few at a time, and only if they are needed.
 """
 
 from __future__ import annotations
 
+import math
 import re
 import time
 from collections.abc import Callable, Iterator
@@ -20,6 +24,7 @@ from kvql.errors import Error
 from kvql.hosts import process
 from kvql.support.patterns import lazy_pattern
 from kvql_server.model import rules
+from kvql_server.request.work import check_deadline
 
 _MEMORY_MAX: Final = 1024 * 1024
 """The maximum memory, in bytes, that the library RE2 may use for one regular expression."""
@@ -30,11 +35,19 @@ cannot be interrupted."""
 SEARCHES_S: Final = 1.0
 """The limit for the CPU time of all searches in one text, in seconds. Each search can read the whole rest of the text,
 as ``a*b|a`` does in ``aaa…``, so a limit for one search is not enough."""
+_GROUPS_S: Final = 2 * SEARCHES_S
+"""The limit for finding the groups of one match. Finding them in several steps takes longer than in one search."""
+_FEW_GROUPS: Final = 9
+_GROUPS_AT_ONCE: Final = 32
+_GROUP_STEPS_MAX: Final = 100_000_000
+"""The steps of a search, times its number of groups, up to which it finds all groups at once. That takes 30 ms."""
 _COSTLY: Final = lazy_pattern(r"\\[pP]|\{[0-9,]{3,}")
 _COSTLY_MAX: Final = 200
 """The maximum number of Unicode classes and large repetitions in a regular expression. If it had thousands, the library
 RE2 would need a second and 500 MB only to refuse it."""
 _SHOWN_MAX: Final = 80
+_LONG_BYTES: Final = 1000
+"""Shorter texts are searched so quickly that the checks of the deadline between rows are enough."""
 _NOT_SIMPLE: Final = lazy_pattern(r"[][\\(){}|?]")
 _VARIABLE: Final = lazy_pattern(r".[*+]+|[.^$]", re.DOTALL)
 """Finds the parts of a simple regular expression that do not stand for one fixed text, such as ``.*`` or ``a+``."""
@@ -45,14 +58,19 @@ class Regex:
     53400 if the text is too long for this regular expression. ``size`` is the number of instructions into which the
     library RE2 has compiled it."""
 
-    __slots__ = ("__weakref__", "_compile", "_compiled", "_fixed", "_length_max", "size")
+    __slots__ = ("__weakref__", "_bare", "_compile", "_compiled", "_fixed", "_length_max", "_quick_length", "size")
 
-    def __init__(self, compile: Callable[[], Any], fixed: bytes = b"") -> None:
+    def __init__(self, compile: Callable[..., Any], fixed: bytes = b"") -> None:
         self._compile = compile
         self._compiled = compile()
         self._fixed = fixed
         self.size: int = self._compiled.programsize
         self._length_max = _STEPS_MAX // self.size
+        groups = self._compiled.groups
+        self._quick_length = _GROUP_STEPS_MAX // (self.size * groups) if groups > _FEW_GROUPS else math.inf
+        """The length of a text up to which all groups are found at once."""
+        self._bare: Regex | None = None
+        """The same expression without groups."""
         _in_use.add(self)
 
     def renew(self) -> None:
@@ -65,11 +83,24 @@ class Regex:
         return self._compiled
 
     def search(self, text: bytes, at: int) -> Any:
-        return (self._compiled or self._again()).search(text, at)
+        if len(text) - at <= self._quick_length or not self._can_omit_groups():
+            return (self._compiled or self._again()).search(text, at)
+        self._bare = self._bare or Regex(partial(self._compile, range(0)))
+        found = self._bare.search(text, at)
+        return found and self.divided(text, *found.span(), _GROUPS_S)
+
+    def _can_omit_groups(self) -> bool:
+        return not _has_empty_loop((self._compiled or self._again()).pattern)
 
     def exactly(self, text: bytes, begin: int, end: int) -> Any:
         """Return the match of exactly these bytes, or None. Constraints such as ``$`` see the whole text."""
         return (self._compiled or self._again()).fullmatch(text, begin, end)
+
+    def divided(self, text: bytes, begin: int, end: int, limit_s: float = math.inf) -> Any:
+        """Return the match of exactly these bytes, which are known to match. Its groups may be found only on demand."""
+        if end - begin <= self._quick_length or not self._can_omit_groups():
+            return self.exactly(text, begin, end)
+        return _LazyMatch(self._compiled or self._again(), self._compile, text, (begin, end), limit_s)
 
     def end_of_match(self, text: bytes, begin: int, limit: int) -> int | None:
         found = (self._compiled or self._again()).match(text, begin, limit)
@@ -80,6 +111,8 @@ class Regex:
         encoded = text.encode()
         if len(encoded) > self._length_max:
             raise too_costly(len(encoded))
+        if len(encoded) > _LONG_BYTES:
+            check_deadline()  # one row can have any number of searches
         # first search for the text that every match must contain, because this is thirty times as fast as RE2
         return self._fixed in encoded and (self._compiled or self._again()).search(encoded) is not None
 
@@ -91,7 +124,10 @@ class Regex:
         if len(text) > self._length_max:
             raise too_costly(len(text))
         spent = 0.0
+        is_long = len(text) > _LONG_BYTES
         while at <= len(text):
+            if is_long:
+                check_deadline()
             start = time.thread_time()
             match = search(text, at)
             spent += time.thread_time() - start
@@ -105,6 +141,37 @@ class Regex:
                 at += 1
                 while at < len(text) and text[at] & 0xC0 == 0x80:  # do not search inside a character
                     at += 1
+
+
+class _LazyMatch:
+    """Has the members of RE2's matches that the functions use, but finds each group only when it is asked for."""
+
+    def __init__(
+        self, compiled: Any, compile: Callable[[range], Any], text: bytes, span: tuple[int, int], limit_s: float
+    ) -> None:
+        self.re = compiled
+        self._compile = compile
+        self._text = text
+        self._spans = {0: span}
+        self._left_s = limit_s
+
+    def span(self, number: int = 0) -> tuple[int, int]:
+        if number not in self._spans:
+            check_deadline()
+            if self._left_s < 0:
+                raise too_costly(len(self._text))
+            # most callers want just one group, and the others want them all, in order
+            count = 1 if len(self._spans) == 1 else _GROUPS_AT_ONCE
+            numbers = range(number, min(number + count, self.re.groups + 1))
+            start = time.thread_time()
+            found = self._compile(numbers).fullmatch(self._text, *self._spans[0])
+            self._left_s -= time.thread_time() - start
+            self._spans.update({one: found.span(at) for at, one in enumerate(numbers, 1)})
+        return self._spans[number]
+
+    def group(self, number: int) -> bytes | None:
+        begin, end = self.span(number)
+        return None if begin < 0 else self._text[begin:end]
 
 
 _in_use: Final = WeakSet[Regex]()
@@ -139,11 +206,30 @@ def compiled_regex(pattern: str, insensitive: bool, *, captures: bool = False, i
 
         pattern = for_re2(pattern)
     re2 = _library()
-    compile = partial(re2.compile, pattern, options=_options(re2, insensitive, captures, is_longest))
+    compile = partial(_compile, pattern, _options(re2, insensitive, captures, is_longest))
     try:
         return Regex(compile, b"" if insensitive else fixed_text(pattern))
     except re2.error as e:
         raise _invalid(e) from None
+
+
+def _compile(pattern: str, options: Any, groups: range | None = None) -> Any:
+    """Compile a pattern with RE2. If the numbers of some ``groups`` are given, the others don't capture."""
+    if groups is not None:
+        from kvql_server.sql.expressions.library.patterns import with_groups
+
+        pattern = with_groups(pattern, groups)
+    return _library().compile(pattern, options=options)
+
+
+@lru_cache(maxsize=256)
+def _has_empty_loop(pattern: str) -> bool:
+    """Return whether a repeated group can match nothing, as in ``(a*|b)*``. Which match RE2 prefers then depends on
+    which groups capture."""
+    from kvql_server.sql.expressions.library.patterns import looped_groups
+
+    options = _options(_library(), insensitive=False, captures=False, is_longest=False)
+    return any(_compile(group, options).fullmatch(b"") for group in looped_groups(pattern))
 
 
 def fixed_text(pattern: str) -> bytes:

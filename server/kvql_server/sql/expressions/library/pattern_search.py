@@ -12,6 +12,7 @@ from collections.abc import Iterator
 from functools import cached_property, lru_cache
 from typing import Any, Final
 
+from kvql_server.request.work import check_deadline
 from kvql_server.sql.expressions.library.match import SEARCHES_S, Regex, compiled_regex, too_costly
 from kvql_server.sql.expressions.library.pattern_trees import EMPTY, Kind, Node, Parser, repetition, sequence
 from kvql_server.sql.expressions.library.patterns import for_re2
@@ -140,6 +141,7 @@ class _Search:
         self._since = time.thread_time()
 
     def _check_time(self) -> None:
+        check_deadline()
         now = time.thread_time()
         self._spent += now - self._since
         self._since = now
@@ -207,7 +209,7 @@ class _Search:
         """Return the positions of the groups in a match."""
         regex = self.regex
         if regex.is_plain and not regex.needs_python(self._is_ascii):
-            found = regex.part(regex.root.source, self._is_ascii, captures=True).exactly(self.text, begin, end)
+            found = regex.part(regex.root.source, self._is_ascii, captures=True).divided(self.text, begin, end)
             return {number: found.span(number) for number in range(1, regex.groups + 1)}
         self._resume()
         return dict(self._divided(regex.root, begin, end))

@@ -3,12 +3,18 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Iterator
+from itertools import count
 from typing import Final
 
 from kvql import errors
 
 _SET: Final = r"\[\^?\]?(?:\[:\^?\w+:\]|\\.|[^]\\]|(?!))*+\]?"
 _PART: Final = re.compile(rf"\\Q.*?(?:\\E|$)|\\u[0-9a-fA-F]{{4}}|\\.|{_SET}", re.DOTALL)
+_GROUP: Final = re.compile(rf"{_PART.pattern}|(?P<group>\((?!\?)|\(\?P?<[^>]*>)", re.DOTALL)
+"""Finds the start of each capturing group, and the escapes and sets in which a parenthesis starts none."""
+_BRACKET: Final = re.compile(rf"{_PART.pattern}|[(^$]|\)(?P<loop>[*+]|\{{[0-9]+,\}})?", re.DOTALL)
+_EMPTY_WIDTH: Final = frozenset({"^", "$", r"\b", r"\B", r"\A", r"\z"})
 _IN_SET: Final = re.compile(r"\\u[0-9a-fA-F]{4}|\\.|\[:\w+:\]", re.DOTALL)
 _ANCHORS: Final = {r"\y": r"\b", r"\m": r"\b", r"\M": r"\b", r"\Y": r"\B", r"\Z": r"\z"}
 _WORD, _SPACE = r"\pL\p{Nd}_", r"\s\v\x{1680}\x{2000}-\x{2006}\x{2008}-\x{200a}\x{2028}\x{2029}\x{205f}\x{3000}"
@@ -35,6 +41,25 @@ def for_re2(pattern: str, *, all_scripts: bool = False) -> str:
         return _ANCHORS.get(text) or member(part)
 
     return _PART.sub(translated, pattern)
+
+
+def with_groups(pattern: str, kept: range) -> str:
+    """Return a valid RE2 pattern in which only the groups with these numbers still capture."""
+    numbers = count(1)
+    return _GROUP.sub(lambda part: "(?:" if part["group"] and next(numbers) not in kept else part[0], pattern)
+
+
+def looped_groups(pattern: str) -> Iterator[str]:
+    """Yield each group of a valid RE2 pattern that can repeat without limit. Anchors are replaced by empty groups."""
+    pattern = _BRACKET.sub(lambda part: "(?:)" if part[0] in _EMPTY_WIDTH else part[0], pattern)
+    starts = []
+    for part in _BRACKET.finditer(pattern):
+        if part[0] == "(":
+            starts.append(part.start())
+        elif part[0][0] == ")":
+            start = starts.pop()
+            if part["loop"]:
+                yield pattern[start : part.start() + 1]
 
 
 def of_similar(pattern: str, escape: str, has_part: bool) -> str:
