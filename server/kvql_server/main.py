@@ -19,7 +19,7 @@ from kvql.protocol import grpc_threads
 from kvql.support import imports
 from kvql_server.engines import garbage
 from kvql_server.frontends.gateway.command import gateway
-from kvql_server.system import audit, config, event_loop, hangup
+from kvql_server.system import audit, budget, config, event_loop, hangup
 from kvql_server.system.exits import StartError, fail
 from kvql_server.system.reloading import Reloader
 from kvql_server.tools.cli.health import health
@@ -130,6 +130,7 @@ def start(file: str | None, print_port: bool, **flags: Any) -> None:
 
     It runs until you press Ctrl-C or send SIGTERM. SIGHUP reloads the settings and certificate, and reopens the log.
     """
+    budget.share_one_heap()
     hangup.listen()
     # Until it serves, as while it stands by, a server has nothing to finish. But without a handler, the first process
     # of a container would ignore the signal.

@@ -11,12 +11,15 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final, TypeAlias
 
+from msgspec.structs import replace
+
 from kvql.errors import Error
 from kvql.files.text import settings as text_of
 from kvql.language.names import nearest
 from kvql.values import parse_interval, to_interval_micros
+from kvql_server.system import budget
 from kvql_server.system.budget import BUDGET_VARIABLE, size_in
-from kvql_server.system.settings import MONGODB, Settings
+from kvql_server.system.settings import MEBIBYTE, MONGODB, Settings
 
 PREFIX: Final = "KVQL_SERVER_"
 FILE: Final = "file"
@@ -24,6 +27,8 @@ Sources: TypeAlias = dict[str, dict[str, Any]]
 """The values that each source gives. A later source overrides the earlier ones."""
 _MAY_BE_ZERO: Final = ("sessions_reserved", "slow_statement_s", "max_bytes")
 _HISTORY_MS_MAX: Final = 36_525 * 86_400_000
+_HISTORY_MEMORY_MIN: Final = 4 * MEBIBYTE
+_SPILL_MIN: Final = 16 * MEBIBYTE
 _TYPE_NAMES: Final = {"bool": "true or false", "int": "an integer", "float": "a number", "str": "a string"}
 _CHOICES: Final = {
     "sync": ("always", "interval", "checkpoint"),
@@ -66,6 +71,23 @@ def combined(sources: Sources) -> Settings:
     names = Settings.__annotations__
     given = {name: value for values in sources.values() for name, value in values.items()}
     return Settings(**{name: _checked(name, names[name], value) for name, value in given.items()})
+
+
+def for_server(sources: Sources) -> Settings:
+    """Combine the sources, and lower the defaults that a server with little memory can't afford.
+
+    Only settings that trade memory for disk are lowered. Lowering a limit would make statements fail.
+    """
+    settings = combined(sources)
+    memory = budget.server_share()
+    with suppress(ValueError):  # an invalid budget is reported when the store is opened
+        memory = min(memory, budget.server_budget())
+    lowered = {"history_memory_bytes": min(settings.history_memory_bytes, max(memory // 8, _HISTORY_MEMORY_MIN))}
+    # a query that fits below the usual threshold must not fail because its temporary file doesn't fit
+    if memory // 4 < settings.spill_bytes and budget.can_spill_sooner(settings.temp_bytes_max):
+        lowered["spill_bytes"] = max(memory // 4, _SPILL_MIN)
+    given = source_of_each(sources)
+    return replace(settings, **{name: value for name, value in lowered.items() if name not in given})
 
 
 def source_of_each(sources: Sources) -> dict[str, str]:

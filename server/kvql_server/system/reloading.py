@@ -29,7 +29,7 @@ class Reloader:
         self._followers: list[Callable[[], None]] = []
         self._lock = threading.Lock()
         self._given = config.read_sources(flags, environment, file)
-        self.settings = config.combined(self._given)
+        self.settings = config.for_server(self._given)
         self.sources = config.source_of_each(self._given)
         """Where the value of each setting comes from, unless it is the default."""
         self.pending: dict[str, Any] = {}
@@ -48,7 +48,7 @@ class Reloader:
             return
         try:
             given = config.read_sources(self._flags, self._environment, self._file)
-            new = config.combined(given)
+            new = config.for_server(given)
         except config.SettingsError as e:
             _LOG.error("cannot reload the settings, so the previous settings remain in effect: %s", e)
             return

@@ -72,7 +72,7 @@ class Settings(Struct, frozen=True):
     other stores use ``1h``."""
     history_memory_bytes: int = 64 * MEBIBYTE
     """The approximate amount of memory, in bytes, that an on-disk store uses to cache history. Any history that doesn't
-    fit is read from disk when needed."""
+    fit is read from disk when needed. The default is lower if the server has less than 1 GB of memory."""
     backup_to: str = ""
     """The URL of a continuous backup for the server to maintain, either ``file:///FOLDER`` or
     ``s3://BUCKET/PREFIX``."""
@@ -135,7 +135,8 @@ class Settings(Struct, frozen=True):
     """The maximum memory, in bytes, that one query may use for sorting, grouping, DISTINCT, joins and subqueries."""
     spill_bytes: int = 128 * MEBIBYTE
     """How much memory, in bytes, a sort, grouping or join can use before it spills to a temporary file. It spills
-    sooner if it would use more than half of the memory that the query or its user has left."""
+    sooner if it would use more than half of the memory that the query or its user has left. The default is lower if
+    the server has less than 1 GB of memory."""
     temp_bytes_max: int = 8192 * MEBIBYTE
     """The maximum total size, in bytes, of one user's temporary files. The user's temporary tables have a separate
     limit of the same size."""

@@ -9,7 +9,7 @@ import errno
 import os
 import threading
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from typing import IO, Final
 
 from kvql import errors
@@ -34,6 +34,15 @@ def folder() -> str:
     import tempfile
 
     return os.environ.get("TMPDIR") or ("/var/tmp" if os.access("/var/tmp", os.W_OK) else tempfile.gettempdir())
+
+
+def has_room(size: int) -> bool:
+    """Return whether a temporary file of this size could be written now."""
+    import shutil
+
+    with suppress(OSError):
+        return os.access(folder(), os.W_OK) and shutil.disk_usage(folder()).free >= size + SPARE_BYTES
+    return False
 
 
 class TemporaryFile:

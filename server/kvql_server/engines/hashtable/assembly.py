@@ -60,7 +60,7 @@ def for_server(
     from kvql_server.engines.hashtable.upkeep.server import ServerRunner
 
     def new_store() -> Store:
-        return Store(default_budget(share=2), Threads(is_on=True))
+        return Store(default_budget(is_server=True), Threads(is_on=True))
 
     def assemble(wal: WriteAheadLog) -> HashTableEngine:
         saver = LayerSaver(wal, _micros(checkpoint_interval_s), is_served=True)

@@ -67,9 +67,9 @@ CACHE_BYTES = 64 << 20
 """The cache that small reads may fill in an embedded store, for each table that is more than twice as large."""
 
 
-def default_budget(share: int = 4) -> int:
+def default_budget(*, is_server: bool = False) -> int:
     try:
-        return system_budget.default_budget(share)
+        return system_budget.server_budget() if is_server else system_budget.default_budget()
     except ValueError as e:
         raise base.Unusable(str(e)) from None
 

@@ -405,11 +405,15 @@ def settings(limits: Mapping[str, Any]) -> tuple[Settings, int]:
         from kvql_server.frontends.local.limits import chosen
 
         own = chosen(limits)
-    memory = own.pop("memory_bytes") if "memory_bytes" in own else budget.default_budget()
+    given = own.pop("memory_bytes", None)
+    memory = budget.default_budget() if given is None else given
+    # a soft limit makes queries spill sooner if they can, but must not make them fail
+    most = budget.default_budget(is_hard=True) if given is None else given
+    can_spill = memory == most or budget.can_spill_sooner()
     defaults: dict[str, Any] = {
         "statement_timeout_s": float("inf"),
-        "query_bytes_max": min(max(memory, Settings().query_bytes_max), _QUERY_BYTES_MAX),
-        "spill_bytes": max(memory // 2, 8 * MEBIBYTE),
+        "query_bytes_max": min(max(most, Settings().query_bytes_max), _QUERY_BYTES_MAX),
+        "spill_bytes": max((memory if can_spill else most) // 2, 8 * MEBIBYTE),
         "temp_bytes_max": 2**62,
         "transaction_writes_max": 5_000_000,
         "transaction_bytes_max": 1024 * MEBIBYTE,

@@ -34,7 +34,8 @@ from kvql_server.sql.vectors.kinds import Coded, Plain, numbers, spread, with_od
 STEP = 4096
 """The number of rows that are decoded without a pause on a server."""
 DICTIONARY_BYTES = 24 << 20
-"""If a column is not kept, its rows share a dictionary until it takes so much memory."""
+"""If a column is not kept, its rows share a dictionary until it takes so much memory, or less if the cache is small."""
+_DICTIONARY_MIN: Final = 4 << 20
 FEW = 64
 """So many rows are read from their pairs, and so many different pieces are decoded again for each segment."""
 _ROW_BYTES: Final = 12
@@ -89,7 +90,7 @@ class Stored(Source):
         if is_repeated and frame.bytes + row_bytes * len(self) <= frame.room:
             self._passing.pop(path, None)
             return super().instead_of_column(path, self._passed.pop(path), end)
-        if dictionary.nbytes > DICTIONARY_BYTES:
+        if dictionary.nbytes > min(DICTIONARY_BYTES, max(_DICTIONARY_MIN, frame.in_layers.cache_max // 2)):
             dictionary, rows = Dictionary(), 0
         self._passing[path] = dictionary, rows + count
         return dictionary

@@ -35,6 +35,7 @@ from kvql_server.sql.vectors.kinds import (
     INTERVAL,
     NUMBER,
     TIME,
+    Coded,
     Mask,
     Plain,
     Typed,
@@ -48,6 +49,7 @@ from kvql_server.sql.vectors.ordering import Key, best_rows, digits_of, order_of
 
 _HALF: Final = Constant(0.5, 1)
 _ACCUMULATOR_BYTES: Final = 300
+_FEW_GROUPS: Final = 64
 
 
 class Totals(ABC):
@@ -256,6 +258,8 @@ class Best(Totals):
         if 4 * grouped.count < len(vector):
             best = await self._best(vector, grouped.groups, grouped.count)
             vector, grouped = vector.take(best[best >= 0]), grouped.take(best[best >= 0])
+            if self._values and isinstance(vector, Coded) and len(vector) <= _FEW_GROUPS:
+                vector = await documents.encoded(vector, self.work)  # or it would keep all texts of its dictionary
         self._values.append(vector)
         self._groups.add(grouped.groups)
         has_long = self._added > BATCH_BYTES + self._counted
