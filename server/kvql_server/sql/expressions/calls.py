@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from functools import lru_cache
+from functools import lru_cache, partial
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from kvql import errors
@@ -12,16 +12,21 @@ from kvql.language.functions import takes
 from kvql.language.names import short
 from kvql.support.patterns import lazy_pattern
 from kvql_server.request.time_slices import SEARCH_COST
+from kvql_server.request.work import Work
+from kvql_server.sql.context import sql_context
 from kvql_server.sql.expressions import comparands, traps
 from kvql_server.sql.expressions.items import Item, deepest
 from kvql_server.sql.expressions.library import functions
 from kvql_server.sql.expressions.library.functions import F, Scalar
+from kvql_server.sql.expressions.runtime import length_of
 
 if TYPE_CHECKING:
     from kvql_server.sql.expressions.builder import Builder
 
 T = TypeVar("T")
 
+_BRIEF_LENGTH: Final = 1000
+_BRIEF_S: Final = 0.005
 _CLASS_SIZE: Final = 8
 """RE2 needs about this many instructions for a class that includes characters beyond ASCII."""
 _GROUPS_PER_STEP: Final = 8
@@ -82,10 +87,26 @@ def _pattern_cost(pattern: str) -> int:
     return SEARCH_COST << (cost // SEARCH_COST).bit_length() // 2 * 2
 
 
-def plain(builder: Builder, function: Scalar, operands: list[Item]) -> Item:
-    """Return the code that passes the arguments to the Python function of the signature that fits their values."""
+def _call_briefly(function: Callable[..., Any], *arguments: Any) -> Any:
+    """Call a function from a prepared statement, which has no deadline. If the call is slow, raise an error, so that
+    the general path runs the statement instead."""
+    if sum(map(length_of, arguments)) <= _BRIEF_LENGTH:
+        return function(*arguments)
+    work = Work(_BRIEF_S)
+    result = work.compute(function, *arguments)
+    work.check()
+    return result
+
+
+def plain(builder: Builder, function: Scalar, operands: list[Item], *, checks_deadline: bool = False) -> Item:
+    """Return the code that passes the arguments to the Python function of the signature that fits their values.
+
+    ``checks_deadline`` says that the function calls ``check_deadline``, as all those with a pattern do.
+    """
     operands = prepared(builder, function, operands)
-    compute = builder.bind(builder.checked(function.call))
+    is_prepared = builder.call is not None and sql_context(builder.call).makes_function
+    is_limited = is_prepared and (checks_deadline or function.takes_pattern)
+    compute = builder.bind(builder.checked(partial(_call_briefly, function.call) if is_limited else function.call))
     arguments = builder.spread([one.code for one in operands])
     result = function.result_type([one.type for one in operands])
     return Item(f"{compute}({arguments})", deepest(operands, 3), result, passed=operands)

@@ -128,7 +128,7 @@ def _cost(formats: Any) -> int:
 
 def _translate_strptime(builder: Builder, function: Scalar, operands: list[Item]) -> Item:
     """Give the result the type ``timestamptz`` if a constant format reads a zone."""
-    item = calls.plain(builder, function, operands)
+    item = calls.plain(builder, function, operands, checks_deadline=True)
     formats = operands[1].known
     builder.extra += _VARIABLE_COST if formats is None else builder.constants.derive(_cost, formats).value
     if formats is not None and builder.constants.derive(_has_zone, formats).value:

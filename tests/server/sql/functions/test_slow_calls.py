@@ -3,6 +3,7 @@
 import random
 import threading
 from datetime import UTC, datetime
+from unittest.mock import Mock
 
 import pytest
 from kvql_server.request.work import Work
@@ -105,6 +106,22 @@ def test_the_timeout_reaches_a_search_in_a_statement(statement):
         with pytest.raises(kvql.Error) as caught:
             con.execute(statement, timeout=0.1).fetchall()
     assert caught.value.sqlstate == "57014"  # and not the limit for the searches in one string, which comes later
+
+
+@pytest.mark.long
+def test_a_prepared_statement_leaves_a_slow_search_to_the_general_path(monkeypatch):
+    too_costly = Mock(wraps=match.too_costly)
+    monkeypatch.setattr(match, "too_costly", too_costly)
+    query = "SELECT regexp_extract_all(v, 'a*b|a') FROM t WHERE id = ?"
+    with kvql.connect(":memory:", autocommit=True) as con:
+        con.execute("CREATE TABLE t (id int PRIMARY KEY, v text)")
+        con.execute("INSERT INTO t VALUES (1, 'a'), (2, repeat('a', 500000)), (3, repeat('a', 4000))")
+        for _ in range(5):
+            con.execute(query, [1])
+        assert con.execute(query, [3]).fetchone() == (["a"] * 4000,)
+        with pytest.raises(kvql.Error) as caught:
+            con.execute(query, [2], timeout=0.1)
+    assert caught.value.sqlstate == "57014" and not too_costly.called
 
 
 @pytest.mark.long

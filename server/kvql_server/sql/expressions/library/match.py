@@ -87,7 +87,7 @@ class Regex:
             return (self._compiled or self._again()).search(text, at)
         self._bare = self._bare or Regex(partial(self._compile, range(0)))
         found = self._bare.search(text, at)
-        return found and self.divided(text, *found.span(), _GROUPS_S)
+        return found and self.divided(text, found.start(), found.end(), _GROUPS_S)
 
     def _can_omit_groups(self) -> bool:
         return not _has_empty_loop((self._compiled or self._again()).pattern)
