@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import _thread
 import os
 import queue
 import threading
@@ -116,7 +117,9 @@ class ConnectionPool:
 
         A forked process must open new connections, because the existing ones belong to its parent process.
         """
-        self._lock = threading.RLock()  # a signal handler may use the pool while its thread holds the lock
+        # A signal handler may use the pool while its thread holds the lock. gevent's RLock is written in Python, so a
+        # handler could interrupt it half-way. Greenlets need no lock here, because nothing waits while it is held.
+        self._lock = _thread.RLock()
         self.__first: Connection | None = None
         """In ``:memory:``: the connection that has the store. Further connections are its siblings."""
         self._idle: deque[tuple[float, Connection]] = deque()
