@@ -104,6 +104,8 @@ async def finish_write(transaction: Transaction, call: Call, result: Result, *, 
         await on_demand.constraints.finish(transaction, call)
     if transaction.writing.head_watches:
         await on_demand.agreement.finish(transaction, call.work)
+    if transaction.jumps and not transaction.is_block:  # inside BEGIN, this is left to COMMIT
+        await on_demand.sequences.settle_jumps(transaction, call)
     if checks_unique:  # not needed if the commit follows at once, because it checks the unique indexes, too
         await transaction.check_unique(call.work.turn)
     if writes := transaction.statement_writes:

@@ -49,6 +49,7 @@ if TYPE_CHECKING:
     from kvql_server.transaction.checks import Checks
     from kvql_server.transaction.index_use import IndexUse
     from kvql_server.transaction.read_digest import ReadDigest
+    from kvql_server.transaction.sequence_jumps import PendingJump
 
 
 def _unchecked(writes: object) -> AbstractAsyncContextManager[None]:
@@ -79,6 +80,7 @@ class Transaction:
         "idempotency_key",
         "is_block",
         "is_preview",
+        "jumps",
         "last_used_s",
         "names",
         "on_abandon",
@@ -109,6 +111,8 @@ class Transaction:
         self.is_block = is_block
         self.is_preview = False
         """Whether the client has asked that nothing in this transaction may have a lasting effect."""
+        self.jumps: dict[str, list[PendingJump]] = {}
+        """The jumps of sequences that its own rows have caused, by the key of the counter, in ascending order."""
         self.idempotency_key = b""
         self.last_used_s = 0.0
         self.failed = False

@@ -74,8 +74,9 @@ class Reader:
         self.is_block = False
         self.taken: dict[str, Any] = {}
         """The numbers that the last statement took from sequences, as ``Lane.taken`` has them."""
-        self.counters: list[tuple[Unchanged, Put]] = []
-        """Its changes of counters inside BEGIN … COMMIT. Each needs a commit of its own."""
+        self.counters: list[tuple[Unchanged | None, Put]] = []
+        """Its changes of counters inside BEGIN … COMMIT. Each needs a commit of its own, unless it has no guard because
+        it continues a ``PendingJump``."""
         self._conversions: dict[str, Conversion | None] = {}
 
     def enter(self, relied: Relied, opened: Opened) -> bool:
@@ -299,14 +300,17 @@ class TransactionReader(Reader):
             raise Unusual
         if not self.is_block or self._transaction.writes.write(SYSTEM_NAMESPACE, counter) is not None:
             return super().advance(counter, following, writes)
-        if self.counters or (entry := self.direct.newest().get(SYSTEM_NAMESPACE, counter)) is None:
+        entry = self.direct.newest().get(SYSTEM_NAMESPACE, counter)
+        last: Any = entry and (entry.value if self.postponed is None else self.postponed.last(counter, entry))
+        guard = None if entry is None else Unchanged(SYSTEM_NAMESPACE, counter, entry.revision)
+        jumps = self._transaction.jumps.get(counter)
+        if jumps and (last is None or (type(last) is int and last < jumps[-1].last)):
+            last = jumps[-1].last
+            guard = None
+        if self.counters or type(last) is not int:  # the sequence is new, or was restarted
             raise Unusual
-        if type(entry.value) is not int:  # the sequence was restarted
-            raise Unusual
-        number = following(entry.value if self.postponed is None else self.postponed.last(counter, entry))
-        self.counters.append(
-            (Unchanged(SYSTEM_NAMESPACE, counter, entry.revision), Put(SYSTEM_NAMESPACE, counter, number))
-        )
+        number = following(last)
+        self.counters.append((guard, Put(SYSTEM_NAMESPACE, counter, number)))
         return number
 
     def count(self, storage: str) -> int:
@@ -319,7 +323,11 @@ class TransactionReader(Reader):
         transaction.guard(name)
         return super().count(storage)
 
-    def store_counter(self, guard: Unchanged, write: Put) -> bool:
+    def store_counter(self, guard: Unchanged | None, write: Put) -> bool:
+        if guard is None:
+            jumps = self._transaction.jumps[write.key]
+            jumps[-1] = jumps[-1]._replace(last=write.value)
+            return True
         if self.postponed is not None and self.postponed.add(guard, write):
             return True
         return step(self._transaction.commit_apart(guard, write))

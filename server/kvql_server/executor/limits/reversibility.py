@@ -29,6 +29,7 @@ from kvql_server.request.context import Call
 from kvql_server.request.idempotency import OUTCOME
 from kvql_server.sql.history import retention
 from kvql_server.system.accounts import MAX_CHANGED_ROWS, irreversible
+from kvql_server.transaction.sequence_jumps import SKIPPED
 
 HARMLESS: Final = frozenset({
     "get", "has", "list", "select", "assertion", "watch", "use", "namespaces", "describe", "show_create",
@@ -73,7 +74,7 @@ _OPTIONS: Final = frozenset({"keys", "values"})
 """The options of a namespace that a limited user may set. With ``default_ttl``, other users' rows would expire."""
 _SYSTEM_KEYS: Final = (
     records.NAMESPACE, records.DROPPED, records.STORAGE, records.SEQUENCE, records.SEQUENCES, records.SCHEMA,
-    records.TYPE, "layout/", OUTCOME, UNDO_KEY,
+    records.TYPE, "layout/", OUTCOME, UNDO_KEY, SKIPPED,
 )  # fmt: skip
 """The prefixes of the system keys that a limited user's commit may write."""
 _PHRASES: Final = {

@@ -183,6 +183,8 @@ class Attempts(lifecycle.Scope):
 class _Savepoint(NamedTuple):
     locks: int
     reads: Any
+    jumps: dict[str, int]
+    """The number of pending jumps of each counter."""
 
 
 class Block(ABC):
@@ -297,13 +299,17 @@ class Block(ABC):
     def savepoint(self) -> None:
         kept = self._kept
         reads = (len(kept.keys), len(kept.indexes), len(kept.parents), set(kept.ranges))
-        self._savepoints.append(_Savepoint(0 if self.locker is None else len(self.locker.taken), reads))
+        jumps = {counter: len(pending) for counter, pending in self.transaction.jumps.items()}
+        self._savepoints.append(_Savepoint(0 if self.locker is None else len(self.locker.taken), reads, jumps))
 
     def keep_savepoints(self, count: int) -> None:
         del self._savepoints[count:]
 
     def back_to_savepoint(self) -> None:
-        """Release the locks since the last savepoint, or all. An error does this too: nothing else can follow it."""
+        """Release the locks and forget the jumps of sequences since the last savepoint, or all. An error does this
+        too: nothing else can follow it."""
+        for counter, pending in self.transaction.jumps.items():
+            del pending[self._savepoints[-1].jumps.get(counter, 0) if self._savepoints else 0 :]
         if self.locker is not None:
             self.locker.release(self._savepoints[-1].locks if self._savepoints else 0)
 

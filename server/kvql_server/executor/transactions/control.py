@@ -202,6 +202,8 @@ async def _commit(call: Call) -> Result:
             await call.lane.open_block.before_commit(call)
         if transaction.has_checks and (transaction.checks.deferred or transaction.checks.unvalidated):
             await on_demand.checking.check_deferred(transaction, call.work.turn)
+        if transaction.jumps and has_writes:
+            await on_demand.sequences.settle_jumps(transaction, call)
         if catalog or transaction.indexes.built:
             puts = [write for write in catalog if isinstance(write, Put) and write.key.startswith(NAMESPACE)]
             records = {put.key.removeprefix(NAMESPACE): decode(put.value, Namespace) for put in puts}
@@ -232,6 +234,8 @@ async def _commit(call: Call) -> Result:
             return await _commit_again(call, key)
         raise await _conflict(outcome, transaction, call)
     call.work.saw(outcome)
+    if transaction.jumps and has_writes:
+        await on_demand.sequences.save_jumps(transaction, call)
     has_purged = retention.follow(call, catalog)
     if transaction.created_indexes:
         await transaction.indexes.save_created(transaction.created_indexes)

@@ -451,6 +451,8 @@ class Schema:
                 [own] = await transaction.reading.written(SYSTEM_NAMESPACE, [key := self.sequences[oid].counter])
                 if (entry := own or await transaction.reading.get_newest(SYSTEM_NAMESPACE, key)) is not None:
                     self.counters[oid] = entry.value
+                if jumps := transaction.jumps.get(key):
+                    self.counters[oid] = max(jumps[-1].last, int(self.counters.get(oid, jumps[-1].last)))
 
     async def add_members(self, transaction: Transaction, call: Call) -> None:
         """List the top-level fields of documents as columns, with the types in which a query returns them."""

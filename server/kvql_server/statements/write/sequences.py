@@ -3,13 +3,15 @@
 Inside BEGIN … COMMIT, a counter changes in a commit of its own, so that transactions do not conflict over it. An
 expression can neither wait nor commit. So a statement that calls ``nextval`` counts in memory and stores the counters
 at its end; it is undone and run again if it needs a counter that is not loaded, or if another session was faster.
+
+``transaction.sequence_jumps`` explains how a serial column gets past the rows that have explicit ids.
 """
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
-from contextlib import closing
-from dataclasses import dataclass
+from collections.abc import Awaitable, Callable, Iterable
+from contextlib import closing, nullcontext, suppress
+from dataclasses import dataclass, field
 from typing import Any
 
 from kvql import errors
@@ -18,7 +20,7 @@ from kvql.result import Result
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog.auth import WRITE
 from kvql_server.catalog.records import Index, Namespace, Sequence
-from kvql_server.engines.base import SYSTEM_NAMESPACE, Put
+from kvql_server.engines.base import SYSTEM_NAMESPACE, EngineError, Entry, Put
 from kvql_server.engines.errors import Unusual
 from kvql_server.engines.index_entries import Definition
 from kvql_server.model import common_errors
@@ -32,11 +34,13 @@ from kvql_server.request.sequence_aliases import TAKEN_ALIAS, real_name
 from kvql_server.sql.expressions.index_terms import part
 from kvql_server.sql.reading.row_keys import key_of
 from kvql_server.statements import formats
-from kvql_server.statements.constraints.rows import table_of
+from kvql_server.statements.constraints.rows import Table, table_of
 from kvql_server.system.accounts import irreversible
 from kvql_server.transaction import Transaction
+from kvql_server.transaction.conflicts import changed_error
 from kvql_server.transaction.direct import Reader
 from kvql_server.transaction.records import change
+from kvql_server.transaction.sequence_jumps import PendingJump, Skipped, claim, read_skipped, read_value, write_skipped
 
 
 @dataclass(slots=True)
@@ -49,29 +53,69 @@ class Counter:
     """The value of the counter: see ``Sequence.counter``."""
     stored: int | str | None = None
     is_apart: bool = False
+    committed_floor: int | None = None
+    """The highest number in a committed row. A jump above it is pending. With None, no jump is."""
+    jumps: list[PendingJump] = field(default_factory=list)
+    skipped: list[Skipped] = field(default_factory=list)
+    """The ranges that ``last`` has skipped since the counter was read."""
+    taken: int = 0
+    """The last number that ``take`` has returned."""
+
+    @property
+    def position(self) -> int:
+        """The number before the counter's next one."""
+        sequence = self.sequence
+        return sequence.start - sequence.increment if self.last is None else sequence.last(self.last)
 
     def take(self, count: int) -> list[int]:
-        sequence, step, out = self.sequence, self.sequence.increment, list[int]()
-        number = sequence.start if self.last is None else sequence.last(self.last) + step
-        if self.floor is not None and number <= self.floor < sequence.maximum:
+        step = self.sequence.increment
+        is_pending = bool(self.jumps) and self.jumps[-1].last > self.position
+        number = step + (self.jumps[-1].last if is_pending else self.position)
+        if self.floor is not None and number <= self.floor < self.sequence.maximum:
             number += ((self.floor - number) // step + 1) * step
-        first, last = (sequence.minimum, sequence.maximum)[:: 1 if step > 0 else -1]
-        while True:
-            out += range(number, last + (1 if step > 0 else -1), step)[: count - len(out)]
-            if len(out) == count:
-                self.last = out[-1]
-                return out
-            if not sequence.cycle:
-                message = f'reached {"maximum" if step > 0 else "minimum"} value of sequence "{self.name}" ({last})'
-                raise errors.error(errors.SEQUENCE_LIMIT, f"nextval: {message}")
-            number = first
+            is_pending = self.committed_floor is not None and self.floor > self.committed_floor
+            if is_pending:
+                self.jumps.append(PendingJump(self.name, self.floor, number, number))
+            else:
+                self.skipped.append(Skipped(self.position, self.floor))
+        out = _numbers_from(number, count, self.name, self.sequence)
+        self.taken = out[-1]
+        if is_pending:
+            self.jumps[-1] = self.jumps[-1]._replace(last=self.taken)
+        else:
+            self.last = self.taken
+        return out
 
     async def read(self, transaction: Transaction) -> Any:
         entry = await transaction.get(SYSTEM_NAMESPACE, self.sequence.counter)
         return None if entry is None else entry.value
 
-    def write(self, transaction: Transaction) -> None:
-        transaction.put(SYSTEM_NAMESPACE, self.sequence.counter, self.last, None)
+    async def write(self, transaction: Transaction) -> None:
+        key = self.sequence.counter
+        if self.last != self.stored:
+            transaction.put(SYSTEM_NAMESPACE, key, self.last, None)
+        if self.skipped:
+            older = await read_skipped(transaction, key, self.skipped[0].after)
+            write_skipped(transaction, key, older + self.skipped)
+
+    def keep_jumps(self, transaction: Transaction) -> None:
+        """Pass the pending jumps on to the later statements of the transaction."""
+        if self.committed_floor is not None and (self.jumps or self.sequence.counter in transaction.jumps):
+            transaction.jumps[self.sequence.counter] = self.jumps
+
+
+def _numbers_from(number: int, count: int, name: str, sequence: Sequence) -> list[int]:
+    step = sequence.increment
+    first, last = (sequence.minimum, sequence.maximum)[:: 1 if step > 0 else -1]
+    out: list[int] = []
+    while True:
+        out += range(number, last + (1 if step > 0 else -1), step)[: count - len(out)]
+        if len(out) == count:
+            return out
+        if not sequence.cycle:
+            message = f'reached {"maximum" if step > 0 else "minimum"} value of sequence "{name}" ({last})'
+            raise errors.error(errors.SEQUENCE_LIMIT, f"nextval: {message}")
+        number = first
 
 
 def followed_index(sequence: Sequence, owner: Namespace) -> Index | None:
@@ -92,15 +136,88 @@ async def _counter(transaction: Transaction, call: Call, name: str) -> Counter:
     counter.is_apart = transaction.is_block and not is_own and call.request.mode != pb.MODE_DRY_RUN
     if counter.is_apart:
         await _await_changes(transaction, call, name)
-    table = await table_of(transaction, sequence.table) if sequence.table else None
-    if table is not None and (index := followed_index(sequence, table.record)) is not None:
-        with transaction.names.unrestricted():
-            transaction.open(table.name, table.storage, None, table.record.conversion)
-            keys = await transaction.indexes.last_keys(table.storage, table.definitions[index.name], call.work.turn)
-            rows = table.rows([entry.value for entry in await transaction.reading.look_up(table.name, keys) if entry])
-        numbers = [row.get(sequence.column) for row in rows]
-        counter.floor = max([sequence.minimum - 1, *[one for one in numbers if type(one) is int]])
+    # in the other cases, the counter is written in the transaction, and a rollback takes it back
+    await _find_floors(transaction, call, counter, postpones=counter.is_apart or not transaction.is_block)
     return counter
+
+
+async def _find_floors(transaction: Transaction, call: Call, counter: Counter, *, postpones: bool) -> None:
+    sequence = counter.sequence
+    table = await table_of(transaction, sequence.table) if sequence.table else None
+    if table is None or (index := followed_index(sequence, table.record)) is None:
+        return
+    with transaction.names.unrestricted():
+        transaction.open(table.name, table.storage, None, table.record.conversion)
+        keys = await transaction.indexes.last_keys(table.storage, table.definitions[index.name], call.work.turn)
+        counter.floor = _highest(table, sequence, await transaction.reading.look_up(table.name, keys))
+    if postpones:
+        counter.jumps = list(transaction.jumps.get(sequence.counter, ()))
+        counter.committed_floor = counter.floor
+        if transaction.writes.of(table.storage):
+            counter.committed_floor = _highest(table, sequence, await transaction.reading.stored(table.storage, keys))
+
+
+def _highest(table: Table, sequence: Sequence, entries: Iterable[Entry | None]) -> int:
+    numbers = [row.get(sequence.column) for row in table.rows([entry.value for entry in entries if entry])]
+    return max([sequence.minimum - 1, *[one for one in numbers if type(one) is int]])
+
+
+async def settle_jumps(transaction: Transaction, call: Call) -> None:
+    """Before a commit, drop the pending jumps whose rows are gone, and add the others to the commit. Raise 40001 if
+    another session has been given the same numbers.
+
+    A COMMIT that writes a counter conflicts with any insert that slips in before it. So if all the numbers are in rows,
+    where the unique index rules out duplicates, the jumps stay pending until ``save_jumps``."""
+    for counter in await _jumping_counters(transaction, call, transaction.jumps):
+        jumps = counter.jumps
+        await _find_floors(transaction, call, counter, postpones=False)
+        jumps[:] = [jump for jump in jumps if counter.floor is not None and jump.cause <= counter.floor]
+        saves = not transaction.is_block or (any(jump.has_nextval for jump in jumps) and not transaction.read_only)
+        with nullcontext() if saves else transaction.looking():
+            is_free = not jumps or await _claim(transaction, counter, saves=saves)
+        if not is_free and transaction.is_block:  # a single statement has guarded the counter since its start
+            raise changed_error(f"the same numbers were taken from sequence {counter.name}", transaction)
+        if saves:
+            jumps.clear()
+
+
+async def save_jumps(committed: Transaction, call: Call) -> None:
+    """Move the counters past the jumps that are still pending after a COMMIT. If this step is lost, as in a crash, the
+    committed rows make the next insert jump instead."""
+
+    async def save(within: Transaction) -> None:
+        for counter in await _jumping_counters(within, call, committed.jumps):
+            await _claim(within, counter, saves=True)
+
+    with suppress(errors.Error, EngineError):  # the client must learn that its COMMIT has succeeded
+        _, revision = await change(call.engine, committed.user, save)
+        call.work.saw(revision)
+
+
+async def _jumping_counters(transaction: Transaction, call: Call, jumps: dict[str, list[PendingJump]]) -> list[Counter]:
+    """Return the counters with pending jumps, except those of sequences that were dropped, renamed or restarted."""
+    counters = []
+    for key, pending in jumps.items():
+        sequence = await call.access.catalog.sequence(transaction, pending[0].sequence) if pending else None
+        if sequence is not None and sequence.counter == key:
+            counters.append(Counter(pending[0].sequence, sequence, jumps=pending))
+    return counters
+
+
+async def _claim(transaction: Transaction, counter: Counter, *, saves: bool) -> bool:
+    """Return whether nobody else has been given the numbers of a counter's pending jumps, and optionally save them."""
+    key = counter.sequence.counter
+    counter.last = await read_value(transaction, key)
+    last = counter.position
+    ranges = await read_skipped(transaction, key, last)
+    is_free = True
+    for jump in counter.jumps:
+        is_free &= claim(ranges, last, jump)
+        last = max(last, jump.last)
+    if saves:
+        transaction.put(SYSTEM_NAMESPACE, key, last, None)
+        write_skipped(transaction, key, ranges)
+    return is_free
 
 
 async def _await_changes(transaction: Transaction, call: Call, name: str) -> None:
@@ -134,6 +251,7 @@ async def fill(transaction: Transaction, call: Call, name: str, column: list[Any
     numbers = call.lane.numbers
     counter = await (numbers.load(name) if isinstance(numbers, Numbers) else _counter(transaction, call, name))
     floor = counter.floor
+    jumps = counter.jumps
     table = counter.sequence.table
     writable = await _writable_keys(transaction, call, counter.sequence)
 
@@ -157,9 +275,11 @@ async def fill(transaction: Transaction, call: Call, name: str, column: list[Any
         return out
 
     async def take(within: Transaction) -> list[Any]:
-        counter.last = await counter.read(within)
+        counter.last = counter.stored = await counter.read(within)
+        counter.jumps = list(jumps)  # ``change`` may call this again
+        counter.skipped = []
         out = filled()
-        counter.write(within)
+        await counter.write(within)
         return out
 
     if numbers is not None:
@@ -168,7 +288,9 @@ async def fill(transaction: Transaction, call: Call, name: str, column: list[Any
         column[:], _ = await change(call.engine, transaction.user, take)
     else:
         column[:] = await take(transaction)
-    call.lane.taken |= {name: counter.sequence.last(counter.last or 0), "": name, _alias_key(counter.sequence): name}
+    if numbers is None:
+        counter.keep_jumps(transaction)
+    call.lane.taken |= {name: counter.taken, "": name, _alias_key(counter.sequence): name}
 
 
 def take_directly(
@@ -178,7 +300,7 @@ def take_directly(
     numbers: list[int] = []
 
     def following(last: int) -> int:
-        numbers[:] = Counter(name, sequence, last=last).take(count)
+        numbers[:] = _numbers_from(last + sequence.increment, count, name, sequence)
         return numbers[-1]
 
     last = io.advance(sequence.counter, following, writes)
@@ -221,6 +343,8 @@ class Numbers:
     def next(self, name: str) -> int:
         counter = self._loaded(name)
         [number] = counter.take(1)
+        if counter.jumps:
+            counter.jumps[-1] = counter.jumps[-1]._replace(has_nextval=True)
         self._call.lane.taken |= {counter.name: number, "": counter.name, _alias_key(counter.sequence): counter.name}
         return number
 
@@ -237,6 +361,7 @@ class Numbers:
         if not low <= number <= high:
             message = f'setval: value {number} is out of bounds for sequence "{name}" ({low}..{high})'
             raise errors.error(errors.OVERFLOW, message)
+        counter.jumps = []
         counter.last = number if is_called else formats.counter_before(self._call.engine, counter.sequence, number)
         if is_called:
             self._call.lane.taken |= {counter.name: number, _alias_key(counter.sequence): counter.name}
@@ -247,16 +372,18 @@ class Numbers:
         apart = [one for one in changed if one.is_apart]
         for counter in changed:
             if not counter.is_apart:
-                counter.write(self._transaction)
+                await counter.write(self._transaction)
 
         async def write(within: Transaction) -> bool:
             is_same = [await one.read(within) for one in apart] == [one.stored for one in apart]
             for one in apart if is_same else ():
-                one.write(within)
+                await one.write(within)
             return is_same
 
         is_stored, revision = await change(self._call.engine, self._transaction.user, write) if apart else (True, 0)
         self._call.work.saw(revision)
+        for counter in self._counters.values() if is_stored else ():
+            counter.keep_jumps(self._transaction)
         return is_stored
 
 

@@ -21,6 +21,7 @@ from kvql_server.sql.expressions.trees import without_casts
 from kvql_server.statements import formats
 from kvql_server.statements.admin.tables.directory import Directory
 from kvql_server.statements.admin.tables.schema import SEQUENCE, Schema, beside, field_of, missing, token
+from kvql_server.transaction.sequence_jumps import delete_counter
 
 BITS: Final = {"smallint": 15, "integer": 31, "bigint": 63}
 _BY_TABLE: Final = Directory(SEQUENCES, lambda _, value: [decode(value, Sequence).table])
@@ -118,7 +119,7 @@ async def _with_options(schema: Schema, old: Sequence, options: pb.SequenceOptio
     if following is not None:
         _check_within(new, following, "RESTART")
         # other sessions go on with the old counter until the commit, and after a rollback
-        schema.transaction.delete(SYSTEM_NAMESPACE, new.counter)
+        delete_counter(schema.transaction, new.counter)
         new = replace(new, counter=_counter(schema))
         if following != new.start:
             value = formats.counter_before(schema.call.engine, new, following)
@@ -196,7 +197,7 @@ async def drop(schema: Schema, name: str, *, cascade: bool, with_table: str = ""
         await schema.change_field(table, field.name, sequence="")
     schema.transaction.delete(SYSTEM_NAMESPACE, SEQUENCES + name)
     if not with_table:
-        schema.transaction.delete(SYSTEM_NAMESPACE, sequence.counter)
+        delete_counter(schema.transaction, sequence.counter)
 
 
 def argument_of(default: pb.Expression) -> str | None:

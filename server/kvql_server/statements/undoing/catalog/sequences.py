@@ -15,6 +15,7 @@ from kvql_server.statements.undoing.catalog.catalogs import Definitions, Id, Sid
 from kvql_server.statements.undoing.catalog.names import Names
 from kvql_server.statements.undoing.driver.commits import Commits
 from kvql_server.statements.undoing.driver.report import Conflict, Report
+from kvql_server.transaction.sequence_jumps import delete_counter
 
 _MERGED: Final = (("type", "start", "increment", "minimum", "maximum", "cycle"), ("comment",))
 
@@ -103,7 +104,7 @@ async def install(
         if now is not None and now != target:
             transaction.delete(SYSTEM_NAMESPACE, SEQUENCES + now.name)
         if now is not None and target is None and not (now.column and now.column[0] in dropped):
-            transaction.delete(SYSTEM_NAMESPACE, now.record.counter)
+            delete_counter(transaction, now.record.counter)
             report.defined("DROP", now.name, f"sequence {now.name} is dropped")
     deleted = {
         change.key: change.previous.value
@@ -135,7 +136,7 @@ async def _advanced(schema: Schema, sequence: Sequence, last: int) -> Sequence:
         return sequence
     # as with RESTART, other sessions go on with the old counter until the commit, which then fails
     await transaction.reading.get_newest(SYSTEM_NAMESPACE, sequence.counter)
-    transaction.delete(SYSTEM_NAMESPACE, sequence.counter)
+    delete_counter(transaction, sequence.counter)
     counter = f"{SEQUENCE}.{token()}"
     transaction.put(SYSTEM_NAMESPACE, counter, last, None)
     return replace(sequence, counter=counter)
