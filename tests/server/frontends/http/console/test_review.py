@@ -128,6 +128,63 @@ def test_a_shortened_diff_is_pointed_out_and_can_be_expanded(console, agent):
     expect(console["dialog"]).not_to_contain_text("whole diff")
 
 
+def test_the_differing_parts_of_a_long_text_are_shown(console, admin, agent):
+    old = " ".join(f"word{number}" for number in range(1000))
+    new = old.replace("word500 ", "<i>changed</i> ") + " 😀"
+    admin.run("UPDATE stock SET note = ? WHERE id = 1", params=[old])
+    agent.run("UPDATE stock SET note = ? WHERE id = 1", params=[new])
+    console.press("Alt+a")
+    expect(console[".diff del mark"]).to_have_text(["word500"])
+    expect(console[".diff ins mark"]).to_have_text(["<i>changed</i>", "😀"])
+    assert len(console[".diff ins"].inner_text()) < 200
+    console.click("Accept shown")
+    expect(console["dialog"]).not_to_contain_text("whole diff")
+
+
+def test_white_space_stays_visible(console, admin, agent):
+    admin.run("UPDATE stock SET note = CASE id WHEN 1 THEN ? ELSE 'a b' END", params=["a:\n  b: 1\n  c: 2"])
+    agent.run(
+        "UPDATE stock SET note = CASE id WHEN 1 THEN ? ELSE ? END WHERE id < 3", params=["a:\n  b: 1\nc: 2", "a\xa0b"]
+    )
+    console.press("Alt+a")
+    expect(console[".diff ins"]).to_have_count(2)
+    assert console[".diff del"].all_inner_texts() == ["a:↵\n  b: 1↵\n  c: 2", "a b"]
+    assert console[".diff ins"].all_inner_texts() == ["a:↵\n  b: 1↵\nc: 2", "a\\u00a0b"]
+    assert console[".diff del .spaces"].all_inner_texts() == ["  ", " "]
+
+
+def test_rows_are_identified_by_their_primary_keys(console, admin, agent):
+    admin.run("""CREATE TABLE lines (n int, sku text, product text, count int, PRIMARY KEY (n, sku));
+        INSERT INTO lines VALUES (7, 'x/y:z', '<b>tea</b>', 1), (8, 'a', 'cup', 1);
+        GRANT WRITE ON NAMESPACE lines TO agent""")
+    agent.run("UPDATE lines SET count = 2 WHERE n = 7; DELETE FROM lines")
+    console.press("Alt+a")
+    expect(console[".diff .key"]).to_have_text(["(n, sku)=(7, x/y:z)", "(n, sku)=(7, x/y:z)", "(n, sku)=(8, a)"])
+    expect(console[".diff .label"]).to_have_text(["<b>tea</b>", "<b>tea</b>", "cup"])
+
+
+def test_the_members_of_new_and_deleted_collections_are_shown(console, agent):
+    agent.run(
+        """CREATE NAMESPACE work; USE work; PUSH 'it''s' {"task": "refund"}, 'last'; DELETE 'it''s';
+        INSERT INTO MEMBERS OF work (key, member, score) VALUES ('board', 'ann', 12);
+        PUSH long """
+        + ", ".join(map(str, range(150)))
+    )
+    console.press("Alt+a")
+    diffs = console[".diff"]
+    members = ['{"collection": "list", "size": 2}', '{"task": "refund"}', "last"]
+    expect(diffs.nth(1).locator("ins")).to_have_text(members)
+    expect(diffs.nth(2).locator("del")).to_have_text(members)
+    expect(diffs.nth(3).locator(".difference").last).to_have_text("ann12")
+    expect(console[".diff .notice"]).to_have_count(0)
+    console.click("Accept shown")
+    expect(console["dialog"]).to_contain_text("doesn't show the whole diff of 1 commit")
+    console.press("Escape")
+    console.click("Show more of this diff")
+    expect(diffs.nth(4).locator("ins")).to_have_count(151)
+    agent.run("DROP NAMESPACE work")
+
+
 def test_definitions_expiry_times_and_dropped_tables_are_shown(console, agent):
     agent.run("CREATE NAMESPACE notes; USE notes; PUT k 'hello' TTL 1h; DROP NAMESPACE notes")
     console.press("Alt+a")

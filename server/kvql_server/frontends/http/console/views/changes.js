@@ -2,6 +2,7 @@
 
 import { differences } from "../base/api.js";
 import { el } from "../base/dom.js";
+import { alignedPieces, markedText } from "../base/texts.js";
 import { isObject, kindOf, members, shown, textOf } from "../base/values.js";
 import { cut } from "../base/words.js";
 
@@ -18,20 +19,33 @@ export const isSummary = (cell) => /^\{"collection": "\w+", "size": \d/.test(cel
 
 export const badgeOf = (event) => el(`span.badge.${COLOURS[event] ?? "changed"}`, event);
 
-/** Returns an element for one row of a diff. Each value is shortened to `most` characters. */
+/**
+ * Returns an element for one row of a diff. Each value is shortened to `most` characters, around the parts that
+ * differ. If some of those are left out, the element contains an `.omitted`.
+ */
 export function line([event, path, old, fresh], most = 240) {
   const before = COLOURS[event] === "added" ? undefined : old;
   const after = COLOURS[event] === "removed" ? undefined : fresh;
   // without quotes, the change from 5 to '5' would look like none
   const hasBoth = before !== undefined && after !== undefined;
   const needsQuotes = hasBoth && kindOf(before) !== kindOf(after);
-  const side = (cell) => shown(needsQuotes && typeof cell === "string" ? `'${cell}'` : cell, most);
+  const cells = [before, after].map((cell) => (needsQuotes && typeof cell === "string" ? `'${cell}'` : cell));
+  const texts = cells.map(textOf);
+  const isLong = texts.some((text) => text.length > most);
+  const pieces = needsQuotes ? [["", ""], texts, ["", ""]] : alignedPieces(...texts);
+  const side = (at) => {
+    // numbers are easier to read without marks
+    if (cells[at] === "" || !(isLong || typeof cells[at] === "string")) return shown(cells[at], most);
+    return el(`span.value.is-${kindOf(cells[at])}`, markedText(pieces, at, most, isLong));
+  };
+  const hasSharedText = pieces.length > 3 || pieces[0][0] || pieces.at(-1)[0];
+  const isBlock = isLong || texts.some((text) => text.includes("\n"));
   return el(
-    "div.difference",
-    path && el("span.name", cut(path, 80)),
-    before !== undefined && el("del", side(before)),
+    `div.difference${hasSharedText ? ".partial" : ""}${isBlock ? ".stacked" : ""}`,
+    path && el("span.name", cut(path, most), path.length > most && el("span.omitted")),
+    before !== undefined && el("del", side(0)),
     hasBoth && el("span.muted", "→"),
-    after !== undefined && el("ins", side(after)),
+    after !== undefined && el("ins", side(1)),
   );
 }
 

@@ -28,7 +28,8 @@ export async function showReview() {
   let cards = [];
   let content;
   try {
-    const accounts = await readAccounts(signal);
+    // the diffs need to know the tables that an account has created since the page was loaded
+    const [accounts] = await Promise.all([readAccounts(signal), store.written()]);
     // an account can see its own work, but a limited user can't manage users
     const canManage = !accounts.some(({ name }) => name === store.about?.user);
     cards = accounts.map((account) => new AccountCard(account, canManage, signal));
