@@ -21,6 +21,7 @@ COMMANDS: Final = (
     ("\\di [TABLE]", "list all indexes, or those on one table"),
     ("\\schema [TABLE]", "print the statements that create the tables and views"),
     ("\\diff [NAME] TIME", "show what has changed since an earlier time: \\diff orders 30m"),
+    ("\\undo [ON CONFLICT …]", "preview and undo this session's last change; repeat to go further back. Also: undo"),
     ("\\comment [TEXT]", "attach a comment to your next commits; omit TEXT to stop"),
     ("\\e", "open the last entry in your editor (Ctrl-X Ctrl-E opens the current one)"),
     ("\\edit KEY", "edit a pair's value in your editor"),
@@ -51,7 +52,7 @@ TASKS: Final = (
     ("preview a change", "DRY RUN DELETE FROM orders WHERE n = 0;"),
     ("change many rows", "DELETE FROM orders WHERE n = 0;"),
     ("see what changed", "\\diff orders 10m"),
-    ("undo changes", "help restore"),
+    ("undo changes", "undo   or   help restore"),
     ("watch changes", "WATCH orders;"),
     ("import a file", "IMPORT FROM 'a.csv' INTO orders KEY id;"),
     ("export to a file", "EXPORT orders TO 'orders.csv';"),
@@ -144,7 +145,7 @@ def topic(name: str, columns: int = COLUMNS_MAX) -> str | None:
             inside.insert(0, grammar.STATEMENTS["update"])
         if 0 < len(inside) < 3 or wanted == "for":
             found = [_entry(forms.split("\n"), text, example.split("\n"), columns) for forms, text, example in inside]
-    wanted = "\\" + wanted.removeprefix("\\")
+    wanted = "\\" + (name.lower() if name.lower() == "undo" else wanted).removeprefix("\\")
     if not found or name.isalpha():
         found += [_entry([command], what, (), columns) for command, what in COMMANDS if wanted in command.split()]
     return "\n\n".join(found) if found else None

@@ -91,7 +91,7 @@ _NEIGHBOURS: Final[dict[str, tuple[str, ...]]] = {
     "SET": ("PUT", "UPSERT"), "ADD": ("PUT",), "CREATE": ("PUT",), "STORE": ("PUT",), "REPLACE": ("UPSERT",),
     "MERGE": ("UPSERT",), "DEL": ("DELETE",), "REMOVE": ("DELETE",), "UNSET": ("DELETE",), "RM": ("DELETE",),
     "UNLINK": ("DELETE",), "READ": ("GET",), "FETCH": ("GET",), "MGET": ("GET",), "MSET": ("PUT", "UPSERT"),
-    "UNDO": ("RESTORE",), "INCR": ("UPSERT",),
+    "INCR": ("UPSERT",),
     "EXISTS": ("HAS",), "CONTAINS": ("HAS",), "LIST": ("SHOW",), "SCAN": ("SHOW",), "KEYS": ("SHOW",),
     "DBSIZE": ("COUNT",), "TABLES": ("NAMESPACES",), "DATABASES": ("NAMESPACES",), "SCHEMAS": ("NAMESPACES",),
     "BUCKETS": ("NAMESPACES",), "DATABASE": ("NAMESPACE",), "SCHEMA": ("NAMESPACE",), "BUCKET": ("NAMESPACE",),
@@ -106,6 +106,7 @@ _NEIGHBOURS: Final[dict[str, tuple[str, ...]]] = {
 
 _TASKS: Final = {
     "DIFF": "use SHOW DIFF FROM a TO b, or \\diff 30m in the shell",
+    "UNDO": "undo only works at the interactive prompt; elsewhere, use RESTORE REVISION n",
     "EDIT": "in the shell, use \\edit KEY",
     "PATCH": 'use UPDATE k (json_patch(value, {"a": 1}))',
 }

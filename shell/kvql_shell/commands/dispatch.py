@@ -1,8 +1,8 @@
 """Runs what is entered at a prompt: statements, and the commands of the shell itself.
 
-Commands begin with a backslash, as in psql, so that they never hide a statement. ``help``, ``exit`` and ``quit`` also
-work without one, because no statement begins with them. Only these commands start programs for the user. Files and
-pipes are read by the module ``script``, which knows no commands, so a statement in them can start nothing.
+Commands begin with a backslash, as in psql, so that they never hide a statement. ``help``, ``undo``, ``exit`` and
+``quit`` also work without one, because no statement begins with them. Only these commands start programs for the user.
+Files and pipes are read by the module ``script``, which knows no commands, so a statement in them can start nothing.
 """
 
 from __future__ import annotations
@@ -26,6 +26,7 @@ from kvql_shell.commands import entries, paths, programs
 from kvql_shell.commands.endings import Endings
 from kvql_shell.commands.repeat import repeat
 from kvql_shell.commands.session_log import LoggedStatement, LoggingRunner, SessionLog
+from kvql_shell.commands.undo_list import UndoList
 from kvql_shell.display.output import Output
 from kvql_shell.display.progress import Progress
 from kvql_shell.display.results import Results
@@ -82,6 +83,7 @@ class Shell:
         self.waiting: Waiting | None = None
         """Shows that a long statement is still running. After that, the user also sees its time."""
         self._log = SessionLog(session.client.namespace, self.parameters)
+        self._undo_list = UndoList(session)
         self._timing = False
         output.results = Results()
         self._entry = ""
@@ -107,6 +109,7 @@ class Shell:
             "\\format": self._format,
             "\\last": self._last,
             "\\save": self._save,
+            **dict.fromkeys(entries.UNDO, self._undo_last),
             "\\x": self._expanded,
             "\\timing": self._toggle_timing,
             "\\multiline": self._toggle_multi_line,
@@ -225,6 +228,7 @@ class Shell:
         )
         if isinstance(runner, LoggingRunner):
             runner.log = self._log
+            runner.undo_list = self._undo_list
         try:
             outcome = runner.run(text)
         except OSError as e:
@@ -306,11 +310,18 @@ class Shell:
         client = self.session.client
         self._log.observe(client.transaction_state)
         edit = Edit(client, output, self._drafts)
-        self.undo = edit.run(key) or self.undo
+        with self._undo_list.recording(None, f"\\edit {key}", len(self._log.committed)):
+            self.undo = edit.run(key) or self.undo
         if edit.change is not None:
             self._log.add(LoggedStatement.of(edit.change), client.transaction_state)
         if self.session.file is not None:
             self.session.file.report_changes(self.output)
+
+    def _undo_last(self, options: str) -> None:
+        from kvql_shell.commands.undo import undo_last
+
+        if undone := undo_last(self, self._undo_list.changes, options):
+            self._log.mark_undone(undone.log_position)
 
     def _include(self, name: str) -> None:
         path = _path(name)

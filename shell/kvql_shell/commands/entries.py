@@ -6,19 +6,24 @@ import re
 import shlex
 from collections.abc import Iterator
 from functools import lru_cache
+from itertools import pairwise
 from typing import Final, NamedTuple
 
+from kvql import parser
 from kvql_shell.commands import programs
 from kvql_shell.scripts.questions import is_ended
 
 WATCH: Final = "\\watch"
 VERTICAL: Final = frozenset({"\\gx", "\\G"})
 """The commands of psql and MySQL that show a single result with a block for each row."""
+UNDO: Final = ("undo", "\\undo")
 _BLANK: Final = re.compile(r"\s*")
 _COMMAND: Final = re.compile(
-    r"\\|(?:help|exit|quit|\?|\.(?:exit|quit|tables|schema|indexes))(?=;*(?:\s|\Z))", re.IGNORECASE
+    r"\\|(?:help|exit|quit|\?|\.(?:exit|quit|tables|schema|indexes))(?=;*(?:\s|\Z))|undo(?![^\s;])", re.IGNORECASE
 )
 """The beginning of a command. No statement begins like this."""
+_UNDO: Final = re.compile(r"\\?undo(?![^\s;])(?:'[^'\n]*'|[^;\n])*;*", re.IGNORECASE)
+"""Unlike the other commands, ``undo`` also ends at a ``;``."""
 
 
 class Part(NamedTuple):
@@ -37,7 +42,7 @@ def parts(entry: str) -> Iterator[Part]:
     """Yield the parts of an entry in their order. A command ends with its line."""
     at = _after_blanks(entry, 0)
     while at < len(entry):
-        statements, rest = ("", entry[at:]) if _COMMAND.match(entry, at) else programs.split(entry[at:])
+        statements, rest = ("", entry[at:]) if _COMMAND.match(entry, at) else _split(entry[at:])
         command = _first_command(rest)
         if statements and command and _stands_alone(statements, command):
             yield Part(at, statements, "")
@@ -53,6 +58,17 @@ def last_statements(entry: str) -> str:
     return entry[last.start :] if last.statements and not last.command else ""
 
 
+def _split(text: str) -> tuple[str, str]:
+    """Do the same as ``programs.split``, but also stop at an ``undo`` that follows a ``;``."""
+    statements, rest = programs.split(text)
+    if "undo" in statements.lower():
+        code = [token for token in parser.tokens(statements) if token.kind != "comment"]
+        for before, token in pairwise(code):
+            if before.kind == "punctuation" and text[before.start] == ";" and _UNDO.match(text, token.start):
+                return text[: token.start].rstrip(), text[token.start :]
+    return statements, rest
+
+
 def _after_blanks(text: str, at: int) -> int:
     found = _BLANK.match(text, at)
     assert found is not None
@@ -66,6 +82,8 @@ def _stands_alone(statements: str, command: str) -> bool:
 
 
 def _first_command(text: str) -> str:
+    if undo := _UNDO.match(text):
+        return undo[0]
     command, *lines = text.split("\n")
     for line in lines if command.startswith(programs.PIPE) else ():
         if _is_whole_program(command):

@@ -6,11 +6,13 @@ A statement is added when it succeeds, and removed again if its transaction or s
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
+from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Any, Final
 
 from kvql import ast, errors
 from kvql.printer import unparse
+from kvql_shell.commands.undo_list import UndoList, may_have_committed
 from kvql_shell.scripts import script
 
 if TYPE_CHECKING:
@@ -20,7 +22,7 @@ if TYPE_CHECKING:
     from kvql.span import Position
 
 _PARTLY_APPLIED: Final = "it failed, but may have made some of its changes"
-_INTERRUPTIONS: Final = (errors.CANCELLED, errors.CONNECTION_LOST, errors.DISK_FULL, errors.LIMIT)
+UNDONE: Final = "it was undone"
 
 
 @dataclass(frozen=True, slots=True)
@@ -98,6 +100,18 @@ class SessionLog:
         self.observe(state)
         self.add(replace(entry, problem=problem), state)
 
+    def mark_undone(self, start: int) -> None:
+        """Leave out the committed statements from this position on, except for those that only set up the session."""
+        undone = self.committed[start:]
+        del self.committed[start:]
+        for entry in undone:
+            if isinstance(entry.statement, ast.Let):
+                self.committed.append(entry.as_constant())
+            elif isinstance(entry.statement, ast.Use):
+                self.committed.append(entry)
+            elif not isinstance(entry.statement, ast.RestoreRevision):  # without it, its change counts again
+                self.committed.append(replace(entry, problem=UNDONE))
+
     def _find_savepoint(self, name: str) -> int | None:
         positions = [position for position, (known, _) in enumerate(self._savepoints) if known == name]
         return max(positions, default=None)
@@ -124,18 +138,39 @@ class SessionLog:
 
 
 class LoggingRunner(script.Runner):
-    """Runs an entry at the prompt, and adds its statements to ``log``. A file is logged as a single SOURCE."""
+    """Runs an entry at the prompt, and adds its statements to ``log`` and its changes to ``undo_list``. A file is
+    logged as a single SOURCE."""
 
     log: SessionLog
+    undo_list: UndoList
     _has_kept_file = False
     """Whether the user has declined to let the current EXPORT replace a file."""
 
     def run(self, text: script.Text, start: Position | None = None) -> script.Outcome:
         self.log.observe(self.client.transaction_state)
-        outcome = super().run(text, start)
-        if text.name is not None:
-            self._log_file(LoggedStatement.of(ast.SourceFile(ast.Literal(text.name))), done_before=0)
+        if text.name is None:
+            return super().run(text, start)
+        entry = LoggedStatement.of(ast.SourceFile(ast.Literal(text.name)))
+        with self._recording(entry):
+            outcome = super().run(text, start)
+        self._log_file(entry, done_before=0)
         return outcome
+
+    def _recording(self, entry: LoggedStatement) -> AbstractContextManager[None]:
+        return self.undo_list.recording(entry.statement, entry.text, len(self.log.committed))
+
+    def refusal(self, statement: ast.Statement) -> errors.Error | None:
+        self.undo_list.note_statement(statement)
+        return super().refusal(statement)
+
+    def answer(self, statement: ast.Statement | None, result: Result) -> None:
+        if self.text.name is None and result.committed and result.columns is None:
+            with self.waiting:
+                self.undo_list.look_up(result.committed)
+        try:
+            super().answer(statement, result)
+        finally:
+            self.undo_list.note_result(result)
 
     def execute(self, statement: ast.Statement, start: int, source: str) -> None:
         if isinstance(statement, ast.CreateUser | ast.AlterUser) and isinstance(statement.password, ast.Param):
@@ -149,9 +184,10 @@ class LoggingRunner(script.Runner):
         undo_before = self.undo
         self._has_kept_file = False
         try:
-            super().execute(statement, start, source)
+            with self._recording(entry):
+                super().execute(statement, start, source)
         except errors.Error as error:
-            if _may_have_committed(statement, error):
+            if may_have_committed(statement, error):
                 self.log.add_unrepeatable(entry, _PARTLY_APPLIED, self.client.transaction_state)
             raise
         if self.undo != undo_before:
@@ -175,13 +211,8 @@ class LoggingRunner(script.Runner):
             self.log.add_unrepeatable(entry, _PARTLY_APPLIED, self.client.transaction_state)
 
     def _copy(self, rows: Iterator[Parsed], flight: Flight | None = None) -> None:
-        super()._copy(rows, flight)
+        entry = LoggedStatement(ast.CopyStream("", is_from=True), "COPY … FROM stdin")
+        with self._recording(entry) if self.text.name is None else nullcontext():
+            super()._copy(rows, flight)
         if self.text.name is None:
-            entry = LoggedStatement(ast.CopyStream("", is_from=True), "COPY … FROM stdin")
             self.log.add_unrepeatable(entry, "its rows were not recorded", self.client.transaction_state)
-
-
-def _may_have_committed(statement: ast.Statement, error: errors.Error) -> bool:
-    if error.sqlstate == errors.OUTCOME_UNKNOWN or getattr(statement, "batch_size", None) is not None:
-        return True
-    return isinstance(statement, ast.Import) and error.sqlstate in _INTERRUPTIONS

@@ -107,6 +107,8 @@ class KvqlCompleter(Completer):
             for keyword in _matching(_in_full(wanted), prefix)
             if "value" not in wanted.notions or prefix or (keyword == "SET" and self._is_namespace(text, cursor))
         ]
+        if prefix and "undo".startswith(prefix.lower()) and not text[: wanted.replace_start].strip():
+            yield Completion("undo", start, display_meta="command")
         if "column" not in wanted.notions:
             yield from keywords
         metadata = (*METADATA, EVENT) if _HISTORY.search(text) else METADATA
