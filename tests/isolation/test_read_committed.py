@@ -77,7 +77,9 @@ def test_guards_alone_keep_the_data_right(tmp_path, monkeypatch):
 def test_a_parent_may_change_until_the_last_step_of_a_commit(monkeypatch, tmp_path, change, children):
     async def before_commit(block, call) -> None:
         await original(block, call)
-        other.execute(f"UPDATE p SET {change}")
+        with monkeypatch.context() as patch:
+            patch.setattr(call.work, "is_interruptible", True)  # as on a server, where other requests can run here
+            other.execute(f"UPDATE p SET {change}")
 
     original = ReadCommitted.before_commit
     monkeypatch.setattr(WriteTurn, "is_free", lambda *_, **__: True)

@@ -91,3 +91,17 @@ def without_collector() -> Iterator[None]:
     finally:
         if was_on:
             gc.enable()
+
+
+def give_back() -> None:
+    """Return unused memory to the operating system. This takes some milliseconds, and works only with glibc.
+
+    glibc keeps memory that Python no longer uses: 12 MB, for example, after reading a million pairs.
+    """
+    import ctypes
+
+    try:
+        trim = ctypes.CDLL(None).malloc_trim
+    except (AttributeError, OSError, TypeError):  # only glibc has malloc_trim, not musl, macOS or Windows
+        return
+    trim(0)

@@ -16,7 +16,7 @@ from kvql.values import Json
 from kvql_server.engines import peers
 from kvql_server.engines.base import Page, PartialEntry
 from kvql_server.request.context import Call
-from kvql_server.request.work import Work
+from kvql_server.request.work import SEARCH_COST, Work
 
 T = TypeVar("T")
 
@@ -29,8 +29,6 @@ _ROW_COST: Final = 100
 value is added to it."""
 _ASIDE_COST: Final = 20 * _PIECE_COST
 """The estimated cost above which a single row is computed in a thread, because it would block other requests."""
-SEARCH_COST: Final = 512
-"""The least ``extra`` cost of a function with a regular expression. It is high because it may search many times."""
 SEARCHED_BYTES: Final = 6000
 """The length of a row above which a thread does such searches. Their time can grow with the square of the length."""
 _FIRST: Final = 1 / 4

@@ -28,6 +28,8 @@ T = TypeVar("T")
 
 _DEFAULTS: Final = Settings()
 PIECE_ROWS: Final = 256
+SEARCH_COST: Final = 512
+"""The least ``extra`` cost of a function with a regular expression (see ``time_slices``). It may search many times."""
 SHORT_BYTES: Final = 1 << 20
 """A request that takes more memory at once is not short."""
 SPILLING_S: Final = 600.0

@@ -60,10 +60,18 @@ def test_the_return_from_the_past_expires_nothing():
         assert store["a"] == 1
 
 
-def test_a_folder_distrusts_the_jump(tmp_path):
+def test_a_folder_follows_a_short_jump_but_erases_nothing(tmp_path):
     with kvql.open(tmp_path) as store:
         store.set("a", 1, ttl=3600)
         with time_machine.travel(time.time() + 7200):
+            assert store.get("a") is None
+        assert store["a"] == 1
+
+
+def test_a_folder_distrusts_a_jump_of_more_than_three_days(tmp_path):
+    with kvql.open(tmp_path) as store:
+        store.set("a", 1, ttl=3600)
+        with time_machine.travel(time.time() + 4 * 86400):
             assert store["a"] == 1
 
 

@@ -13,14 +13,14 @@ from typing import TYPE_CHECKING, Any
 
 from msgspec.structs import replace
 
-from kvql_server.engines import base
+from kvql_server.engines import base, garbage
 from kvql_server.engines.disk import clock_file, manifest
 from kvql_server.engines.disk.files import Files, Reader, SparingFiles, cannot_open
 from kvql_server.engines.disk.folder import Folder
 from kvql_server.engines.disk.log import Log, SyncMode
 from kvql_server.engines.disk.os_files import OsFiles, OsReader, StoreFiles
 from kvql_server.engines.disk.program_lock import DIRTY, LATE, OPEN_S, OPENED, UNSURE, ProgramLock
-from kvql_server.engines.hashtable import heap, recovery
+from kvql_server.engines.hashtable import recovery
 from kvql_server.engines.hashtable.archive.space import give_way_to_opening
 from kvql_server.engines.hashtable.engine import HashTableEngine
 from kvql_server.engines.hashtable.follower import Follower
@@ -160,7 +160,7 @@ def join(files: Files, lock: ProgramLock, clock: Clock, sync: SyncMode = "always
         following = Following(load(files, lock, clock, sync, is_new=True), lock)
     else:
         # The first program recovers the store. It can read on a full disk, so history gives way only for a write.
-        with heap.without_collector():
+        with garbage.without_collector():
             wal = _recover(Follower(files, lock.folder, _program_store), lock, clock, sync, (room.remove_unneeded,))
         following = Following(Loaded(wal), lock)
         lock.words[OPENED] = wal.store.revision
@@ -226,7 +226,7 @@ def _open(
     except OSError as e:
         raise cannot_open(path, e) from None
     try:
-        with heap.without_collector():
+        with garbage.without_collector():
             return assemble(_recover(source, lock, clock or SystemClock(), sync, remedies))
     except OSError as e:
         lock.release()
@@ -264,5 +264,5 @@ def _recover_once(source: Follower, lock: Lock, clock: Clock, sync: SyncMode) ->
     recovery.remove_leftovers(source.files, [path for path in state.leftovers if path != segment.path])
     log = Log(segment, folder.manifest.epoch, state.crc, state.revision, sync, lock, store.watchers.durable)
     if monotonic() - begun_s > 0.05:  # a shorter recovery has not used much memory
-        heap.give_back()
+        garbage.give_back()
     return WriteAheadLog(folder, store, log, clock, state)

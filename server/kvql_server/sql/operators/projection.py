@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from typing import Any, Final, NamedTuple
 
 from kvql_server.request import time_slices
+from kvql_server.request.work import SEARCH_COST
 from kvql_server.sql.expressions import Item
 from kvql_server.sql.expressions.generated import row_cells
 from kvql_server.sql.expressions.library.operand_types import ANY_TYPE, NULL_TYPE
@@ -58,7 +59,7 @@ class Projection(Evaluator):
         is_long = any(may_be_long(item.type) for item in items)
         self.items = [Item(self.code, type=ANY_TYPE if is_long else NULL_TYPE)]
         self._is_quick = feed.is_direct and not time_slices.goes_aside(self._work, self.steps)
-        if self.extra >= time_slices.SEARCH_COST:  # even a short INSERT can search a long stored value
+        if self.extra >= SEARCH_COST:  # even a short INSERT can search a long stored value
             self._is_quick = False
             self._work.lengthen()
         if not context.is_prepared:  # a prepared statement needs only the code

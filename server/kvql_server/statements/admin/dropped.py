@@ -53,7 +53,6 @@ from kvql_server.sql.history import retention
 from kvql_server.statements.admin import purged_results
 from kvql_server.statements.admin.options import read_lag_notices
 from kvql_server.transaction import Transaction
-from kvql_server.transaction.sequence_jumps import delete_counter
 
 _LOG: Final = logging.getLogger("kvql.server")
 _REMOVED_MAX: Final = 256
@@ -330,6 +329,8 @@ async def _remove(
         if record.namespace.fields:
             transaction.delete(SYSTEM_NAMESPACE, ADDED_COLUMNS + storage)
         for sequence in record.sequences.values():
+            from kvql_server.transaction.sequence_jumps import delete_counter  # not needed at start-up
+
             delete_counter(transaction, sequence.counter)
         for layout in record.namespace.layouts:
             transaction.delete(SYSTEM_NAMESPACE, layout.marker)

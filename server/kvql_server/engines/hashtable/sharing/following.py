@@ -12,14 +12,14 @@ from typing import TYPE_CHECKING, Final
 from msgspec import Struct
 from msgspec.structs import replace
 
-from kvql_server.engines import base
+from kvql_server.engines import base, garbage
 from kvql_server.engines.disk import clock_file, manifest, record
 from kvql_server.engines.disk.files import SEE, File, Files, cannot_open
 from kvql_server.engines.disk.folder import Folder
 from kvql_server.engines.disk.log import Log, Segment, SyncMode
 from kvql_server.engines.disk.program_lock import CHAIN, END, LATE, OPENED, UNSURE, ProgramLock
 from kvql_server.engines.disk.published import Published, has_unpublished, pack, unpack
-from kvql_server.engines.hashtable import heap, recovery
+from kvql_server.engines.hashtable import recovery
 from kvql_server.engines.hashtable.commit_times import LEAD_KEY_BYTES, read_lead
 from kvql_server.engines.hashtable.follower import Gap
 from kvql_server.engines.hashtable.recovery import Recovered
@@ -256,7 +256,7 @@ def load(
     with closing(Published(files, lock, gives_layers=True, salvages=salvages_layer)) as published:
         if is_new:
             lock.admit()
-        with heap.without_collector():
+        with garbage.without_collector():
             state = _read(published, lock.folder, store, is_alone=is_alone)
         if not is_alone:
             state.revision = max(state.revision, lock.words[OPENED])
