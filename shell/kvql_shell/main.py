@@ -407,6 +407,8 @@ def _migrate(options: Arguments) -> int:
     access = _access(options, settings, output)
     if options.undo or options.baseline is not None or options.accept is not None:
         access.target.check_exists()
+    if options.status:
+        access = access.without_upgrade()
     is_dry = options.status or options.dry_run or options.preview
     with _session(access if is_dry else _for_person(access, output), options, output, is_dry=is_dry) as session:
         return migrate.Command(session.client, migrations, options, output).run()
@@ -419,7 +421,7 @@ def _ping(options: Arguments) -> int:
     _check_named(options.target, "TARGET")
     access = _access(options, config.load(os.environ), output)
     access.target.check_exists()
-    return tools.ping(access)
+    return tools.ping(access.without_upgrade())
 
 
 def _check_named(argument: str | None, name: str) -> None:

@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import contextlib
+import os
 import signal
 import sys
 import threading
 import warnings
 from collections.abc import Callable, Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING
 
 from kvql import ast
@@ -47,6 +48,15 @@ class Access:
     claims: Claims = NO_CLAIMS
     is_default_server: bool = False
     """Whether the user has given a login without a target. The shell then chooses the first namespace."""
+
+    def without_upgrade(self) -> Access:
+        """Return the access for a command that only reads, so that a folder of an older release keeps its format."""
+        from kvql.transport.local import pending_upgrade
+
+        parsed = self.target.parsed
+        if parsed.kind == "folder" and pending_upgrade(os.path.expanduser(parsed.place)) is not None:
+            return replace(self, read_only=True)
+        return self
 
     def connect(self) -> Client:
         """Open a connection. Ask for the password if a server needs one and none was given."""

@@ -62,6 +62,17 @@ def test_a_script_gets_a_notice_and_no_question(folder, shell, arguments):
 
 
 @pytest.mark.long
+@pytest.mark.parametrize("command", ["ping {old}", "migrate {scripts} {old} --status", "copy {old} {new} --all"])
+def test_a_command_that_only_reads_keeps_the_format(folder, shell, tmp_path, command):
+    scripts = tmp_path / "scripts"
+    scripts.mkdir()
+    (scripts / "001_first.kvql").write_text("PUT a 1;")
+    done = shell(*command.format(old=folder, new=tmp_path / "new", scripts=scripts).split())
+    assert done.returncode == 0, done.stderr
+    assert pending_upgrade(folder)[0] == 15
+
+
+@pytest.mark.long
 @pytest.mark.parametrize(("answer", "upgrades"), [("y", True), ("", False), ("what?\rn", False)])
 def test_the_prompt_asks_first(folder, terminal, answer, upgrades):
     screen = terminal(folder)
