@@ -28,8 +28,31 @@ SUBCOMMANDS: Final = {
     "ui": "open the web console for a store or a file",
     "lsp": "run the language server for an editor",
 }
+KEY_COMMANDS: Final = {
+    "get": ("KEY...", "print the value of each key"),
+    "put": ("KEY [VALUE]", "store a value under a new key"),
+    "upsert": ("KEY [VALUE]", "store a value, replacing any existing one"),
+    "delete": ("KEY...", "delete keys"),
+    "has": ("KEY...", "check whether all the keys exist"),
+    "keys": ("[PREFIX]", "list the keys that start with PREFIX"),
+}
+_KEY_COMMAND_LIST: Final = [
+    f"  kvql TARGET {f'{name} {operands}':<19} {what}" for name, (operands, what) in KEY_COMMANDS.items()
+]
+_OPERAND_COUNTS: Final = {"KEY...": range(1, sys.maxsize), "KEY [VALUE]": (1, 2), "[PREFIX]": (0, 1)}
+_FOREIGN_COMMANDS: Final = {
+    "set": "upsert",
+    "del": "delete",
+    "rm": "delete",
+    "exists": "has",
+    "ls": "keys",
+    "list": "keys",
+}
+"""The names that redis-cli, etcdctl and similar tools have for the key commands."""
 _EPILOG: Final = "\n".join(
     [
+        "key commands (for details, run kvql TARGET get --help):",
+        *_KEY_COMMAND_LIST,
         "subcommands (to open a folder with one of these names, use a path like ./run):",
         *(f"  kvql {name:<7} {what}" for name, what in SUBCOMMANDS.items()),
         "to access a store from other machines, run: kvql-server start --data FOLDER",
@@ -47,6 +70,16 @@ TARGET can also be a data file. You can then query it without modifying it:
 
 If you don't use -c or -f, kvql opens an interactive prompt, or runs the
 statements from standard input if that isn't a terminal."""
+_KEYS: Final = """\
+Read or write keys without writing a statement:
+
+{commands}
+
+Each argument is exactly one key or value. A value is stored unchanged as text,
+or as bytes if it isn't UTF-8. If you omit VALUE, it is read from standard input.
+Put -- before a key that starts with a dash, or a value that looks like an option.
+
+If a key is missing, get, has and delete exit with code 7."""
 _RUN: Final = """\
 Run a script of any size. Use - as FILE to read standard input.
 
@@ -105,6 +138,11 @@ class Arguments:
     files: list[str] = field(default_factory=list)
     texts: list[tuple[str, str]] = field(default_factory=list)
     """The texts to run: a pair ("-c", TEXT) or ("-f", FILE) for each such option, in the order of the command line."""
+    key_command: str = ""
+    """The name of a command such as ``get``, which the shell runs instead of any text."""
+    operands: list[str] = field(default_factory=list)
+    """The arguments of ``key_command``."""
+    ttl: str | None = None
     form: str | None = None
     no_header: bool = False
     escape_formulas: bool = False
@@ -167,6 +205,8 @@ def parse(words: Sequence[str]) -> Arguments:
     """Parse the command line. Raise ``Misuse`` if it is invalid, and ``SystemExit`` after --help and --version."""
     first = words[0] if words else ""
     if first not in SUBCOMMANDS or _means_folder(first, words):
+        if (options := _parse_key_command(words)) is not None:
+            return options
         options = _shell().read(words, Arguments())
         name = options.target
         # after an option, the name of a store is no misplaced subcommand: kvql --read-only copy
@@ -176,6 +216,36 @@ def parse(words: Sequence[str]) -> Arguments:
             )
         return options
     return _PARSERS[first]().read(words[1:], Arguments(first))
+
+
+def _parse_key_command(words: Sequence[str]) -> Arguments | None:
+    """Parse a command line such as ``./shop get apples``. Return None if it has no key command."""
+    if KEY_COMMANDS.keys().isdisjoint(map(str.lower, words)):
+        return None
+    parser = _key_commands()
+    end = words.index("--") if "--" in words else len(words)
+    options, unknown = parser.parse_known_args(list(words[:end]), Arguments())
+    rest = [*unknown, *words[end + 1 :]]
+    if not rest or (unknown and unknown[0].startswith("-")):
+        return None
+    if rest[0].lower() not in KEY_COMMANDS or os.path.exists(rest[0]) or options.create:
+        options.target = rest.pop(0)  # ``kvql keys`` still opens a folder with that name
+    if not rest or rest[0].lower() not in KEY_COMMANDS:
+        return None
+    options.key_command = name = rest[0].lower()
+    options.operands = rest[1:]
+    synopsis = KEY_COMMANDS[name][0]
+    # Only a value may start with a dash, as in -5. A mistyped option must never be stored.
+    value_at = (2 if options.target is None else 3) if synopsis == "KEY [VALUE]" else None
+    for at, word in enumerate(unknown):
+        if re.fullmatch(r"--[a-z][\w-]*(=.*)?" if at == value_at else r"--?[A-Za-z].*", word):
+            parser.error(f"unknown option {word}; if it is a key or a value, put -- before it")
+    if len(options.operands) not in _OPERAND_COUNTS[synopsis]:
+        advice = "; put quotes around an argument that contains spaces" if options.operands else ""
+        raise Misuse(f"usage: kvql TARGET {name} {synopsis}{advice}")
+    if options.ttl is not None and value_at is None:
+        raise Misuse("--ttl only applies to put and upsert")
+    return options
 
 
 def _means_folder(name: str, words: Sequence[str]) -> bool:
@@ -200,9 +270,10 @@ def format_named(name: str) -> Format:
 
 
 class _Parser(argparse.ArgumentParser):
-    def __init__(self, name: str, description: str, epilog: str = "") -> None:
+    def __init__(self, name: str, description: str, epilog: str = "", *, add_help: bool = True) -> None:
         super().__init__(
             name,
+            add_help=add_help,
             description=description,
             epilog=epilog + exits.HELP,
             formatter_class=argparse.RawDescriptionHelpFormatter,
@@ -223,6 +294,12 @@ class _Parser(argparse.ArgumentParser):
             raise Misuse(f"{message}; put --set before each parameter")
         if self.prog == "kvql" and re.fullmatch(r"[^-].*\.(kvql|sql)", surplus[0]):
             raise Misuse(f"{message}; for a script, use kvql TARGET -f FILE, kvql check FILE or kvql fmt FILE")
+        if self.prog == "kvql" and surplus[0] in KEY_COMMANDS:
+            raise Misuse(f"{surplus[0]} doesn't support all of these options; try: kvql TARGET {surplus[0]} --help")
+        if self.prog == "kvql" and (meant := _FOREIGN_COMMANDS.get(surplus[0].lower())):
+            raise Misuse(f"{message}; did you mean kvql TARGET {meant} {KEY_COMMANDS[meant][0]}?")
+        if self.prog == "kvql" and not surplus[0].startswith("-") and (len(surplus) > 1 or " " in surplus[0]):
+            message += "; to run a statement, put it in quotes after -c"
         self.error(message)
 
 
@@ -230,8 +307,8 @@ class _Completion(argparse.Action):
     """Print the command that makes bash complete the words of this program. They come from the lists of options."""
 
     def __call__(self, parser: argparse.ArgumentParser, namespace: Any, values: Any, option: str | None = None) -> None:
-        usages = "".join(make().format_usage() for make in (_shell, *_PARSERS.values()))
-        words = sorted({*SUBCOMMANDS, *Format, *re.findall(r"--[a-z-]+", usages)})
+        usages = "".join(make().format_usage() for make in (_shell, _key_commands, *_PARSERS.values()))
+        words = sorted({*SUBCOMMANDS, *KEY_COMMANDS, *Format, *re.findall(r"--[a-z-]+", usages)})
         sys.stdout.write(f"complete -o default -W '{' '.join(words)}' kvql\n")
         parser.exit()
 
@@ -332,6 +409,21 @@ def _shell() -> _Parser:
     _connection(parser)
     parser.add_argument("--completion", action=_Completion, nargs=0, help="print the Bash completion command")
     parser.add_argument("--version", action="version", version=f"kvql {kvql.__version__}", help="show the version")
+    return parser
+
+
+def _key_commands() -> _Parser:
+    """Return a parser that only has long options, so that it leaves values such as ``-hello`` alone."""
+    parser = _Parser("kvql TARGET COMMAND", _KEYS.format(commands="\n".join(_KEY_COMMAND_LIST)), add_help=False)
+    add = parser.add_argument
+    add("--help", action="help", help="show this help message and exit")
+    add("--ttl", metavar="DURATION", help="with put or upsert, make the pair expire after a time such as 60s")
+    add("--format", dest="form", choices=[str(f) for f in Format], metavar="NAME", help="print rows in this format")
+    add("--no-header", action="store_true", help="omit the column names (table, csv, tsv)")
+    add("--read-only", action="store_true", help="open the store without modifying any files")
+    _own_store(parser)
+    _origin(parser)
+    _connection(parser)
     return parser
 
 

@@ -15,6 +15,8 @@ SYNTAX: Final = 4
 CONFLICT: Final = 5
 DIFFERENT: Final = 6
 """The exit code of ``kvql copy --exit-code`` for a difference. No error has it."""
+MISSING: Final = 7
+"""The exit code of ``kvql TARGET get``, ``has`` and ``delete`` for a missing key."""
 INTERRUPTED: Final = 130
 PIPE_CLOSED: Final = 141
 """The exit code if the program that reads the output has closed the pipe.

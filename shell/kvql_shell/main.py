@@ -91,6 +91,8 @@ def _open_missing_streams() -> None:
 
 def _shell(options: Arguments) -> int:
     settings = config.load(os.environ)
+    if options.key_command:
+        return _key_command(options, settings)
     output = _output(options, settings, settings.pager)
     from kvql_shell.scripts import script, sources
 
@@ -131,6 +133,30 @@ def _shell(options: Arguments) -> int:
         if session.file is not None and not options.preview:
             session.file.report_changes(output)
         return runner.end()
+
+
+def _key_command(options: Arguments, settings: Config) -> int:
+    from kvql_shell import key_commands
+
+    _check_named(options.target, "TARGET")
+    if not config.target(options.target, os.environ, settings).named:
+        raise Misuse(f"no target given; usage: kvql TARGET {options.key_command} …")
+    output = _output(options, settings)
+    file = _data_file(options, settings)
+    is_write = options.key_command in ("put", "upsert")
+    if file is not None and (is_write or options.key_command == "delete"):
+        raise Misuse(f"{file} is a data file, which kvql {options.key_command} cannot modify")
+    access = _access(options if file is None else replace(options, target=config.MEMORY), settings, output)
+    if not (is_write or options.create):
+        access.target.check_exists()  # a mistyped path must not look like a missing key
+    # Read standard input before opening the store, which the command that feeds the pipe may need.
+    statement = key_commands.statement_of(options, output)
+    with _session(access, options, output) as session:
+        if file is not None:
+            from kvql_shell.scripts.data_file import Opened
+
+            session.file = Opened(file, session.client, output, is_script=True)
+        return key_commands.run(session.client, statement, options, output)
 
 
 def _ask_before_upgrade(access: Access, output: Output) -> Access:

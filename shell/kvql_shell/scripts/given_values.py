@@ -14,7 +14,7 @@ from kvql_shell.arguments import Arguments
 from kvql_shell.exits import Misuse
 from kvql_shell.scripts.sources import STANDARD_INPUT
 
-_FILE_BYTES_MAX: Final = 64 << 20
+FILE_BYTES_MAX: Final = 64 << 20
 """More than any value can have. A file such as ``/dev/zero`` never ends."""
 
 
@@ -88,8 +88,8 @@ class _Files:
             raise ValueError("standard input can be read only once; use a file, or pass the statements with -c")
         self._is_input_taken |= is_input
         with nullcontext(sys.stdin.buffer) if is_input else open(os.path.expanduser(name), "rb") as file:
-            content = file.read(_FILE_BYTES_MAX + 1)
-        if len(content) > _FILE_BYTES_MAX:
+            content = file.read(FILE_BYTES_MAX + 1)
+        if len(content) > FILE_BYTES_MAX:
             raise ValueError(f"{name} is too large for a value; to load its rows, use IMPORT")
         return content
 

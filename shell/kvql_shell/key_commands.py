@@ -1,0 +1,141 @@
+"""Run one operation on keys from the command line, such as ``kvql ./shop get apples``.
+
+Each argument becomes a constant in a syntax tree, so it needs no quotes and is never parsed as part of a statement.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import sys
+from collections.abc import Iterable, Iterator
+from contextlib import suppress
+from typing import TYPE_CHECKING
+
+from kvql import ast, errors
+from kvql.errors import Error
+from kvql.result import Notice, Result, ResultColumn
+from kvql.values.intervals import parse_interval
+from kvql_shell import exits
+from kvql_shell.exits import Misuse
+from kvql_shell.render import Format, Row
+from kvql_shell.scripts.given_values import FILE_BYTES_MAX
+
+if TYPE_CHECKING:
+    from kvql.client import Client
+    from kvql_shell.arguments import Arguments
+    from kvql_shell.display.output import Output
+
+
+def statement_of(options: Arguments, output: Output) -> ast.Statement:
+    """Build the statement for a command. Read standard input if ``put`` or ``upsert`` has no value."""
+    operands = options.operands
+    if options.key_command == "keys":
+        prefix = _key(operands[0]) if operands else ""
+        pattern = re.sub(r"[%_\\]", r"\\\g<0>", prefix) + "%"
+        return ast.ShowKeys(pattern=ast.Literal(pattern))
+    if options.key_command in ("put", "upsert"):
+        pair = ast.Pair(ast.Literal(_key(operands[0])), ast.Literal(_value(operands[1:], output)))
+        write = ast.Put if options.key_command == "put" else ast.Upsert
+        return write((pair,), ttl=None if options.ttl is None else _ttl(options.ttl))
+    keys = tuple(ast.Literal(_key(word)) for word in operands)
+    if options.key_command == "delete":
+        return ast.DeleteKeys(keys)
+    return ast.Get(keys) if options.key_command == "get" else ast.Has(keys)
+
+
+def _key(word: str) -> str:
+    try:
+        return os.fsencode(word).decode()
+    except UnicodeDecodeError:
+        raise Misuse("a key must be valid UTF-8") from None
+
+
+def _value(words: list[str], output: Output) -> str | bytes:
+    content = os.fsencode(words[0]) if words else _standard_input(output)
+    if words and (words[0] == "-" or (words[0].startswith("@") and os.path.isfile(words[0][1:]))):
+        # Consul would read standard input or the file
+        hint = "to store the contents of a file, omit the value and redirect standard input: < FILE"
+        output.notice(Notice(f"the value is the string {words[0]!r} itself", hint))
+    with suppress(UnicodeDecodeError):
+        return content.decode()
+    return content
+
+
+def _standard_input(output: Output) -> bytes:
+    if sys.stdin.isatty():
+        output.info("reading the value from standard input; press Ctrl-D to finish, or Ctrl-C to cancel")
+    content = sys.stdin.buffer.read(FILE_BYTES_MAX + 1)
+    if not content:  # the command before the pipe has probably failed
+        raise Misuse("no value was given, and standard input is empty; to store an empty string, pass '' as the value")
+    if len(content) > FILE_BYTES_MAX:
+        raise Misuse("standard input is too large for a value; to load its rows, use IMPORT")
+    return content
+
+
+def _ttl(text: str) -> ast.Literal:
+    try:
+        return ast.Literal(parse_interval(text))
+    except Error:
+        raise Misuse(f"--ttl {text!r} is not a duration, such as 60s, 15m or 7d") from None
+
+
+def run(client: Client, statement: ast.Statement, options: Arguments, output: Output) -> int:
+    """Run the statement of a command, print its result, and return the exit code."""
+    if options.form is None:
+        output.form = Format.RAW
+    if (of_target := output.file_notices.of_target) is not None:
+        for notice in of_target(statement):
+            output.notice(notice)
+    client.tells_expiry = output.needs_expiry(statement)
+    try:
+        result = client.run(statement)
+    except Error as e:
+        return _report(e, output)
+    code = exits.FINE
+    if isinstance(statement, ast.Has):
+        result.rows = list(result.rows)
+        code = exits.FINE if all(row[1] for row in result.rows) else exits.MISSING
+    elif isinstance(statement, ast.ShowKeys) and options.operands:
+        result.rows = _warn_about_pattern(result.rows, options.operands[0], output)
+    if options.form is None:
+        _simplify(statement, result, output)
+    output.result(statement, result)
+    return code
+
+
+def _report(error: Error, output: Output) -> int:
+    """Print an error with a hint that suits the command line, and return its exit code."""
+    is_missing = error.sqlstate == errors.NO_SUCH_KEY
+    if is_missing:
+        error.hint = None
+    elif error.reason == errors.Reason.KEY_EXISTS:
+        error.hint = "to replace the value, use upsert instead of put"
+    output.error(error)
+    return exits.MISSING if is_missing else exits.code(error)
+
+
+def _warn_about_pattern(rows: Iterable[Row], prefix: str, output: Output) -> Iterator[Row]:
+    """Yield the keys. If there are none, point out a prefix that was probably meant as a pattern."""
+    is_empty = True
+    for row in rows:
+        is_empty = False
+        yield row
+    if is_empty and not set(prefix).isdisjoint("*%?"):
+        hint = "keys takes a prefix, not a pattern; omit the wildcard, or use -c \"SHOW KEYS LIKE '…'\""
+        output.notice(Notice(f"no key starts with {prefix!r}", hint))
+
+
+def _simplify(statement: ast.Statement, result: Result, output: Output) -> None:
+    """Prepare a result for the default output, in which only ``get`` and ``keys`` print anything in a script."""
+    is_terminal = output.out.isatty()
+    if isinstance(statement, ast.Get):
+        # The raw format adds a newline. If the value already ends with one, a stored file must come back unchanged.
+        result.rows = [(key, value.removesuffix("\n") if type(value) is str else value) for key, value in result.rows]
+    elif isinstance(statement, ast.Has) and is_terminal:
+        result.columns = (ResultColumn("exists"),)
+        result.rows = [row[1:] for row in result.rows]
+    elif is_terminal and not isinstance(statement, ast.ShowKeys):
+        output.form = Format.TABLE
+    elif not isinstance(statement, ast.ShowKeys):
+        result.columns = None

@@ -1,0 +1,135 @@
+"""``kvql TARGET get KEY`` and its siblings treat each argument as data, and tell a missing key from a failure."""
+
+from __future__ import annotations
+
+import os
+import sys
+from pathlib import Path
+
+import pytest
+from kvql_shell.arguments import parse
+from kvql_shell.exits import Misuse
+
+import kvql as library
+from tests import preloaded
+from tests.shell.conftest import Kvql, environment
+
+
+def stored(folder: Path) -> dict[str, object]:
+    with library.connect(folder / "s", autocommit=True) as con:
+        return dict(con.execute("SHOW DATA").fetchall())
+
+
+@pytest.mark.parametrize(
+    ("line", "target", "operands"),
+    [
+        ("./s get a", "./s", ["a"]),
+        ("./s GET a b", "./s", ["a", "b"]),
+        ("--read-only ./s get --format json keys", "./s", ["keys"]),
+        ("./s put k -5 --ttl 1h", "./s", ["k", "-5"]),
+        ("./s put k -help", "./s", ["k", "-help"]),
+        ("./s put -- -k --create", "./s", ["-k", "--create"]),
+        ("./s put k -- --", "./s", ["k", "--"]),
+        ("get keys", None, ["keys"]),
+    ],
+)
+def test_operands(line: str, target: str | None, operands: list[str], tmp_path: Path, monkeypatch) -> None:
+    monkeypatch.chdir(tmp_path)
+    options = parse(line.split())
+    assert (options.target, options.operands) == (target, operands)
+
+
+@pytest.mark.parametrize(
+    ("line", "target"),
+    [
+        ("keys", "keys"),
+        ("keys -c COUNT", "keys"),
+        ("--read-only keys", "keys"),
+        ("get --create", "get"),
+        ("-c keys ./s", "./s"),
+        ("./s -f get", "./s"),
+        ("./s --comment put", "./s"),
+        ("./s --set-file keys", "./s"),
+        ("ping get", "get"),
+        ("run get keys", "keys"),
+    ],
+)
+def test_released_command_lines_keep_their_meaning(line: str, target: str, tmp_path: Path, monkeypatch) -> None:
+    monkeypatch.chdir(tmp_path)
+    (tmp_path / "keys").mkdir()
+    options = parse(line.split())
+    assert (options.target, options.key_command) == (target, "")
+
+
+@pytest.mark.parametrize(
+    ("line", "advice"),
+    [
+        ("./s get", "usage: kvql TARGET get KEY"),
+        ("./s put k two words", "put quotes around"),
+        ("./s put k --craete", "unknown option --craete"),
+        ("./s put -x k", "unknown option -x"),
+        ("./s get k -c COUNT", "unknown option -c"),
+        ("./s get k --ttl 1s", "only applies to put and upsert"),
+        ("--preview ./s put k v", "put doesn't support all of these options"),
+        ("./s set k v", "did you mean kvql TARGET upsert KEY"),
+        ("./s select 1", "put it in quotes after -c"),
+    ],
+)
+def test_mistakes(line: str, advice: str) -> None:
+    with pytest.raises(Misuse, match=advice):
+        parse(line.split())
+
+
+def test_arguments_are_stored_unchanged(kvql: Kvql, tmp_path: Path) -> None:
+    pairs = {"a; DELETE b": "it's -- :x", ":k": "007", "n": "5", "doc": '{"a":  1}', "empty": ""}
+    kvql("./s", "-c", "CREATE NAMESPACE main WITH (keys = 'text')")
+    for key, value in pairs.items():
+        done = kvql("./s", "put", key, value)
+        assert (done.returncode, done.stdout, done.stderr) == (0, "", "")
+    assert stored(tmp_path) == pairs
+    assert kvql("./s", "get", *pairs).stdout == "".join(value + "\n" for value in pairs.values())
+
+
+@pytest.mark.parametrize("content", [b"one\r\ntwo\n\n", b"\xef\xbb\xbfa\0b\n", b"\x89PNG\xff\n"])
+def test_a_file_comes_back_unchanged(kvql: Kvql, tmp_path: Path, content: bytes) -> None:
+    assert kvql("./s", "upsert", "k", input=content).returncode == 0
+    assert stored(tmp_path) == {"k": content if b"\xff" in content else content.decode()}
+    command = [sys.executable, "-m", "kvql_shell.main", "./s", "get", "k"]
+    assert (
+        preloaded.run(command, input=b"", capture_output=True, cwd=tmp_path, env=environment(tmp_path)).stdout
+        == content
+    )
+
+
+@pytest.mark.long
+def test_exit_codes(kvql: Kvql, tmp_path: Path) -> None:
+    assert kvql("./s", "get", "a").returncode == 2
+    assert kvql("./s", "put", "a").returncode == 1
+    assert not (tmp_path / "s").exists()
+    assert kvql("./s", "put", "a", os.fsdecode(b"\xff"), "--ttl", "1h").returncode == 0
+    again = kvql("./s", "put", "a", "2")
+    assert again.returncode == 3 and "use upsert" in again.stderr
+    for line, code in [("get b", 7), ("has b", 7), ("has a b", 7), ("has a", 0), ("delete a b", 7), ("keys b", 0)]:
+        done = kvql("./s", *line.split())
+        assert (done.returncode, done.stdout) == (code, ""), line
+    assert kvql("./s", "-c", "GET b").returncode == 3
+    assert kvql("./s", "--no-header", "-c", "SELECT key.type, key.ttl > 59m").stdout == "BYTES\ttrue\n"
+    assert kvql("delete", "a", env={"KVQL_URL": "./s"}).returncode == 0
+    assert stored(tmp_path) == {}
+    for line in (["put", "a", "1"], ["", "put", "a", "1"]):
+        assert kvql(*line).returncode == 1
+
+
+def test_a_prefix_has_no_wildcards(kvql: Kvql) -> None:
+    kvql("./s", "-c", r"PUT 'a_1' 1, ab1 1, 'a%' 1, 'a\b' 1")
+    assert kvql("./s", "keys").stdout.split() == ["a%", "a\\b", "a_1", "ab1"]
+    for prefix, key in (("a_", "a_1"), ("a%", "a%"), ("a\\", "a\\b")):
+        done = kvql("./s", "keys", prefix)
+        assert (done.stdout, done.stderr) == (key + "\n", "")
+    assert "not a pattern" in kvql("./s", "keys", "a*").stderr
+
+
+def test_a_data_file_can_only_be_read(kvql: Kvql, tmp_path: Path) -> None:
+    (tmp_path / "a.json").write_text('[{"key": "port", "value": 80}]')
+    assert kvql("a.json", "get", "port").stdout == "80\n"
+    assert kvql("a.json", "upsert", "port", "81").returncode == 1
