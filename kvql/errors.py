@@ -138,6 +138,8 @@ class Reason:
     """AS OF refers to a time before the namespace was created."""
     NO_DECLARED_FIELDS: Final = "no_declared_fields"
     """The statement needs a table, but names a namespace without columns."""
+    PARTIAL_CALL: Final = "partial_call"
+    """An undo covers only some commits of a bulk call. The hint is the statement that undoes the whole call."""
     REPORT_INCOMPLETE: Final = "report_incomplete"
     """An undo ran out of time while it looked for the commits that read a wrong value."""
     REVIEW_NEEDED: Final = "review_needed"

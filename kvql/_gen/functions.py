@@ -381,6 +381,7 @@ FUNCTIONS: tuple[tuple[str, str, int, int | None, bool], ...] = (
     ('row_to_json', 'scalar', 1, 2, False),
     ('rpad', 'scalar', 2, 3, False),
     ('rtrim', 'scalar', 1, 2, False),
+    ('same_call', 'scalar', 1, 1, False),
     ('scale', 'scalar', 1, 1, False),
     ('second', 'scalar', 1, 1, False),
     ('set_config', 'scalar', 3, 3, False),

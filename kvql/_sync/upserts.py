@@ -14,6 +14,7 @@ from kvql.client.sync import Client
 from kvql.compiler.bulk import compiled_pairs
 from kvql.errors import Error
 from kvql.files.splitting import Parts
+from kvql.protocol.origin import new_call_id
 from kvql.values import from_python
 from kvql.values.json_text import length_of
 
@@ -50,6 +51,7 @@ class _Upserts:
         self._values: list[Any] = []
         """The converted values by their positions. Those of earlier batches are None."""
         self._failures = Tally()
+        self._call_id = 0
 
     def write(self) -> None:
         """Store all pairs that can be stored. Then raise the first error; its ``statement`` is the pair's position."""
@@ -88,11 +90,18 @@ class _Upserts:
             else:
                 parts.note(part, self._together(part))
 
+    def _call_id_for(self, part: range) -> int:
+        """Return the ID that links the commits of this call, or 0 if one commit with ``part`` has all the pairs."""
+        if len(part) < len(self._rows):
+            self._call_id = self._call_id or new_call_id()
+        return self._call_id
+
     def _together(self, part: range) -> Error | None:
         keys = [key for key, _ in self._rows[part.start : part.stop]]
         model = ast.Upsert((), ttl=None if self._ttl is None else ast.Literal(self._ttl))
         try:
-            self._client.run(compiled_pairs(model, keys, self._values[part.start : part.stop]))
+            with self._client._in_call(self._call_id_for(part)):
+                self._client.run(compiled_pairs(model, keys, self._values[part.start : part.stop]))
         except Error as e:
             if e.sqlstate.startswith(_OF_PAIRS):
                 return e
@@ -103,7 +112,9 @@ class _Upserts:
 
     def _each(self, part: range) -> int:
         text, rows = _singly(self._rows[part.start : part.stop], self._ttl)
-        tally = self._client.run_rows(self._client.parse_one(text), rows, carry_on=True, timeout=None, source=text)
+        statement = self._client.parse_one(text)
+        with self._client._in_call(self._call_id_for(part)):
+            tally = self._client.run_rows(statement, rows, carry_on=True, timeout=None, source=text)
         if tally.error is not None:
             self._failures.blame(tally.error, part.start + (tally.error.statement or 0))
             self._failures.failed += tally.failed - 1

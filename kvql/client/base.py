@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
-from contextlib import AbstractContextManager, nullcontext
+from contextlib import AbstractContextManager, contextmanager, nullcontext
 from functools import partial
 from typing import TYPE_CHECKING, Any, cast
 
@@ -117,6 +117,16 @@ class BaseClient:
     def shielded(self) -> AbstractContextManager[object]:
         """Return a ``with`` block that a signal handler can't break up. For asyncio, it does nothing."""
         return self._shield or nullcontext()
+
+    @contextmanager
+    def _in_call(self, call_id: int) -> Iterator[None]:
+        """Record the commits of the block as parts of one bulk call. Get the ID from ``new_call_id``, or pass 0."""
+        outer = self._lane.call_id
+        self._lane.call_id = outer or call_id
+        try:
+            yield
+        finally:
+            self._lane.call_id = outer
 
     def finish_load(self) -> None:
         """Tell a store in this process that a call with many writes has ended."""
@@ -249,6 +259,7 @@ class BaseClient:
             or lane.transaction == "failed"
             or lane.tells_expiry
             or lane.exports
+            or lane.call_id
             or lane.dialect is not KVQL
         ):
             return None
@@ -300,7 +311,7 @@ class BaseClient:
         lane = self._lane
         template = self._texts.template(statement, source)
         statements: PreparedStatements | None = getattr(self._transport, "prepared", None)
-        if template is None or statements is None or lane.exports or lane.dialect is not KVQL:
+        if template is None or statements is None or lane.exports or lane.call_id or lane.dialect is not KVQL:
             return None
         key = lane.statement_key(template)
         prepared = statements.find(key)

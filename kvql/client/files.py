@@ -20,6 +20,7 @@ from kvql.errors import Error
 from kvql.files import statements
 from kvql.files.host import Folder, Host, Session
 from kvql.language.dialects import KVQL
+from kvql.protocol.origin import new_call_id
 from kvql.result import Result
 
 if TYPE_CHECKING:
@@ -83,7 +84,8 @@ class Call:
     def run(self, client: Client, is_cancelled: Callable[[], bool]) -> Result:
         host, self._is_local = self._host(client, is_cancelled), client.is_local
         if transfers(self._statement):
-            result = self._transfer(host)
+            with client._in_call(new_call_id()):
+                result = self._transfer(host)
             client.finish_load()
             return result
         with ExitStack() as closing:
@@ -141,6 +143,7 @@ class _Bridge(Session):
         self.namespace, self.tells_expiry, self.exports = client.namespace, False, False
         self.declared_types = client.declared_types
         self.dialect = client.dialect
+        self._call_id = new_call_id()
 
     @property
     def transaction_state(self) -> TransactionState:
@@ -166,7 +169,8 @@ class _Bridge(Session):
         client.namespace, client.tells_expiry, client.exports = self.namespace, self.tells_expiry, self.exports
         client.dialect = self.dialect
         try:
-            result = self._wait(client.run(statement, parameters, timeout, source))
+            with client._in_call(self._call_id):
+                result = self._wait(client.run(statement, parameters, timeout, source))
         finally:
             client.namespace, client.tells_expiry, client.exports = before, False, False
             client.dialect = KVQL

@@ -42,6 +42,7 @@ class Lane:
     """
 
     __slots__ = (
+        "call_id",
         "claims",
         "dialect",
         "exports",
@@ -74,6 +75,8 @@ class Lane:
         self.reads_committed = False
         self.dialect = KVQL
         self.claims = NO_CLAIMS
+        self.call_id = 0
+        """The ID of the bulk call that is running, or 0."""
 
     def prepare(self, request: pb.Request, timeout: float | None = None) -> None:
         """Set the lane, namespace and timeout of ``request``.
@@ -96,6 +99,8 @@ class Lane:
         request.namespace = self.namespace
         if self.claims is not NO_CLAIMS:
             self.claims.put_into(request)
+        if self.call_id:
+            request.call_id = self.call_id
         if self.tells_expiry:
             request.tell_expiry = True
         if self.dialect is not KVQL:

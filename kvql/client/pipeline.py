@@ -32,6 +32,7 @@ from kvql.compiler import compile_statement
 from kvql.compiler.bulk import RowRuns, Run
 from kvql.errors import Error
 from kvql.protocol.commands import may_be_grouped
+from kvql.protocol.origin import new_call_id
 from kvql.result import Result
 from kvql.transport import Exchange, Refused, Transport, cancelled
 from kvql.v1 import kvql_pb2 as pb
@@ -76,6 +77,8 @@ class Pipeline:
         """The last messages in flight, if they are writes that will be submitted together."""
         self._statements = 0
         self._stopped = False
+        self._call_id = 0
+        """Links the commits of an ``executemany``. The lane doesn't hold it, because a generator may use the lane."""
         self._run = Run(ERRORS_MAX) if carry_on else Run()
         self._parts: list[str | Stretch | None] = []
         """The texts of the writes that will be sent in the next request."""
@@ -193,6 +196,8 @@ class Pipeline:
         exception, this is raised after the rows before it have been executed.
         """
         tally = Tally()
+        if self._lane.transaction == "none" and not (isinstance(rows, Sized) and len(rows) == 1):
+            self._call_id = new_call_id()
         if not isinstance(rows, Sized):
             self._submit_group = None  # a generator may take long, or read what the rows before have written
         try:
@@ -250,6 +255,8 @@ class Pipeline:
         )
 
     def _send(self, message: Message, request: pb.Request, *, own_stream: bool = False) -> None:
+        if self._call_id:
+            request.call_id = self._call_id
         self._lane.prepare(request, self._timeout)
         if not self._carry_on:
             request.on_error = pb.ON_ERROR_STOP

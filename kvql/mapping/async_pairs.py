@@ -596,8 +596,8 @@ class AsyncPairs(ABC, OfTypes[V, K]):
         """Undo a whole commit, including its changes to other namespaces. Return the number of pairs restored.
 
         To undo every commit that matches a condition, pass ``where`` instead of a revision, as in
-        ``undo(where="session = ?", parameters=[session])``. The condition uses the columns of SHOW HISTORY. It is SQL,
-        so pass untrusted input in ``parameters``.
+        ``undo(where="same_call(?)", parameters=[revision])``, which undoes all the commits of one ``update()``. The
+        condition uses the columns of SHOW HISTORY. It is SQL, so pass untrusted input in ``parameters``.
 
         The undo is itself a new commit. If a value has changed again since then, an error is raised (55000) unless you
         pass ``on_conflict``. This accepts the same rules as RESTORE REVISION: ``"keep later"``, ``"merge"``,

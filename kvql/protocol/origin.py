@@ -52,5 +52,10 @@ def first_claims(application: str | None, comment: str | None, default: str = ""
     return Claims(os.environ.get("KVQL_APPLICATION_NAME") or default).changed(application, comment)
 
 
+def new_call_id() -> int:
+    """Return a value for ``Request.call_id``, which links the commits of one bulk call. It is never 0."""
+    return int.from_bytes(os.urandom(8)) or 1
+
+
 def _encoded(text: str) -> bytes:
     return text.replace("\0", "?").encode(errors="replace")

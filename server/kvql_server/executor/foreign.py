@@ -38,6 +38,7 @@ _REQUEST: Final = {
     "exact_values",
     "application",
     "session_comment",
+    "call_id",
     "has_parameters",
     "has_built_json",
 }

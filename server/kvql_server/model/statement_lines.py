@@ -72,6 +72,8 @@ BY_KEY: Final = "/"
 """A whole word: the WHERE of the write on this line tests the key, so it may have searched only some rows."""
 IN_TRANSACTION: Final = "["
 """A whole word: the commit was a transaction. It is left out if the client's reads show that already."""
+CALL: Final = "("
+"""The commit belongs to a bulk call (``timeline.calls``). The word has the call's ID and an earlier revision."""
 # whole words, with paths of ``sql.history.reads``, for writes that have no plan
 OWN_KEYS: Final = READS_OWN + "x"
 """The write depends on whether the keys existed that its commit has written."""
@@ -82,6 +84,7 @@ ANY_MEMBERS: Final = SEARCHES + "m"
 TRANSACTION_LINE: Final = f"\n\t{NOTHING} {IN_TRANSACTION}"
 UNDO_RECORD: Final = f"\n\t{NOTHING} {REVERTED}"
 """The start of the line with an undo's record. It is never cut, and doesn't count toward the limit on facts."""
+_CALL_LINE: Final = f"\n\t{NOTHING} {CALL}"
 _CUT_LINE: Final = f"\n{CUT}\t{NOTHING}"
 _DIGEST_FACTS: Final = f"\t{NOTHING} {HAS_DIGEST}"
 
@@ -110,6 +113,26 @@ def line_of(names: Iterable[str], text: str, facts: str = "") -> str:
 def read_line(namespace: str, word: str) -> str:
     """Return the line for a read that only the run of a write shows, such as that of a member which it skips."""
     return line_of((namespace,), "", f"{NOTHING} {word}")
+
+
+def call_line(call_id: int, since: int) -> str:
+    """Return the line that ends the commits of a bulk call. They are all newer than the revision ``since``."""
+    return f"{_CALL_LINE}{call_id:x}.{since}"
+
+
+@lru_cache(maxsize=256)
+def with_call(lines: str, call: str) -> str:
+    """Append the result of ``call_line``. Unlike ``added``, this never leaves the line out of a long commit."""
+    return lines and lines + call
+
+
+def call_of(lines: str) -> tuple[str, int] | None:
+    """Return the ID and the revision in the ``call_line`` of a commit, or None if it has no such line."""
+    _, found, rest = lines.rpartition(_CALL_LINE)
+    if not found:
+        return None
+    call_id, _, since = rest.partition("\n")[0].partition(".")
+    return call_id, int(since)
 
 
 @lru_cache(maxsize=256)

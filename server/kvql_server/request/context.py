@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Sequence
-from contextlib import AbstractAsyncContextManager
+from contextlib import AbstractAsyncContextManager, closing
 from contextvars import ContextVar
 from typing import TYPE_CHECKING, Final
 
@@ -18,7 +18,7 @@ from kvql_server.catalog.auth import Access, Principal
 from kvql_server.catalog.records import MAX_VALUE_BYTES, Namespace
 from kvql_server.engines.base import PutRun, Write
 from kvql_server.engines.management import ManagedEngine
-from kvql_server.model import rules
+from kvql_server.model import rules, statement_lines
 from kvql_server.request.lane import Lane
 from kvql_server.request.work import Misspelling, Work
 from kvql_server.system.clock import Clock
@@ -86,6 +86,20 @@ class Call(Struct, eq=False):
     def comment(self) -> str:
         """The comment of the commit, if the request is one by itself."""
         return self.request.comment or self.lane.origin.comment
+
+    @property
+    def call_line(self) -> str:
+        """The line that marks this request's commits as parts of a bulk call, or "" if they aren't."""
+        return self.line_for_call(self.request.call_id) if self.request.call_id else ""
+
+    def line_for_call(self, call_id: int) -> str:
+        """Return the line that marks the commits of the bulk call with this ID."""
+        origin = self.lane.origin
+        if call_id != origin.call_id:
+            with closing(self.engine.snapshot()) as snapshot:
+                origin.call_line = statement_lines.call_line(call_id, snapshot.revision)
+            origin.call_id = call_id
+        return origin.call_line
 
     def marks(self, transaction: Transaction, namespace: str) -> Marks | None:
         """Return the object in which reads by key must be noted, or None if the namespace does not evict."""

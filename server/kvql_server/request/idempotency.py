@@ -80,6 +80,7 @@ _UNSENT: Final[tuple[Any, ...]] = (
     "tell_changed",
     "application",
     "session_comment",
+    "call_id",
 )
 """The fields of a request that may differ when the client sends it again. They are left out of the hash by which the
 server notices that a different request has the same idempotency key."""

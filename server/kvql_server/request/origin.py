@@ -60,7 +60,17 @@ def _name_of(user: int) -> str:
 class Origin:
     """The origin of the commits of one lane. A port whose sessions have settings passes them as ``source``."""
 
-    __slots__ = ("_application", "_given", "_is_local", "_session", "_source", "_text", "comment")
+    __slots__ = (
+        "_application",
+        "_given",
+        "_is_local",
+        "_session",
+        "_source",
+        "_text",
+        "call_id",
+        "call_line",
+        "comment",
+    )
 
     def __init__(self, source: Source = _OF_REQUEST, *, session: str = "", is_local: bool = False) -> None:
         self._source = source
@@ -69,6 +79,9 @@ class Origin:
         self._given: tuple[str, str] = NO_CLAIMS
         self._application = ""
         self._text = ""
+        self.call_id = 0
+        self.call_line = ""
+        """The line that marks the commits of the lane's latest bulk call, whose ID is ``call_id``."""
         self.comment = ""
         """The comment of those commits whose statements have none."""
 

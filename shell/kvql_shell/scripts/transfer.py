@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Final
 from kvql import ast
 from kvql.files import statements
 from kvql.files.host import Folder, Host
+from kvql.protocol.origin import new_call_id
 from kvql_shell.display.progress import Progress
 from kvql_shell.scripts.sources import STANDARD_INPUT_NAME
 
@@ -80,7 +81,7 @@ def with_files(runner: Runner, statement: ast.Statement) -> Iterator[ast.Stateme
 
 def run(runner: Runner, statement: ast.Statement, source: str) -> Result:
     """Carry out an IMPORT or EXPORT, and print its outcome."""
-    with _host(runner) as host:
+    with _host(runner) as host, runner.client._in_call(new_call_id()):
         message, result = statements.run(host, statement, runner.parameters, source)
     if isinstance(statement, ast.Export) and result.row_count < 0:  # the user keeps the old file
         runner.output.info(message)

@@ -68,6 +68,17 @@ def state(con):
     return pairs, members, con.execute("SHOW CREATE TABLE t").fetchall() if "t" in names else None
 
 
+@pytest.mark.parametrize("entry", ["IMPORT FROM 'many.csv' INTO t;", "UPDATE t SET n = n + 100 BATCHES OF 1;"])
+def test_only_the_undo_of_part_of_a_call_gets_a_warning(sessions, entry):
+    shell, other = sessions
+    Path("many.csv").write_text("id,n\n" + "".join(f"{number},{number}\n" for number in range(10, 7000)))
+    before = state(other)
+    typed(shell, entry)
+    assert "same_call" in typed(shell, f"DRY RUN RESTORE REVISION {shell.session.client.last_revision};")
+    assert "same_call" not in typed(shell, "undo")
+    assert state(other) == before
+
+
 def test_each_undo_goes_one_change_further_back(sessions):
     shell, other = sessions
     states = []

@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING
 
 from kvql import errors
 from kvql.errors import Error
+from kvql.protocol.origin import new_call_id
 from kvql.result import Notice, Result
 from kvql_server.engines import base, peers
 from kvql_server.request import idempotency
@@ -28,6 +29,7 @@ from kvql_server.statements.write.batches import Batches
 
 if TYPE_CHECKING:
     from kvql_server.executor.executor import Executor
+    from kvql_server.transaction import Transaction
 
 Statement = Callable[..., Awaitable[Result]]
 
@@ -35,6 +37,7 @@ Statement = Callable[..., Awaitable[Result]]
 async def carry_out(executor: Executor, call: Call, statement: Statement, command: str) -> Result:
     """Carry out ``statement`` in many commits. If the request was interrupted before, continue after the last one."""
     key = Key.of(call)
+    statement = partial(_in_call, statement, call.line_for_call(call.request.call_id or new_call_id()))
     while True:
         batches, index = Batches(getattr(call.request, command).batch_size), 0
         if key is not None:
@@ -53,6 +56,12 @@ async def carry_out(executor: Executor, call: Call, statement: Statement, comman
         finally:
             if batches.earlier is not None:
                 await batches.earlier.close()
+
+
+def _in_call(statement: Statement, line: str, transaction: Transaction, call: Call, some: Batches) -> Awaitable[Result]:
+    """Run one batch, and mark its commit as part of a bulk call."""
+    transaction.writes.call_line = line
+    return statement(transaction, call, some=some)
 
 
 async def _commits(

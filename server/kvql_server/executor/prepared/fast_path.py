@@ -25,6 +25,7 @@ from kvql_server.catalog.auth import LOCAL
 from kvql_server.engines import base, management
 from kvql_server.engines.base import SYSTEM_NAMESPACE
 from kvql_server.executor import on_demand
+from kvql_server.model.statement_lines import with_call
 from kvql_server.request.context import Call
 from kvql_server.request.errors import NotAdmitted, engine_error
 from kvql_server.request.lane import Lane
@@ -134,6 +135,8 @@ class FastPath:
         if writes:
             origin = call.lane.origin
             line = statement.line if len(writes) == 1 else for_writes(statement.line, writes)
+            if call.request.call_id:
+                line = with_call(line, call.call_line)
             commit = base.Transaction((), writes, io.user, origin.comment, b"", now, line, origin.text, began=now)
             read_at = result.revision
             result.revision = await self.commit(call, io, (commit,), writes)

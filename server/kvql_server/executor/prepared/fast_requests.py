@@ -33,7 +33,8 @@ from kvql_server.statements.write.runs import is_run
 from kvql_server.transaction.direct import Reader
 
 _AROUND: Final = (
-    "id lane deadline_ms on_error application session_comment repeat_key repeat_sequence needs_namespace has_parameters"
+    "id lane deadline_ms on_error application session_comment call_id repeat_key repeat_sequence needs_namespace "
+    "has_parameters"
 )
 _BY_KEYS: Final = frozenset({"get", "write", "delete", "expire", "push", "pop"})
 """The fast path prepares these commands itself. In a transaction, most of them need no function."""

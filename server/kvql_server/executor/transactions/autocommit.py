@@ -253,6 +253,8 @@ def _new_transaction(call: Call, *, tracked: bool) -> Transaction:
     transaction.writes.bytes_max = call.settings.statement_bytes_max
     transaction.writes.held = call.work.held
     transaction.writes.origin = call.lane.origin.text
+    if call.request.call_id:
+        transaction.writes.call_line = call.call_line
     call.allow_bulk(transaction)
     call.work.saw(transaction.revision)
     return transaction

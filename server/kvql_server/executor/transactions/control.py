@@ -192,6 +192,8 @@ async def _commit(call: Call) -> Result:
     has_writes = bool(transaction.writes)
     if has_writes:
         transaction.writes.origin = call.lane.origin.text
+        if call.request.call_id:
+            transaction.writes.call_line = call.call_line
         transaction.writes.session_comment = call.lane.origin.comment or transaction.writes.session_comment
     catalog = list(transaction.writes.of(SYSTEM_NAMESPACE).values())
     is_writing = False

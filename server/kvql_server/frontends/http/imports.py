@@ -24,7 +24,7 @@ import msgspec
 from kvql import errors
 from kvql.errors import Error
 from kvql.protocol.codec import decode_error, decode_notices, decode_rows, encode_header, encode_rows
-from kvql.protocol.origin import Claims
+from kvql.protocol.origin import Claims, new_call_id
 from kvql.result import Result, ResultColumn
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
@@ -112,6 +112,7 @@ async def _read(task: Task, folder: Path, caller: Caller, settings: Settings, cl
     )
     assert process.stdin is not None and process.stdout is not None
     out, revision = msgspec.json.encode(task), 0
+    call_id = new_call_id()
     try:
         while True:
             process.stdin.write(HEAD.pack(0, len(out)) + out)
@@ -123,6 +124,7 @@ async def _read(task: Task, folder: Path, caller: Caller, settings: Settings, cl
                 return _report(pb.Response.FromString(message), revision)
             request = pb.Request.FromString(message)
             claims.put_into(request)
+            request.call_id = call_id
             response = await _carry_out(request, caller)
             out, revision = response.SerializeToString(), max(revision, response.done.revision)
     except asyncio.IncompleteReadError:

@@ -101,6 +101,7 @@ def requests(request: pb.Request, work: Work | None = None, *, alone: bool = Fal
             single.comment = single.comment or request.comment
             single.application = request.application
             single.session_comment = request.session_comment
+            single.call_id = request.call_id
             single.needs_namespace = request.needs_namespace
             single.tell_expiry = request.tell_expiry
             single.has_parameters = bool(command.parameters.types)

@@ -19,6 +19,8 @@ AFFECTED_BY: Final = "affected_by"
 Affected: TypeAlias = dict[tuple[int, int], set[int]]
 """For the first and last revision of each call, the commits that it selects. The statement fills these sets after the
 condition is translated, because that needs the history."""
+SAME_CALL: Final = "same_call"
+"""The name of the function, and that of the variable with the commits that it selects for each argument."""
 UNDONE: Final = "undone"
 UNREVIEWED: Final = "unreviewed"
 COMMIT_STATES: Final = "commit_states"
@@ -69,6 +71,28 @@ def _translate(builder: Builder, function: Scalar, operands: list[Item]) -> Item
     return _is_among(builder, affected.setdefault((revisions[0], revisions[-1]), set()))
 
 
+def _translate_same_call(builder: Builder, function: Scalar, operands: list[Item]) -> Item:
+    _check_place(builder, SAME_CALL, "same_call(41)")
+    [revision] = operands
+    if not revision.is_constant or type(revision.value) is not int:
+        message = "the argument of same_call must be a revision, given as a constant integer"
+        raise errors.error(errors.INVALID, message, hint="SHOW HISTORY lists the revisions")
+    selected: dict[int, set[int]] = builder.variables[SAME_CALL]
+    return _is_among(builder, selected.setdefault(revision.value, set()))
+
+
+define(
+    SAME_CALL,
+    [Signature([BIGINT], "boolean")],
+    Help(
+        "history",
+        "same_call(revision)",
+        "Returns true for `revision`, and for the other commits of the `update`, `executemany`, IMPORT or statement "
+        "with BATCHES that made it. See [Undoing a bulk call](undo.md#undoing-a-bulk-call).",
+    ),
+    volatility=Volatility.VOLATILE,
+    translate=_translate_same_call,
+)
 define(
     AFFECTED_BY,
     [Signature([BIGINT], "boolean"), Signature([BIGINT, BIGINT], "boolean")],

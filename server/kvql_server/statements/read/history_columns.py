@@ -53,7 +53,7 @@ def _without_commit_functions(node: Node) -> Node:
     """Replace a call that a query can't make by a condition whose operands have the same types."""
     from kvql_server.sql.functions.history import STATE_FUNCTIONS  # only a few statements need this module
 
-    if isinstance(node, ast.Call) and node.name == "affected_by" and node.arguments:
+    if isinstance(node, ast.Call) and node.name in ("affected_by", "same_call") and node.arguments:
         return ast.In(ast.Column(("revision",)), node.arguments)
     if isinstance(node, ast.Call) and node.name in STATE_FUNCTIONS and not node.arguments:
         return ast.Literal(True)

@@ -33,11 +33,19 @@ from kvql_server.sql.expressions.decoding import tree_of
 from kvql_server.sql.expressions.items import NEGATED
 from kvql_server.sql.expressions.library.types import class_of
 from kvql_server.sql.expressions.trees import STARS, Node, Nodes, terms_of
-from kvql_server.sql.functions.history import AFFECTED_BY, COMMIT_STATES, UNDONE, UNREVIEWED, Affected, CommitStates
+from kvql_server.sql.functions.history import (
+    AFFECTED_BY,
+    COMMIT_STATES,
+    SAME_CALL,
+    UNDONE,
+    UNREVIEWED,
+    Affected,
+    CommitStates,
+)
 from kvql_server.sql.history.as_of import check_time
 from kvql_server.sql.reading.row_keys import key_of
 from kvql_server.statements.read.history_columns import ERASED, FIELDS, KEY, TOTALS
-from kvql_server.statements.timeline import undone, unreviewed
+from kvql_server.statements.timeline import calls, undone, unreviewed
 from kvql_server.statements.timeline.commits import Commit
 from kvql_server.statements.timeline.keys import Changed, Keys, PrimaryKey
 from kvql_server.statements.timeline.sight import Sight
@@ -70,14 +78,17 @@ class Condition:
         self.builder.clause = "WHERE"
         self._affected: Affected = {}
         self.builder.variables[AFFECTED_BY] = self._affected
+        self._calls: dict[int, set[int]] = {}
+        self.builder.variables[SAME_CALL] = self._calls
         self._states: CommitStates = {}
         self.builder.variables[COMMIT_STATES] = self._states
         self._test = expressions.test_function(self.builder, self.builder.program(where, 0).truth)
         terms = terms_of(tree_of(where))
         constants = Builder.of(call, Scope(), now, places=False)
         self.revisions = _range(constants, terms, "revision")
-        self._required = _required_mistakes(constants, terms)
+        self._required = _required_arguments(constants, terms, AFFECTED_BY)
         """The arguments of those calls of ``affected_by`` that every selected commit must satisfy."""
+        self._required_calls = _required_arguments(constants, terms, SAME_CALL)
         self.times = _range(constants, terms, "time")
         for time in _compared_times(constants, terms) if call.engine.period_ahead else ():
             check_time(call, time)
@@ -118,7 +129,10 @@ class Condition:
             revisions, notices = await find(transaction, call, sight.subject, first, last)
             selected.update(revisions)
             self.notices += notices
+        for revision, selected in self._calls.items():
+            selected.update(await calls.same_call(sight, revision))
         required = [self._affected[arguments] for arguments in self._required]
+        required += [self._calls[revision] for revision, _ in self._required_calls]
         if self._only_unreviewed and UNREVIEWED in self._states:
             required.append(self._states[UNREVIEWED])
         for selected in required:
@@ -185,9 +199,10 @@ def _path(call: Call, where: pb.Expression, now: int, fields: Sequence[Field]) -
     return FULL
 
 
-def _required_mistakes(builder: Builder, terms: list[Node]) -> list[tuple[int, int]]:
-    calls = [term for term in terms if term.op == pb.OP_CALL and term.name.lower() == AFFECTED_BY]
-    return [(_value(builder, one.children[0]), _value(builder, one.children[-1])) for one in calls]
+def _required_arguments(builder: Builder, terms: list[Node], function: str) -> list[tuple[int, int]]:
+    """Return the first and last argument of each term that is a call of ``function``."""
+    found = [term for term in terms if term.op == pb.OP_CALL and term.name.lower() == function]
+    return [(_value(builder, one.children[0]), _value(builder, one.children[-1])) for one in found]
 
 
 def _users(builder: Builder, terms: list[Node]) -> set[str] | None:

@@ -54,7 +54,7 @@ def built(call: Call, run: Run, storage: str, indexes: Sequence[int]) -> list[ba
     expires_at = call.expires_at(run.ttl_ms)
     origin = call.lane.origin.text
     keys, values, is_put = run.keys, run.values, run.mode == PUT
-    lines = {pairs: texts.recorded(call, pairs) for pairs in set(run.sizes or [1])}
+    lines = {pairs: texts.recorded(call, pairs) + call.call_line for pairs in set(run.sizes or [1])}
     bounds = list(run.bounds())
     return [
         base.Transaction(

@@ -100,7 +100,7 @@ class Batch:
         """For each UPDATE that replaces a document by a scalar: the key, the document and the new value."""
         self.completed = 0
         self.pairs = 0
-        self.line = texts.recorded(call)
+        self.line = texts.recorded(call) + call.call_line
         self.origin = call.lane.origin.text
         self.committed = 0
         self.revisions: dict[int, int] | None = {} if call.request.write.tell_revisions else None

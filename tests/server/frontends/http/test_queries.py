@@ -175,6 +175,14 @@ def test_an_upload_is_previewed_and_imported(client):
 
 
 @pytest.mark.long
+def test_an_upload_is_one_call(client):
+    reply = upload(client, "id,n\n" + "".join(f"k{number},0\n" for number in range(7000)), clauses="KEY id")
+    commits = client.query(f"SHOW HISTORY WHERE same_call({reply.json['results'][0]['revision']})").rows
+    assert len(commits) > 1
+    assert commits == client.query("SHOW HISTORY OF orders").rows
+
+
+@pytest.mark.long
 def test_a_strict_upload_writes_all_or_nothing(client):
     assert upload(client, ORDERS, clauses="KEY id WITH (strict = true)").failure == (409, "23505")
     assert client.query("SHOW NAMESPACES").rows == []

@@ -12,6 +12,7 @@ from kvql import errors
 from kvql.errors import Error, Reason
 from kvql.language.full_names import own_name
 from kvql.language.names import counted, sql_name, sql_table
+from kvql.v1 import kvql_pb2 as pb
 from kvql.values import NAMESPACE_LENGTH_MAX
 from kvql.values.texts import shorten
 from kvql_server.catalog.records import NAMESPACE, TYPE
@@ -102,10 +103,16 @@ async def _fitting(commits: Commits, report: Report) -> str:
     for (table, column), conflict in report.skipped.samples.items():
         if (table, column) not in columns and await _is_counter(commits, column, conflict):
             columns.append((table, column))
-    if columns:
-        named = [f"{sql_table(table)}.{sql_name(column)}" for table, column in columns]
-        statement += f" COUNTERS ({', '.join(named)})"
-    return f"{statement} ON CONFLICT MERGE"
+    return statement + clauses(columns, command.MERGE)
+
+
+def clauses(counted_columns: Iterable[tuple[str, str]], on_conflict: int) -> str:
+    """Return the COUNTERS and ON CONFLICT clauses of an undo, each with a space before it."""
+    named = ", ".join([f"{sql_table(table)}.{sql_name(column)}" for table, column in counted_columns])
+    found = f" COUNTERS ({named})" if named else ""
+    if on_conflict != pb.RestoreRevisionCommand.FAIL:
+        found += f" ON CONFLICT {pb.RestoreRevisionCommand.OnConflict.Name(on_conflict).replace('_', ' ')}"
+    return found
 
 
 # ── recognizing counters ──────────────────────────────────────────────────────────────────────────────────────────

@@ -18,7 +18,7 @@ from kvql_server.statements.admin.tables.schema import Schema
 from kvql_server.statements.returned_pairs import ExpiryChanges
 from kvql_server.statements.undoing.catalog import catalogs
 from kvql_server.statements.undoing.catalog.catalogs import Definitions, Id
-from kvql_server.statements.undoing.driver import rights
+from kvql_server.statements.undoing.driver import partial_calls, rights
 from kvql_server.statements.undoing.driver.commits import Commits
 from kvql_server.statements.undoing.driver.part import PartUndo
 from kvql_server.statements.undoing.driver.report import COLUMNS, Report, Withdrawn
@@ -62,6 +62,8 @@ class Undo:
         self._newest: PartUndo | None = None
         """The part that runs first. The others are prepared again in their turn, because definitions may change."""
         self._counters: counters.Counters = {}
+        self._statements: list[tuple[int, str]] = []
+        """The distinct statements of the chosen commits, each with a revision that has them."""
 
     async def prepare(self) -> list[rights.Need]:
         """Find the commits and what they changed, and check the history and the user's rights."""
@@ -71,6 +73,7 @@ class Undo:
         if not command.HasField("where"):
             self._newest = PartUndo(self._schema, self.commits)
             found = await self._newest.prepare()
+            self._statements = self.commits.traces.statements()
             before, after, now = self.commits.catalogs
             self._counters = await counters.resolve(self.commits, command.counters, now, [before, after])
             if self.commits.last == self.commits.before + 1:
@@ -86,12 +89,14 @@ class Undo:
                 self.commits.check_numbers()
             await self._selection.read(transaction, command.where, skips_undone=True)
         self._parts = self._selection.parts
+        self._statements = []
         needs: dict[Id, rights.Need] = {}
         earlier: list[Definitions] = []
         for part in self._parts:
             undo = self._undo_of(part)
             for need in await undo.prepare():
                 needs[need.relation.id] = max(need, needs.get(need.relation.id, need), key=lambda one: one.right)
+            self._statements += undo.commits.traces.statements()
             self._newest = self._newest or undo
             earlier[1:] = [undo.commits.earliest]  # those of the newest part and of the oldest
         if command.counters:
@@ -121,6 +126,7 @@ class Undo:
                 if not is_dry:
                     await self._record(report)
                 if self._newest is not None:
+                    await partial_calls.report_all(self._newest.commits, report, self._statements)
                     await readers.report_all(self._newest.commits, report)
                 notices = report.finish(self._selection.notices(has_written=report.pairs > 0))
                 if not is_dry:
