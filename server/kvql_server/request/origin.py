@@ -27,6 +27,8 @@ if TYPE_CHECKING:
 
 Source: TypeAlias = Callable[["pb.Request"], tuple[str, str]]
 """Returns the application and the comment that hold for a request."""
+POSTGRES_SESSION: Final = "pg"
+"""The prefix of the session IDs on the PostgreSQL port. Other IDs are hexadecimal, so they never start with it."""
 _OF_REQUEST: Final[Source] = attrgetter("application", "session_comment")
 
 

@@ -32,7 +32,7 @@ from kvql_server.frontends.shared import text
 from kvql_server.frontends.shared.session import LaneSession
 from kvql_server.model import common_errors
 from kvql_server.request.context import Call
-from kvql_server.request.origin import Origin
+from kvql_server.request.origin import POSTGRES_SESSION, Origin, new_session
 from kvql_server.request.scheduler import TURN_S
 from kvql_server.request.sessions import Activity
 from kvql_server.sql.expressions.library.environment import Rules
@@ -98,7 +98,7 @@ class Session(LaneSession):
         for name, value in given.items():
             self.settings.set(name, value)
         self.settings.first = self.settings.values = self.settings.lasting
-        self._origin = Origin(self._claims)
+        self._origin = Origin(self._claims, session=POSTGRES_SESSION + new_session())
         self.renew_lane()
         self.last: Prepared | None = None
         """The running or last statement."""

@@ -118,6 +118,17 @@ async def test_tasks_share_a_session_and_a_transaction_has_its_own_comment(place
     assert {row[6:] for row in rows} == {("tasks", *rows[0][7:])}
 
 
+@pytest.mark.long
+def test_an_undo_mentions_django_only_for_commits_from_the_postgres_port(ports, admin):
+    admin.execute("INSERT INTO t VALUES (2, 0)")
+    undo = f"DRY RUN RESTORE REVISION {admin.last_revision}"
+    admin.execute("INSERT INTO t VALUES (3, 0)")
+    assert admin.execute(undo).notices[-1].message.endswith("later wrote to t")
+    with connect(ports) as django:
+        django.execute("INSERT INTO t VALUES (4, 0)")
+    assert admin.execute(undo).notices[-1].message.endswith("later wrote to t (with Django, set ATOMIC_REQUESTS)")
+
+
 def test_a_pool_undoes_the_origin_of_the_last_user(tmp_path):
     with kvql.ConnectionPool(tmp_path, max_size=1, application_name="web") as pool:
         for comment in ("request 1", None):

@@ -93,8 +93,7 @@ def test_commits_outside_a_transaction_are_counted(store):
     checked = [order(1), "BEGIN; INSERT INTO t VALUES (99, 1); COMMIT"]
     undo = store.release(["!UPDATE t SET price = 0", *checked, "INSERT INTO orders VALUES (2)", "UPSERT a1 2"])
     [notice] = [one for one in store.first.result(undo).notices if one.reason == Reason.UNCHECKED_COMMITS]
-    finding = "not checked: 2 commits made outside a transaction later wrote to main, orders"
-    assert notice.message == f"{finding} (with Django, set ATOMIC_REQUESTS)"
+    assert notice.message == "not checked: 2 commits made outside a transaction later wrote to main, orders"
     assert notice.sqlstate == "00000"
     assert notice.hint is None
 

@@ -15,6 +15,7 @@ from kvql.language.names import counted, listed
 from kvql.result import Notice
 from kvql_server.engines.base import Summary
 from kvql_server.model import statement_lines
+from kvql_server.request.origin import POSTGRES_SESSION
 from kvql_server.sql.history import reads
 from kvql_server.sql.history.recorded import statements_of
 from kvql_server.statements.undoing.catalog.catalogs import Relation
@@ -34,17 +35,22 @@ class UncheckedCommits:
         self._revisions: set[int] = set()
         self._tables: set[str] = set()
         self._is_exact = True
+        self._has_postgres_commits = False
 
     def add(self, table: str, page: Iterable[Summary]) -> None:
         """Count commits after the start of the mistake. The user must be allowed to read the whole table."""
         commits = self._commits
         # nothing is left to check of a commit whose changes PURGE has erased
         writers = [one for one in page if not one.expired and (one.inserted or one.updated or one.deleted)]
-        found = [one.revision for one in writers if _is_unchecked(one.meta.statements)]
-        found = [one for one in found if not (commits.is_chosen(one) or one in commits.reverted.commits)]
+        found = [one for one in writers if _is_unchecked(one.meta.statements)]
+        found = [
+            one for one in found if not (commits.is_chosen(one.revision) or one.revision in commits.reverted.commits)
+        ]
         if found:
             commits.call.work.take(_REVISION_BYTES * len(found))
-            self._revisions.update(found)
+            self._revisions.update([one.revision for one in found])
+            origins = {one.meta.origin for one in found}
+            self._has_postgres_commits |= any(origin.startswith(POSTGRES_SESSION) for origin in origins)
             self._tables.add(table)
 
     async def add_after(self, table: Relation, revision: int) -> None:
@@ -68,7 +74,9 @@ class UncheckedCommits:
         commits = counted(len(self._revisions), "commit")
         if not self._is_exact:
             commits = f"at least {commits}"
-        message = f"not checked: {commits} made outside a transaction later wrote to {listed(names)} ({_ADVICE})"
+        message = f"not checked: {commits} made outside a transaction later wrote to {listed(names)}"
+        if self._has_postgres_commits:  # Django's ORM connects only through that port
+            message += f" ({_ADVICE})"
         return [Notice(message).about(reason=Reason.UNCHECKED_COMMITS)]
 
 
