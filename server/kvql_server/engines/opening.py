@@ -88,6 +88,13 @@ def keep_ballast(path: str) -> None:
     StoreFiles().keep_ballast(path)
 
 
+def inherit_time(path: str, trusted: int) -> None:
+    """Prepare a folder for a copy of a store whose time is ``trusted`` (see ``disk.clock_file.inherit``)."""
+    from kvql_server.engines.disk import clock_file
+
+    clock_file.inherit(path, trusted)
+
+
 def beside_others(
     path: str, clock: Clock, *, read_only: bool, wait_s: float, syncs_late: bool = False
 ) -> ManagedEngine:

@@ -224,8 +224,10 @@ class SystemClock:
             state = _continued(saved, system, newest)
         jump_us = system.time - max(state.trusted.time, newest)
         self._pause_limit_us = 0 if state.doubted is None else _pause_limit(jump_us)
-        if not (may_write or self._pause_limit_us):
-            state = SavedClock(system)  # it can't erase anything, and could not record that a large jump has lasted
+        if not may_write and state.doubted is None:
+            state = SavedClock(system)
+        elif not may_write:  # it could not record that a large jump has lasted, so its statements follow any jump
+            self._pause_limit_us = jump_us + LOGGED_US
         self._last = self._then = state.trusted.time
         self._at = steady
         self._compare_at = 0

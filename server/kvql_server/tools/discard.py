@@ -29,6 +29,7 @@ from kvql_server.engines.entries import Meta
 from kvql_server.engines.errors import CONVERTED
 from kvql_server.engines.hashtable import recovery
 from kvql_server.engines.hashtable.archive.keeper import Keeper
+from kvql_server.engines.hashtable.commit_times import read_lead
 from kvql_server.engines.hashtable.layers import purging
 from kvql_server.engines.hashtable.layers.draft import Draft
 from kvql_server.engines.hashtable.layers.file import Layer
@@ -82,16 +83,18 @@ class Discard(NamedTuple):
 
 def log_empty_commit(files: Files, path: str) -> Folder:
     """Take the next revision. Without this commit, recovery would mistake our leftovers for newer data."""
-    state = recovery.recover(files, path, Store(budget=0))
+    store = Store(budget=0)
+    state = recovery.recover(files, path, store)
     clock = SystemClock()
-    clock_file.start(clock, files, path, state.time, may_write=True)
+    clock_file.start(clock, files, path, read_lead(store).trusted_time(state.time), may_write=True)
+    time = max(clock.now(), state.time)
     folder = Folder(files, path, manifest.opened_again(state.manifest), Lock())
     segment = folder.new_segment(reserves=False)
     if state.manifest.format < folder.manifest.format:
         logger(__name__).warning(CONVERTED, path, state.manifest.format, folder.manifest.format)
     payload = record.encode_transactions([Transaction((), ())])[0]
     epoch = folder.manifest.epoch
-    data, _ = record.frame(record.COMMIT, epoch, state.crc, state.revision + 1, state.revision, clock.now(), payload)
+    data, _ = record.frame(record.COMMIT, epoch, state.crc, state.revision + 1, state.revision, time, payload)
     with closing(segment.file) as file:
         write_all(file, data, segment.end)
         file.sync()

@@ -19,6 +19,8 @@ from queue import Empty, SimpleQueue
 from threading import Thread
 from typing import Final
 
+from kvql_server.engines import opening
+
 from kvql import ast, errors
 from kvql.client import Client, connect
 from kvql.errors import Error
@@ -29,7 +31,7 @@ from kvql.files.host import namespaces, with_pairs
 from kvql.language.names import counted, listed
 from kvql.result import Result, ResultColumn
 from kvql.transport.target import Target, has_other_files
-from kvql.values import differences
+from kvql.values import differences, to_micros
 from kvql_shell import config, exits
 from kvql_shell.arguments import Arguments
 from kvql_shell.display.output import Output
@@ -87,7 +89,18 @@ def run(named: config.Target, access: Access, options: Arguments, settings: conf
             source = opened.enter_context(closing(_open_source(named, access.target, options, settings)))
             source.exports = True  # include the pairs that only a jump of the clock hides
             command = Command(source, named.parsed, options, output)
+            if access.target.parsed.kind == "folder" and source.foreign is None and not options.dry_run:
+                # a new store would trust a wrong clock, and erase the hidden pairs as soon as they are written
+                opening.inherit_time(os.path.expanduser(access.target.parsed.place), _erasure_time(source))
         return command.run(target or _open_target(access, options, output, opened))
+
+
+def _erasure_time(source: Client) -> int:
+    """Return the time by which the source erases pairs. That is ``now()`` in the transaction of an export."""
+    source.run(ast.Begin(read_only=True))
+    [(now,)] = source.run("SELECT now()").rows
+    source.run(ast.Rollback())
+    return to_micros(now)
 
 
 def _open_target(access: Access, options: Arguments, output: Output, opened: ExitStack) -> Client:

@@ -12,13 +12,14 @@ from __future__ import annotations
 
 import os
 import struct
+import time
 from contextlib import closing, suppress
 from typing import Final
 from zlib import crc32
 
 from kvql_server.engines.disk.os_files import OsFile, OsFiles, OsReader, open_lock_file
 from kvql_server.system import uptime
-from kvql_server.system.clock import Clock, Reading, SavedClock, SystemClock
+from kvql_server.system.clock import JUMP_US, Clock, Reading, SavedClock, SystemClock
 
 NAME: Final = "CLOCK"
 _BODY: Final = struct.Struct("<64s4q")
@@ -30,9 +31,31 @@ def start(clock: Clock, files: object, folder: str, newest: int, *, may_write: b
     """Set the clock of a store that has just been read. ``newest`` is the latest trusted time in its files."""
     is_local = isinstance(files, OsFiles) or (isinstance(files, OsReader) and not may_write)
     if is_local and isinstance(clock, SystemClock) and clock.can_resume and (boot := uptime.boot()):
-        clock.resume(_File(os.path.join(folder, NAME), boot, may_write=may_write), newest, may_write=may_write)
+        clock.resume(_File(folder, boot, may_write=may_write), newest, may_write=may_write)
     else:
         clock.advance_to(newest)
+
+
+def join(folder: str) -> SystemClock:
+    """Return a store's clock for a process that erases data by time without opening the store, such as a backup."""
+    clock = SystemClock()
+    clock.follow_pauses()
+    saved = _File(folder, uptime.boot(), may_write=False).read()
+    # only the store's files could tell whether a saved time in the future is right
+    if saved is None or saved.trusted.time < clock.now() + JUMP_US:
+        start(clock, OsFiles(), folder, 0, may_write=True)
+    return clock
+
+
+def inherit(folder: str, trusted: int) -> None:
+    """Let a store that has no saved time continue from ``trusted``, the time of another store, if the system's clock is
+    far ahead of that. Call this before the store is opened or created. It then doubts the system's clock too."""
+    boot = uptime.boot()
+    file = _File(folder, boot, may_write=True)
+    if boot and trusted + JUMP_US < time.time_ns() // 1000 and file.read() is None:
+        with suppress(OSError):  # opening the store reports the error
+            OsFiles().make_folder(folder)
+        file.write(SavedClock(Reading(trusted, uptime.from_kernel() or SystemClock().steady())))
 
 
 def _checksum(body: bytes) -> bytes:
@@ -42,8 +65,8 @@ def _checksum(body: bytes) -> bytes:
 class _File:
     """Implements ``system.clock.ClockFile``."""
 
-    def __init__(self, path: str, boot: str, *, may_write: bool) -> None:
-        self._path = path
+    def __init__(self, folder: str, boot: str, *, may_write: bool) -> None:
+        self._path = os.path.join(folder, NAME)
         self._boot = boot.encode()
         self._may_write = may_write
 
@@ -54,10 +77,10 @@ class _File:
                 data = file.read_at(_BODY.size + _CHECKSUM_BYTES, 0)
                 body = data[: _BODY.size]
                 if len(body) == _BODY.size and data == body + _checksum(body):
-                    saved_boot, time, time_uptime, doubted, doubted_uptime = _BODY.unpack(body)
+                    saved_boot, now, now_uptime, doubted, doubted_uptime = _BODY.unpack(body)
                     if saved_boot.rstrip(b"\0") != self._boot:
                         return None
-                    return SavedClock(Reading(time, time_uptime), Reading(doubted, doubted_uptime) if doubted else None)
+                    return SavedClock(Reading(now, now_uptime), Reading(doubted, doubted_uptime) if doubted else None)
         return None
 
     def write(self, state: SavedClock) -> None:

@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Final
 
 from kvql_server.engines import base
+from kvql_server.engines.disk import clock_file
 from kvql_server.engines.disk.os_files import OsReader
 from kvql_server.system import backup_reports
 from kvql_server.system.backup_options import Options
@@ -37,8 +38,9 @@ def send(folder: str, options: Options, *, forces: bool) -> Point | None:
     if newest.store != store:
         raise Refused(f"another store ({newest.store}) has written to {points.url} in the meantime")
     if options.keep_s == 0:
-        retention.prune(points, 0, time.time())
-        lines.remove_closed(points, newest, 0, time.time())
+        now_s = retention.cautious_time_s(clock_file.join(folder))  # a running restore must keep its lease
+        retention.prune(points, 0, now_s)
+        lines.remove_closed(points, newest, 0, now_s)
     return newest
 
 

@@ -12,6 +12,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from kvql_server.engines import base
+from kvql_server.engines.disk import clock_file
 from kvql_server.engines.disk.os_files import OsReader
 from kvql_server.system.backup_options import Options
 from kvql_server.system.backup_reports import Report
@@ -42,6 +43,7 @@ class Writer:
         self.upkeep_error = ""
         self._points = points
         self._own = own
+        self._clock = clock_file.join(folder)
         self._report = own.report or Report(points.url, time.time_ns() // 1000)
 
     @property
@@ -84,9 +86,12 @@ class Writer:
         self._report = replace(self._report, device=self.sender.device, **fields)
         self._own.write(self._report)
 
+    def _now_s(self) -> float:
+        return retention.cautious_time_s(self._clock)
+
     def _prune(self) -> float | None:
         """Return when more can end. A failure is only reported, because the backup is not less valid."""
-        now_s = time.time()
+        now_s = self._now_s()
         sender = self.sender
         try:
             ends = [retention.prune(sender.points, sender.keep_s, now_s)]
@@ -213,21 +218,22 @@ class Writer:
         failures = 0
         due_s: float | None = 0.0
         while not ended.wait(EVERY_S):
+            now_s = self._now_s()  # read it every time, so that it notices when a jump begins and ends
             newest = self.sender.newest
             if newest is None or not self.sender.current_at:
                 continue
             keep_s = self.sender.keep_s
             if newest.point.number != seen:
                 seen = newest.point.number
-                latest_s = time.time() + min(keep_s, _UPKEEP_S)
+                latest_s = now_s + min(keep_s, _UPKEEP_S)
                 due_s = latest_s if due_s is None else min(due_s, latest_s)
-            if due_s is None or time.time() < due_s:
+            if due_s is None or now_s < due_s:
                 continue
             due_s = self._upkeep()
             failures = failures + 1 if self.upkeep_error else 0
             if due_s is not None:
                 pause_s = min(keep_s / _UPKEEPS_PER_PERIOD, _UPKEEP_S, 2**failures if failures else _UPKEEP_S)
-                due_s = max(due_s, time.time() + pause_s)
+                due_s = max(due_s, self._now_s() + pause_s)
 
     def _upkeep(self) -> float | None:
         before = self.upkeep_error
@@ -235,7 +241,7 @@ class Writer:
             lost = self.sender.find_lost()
         except _FAILURES as e:
             self.upkeep_error = f"old restore points could not be removed: {e}"
-            due_s: float | None = time.time()
+            due_s: float | None = self._now_s()
         else:
             for name in lost:
                 _LOG.warning("%s/%s is missing or truncated, and will be uploaded again", self.sender.points.url, name)

@@ -3,6 +3,8 @@
 A point ends a set time after the next one has replaced it, so the newest never ends. A restore protects its point by a
 *lease*, a temporary object. It writes the lease first, and then reads the point. Retention removes points first, and
 then lists the leases again. So either the restore misses the point, or retention sees the lease.
+
+Like all erasure, retention goes by the store's time, which doubts a jump of the system's clock for a minute.
 """
 
 from __future__ import annotations
@@ -11,11 +13,13 @@ import math
 import os
 import re
 import threading
+import time
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from itertools import takewhile
 from typing import Final
 
+from kvql_server.system.clock import Clock
 from kvql_server.tools.continuous.errors import Away, Denied
 from kvql_server.tools.continuous.objects import TEMPORARY
 from kvql_server.tools.continuous.points import Points, point_name
@@ -55,6 +59,11 @@ def leased(points: Points, number: int) -> Iterator[None]:
         ended.set()
         if name:
             points.far.discard(name)
+
+
+def cautious_time_s(clock: Clock) -> float:
+    """Return the time for :func:`prune`. Objects are dated by the system's clock, so it is never ahead of that."""
+    return min(clock.now() / 1_000_000, time.time())
 
 
 def prune(points: Points, keep_s: float, now_s: float) -> float | None:
