@@ -54,7 +54,7 @@ class Found(NamedTuple):
 
     @property
     def is_followed(self) -> bool:
-        """Whether ``now()`` is ahead too. Otherwise only commit times are, and expiry times and queues are right."""
+        """Whether ``now()`` is ahead too. Otherwise only commit times are, and newer expiry times are right."""
         return self.store.lead.trusted_time(self.time) > self.now
 
 
@@ -68,10 +68,14 @@ def read(files: Reader, folder: str, now: int) -> Found:
 def stranded_queues(found: Found) -> list[stranded_jobs.StrandedQueue]:
     """Return the queues whose jobs a reset of this store would leave in the future."""
     found.store.start(found.revision)
-    if not found.is_followed:
-        return []
     first_wrong = min((time for time in _times(found.store) if time > found.now), default=found.time)
-    return list(stranded_jobs.find(found.store, found.now, first_wrong, found.time - found.now))
+    if found.is_followed:
+        return list(
+            stranded_jobs.find(found.store, found.now, range(first_wrong, found.time + 1), found.time - found.now)
+        )
+    # The commits after the correction are dated after the period, but their jobs have the right times.
+    period = found.store.lead.period_ahead(found.store.commit_time, SystemClock())
+    return list(stranded_jobs.find(found.store, found.now, range(first_wrong, period.stop + 1), len(period)))
 
 
 def reset(files: Files, folder: str, now: int) -> list[str]:

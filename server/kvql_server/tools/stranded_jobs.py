@@ -1,7 +1,7 @@
 """Find the jobs that ``reset-time`` leaves in the future, and build the statements that bring them back.
 
 A job's ``due`` is an ordinary value, and a reset changes no values. So no worker would get a job that was pushed, taken
-or retried while the store's time was ahead.
+or retried while ``now()`` was ahead.
 """
 
 from __future__ import annotations
@@ -34,18 +34,18 @@ class _Job(NamedTuple):
     written_at: int
 
 
-def find(store: Store, now: int, first_wrong: int, ahead: int) -> Iterator[StrandedQueue]:
+def find(store: Store, now: int, wrong: range, ahead: int) -> Iterator[StrandedQueue]:
     """Yield the queues with stranded jobs, in a store that has not been reset yet.
 
-    ``first_wrong`` is the store's earliest time after ``now``, and ``ahead`` the amount by which the reset moves times
-    back. All are in microseconds."""
-    earliest = max(now, first_wrong - _TRANSACTION_US)
+    ``wrong`` has the times of the commits whose ``now()`` was wrong, and ``ahead`` is the error of their clock. All are
+    in microseconds."""
+    earliest = max(now, wrong.start - _TRANSACTION_US)
     for name, record in _queues(store):
         stranded: list[_Job] = []
         others: list[_Job] = []
         for job in _jobs(store, name, record):
             # a job that was scheduled with the right clock is meant to wait
-            is_stranded = job.written_at > now and job.due > earliest
+            is_stranded = job.written_at in wrong and job.due > earliest
             (stranded if is_stranded else others).append(job)
         if stranded:
             yield StrandedQueue(name, len(stranded), _statement(name, stranded, others, ahead))

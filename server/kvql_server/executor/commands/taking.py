@@ -1,24 +1,32 @@
 """Carry out TAKE outside a transaction. It is an UPDATE, which WAIT repeats as ``popping`` repeats a POP.
 
 An attempt that finds no job asks in the same snapshot when the next one is due, and passes this to its line.
+
+A job that was pushed while the system clock was wrong has that wrong time as its ``due``. Until real time catches up,
+an attempt that finds no other job looks for such a job too.
 """
 
 from __future__ import annotations
 
 import time
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from copy import deepcopy
 from datetime import timedelta
 from functools import lru_cache
 from typing import Final
 
+from kvql import ast, errors
 from kvql.compiler import compile_statement, queues
 from kvql.language.dialects import copy_rules
 from kvql.result import Result
 from kvql.v1 import kvql_pb2 as pb
+from kvql.values import from_micros
 from kvql_server.request.context import Call, Statement
 from kvql_server.request.idempotency import Key
 from kvql_server.request.pages import pages_of
 from kvql_server.statements.watching.running_watches import watches_of
+from kvql_server.system.clock import JUMP_US
 from kvql_server.transaction import Transaction
 
 _Autocommit = Callable[[Call, Statement, Key | None], Awaitable[Result]]
@@ -35,7 +43,7 @@ class _NoJob(Exception):
 async def carry_out(call: Call, statement_of: Callable[[str], Statement], autocommit: _Autocommit) -> Result:
     take = _Take(call, statement_of, autocommit)
     if not call.request.update_rows.job_wait_ms:
-        return await take.commit(statement_of("update_rows"))
+        return await take.commit(take.update)
     if not call.is_served:  # ``frontends.local`` repeats the request
         return await take.attempt() or take.empty
     key = Key.of(call)
@@ -73,7 +81,7 @@ class _Take:
         work.check_client_waits_until(end_s)
         # this stores even an empty outcome, so that a copy of the request on another server takes nothing
         work.renew(work.limit_s)
-        return await self.commit(self._update)
+        return await self.commit(self.update)
 
     async def attempt(self) -> Result | None:
         work = self._call.work
@@ -90,15 +98,20 @@ class _Take:
         async with watches_of(call).waiters.one_at_a_time(call, self.queue):
             return await self._autocommit(call, statement, Key.of(call))
 
-    def _update(self, transaction: Transaction, call: Call) -> Awaitable[Result]:
+    async def update(self, transaction: Transaction, call: Call) -> Result:
         """Run the statement with WAIT 0s. It has the same prepared function, which then accepts an empty queue."""
-        request = pb.Request()
-        request.CopyFrom(call.request)
-        request.update_rows.job_wait_ms = 0
-        return self._statement_of("update_rows")(transaction, call.nested(request))
+        run = self._statement_of("update_rows")
+        if call.request.update_rows.job_wait_ms:
+            call = call.nested(deepcopy(call.request))
+            call.request.update_rows.job_wait_ms = 0
+        result = await run(transaction, call)
+        if not result.row_count and (end := call.engine.period_ahead.stop) > transaction.time:
+            with suppress(errors.ProgrammingError):  # a view has no commit times
+                return await run(transaction, call.nested(_for_stranded_job(call.request, end)))
+        return result
 
     async def _job_or_nothing(self, transaction: Transaction, call: Call) -> Result:
-        result = await self._update(transaction, call)
+        result = await self.update(transaction, call)
         if result.row_count:
             return result
         self.empty = result
@@ -108,6 +121,16 @@ class _Take:
             self.due_in_s = await seconds_in(await self._statement_of("select")(transaction, look)) or _REFUSED_S
             self.tables = list({self.queue, *transaction.names.opened})
         raise _NoJob
+
+
+def _for_stranded_job(take: pb.Request, end: int) -> pb.Request:
+    """Return a TAKE for a job that was due at once by a wrong clock, whose last commit has the time ``end``."""
+    # That clock was wrong for less than a minute. Commits after the correction are dated after ``end``.
+    is_due = queues.was_due_when_written(from_micros(end - 2 * JUMP_US), from_micros(end))
+    variant = compile_statement(queues.update(ast.Name(take.update_rows.namespace), is_due=is_due))
+    request = deepcopy(take)
+    request.queries[0].CopyFrom(variant.queries[0])
+    return request
 
 
 def look_for(take: pb.Request) -> pb.Request:

@@ -113,6 +113,8 @@ class Statements(ByKeys):
             # the executor refuses a TAKE in a transaction, and lets it wait
             code.unless(f"{code.hole(command, 'lease_ms')} and io.is_block")
             code.unless(f"{code.hole(command, 'job_wait_ms')} and not writes")
+            # it also looks for jobs that a wrong clock has left in the future
+            code.unless(f"not writes and {code.bind(self._call.engine)}.period_ahead.stop > io.direct.time")
         # the executor searches the namespace for a field that these pairs lack
         all_found = _all_found(change.deciding, change.record)
         code.unless(f"{'writes and ' * (plan.scan.path.keys is not None)}not {all_found}")
