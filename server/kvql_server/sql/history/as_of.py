@@ -393,8 +393,8 @@ async def _revision_at(
             f"{shown} is in the future",
             hint=f"the current time is {timestamp_text(from_micros(transaction.time))}",
         )
-    if time < transaction.time:
-        check_time(call, time)
+    if time < transaction.time and time in (period := call.engine.period_ahead):
+        doubt_time(call, timestamp_text(from_micros(time)), period)
     if record.since:
         created_at = record.created_at
         if not created_at:
@@ -415,16 +415,13 @@ async def _revision_at(
     return max(revision, record.since + 1) if record.since else revision, time
 
 
-def check_time(call: Call, time: int) -> None:
-    """Give a notice if commit times don't show what had happened by ``time``. For a RESTORE, raise an error."""
-    period = call.engine.period_ahead
-    if time not in period:
-        return
+def doubt_time(call: Call, which: str, period: range) -> None:
+    """Give a notice that the statement names a time in an ``Engine.period_ahead``. For a RESTORE, raise an error."""
     cause = describe_period(period)
     hint = "find the commit with SHOW HISTORY, and use its revision instead of a time"
     if call.request.WhichOneof("command") in ("restore", "restore_revision"):
         example = "RESTORE … AS OF REVISION 42" if call.request.HasField("restore") else "RESTORE REVISION 42"
-        message = f"cannot restore by the time {timestamp_text(from_micros(time))}: {cause}"
+        message = f"cannot restore by the time {which}: {cause}"
         raise errors.error(errors.NOT_READY, message, hint=f"{hint}, as in {example}")
     call.work.clock_notice = Notice(f"the result for this time may be wrong: {cause}", hint, errors.DOUBT)
 

@@ -42,10 +42,10 @@ from kvql_server.sql.functions.history import (
     Affected,
     CommitStates,
 )
-from kvql_server.sql.history.as_of import check_time
+from kvql_server.sql.history.as_of import doubt_time
 from kvql_server.sql.reading.row_keys import key_of
 from kvql_server.statements.read.history_columns import ERASED, FIELDS, KEY, TOTALS
-from kvql_server.statements.timeline import calls, undone, unreviewed
+from kvql_server.statements.timeline import calls, undone, unreviewed, wrong_times
 from kvql_server.statements.timeline.commits import Commit
 from kvql_server.statements.timeline.keys import Changed, Keys, PrimaryKey
 from kvql_server.statements.timeline.sight import Sight
@@ -83,15 +83,16 @@ class Condition:
         self._states: CommitStates = {}
         self.builder.variables[COMMIT_STATES] = self._states
         self._test = expressions.test_function(self.builder, self.builder.program(where, 0).truth)
-        terms = terms_of(tree_of(where))
+        tree = tree_of(where)
+        terms = terms_of(tree)
         constants = Builder.of(call, Scope(), now, places=False)
         self.revisions = _range(constants, terms, "revision")
         self._required = _required_arguments(constants, terms, AFFECTED_BY)
         """The arguments of those calls of ``affected_by`` that every selected commit must satisfy."""
         self._required_calls = _required_arguments(constants, terms, SAME_CALL)
         self.times = _range(constants, terms, "time")
-        for time in _compared_times(constants, terms) if call.engine.period_ahead else ():
-            check_time(call, time)
+        if (period := call.engine.period_ahead) and wrong_times.depends_on_period(constants, tree, period):
+            doubt_time(call, "in this condition", period)
         self._only_unreviewed = any(term.op == pb.OP_CALL and term.name.lower() == UNREVIEWED for term in terms)
         self._users = _users(constants, terms)
         """The only users whose commits can satisfy the condition, or None if it doesn't name any."""
@@ -242,16 +243,6 @@ def _range(builder: Builder, terms: list[Node], column: str) -> range:
         if value is not None and op in _UPPER:
             stop = min(stop, value if op == pb.OP_LT else value + 1)
     return range(start, stop)
-
-
-def _compared_times(builder: Builder, nodes: Sequence[Node]) -> Iterator[int]:
-    """Yield the constants that the column ``time`` is compared with, anywhere in a condition."""
-    waiting = list(nodes)
-    while waiting:
-        node = waiting.pop()
-        waiting += node.children
-        if node.op in (*_LOWER, *_UPPER, pb.OP_BETWEEN) and any(_is_column(one, "time") for one in node.children):
-            yield from filter(None, [_constant(builder, one, "time") for one in node.children])
 
 
 def _is_column(node: Node, column: str) -> bool:
