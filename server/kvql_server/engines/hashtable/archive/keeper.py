@@ -185,7 +185,9 @@ class Keeper:
     def warn_if_short(self, history: History, now: int) -> None:
         """Log that a history, whose floor has just risen, no longer reaches as far as it should."""
         name, began = history.namespace, history.floor_time
-        if began is None or began <= now - self.limits(name)[0] or now < self._warn_at.get(name, 0):
+        keep_us = self.limits(name)[0]
+        # without history, the floor is the last commit, whose time can be ahead of ``now``
+        if began is None or not keep_us or began <= now - keep_us or now < self._warn_at.get(name, 0):
             return
         if name != DEFINITIONS and not name.endswith(base.READS) and not self.store.unsettled:
             self._warn_at[name] = now + _WARN_US
