@@ -210,6 +210,44 @@ def test_an_undo_tells_a_row_from_its_successor_while_commit_times_stand_still(s
         assert value(con, "SELECT key.created_at WHERE key = 'row'") > first
 
 
+@pytest.mark.parametrize("then", ["VACUUM", "TRUNCATE cache", "DROP NAMESPACE cache; VACUUM"])
+def test_a_namespace_without_history_is_not_reported_as_shortened(site, caplog, then):
+    site.run("CREATE NAMESPACE cache WITH (history = '0s')")
+    with site.wrong_clock():
+        site.run("INSERT INTO cache VALUES ('k', 1)")
+    site.run(f"UPDATE cache SET value = 2; {then}; VACUUM")
+    assert "shortened" not in caplog.text
+
+
+# ── queues ────────────────────────────────────────────────────────────────────────────────────────────────────────
+
+
+@pytest.mark.parametrize("take", ["TAKE FROM q FOR 10m", "TAKE FROM q FOR 10m WAIT 1ms"])
+def test_a_job_that_was_pushed_under_a_wrong_clock_is_taken(site, take):
+    push = "INSERT INTO q (job, due) VALUES (?, now() + ? * 1s)"
+    site.run("CREATE QUEUE q")
+    with site.connect() as con:
+        for _ in range(12):  # often enough to take the fast path
+            assert not con.execute(take).fetchall()
+        con.execute(push, ["planned before", 8 * HOUR_S])
+        with site.wrong_clock():
+            for job, delay_s in ("first", 0), ("delayed", 5), ("second", 0):
+                site.machine.wait(10)
+                con.execute(push, [job, delay_s])
+        con.execute(push, ["planned after", 8 * HOUR_S - 10])
+        con.execute(push, ["ordinary", 0])
+        taken = [job for _ in range(12) for _, job, _ in con.execute(take).fetchall()]
+        assert taken == ["ordinary", "first", "second"]
+        assert value(con, "SELECT max(due) - now() FROM q WHERE tries = 1").total_seconds() == 600
+
+
+def test_a_view_of_a_queue_can_be_polled_after_a_wrong_clock(site):
+    with site.wrong_clock():
+        site.run("CREATE QUEUE q; CREATE VIEW urgent AS SELECT * FROM q WHERE max_tries = 1")
+    with site.connect() as con:
+        assert con.execute("TAKE FROM urgent").fetchall() == []
+
+
 # ── reading by time ───────────────────────────────────────────────────────────────────────────────────────────────
 
 READS = [
@@ -249,6 +287,44 @@ def test_a_time_in_the_period_is_doubted(site, later_s, is_used):
         assert con.get("a") == 3
         con.execute(RESTORES[0], [before])
         assert con.get("a") == 2
+
+
+CONDITIONS = {
+    "now() - time < 2s": True,
+    "time + 2s > now()": True,
+    "clock_timestamp() - time < 2s": True,
+    "now() - time BETWEEN 2s AND 3s": True,
+    "extract(epoch FROM now() - time) < 2": True,
+    "extract(minute FROM time) < 30": True,
+    "date_trunc('second', time) = date_trunc('second', now() - 2s)": True,
+    "time IN (now() - 2s, now() - 3s)": True,
+    "NOT (deleted = 0 AND time::text LIKE '%T05:%')": True,
+    "CASE WHEN now() - time < 2s THEN updated ELSE 0 END > 0": True,
+    "time > now() - updated * 1s": True,
+    "now() - time < 65s": False,
+    "clock_timestamp() - time < 65s": False,
+    "age(now(), time) < 65s AND updated > 0": False,
+    "time::date = current_date AND time > now() - 65s": False,
+    "CASE WHEN now() - time < 65s THEN updated ELSE 0 END > 0": False,
+    "time > '2026-01-02 02:50:50Z' AND time IS NOT NULL": False,
+}
+"""Whether each condition tells the moments of the period apart, a minute after the clock was corrected."""
+
+
+@pytest.mark.parametrize(("condition", "is_doubted"), CONDITIONS.items())
+def test_any_condition_on_a_time_in_the_period_is_doubted(site, condition, is_doubted):
+    with site.wrong_clock():
+        site.run("UPSERT a 3")
+    site.machine.wait(60)
+    with site.connect() as con:
+        if is_doubted:
+            with pytest.warns(kvql.DoubtWarning, match="the system clock was wrong"):
+                con.execute(f"SHOW HISTORY WHERE {condition}").fetchall()
+            with pytest.raises(kvql.Error, match="cannot restore by the time"):
+                con.execute(f"RESTORE REVISION WHERE {condition}")
+        else:
+            con.execute(f"RESTORE REVISION WHERE {condition}")
+        assert con.get("a") == (3 if is_doubted else 2)
 
 
 def test_a_time_in_a_pause_is_not_doubted(site):

@@ -3,14 +3,16 @@
 import subprocess
 import sys
 import time
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from datetime import UTC, datetime
+from functools import partial
 
 import pytest
 import time_machine
 from kvql_server.engines.disk import clock_file
 from kvql_server.engines.disk.os_files import OsFiles
 from kvql_server.system import uptime
+from kvql_server.system.clock import SystemClock
 from kvql_shell.main import main
 
 import kvql
@@ -208,6 +210,44 @@ def test_copies_and_exports_include_hidden_pairs(folder, tmp_path):
         assert dict(copy) == {"a": 1, "token": "old"}
 
 
+@pytest.mark.long
+@pytest.mark.parametrize("jump_s", [PAUSE_S, 400 * DAY_S])
+def test_a_copy_to_a_new_store_doubts_the_clock_as_its_source_does(folder, tmp_path, jump_s):
+    with time_machine.travel(time.time() + jump_s):
+        assert main(["copy", str(folder), str(tmp_path / "new" / "copy")]) == 0
+    assert_is_intact(tmp_path / "new" / "copy")
+
+
+@pytest.mark.parametrize("jump_s", [PAUSE_S, 400 * DAY_S])
+def test_a_read_only_export_includes_hidden_pairs(folder, tmp_path, jump_s):
+    with time_machine.travel(time.time() + jump_s), kvql.connect(folder, read_only=True, files=tmp_path) as con:
+        assert con.get("token") is None
+        con.rollback()
+        con.autocommit = True
+        con.execute("EXPORT main TO 'main.kvql'")
+    assert "token" in (tmp_path / "main.kvql").read_text()
+
+
+@pytest.mark.parametrize("jump_s", [PAUSE_S, 400 * DAY_S])
+@pytest.mark.parametrize("is_running", [False, True])
+def test_a_backup_keeps_its_points_until_a_jump_has_lasted(folder, tmp_path, monkeypatch, jump_s, is_running):
+    backup = Backup(tmp_path / "far")
+    assert run("backup", folder, backup.url, "--keep", "1h").exit_code == 0
+    with kvql.open(folder) as store:
+        store["a"] = 2
+    with ExitStack() as stack:
+        send = stack.enter_context(backup.writer(folder)).once if is_running else partial(backup.send, folder)
+        send()
+        with time_machine.travel(time.time() + jump_s):
+            send()
+            assert len(backup.objects("points")) == 2
+            steady, from_kernel = SystemClock.steady, uptime.from_kernel
+            monkeypatch.setattr(SystemClock, "steady", lambda clock: steady(clock) + 61 * SECOND)
+            monkeypatch.setattr(uptime, "from_kernel", lambda: from_kernel() and from_kernel() + 61 * SECOND)
+            send()
+            assert len(backup.objects("points")) == 1
+
+
 def distinct_time():
     """Return a time that is clearly between two statements. Processes know the machine's uptime only to 10 ms."""
     time.sleep(0.03)
@@ -278,6 +318,23 @@ def test_a_reset_of_commit_times_leaves_expiry_times_alone(folder):
         assert column(
             con, "SELECT value FROM main AS OF TIMESTAMP now() - INTERVAL '1 microsecond' WHERE key = 'a'"
         ) == [3]
+
+
+def test_a_reset_lists_the_jobs_that_a_brief_wrong_clock_has_stranded(folder):
+    with kvql.open(folder) as store:
+        store.queue("jobs").push("before", delay=PAUSE_S + 200)
+    with after_pause(folder), kvql.open(folder) as store:
+        store.queue("jobs").push("taken")
+        store.queue("jobs").take()
+        store.queue("jobs").push("delayed", delay=600)
+    with kvql.open(folder) as store:
+        store.queue("jobs").push("after", delay=PAUSE_S + 300)
+    output = run("reset-time", folder, "--yes").output
+    assert "queue jobs has 2 jobs stranded" in output
+    with kvql.connect(folder, autocommit=True) as con:
+        con.execute(output.splitlines()[-1])
+        waits = dict(con.execute("SELECT job, extract(epoch FROM due - now())::int FROM jobs").fetchall())
+    assert waits == pytest.approx({"before": PAUSE_S + 200, "taken": 0, "delayed": 600, "after": PAUSE_S + 300}, abs=30)
 
 
 @pytest.fixture
@@ -359,6 +416,17 @@ def test_a_server_that_started_under_a_wrong_clock_recovers(server, rows):
         assert column(con, "SELECT key.updated_at WHERE key = 'last'")[0] >= began > column(con, "SELECT now()")[0]
         wait_until(lambda: "last" in replica)
         assert (con.get("token"), replica.get("token")) == ("old", "old")
+
+
+@pytest.mark.long
+def test_a_server_hands_out_a_job_that_was_pushed_under_a_wrong_clock(server):
+    restart_after_pause(server)
+    with kvql.open(server.url) as store:
+        store.queue("jobs").push("stranded")
+    server.stop()
+    with kvql.open(server.start().url) as store:
+        assert store.queue("jobs").take(timeout=1).value == "stranded"
+        assert store.queue("jobs").take() is None
 
 
 @pytest.mark.long
