@@ -60,7 +60,7 @@ def measure() -> list[Figure]:
     return _in_a_folder() + _on_a_server()
 
 
-def _used(folder: Path, *command: str | Path) -> tuple[float, float]:
+def used(folder: Path, *command: str | Path) -> tuple[float, float]:
     """Run a program in ``folder``. Return its CPU time in seconds, and its peak of resident memory in MB."""
     # a child starts with the peak of its parent, so a small process must start it
     done = subprocess.run([sys.executable, "-Sc", USAGE, *command], cwd=folder, stdout=subprocess.PIPE, check=True)
@@ -74,7 +74,7 @@ def _round(folder: Path) -> dict[str, dict[str, float]]:
     work.mkdir()
 
     def cpu(*command: str | Path) -> float:
-        return _used(work, *command)[0]
+        return used(work, *command)[0]
 
     def imported(file: str) -> float:
         return cpu(KVQL, f"./{file}.store", "-c", f"IMPORT FROM '../{file}' KEY id")
@@ -104,7 +104,7 @@ def _in_a_folder() -> list[Figure]:
             documents(folder / file, count)
         rounds = [_round(folder) for _ in range(ROUNDS)]
         peaks = {
-            file: _used(folder, KVQL, ":memory:", "-c", f"DRY RUN IMPORT FROM '{file}' KEY id")[1] for file in files
+            file: used(folder, KVQL, ":memory:", "-c", f"DRY RUN IMPORT FROM '{file}' KEY id")[1] for file in files
         }
     figures = [
         compare(f"{task}, {ROWS:,} rows", "CPU s", [times[task] for times in rounds], more_is_better=False)
