@@ -130,7 +130,9 @@ class Survey:
             if kind is not None:
                 if kind is Type.FLOAT and name in declared and table.names[0] == KEY:
                     seen.keep_nan()  # the file is one of EXPORT, which writes NULL as an empty cell
-                reading = self._forced(name, seen, kind, self._times[at])._replace(is_declared=name in declared)
+                reading = self._forced(name, seen, kind, self._times[at])
+                if name in declared:
+                    reading = reading._replace(is_declared=True, is_plain=_fits_as_spelt(seen, reading))
             elif is_key and _CONVERTED not in seen.of:  # a key stays as it is written, even NA or 1.200
                 sorts = set(+seen.of)
                 is_number = bool(sorts) and (seen.is_plain or sorts == {Spelling.WHOLE}) and not any(seen.units)
@@ -543,6 +545,15 @@ def _column_called(name: str, names: Sequence[str]) -> str:
         hint = f"did you mean {quoted(near)}?" if near else f"the columns are {listed(names)}"
         raise errors.error(errors.UNKNOWN_COLUMN, f"the file has no column {short(name)}", hint=hint)
     return own
+
+
+def _fits_as_spelt(seen: _Counts, reading: Reading) -> bool:
+    """Return whether every cell of a declared column is empty, or is already the JSON text of a number of its type."""
+    if not seen.is_plain or reading.date is not None or seen.rules.options.cells:
+        return False
+    if seen.spellings == {Spelling.WHOLE}:
+        return reading.kind in (Type.INTEGER, Type.DECIMAL)
+    return reading.kind is Type.DECIMAL and reading.mark == "."
 
 
 def _given(

@@ -14,19 +14,23 @@ from kvql.values import Json
 
 
 @lru_cache(maxsize=256)
-def _decoder(names: tuple[str, ...], raw: bool) -> Callable[[str], list[Any]]:
+def _decoder(names: tuple[str, ...], raw: bool, only: bool) -> Callable[[str], list[Any]]:
     kind: Any = msgspec.Raw if raw else Any
     fields = [(f"m{at}", kind, msgspec.field(default=None, name=name)) for at, name in enumerate(names)]
-    return msgspec.json.Decoder(msgspec.defstruct("Members", fields, gc=False), float_hook=Decimal).decode_lines
+    members = msgspec.defstruct("Members", fields, gc=False, forbid_unknown_fields=only)
+    return msgspec.json.Decoder(members, float_hook=Decimal).decode_lines
 
 
-def member_columns(names: tuple[str, ...], values: Sequence[Any], *, raw: bool = False) -> list[list[Any]] | None:
+def member_columns(
+    names: tuple[str, ...], values: Sequence[Any], *, raw: bool = False, only: bool = False
+) -> list[list[Any]] | None:
     """Return a column for each name, with None for a missing member. With ``raw``, the members stay texts that can only
-    be compared. Return None if anything is unusual, such as a value that is not an object."""
+    be compared or joined. Return None if anything is unusual, such as a value that is not an object, or with ``only``,
+    one that has other members."""
     if set(map(type, values)) != {Json}:
         return None
     try:
-        rows = _decoder(names, raw)("\n".join([value.text for value in values]))
+        rows = _decoder(names, raw, only)("\n".join([value.text for value in values]))
     except (msgspec.MsgspecError, ValueError, ArithmeticError, RecursionError):
         return None
     return [list(map(attrgetter(f"m{at}"), rows)) for at in range(len(names))]

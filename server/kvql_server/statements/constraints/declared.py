@@ -112,6 +112,15 @@ def _as_spelt(field: Field, given: Any, member: Any) -> Any:
     return plain(given) if normal is not None and normal(plain(given)) == member else member
 
 
+def conform_member(field: Field, member: Any, rules: Rules, *, takes_scalars: bool) -> Any:
+    """Return what ``conform`` stores for one decoded member of a new row. Errors have no position."""
+    given = kvql(member)
+    if takes_scalars and field.type in ("json", "jsonb") and not is_read_as_json(given):
+        given = of_member(field, member)
+    stored = assigned(field, given, rules)
+    return stored if stored is given else _as_spelt(field, given, stored)
+
+
 def _check_names(fields: Sequence[Field], given: Iterable[str]) -> None:
     names = [f.name for f in fields]
     for name in given:

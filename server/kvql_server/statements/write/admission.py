@@ -20,6 +20,7 @@ from kvql_server.request.value_rule import value_rule
 from kvql_server.transaction import Transaction
 
 if TYPE_CHECKING:
+    from kvql_server.statements.constraints.declared import Members
     from kvql_server.statements.constraints.rules import Completer
     from kvql_server.statements.constraints.wide_integers import NarrowColumns
 
@@ -116,6 +117,13 @@ class Admission:
             value = stored(value)  # the test saves two calls in every other write
         self.check_values((value,), item, kept)
         return value
+
+    def members(self, values: Sequence[Any]) -> dict[str, Members] | None:
+        """Convert the members of many rows as ``value`` would, a column at a time. Return None if a row is wrong or
+        unusual. The caller must still build the rows, complete them and check them."""
+        from kvql_server.statements.constraints.whole_rows import conformed_columns
+
+        return conformed_columns(self.fields, values, self._zone, takes_scalars=self._is_constrained)
 
     def pair(
         self, key: str, value: Any, now: int, is_new: bool, item: int = 0, kept: Container[str] = (), old: Any = None

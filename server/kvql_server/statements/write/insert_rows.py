@@ -318,12 +318,27 @@ class Converter:
             given = {name: [row[at] for row in rows] for at, name in enumerate(self.columns)}
             has_default = any(object in set(map(type, column)) for column in given.values())
             return self._built_rows(given) if given and not has_default else []
+        if self.admission.fields and self.columns in ([VALUE], [KEY, VALUE]):
+            return self._whole_rows(rows)
         if self.columns != [KEY, VALUE]:
             return []
         keys, values = zip(*rows, strict=True)
         is_plain = set(map(type, keys)) == {str} and not any(map(isinstance, values, repeat(timedelta)))
         is_plain = is_plain and self.admission.takes_all(keys, values, True)
         return list(zip(keys, values, repeat(None), repeat(False))) if is_plain else []
+
+    def _whole_rows(self, rows: Sequence[Sequence[Any]]) -> list[Proposed]:
+        """Do the work of ``_plain_rows`` for rows that are given as JSON objects, as IMPORT sends them."""
+        columns = self.admission.members([row[-1] for row in rows])
+        built = self._built_rows(columns) if columns else []
+        if not built or KEY not in self.columns:
+            return built
+        keys = [row[0] for row in rows]
+        if set(map(type, keys)) != {str} or not self.admission.rule.admits(keys, True):
+            return []
+        if self.primary_key is not None and keys != [row[0] for row in built]:
+            return []
+        return [(key, row[1], None, False) for key, row in zip(keys, built, strict=True)]
 
     def _blame(self, error: Error, number: int, column: str) -> None:
         """Add to an error which part of the INSERT is wrong: the number of the row if its key is wrong, otherwise the

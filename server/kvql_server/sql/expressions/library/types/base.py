@@ -237,6 +237,12 @@ class DataType:
         rules. Return None if there is no faster way for these, or if one is wrong."""
         return None
 
+    @property
+    def member_pattern(self) -> str | None:
+        """A regular expression for JSON texts that a column of this type stores unchanged. It needn't match all of
+        them, and must not match a line break."""
+        return None
+
     def text_forms(self, cells: Sequence[bytes]) -> Sequence[bytes] | None:
         """Convert the binary forms of COPY to text forms for ``member_texts``. Return None if there is no fast way
         for these, or if one is wrong."""

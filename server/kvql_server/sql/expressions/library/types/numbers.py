@@ -149,8 +149,12 @@ class Signed(Integer):
             return list(map(int, cells))
         return super().parse_parameters(cells)
 
+    @property
+    def member_pattern(self) -> str:
+        return f"(?:-?[1-9][0-9]{{0,{self.safe_digits - 1}}}+|0)"
+
     def member_texts(self, cells: Sequence[bytes]) -> Sequence[bytes] | None:
-        if all_match(b"(?:-?[1-9][0-9]{0,%d}+|0)" % (self.safe_digits - 1), cells):
+        if all_match(self.member_pattern.encode(), cells):
             return cells
         if not all_match(b" *+[+-]?+[0-9]{1,40}+ *+", cells):
             return None
@@ -241,7 +245,7 @@ class Numeric(Number):
         return f"{{:.{source.digits}g}}".format if isinstance(source, Float) else None
 
     def member_texts(self, cells: Sequence[bytes]) -> Sequence[bytes] | None:
-        if self._are_stored_as_spelt(cells):
+        if self.member_pattern is not None and all_match(self.member_pattern.encode(), cells):
             return cells
         if not all_match(_USUAL_NUMBER, cells):
             return None
@@ -264,7 +268,8 @@ class Numeric(Number):
             return None
         return list(map(texts.__getitem__, cells))
 
-    def _are_stored_as_spelt(self, cells: Sequence[bytes]) -> bool:
+    @property
+    def member_pattern(self) -> str | None:
         if self.sql.arguments:
             precision, scale = (*self.sql.arguments, 0)[:2]
             fraction = rb"\.[0-9]{%d}" % scale if scale else b""
@@ -272,9 +277,9 @@ class Numeric(Number):
             precision, scale = 100, _PLAIN_SCALE_MAX
             fraction = rb"(?:\.[0-9]{1,%d})?" % scale
         if not 0 <= scale <= _PLAIN_SCALE_MAX or precision <= scale:
-            return False
+            return None
         whole = b"(?:-?[1-9][0-9]{0,%d}+|0|-0(?=\\.0*[1-9]))" % (precision - scale - 1)  # a zero loses its minus
-        return all_match(whole + fraction, cells)
+        return (whole + fraction).decode()
 
     def format_all(self, values: Sequence[Decimal]) -> str:
         text = "\0".join(map(str, values))

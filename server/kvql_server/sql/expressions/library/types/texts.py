@@ -57,6 +57,14 @@ class Text(DataType):
     def parse_parameter(self, data: bytes) -> str:
         return decoded(data)
 
+    @property
+    def member_pattern(self) -> str | None:
+        if self.sql.name not in ("text", "varchar"):  # other types of strings pad, trim or cut their values
+            return None
+        if self.sql.arguments:
+            return f'"[^"\\\\\\n]{{0,{self.sql.arguments[0]}}}+"' if self.sql.arguments[0] > 0 else None
+        return r'"[^"\\\n]*+(?:\\["\\nrt][^"\\\n]*+|(?!))*+"'
+
     def member_texts(self, cells: Sequence[bytes]) -> Sequence[bytes] | None:
         joined = b" ".join(cells)
         try:

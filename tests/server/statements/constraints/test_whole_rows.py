@@ -1,0 +1,97 @@
+"""Rows that arrive as JSON objects are converted a column at a time, with the same results as one by one."""
+
+import random
+
+import pytest
+from kvql_server.statements.write import insert_rows
+
+import kvql
+from kvql.files.types import survey
+
+MEMBERS = {
+    "smallint": ["1", "-7", "0", "40000", '"12"', "1.0", "1.5", "true"],
+    "bigint": ["5", "9223372036854775807", "9223372036854775808", "-0", "1e3", '"x"'],
+    "numeric(6, 2)": ["1.50", "0.00", "1.5", "7", "-0.00", "-0.001", "9999.995", '"2.25"'],
+    "numeric": ["1", "2.500", "1e2", "0.0000001", "-0.0", "1" * 120],
+    "float": ["0.5", "2", "1e300", "1e999", '"NaN"', "0.10"],
+    "text": [
+        '"a"',
+        '"é, \\"b\\"\\n"',
+        '""',
+        '"\\u0001\\/"',
+        '"\\ud83d\\ude00 %s"',
+        '"\\u0000"',
+        '"\\ud800"',
+        "5",
+        "[1]",
+    ],
+    "varchar(3)": ['"abc"', '"äöü"', '"abcd"', '"ab   "', '"\\n\\n\\n"'],
+    "char(3)": ['"a"', '"a  "', '"abcd"'],
+    "boolean": ["true", "false", "1", '"yes"', "2"],
+    "date": ['"2024-02-29"', '"2024-02-29T00:00:00Z"', '"2023-02-29"', "5"],
+    "timestamptz": ['"2024-01-01T10:00:00Z"', '"2024-01-01 10:00+02"', '"infinity"', '"soon"'],
+    "interval": ['"1 day"', '"PT1H"', '"long"'],
+    "jsonb": ['{"b": 1, "a": [1.50]}', "[]", '"{\\"a\\": 1}"', '"word"', "5"],
+    "int[]": ["[1, 2]", "[]", '"{3}"', '["x"]'],
+    "uuid": ['"a0eebc99-9c0b-4ef8-bb6d-6bb9bd380a11"', '"A0EEBC999C0B4EF8BB6D6BB9BD380A11"', '"no"'],
+}
+RULES = ["", "", " NOT NULL", " DEFAULT NULL"]
+EXTRAS = [
+    "",
+    ", PRIMARY KEY (id)",
+    ", PRIMARY KEY (id), CHECK (id <> 13)",
+    ", twice bigint GENERATED ALWAYS AS (id * 2) STORED, PRIMARY KEY (id)",
+    ", state text DEFAULT 'new'",
+    ", number serial PRIMARY KEY",
+]
+
+
+def imported(folder, table, file):
+    """Return all that a program can see of an IMPORT."""
+    rejected = folder / f"{file}.rejected.jsonl"
+    rejected.unlink(missing_ok=True)
+    with kvql.connect(":memory:", autocommit=True, files=folder) as con:
+        con.execute(table)
+        try:
+            cursor = con.execute(f"IMPORT FROM '{file}' INTO t" + " KEY id" * ("PRIMARY" not in table))
+            outcome = cursor.rowcount, repr(cursor.notices)
+        except kvql.Error as e:
+            outcome = e.sqlstate, e.message
+        rows = con.execute("SELECT key, value::text FROM t ORDER BY key").fetchall()
+    return outcome, rows, rejected.exists() and rejected.read_text()
+
+
+@pytest.mark.filterwarnings("ignore")
+@pytest.mark.parametrize("kind", MEMBERS)
+def test_columns_store_what_single_rows_do(tmp_path, monkeypatch, kind):
+    choices = random.Random(kind)
+    whole_rows = insert_rows.Converter._whole_rows
+    converted = []
+
+    def counted(self, rows):
+        converted.extend(found := whole_rows(self, rows))
+        return found
+
+    monkeypatch.setattr(insert_rows.Converter, "_whole_rows", counted)
+    for member in [*MEMBERS[kind], "null", None]:
+        table = f"CREATE TABLE t (id bigint, a {kind}{choices.choice(RULES)}{choices.choice(EXTRAS)})"
+        odd = "" if member is None else f'"a": {member}, '
+        lines = [f'{{"id": {n}, "a": {MEMBERS[kind][0]}}}' if n % 3 else f'{{{odd}"id": {n}}}' for n in range(20)]
+        (tmp_path / "rows.jsonl").write_text("\n".join(lines), encoding="utf-8")
+        found = []
+        for many in (2, 10**9):
+            monkeypatch.setattr(insert_rows, "_MANY", many)
+            found.append(imported(tmp_path, table, "rows.jsonl"))
+        assert found[0] == found[1], (table, member)
+    assert converted
+
+
+@pytest.mark.filterwarnings("ignore")
+@pytest.mark.parametrize("kind", ["integer", "numeric", "numeric(5, 1)"])
+@pytest.mark.parametrize("cell", ["7", "", "-0", "-0.0", "1.0", "1.25", "1.200", "0.0000001", "9" * 30])
+def test_plain_cells_of_declared_columns_need_no_conversion(tmp_path, monkeypatch, kind, cell):
+    (tmp_path / "rows.csv").write_text(f"id;a\n1;5\n2;{cell}\n")
+    table = f"CREATE TABLE t (id bigint PRIMARY KEY, a {kind})"
+    fast = imported(tmp_path, table, "rows.csv")
+    monkeypatch.setattr(survey, "_fits_as_spelt", lambda *_: False)
+    assert fast == imported(tmp_path, table, "rows.csv")
