@@ -26,7 +26,7 @@ from kvql.transport.exchange import SessionExchange, finish
 from kvql.transport.prepared import PreparedStatement
 from kvql.transport.repeats import LARGE_BYTES
 from kvql.transport.session import Conversation
-from kvql.transport.stream import may_be_large
+from kvql.transport.stream import detach, may_be_large
 from kvql.v1 import kvql_pb2 as pb
 
 PATIENCE_S: Final = 0.05
@@ -79,12 +79,18 @@ class DirectCalls:
         self.answer: pb.ServerBatch | None = None
 
     def call(
-        self, statement: PreparedStatement, values: list[Any], lane: int, step: Callable[[float], bool]
+        self,
+        statement: PreparedStatement,
+        values: list[Any],
+        lane: int,
+        step: Callable[[float], bool],
+        hands_over: bool,
     ) -> Result | SessionExchange | None:
         """Execute a statement outside a transaction. Return None if nothing was sent.
 
         If the call was handed over, return its exchange. ``step`` runs one callback of the event loop, or waits for the
         given number of seconds. It returns False if the time has passed, or if the caller was interrupted.
+        ``hands_over`` says whether the server can move a large result to a stream of its own.
         """
         conversation = self._conversation
         wanted = self._wanted
@@ -92,6 +98,9 @@ class DirectCalls:
             return None
         if statement.is_direct is None:
             statement.is_direct = _is_suitable(statement)
+            statement.may_be_large = may_be_large(statement.definition)
+        if statement.may_be_large and not hands_over:
+            return None
         if not statement.is_direct or statement.number not in conversation.prepared.confirmed:
             return None
         batch = pb.ClientBatch()
@@ -100,6 +109,8 @@ class DirectCalls:
             return None
         call.lane = lane
         call.prepared = statement.number
+        if statement.may_be_large:
+            detach(call)
         conversation.begin_direct(batch, call, writes=statement.writes)
         try:
             write = self.write = EagerWrite(self.stream, batch)
@@ -162,6 +173,5 @@ class DirectCalls:
 
 
 def _is_suitable(statement: PreparedStatement) -> bool:
-    """Return False for a statement that may wait, or whose result may need a stream of its own."""
-    definition = statement.definition
-    return not (statement.binds_early or wait_ms_of(definition) or may_be_large(definition))
+    """Return False for a statement that may wait, or whose parameters decide how it is sent."""
+    return not (statement.binds_early or wait_ms_of(statement.definition))

@@ -46,6 +46,8 @@ class PreparedStatement:
         self.writes = template.writes
         self.is_direct: bool | None = None
         """Whether the statement suits the fast path in ``direct_calls``, or None until its first call."""
+        self.may_be_large = False
+        """Whether its result may need a stream of its own. This is set together with ``is_direct``."""
         self.binds_early = any(name.endswith(_READ_BY_CLIENT) for name in template.binder.names)
 
     def call(self, values: list[Any]) -> pb.Request:

@@ -54,6 +54,13 @@ def may_be_large(request: pb.Request) -> bool:
     return False
 
 
+def detach(request: pb.Request) -> None:
+    """Let a query run in the session, but allow the server to hand a large result over to a stream of its own."""
+    request.lane = _DETACHED_LANE
+    request.on_error = pb.ON_ERROR_CONTINUE
+    request.may_hand_over = True
+
+
 def _calls(projection: pb.Projection) -> bool:
     names = projection.expression.names
     calls = [step for step in projection.expression.steps if step.op == pb.OP_CALL and step.argument < len(names)]
@@ -241,9 +248,14 @@ class HandOverExchange(StreamExchange):
 
     _in_session: SessionExchange | None = None
 
+    def adopt(self, sent: SessionExchange) -> None:
+        """Continue a query that ``direct_calls`` has already sent."""
+        detach(self._request)
+        self._in_session = sent
+
     async def result(self) -> Result:
         try:
-            in_session = self._in_session = await self._send()
+            in_session = self._in_session = self._in_session or await self._send()
             result = await in_session.result()
         except Error:
             self._finish()
@@ -265,11 +277,8 @@ class HandOverExchange(StreamExchange):
     async def _send(self) -> SessionExchange:
         if self._stopped or not self._transport.is_connected:
             await self._connect()  # so that a failure has the same code as with a stream of its own
-        request = self._request
-        request.lane = _DETACHED_LANE
-        request.on_error = pb.ON_ERROR_CONTINUE
-        request.may_hand_over = True
-        return self._transport.enqueue(request)
+        detach(self._request)
+        return self._transport.enqueue(self._request)
 
     def stop(self) -> None:
         if self._in_session is not None and not (self._stopped or self.complete):

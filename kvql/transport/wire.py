@@ -185,14 +185,21 @@ class WireTransport:
 
     def call_directly(
         self, statement: PreparedStatement, values: list[Any], lane: int, step: Callable[[float], bool]
-    ) -> Result | SessionExchange | None:
+    ) -> Result | SessionExchange | HandOverExchange | None:
         """Try the blocking client's fast path. See ``DirectCalls.call``."""
         if time.monotonic() - self._heard_s > FRESH_S:
             while step(0):  # notice if the stream has broken since the last call
                 pass
         if self.closed or self._login.due or self._login.token != self._sent_token:
             return None
-        return self._direct_calls.call(statement, values, lane, step)
+        hands_over = self._login.hands_over and not self._has_temporary
+        outcome = self._direct_calls.call(statement, values, lane, step, hands_over)
+        if not (statement.may_be_large and isinstance(outcome, SessionExchange)):
+            return outcome
+        stream = HandOverExchange(self, outcome.request)
+        stream.adopt(outcome)
+        self.keep(stream)
+        return stream
 
     @property
     def reads_can_lag(self) -> bool:

@@ -98,6 +98,24 @@ def test_repeated_calls_start_no_task(con, monkeypatch):
     assert not tasks
 
 
+def test_a_query_without_a_limit_is_direct_until_its_result_is_large(con, monkeypatch):
+    query = "SELECT key, value WHERE key >= ? AND key < ?"
+    con.execute("INSERT INTO main (key, value) SELECT 'k' || n, repeat('x', 500) FROM generate_series(10000, 19999) n")
+    for _ in range(WARM):
+        con.execute(query, ["k10000", "k10002"]).fetchall()
+    tasks = count(monkeypatch, Loop, "_run")
+    assert len(con.execute(query, ["k10000", "k10003"]).fetchall()) == 3
+    assert not tasks
+
+    large = con.execute(query, ["k", "l"])
+    assert con.execute("GET ?", ["a"]).fetchall() == [("a", "first")]  # the unread rows don't block the session
+    assert len({key for key, _ in large}) == 10_000
+    with pytest.raises(kvql.Error, match="42883|42804|22P02|22023"):
+        con.execute(query, [1, 2]).fetchall()
+    assert len(con.execute(query, ["k10000", "k10004"]).fetchall()) == 4
+    assert not con._client._transport._streams
+
+
 def test_writes_reuse_one_repeat_key(con):
     for _ in range(20):
         con.execute(ADD, [1])
