@@ -3,7 +3,8 @@
 A table is either *loaded*, with all its pairs in ``entries``, or they are ``in_layers``. Then ``entries`` has each
 key that was changed after the revision of the layers, and a ``Tombstone`` if it was removed. Queries load a table if it
 fits into the budget. If the budget is exceeded, tables are unloaded again. The same holds for each index, whether its
-table is loaded or not. A server loads in its worker, and frees memory a little at a time.
+table is loaded or not. A server loads in its worker, and frees memory a little at a time. An idle server also loads
+small tables before they are needed (``upkeep.preloading``).
 
 An embedded store has no worker, so its requests do the loading, and a small request must not pay for a large table.
 Once reading a table from the layers has cost as much as loading it would, its size decides what happens:
@@ -53,6 +54,7 @@ server keeps all that were not part of a loaded table."""
 _JOURNAL_BYTES: Final = 16 << 20
 """A journal up to this size also keeps the changes that are saved: they are read faster from memory."""
 _FREE_STEP: Final = 256
+_PRELOAD_DIVISOR: Final = 10
 TINY_WEIGHT = 10_000
 SMALL_WEIGHT = 100_000
 """The limits for a tiny and a small table, as its ``weight``. For an index, they are numbers of entries."""
@@ -93,6 +95,10 @@ class Resident:
         """The layers of new indexes that aren't saved yet. The tables must not move past their revisions."""
         self._wanted: dict[str, None] = {}
         """The namespaces that the worker should load."""
+        self._preloaded: set[str] = set()
+        """The namespaces whose pairs or indexes were loaded although no request had needed them."""
+        self.unloaded: set[str] = set()
+        """The namespaces that have been unloaded to free memory."""
         self._loads: dict[Table, TableLoad] = {}
         self._index_loads: dict[StoredEntries, IndexLoad] = {}
         """The unfinished loads of an embedded store."""
@@ -246,7 +252,25 @@ class Resident:
 
     def _fits(self, size: int) -> bool:
         loading = sum([table.bytes for table, load in self._loads.items() if load.pairs])
-        return sum(map(_loaded_bytes, self._store.tables.values())) + loading + size <= self.budget * 3 // 4
+        tables = self._store.tables
+        # preloaded tables must not keep out one that requests need
+        preloaded = sum([_loaded_bytes(tables[name]) for name in self._preloaded if name in tables])
+        needed = sum(map(_loaded_bytes, tables.values())) - min(preloaded, self.budget // _PRELOAD_DIVISOR)
+        return needed + loading + size <= self.budget * 3 // 4
+
+    def room_for_preloading(self) -> int:
+        return self.budget // _PRELOAD_DIVISOR - sum(map(_loaded_bytes, self._store.tables.values()))
+
+    def preload(self, table: Table, index: Index | None, check: Callable[[], None]) -> Callable[[], None]:
+        """Return a job that loads a table's pairs, or one of its indexes. ``check`` can end it by raising."""
+        self._preloaded.add(table.name)
+        if index is None:
+            return partial(self.load, table, check)
+        if not index.complete:
+            with self._store.mutex:
+                self.use_stored(table, index)
+        assert type(index.entries) is StoredEntries
+        return partial(self._load_index, table, index, index.entries, self._store.revision, check)
 
     def next_load(self) -> Callable[[], None] | None:
         """Return a job that loads outlines, or a table or an index which is much used, if there is one."""
@@ -269,7 +293,7 @@ class Resident:
                         return partial(_unless_damaged, load)
         return None
 
-    def load(self, table: Table) -> None:
+    def load(self, table: Table, check: Callable[[], None] = lambda: None) -> None:
         """Read all pairs of a table. The worker may do this; it is in vain if the table moves to other layers."""
         if (in_layers := table.in_layers) is None:
             return
@@ -277,7 +301,7 @@ class Resident:
         layers = in_layers.layers
         in_layers.check_whole()
         while load.read_page(layers, 2 * PAGE_WEIGHT):
-            pass
+            check()
 
         def install() -> None:
             if table.in_layers is not in_layers or in_layers.layers is not layers or table.replaced or in_layers.lost:
@@ -368,10 +392,12 @@ class Resident:
                 self._install_index(table, index, stored, load)
         stored.read = 0
 
-    def _load_index(self, table: Table, index: Index, stored: StoredEntries, revision: int) -> None:
+    def _load_index(
+        self, table: Table, index: Index, stored: StoredEntries, revision: int, check: Callable[[], None] = lambda: None
+    ) -> None:
         load = IndexLoad(revision)
         while load.read_page(stored, _PAGE_ENTRIES):
-            pass
+            check()
         stored.read = 0
         self._install_index(table, index, stored, load)
 
@@ -444,8 +470,8 @@ class Resident:
         return store.readers.oldest if size > self.budget else None
 
     def tidy(self, unwanted: Collection[Table] = ()) -> None:
-        """Load a page of each small index that is much used. Free memory if the budget is exceeded: first caches and
-        histories, then the largest tables. Free that of the ``unwanted`` tables in any case."""
+        """Load a page of each small index that is much used. Free memory if the budget is exceeded: first preloaded
+        tables, then caches and histories, then the largest tables. Free that of the ``unwanted`` tables in any case."""
         store = self._store
         for table in store.tables.values():
             for index in table.indexes.values():
@@ -457,6 +483,7 @@ class Resident:
             excess += load.pairs * table.bytes // max(1, table.live)
         if (excess <= 0 and not unwanted) or store.backlog is not None:
             return
+        tables.sort(key=lambda table: table.name not in self._preloaded)
         excess += self.budget // 4 if excess > 0 else 0
         for table in tables:
             is_catalog = store.threads.is_on and table.name == base.SYSTEM_NAMESPACE
@@ -467,6 +494,8 @@ class Resident:
                 and not is_catalog
             ):
                 excess -= _bytes(table)
+                self._preloaded.discard(table.name)
+                self.unloaded.add(table.name)
                 self._loads.pop(table, None)
                 if table.in_layers is None:
                     self._unload(table)

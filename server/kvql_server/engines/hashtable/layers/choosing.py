@@ -15,7 +15,8 @@ from kvql_server.engines.hashtable.layers.stack import Stack
 FAN: Final = 4
 """The number of levels of similar size that are merged."""
 _WIDE_BYTES: Final = 512
-"""With more bytes for each key, twice as many are merged: to copy such pairs costs more than to search the levels."""
+"""With more bytes for each key, twice as many are merged, because copying such pairs costs more than searching the
+levels. A server that gets no writes has time for the copying, so it doesn't wait for that many."""
 SMALL_LAYERS: Final = 8
 """The number of small layers of similar size that become one."""
 DEAD_SHARE: Final = 0.45
@@ -65,13 +66,13 @@ class Choice:
                 above.append(level.having([one for one in level.slices if one.layer.path in damaged]))
         return blocked
 
-    def next_job(self, ripe: Collection[Layer]) -> Job | None:
+    def next_job(self, ripe: Collection[Layer], *, is_quiet: bool = False) -> Job | None:
         """Return the most useful job. ``ripe`` are the layers that erasure will soon need to rewrite."""
         if self._stack.needs_map:
             return Job()
         return (
             self.dead(TIGHT_SHARE if self.is_tight else _URGENT_SHARE)
-            or self.deep()
+            or self.deep(is_quiet=is_quiet)
             or self._small()
             or self.dead(DEAD_SHARE)
             or self.rewrite(ripe)
@@ -98,7 +99,7 @@ class Choice:
             chosen.append(layer)
         return self.rewrite(chosen)
 
-    def deep(self) -> Job | None:
+    def deep(self, *, is_quiet: bool = False) -> Job | None:
         """Choose levels of similar size, because readers must search each level."""
         if self._room < step_bytes():
             return None
@@ -106,9 +107,9 @@ class Choice:
         found = {}
         for name, stored in self._stack.sections.items():
             levels = stored.levels
-            if chosen := _levels_to_merge(levels):
+            if chosen := _levels_to_merge(levels, is_quiet=is_quiet):
                 while chosen and any(one.layer in stuck for one in slices_of(levels[: chosen.stop])):
-                    chosen = _levels_to_merge(levels[: chosen.stop - 1])
+                    chosen = _levels_to_merge(levels[: chosen.stop - 1], is_quiet=is_quiet)
                 found[name] = chosen
         sizes = {name: sum(self._stack.parts(name)[at].bytes for at in found[name]) for name in found if found[name]}
         # a long merge must not hold up the short ones of other sections
@@ -139,10 +140,11 @@ def _fan(levels: Sequence[Level]) -> int:
     return 2 * FAN if is_wide and len(levels) < 3 * FAN else FAN
 
 
-def _levels_to_merge(levels: Sequence[Level]) -> range:
+def _levels_to_merge(levels: Sequence[Level], *, is_quiet: bool = False) -> range:
     """Return the highest levels of similar size, or else those whose merge has begun."""
     begun = next((at for at, level in enumerate(levels) if level.drains), len(levels))
-    if begun >= FAN and (chosen := similar([level.bytes for level in levels[:begun]], _fan(levels))):
+    fan = FAN if is_quiet else _fan(levels)
+    if begun >= FAN and (chosen := similar([level.bytes for level in levels[:begun]], fan)):
         return chosen
     target = next((at for at in range(begun, len(levels)) if not levels[at].drains), None)
     return range(0) if target is None else range(begun, target + 1)

@@ -64,12 +64,13 @@ class Merger:
     def _choice(self, stack: Stack) -> Choice:
         return Choice(stack, self._space(stack), self.damaged)
 
-    def next_job(self, stack: Stack, now: int) -> Job | None:
+    def next_job(self, stack: Stack, now: int, *, is_quiet: bool = False) -> Job | None:
         if not stack.layers or (stack.number == self._idle[0] and now < self._idle[1]):
             return None
         choice = self._choice(stack)
         self._room.report_conversion(stack.old_bytes - self._space(stack))
-        job = choice.next_job(Deadlines(stack, self._store, now, with_catalog=False).ripe(self._interval_us))
+        ripe = Deadlines(stack, self._store, now, with_catalog=False).ripe(self._interval_us)
+        job = choice.next_job(ripe, is_quiet=is_quiet)
         if job is None:
             self._idle = stack.number, now + _LOOK_US
         return job

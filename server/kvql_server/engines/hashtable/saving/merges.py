@@ -18,17 +18,17 @@ MANY_LEVELS: Final = 16
 """From this number of levels on, merging is far behind, and keeps pace even with a bulk load."""
 
 
-def next_merge(saver: LayerSaver) -> Job | None:
-    """Return the most useful merge, or None if none is worth its cost."""
+def next_merge(saver: LayerSaver, *, is_quiet: bool = False) -> Job | None:
+    """Return the most useful merge, or None if none is worth its cost. More are worth it if nobody is writing."""
     if not saver.is_converted:
         return None
-    return saver.merger.next_job(saver.stack, saver.history_time())
+    return saver.merger.next_job(saver.stack, saver.history_time(), is_quiet=is_quiet)
 
 
-def merge(saver: LayerSaver, size: int) -> None:
+def merge(saver: LayerSaver, size: int, *, is_quiet: bool = False) -> None:
     """Make steps until they have written about ``size`` bytes."""
     least = min(size, saver.merger.budget) // 2  # a short step would leave a small file
-    while size > least and (written := step(saver, next_merge(saver), size)):
+    while size > least and (written := step(saver, next_merge(saver, is_quiet=is_quiet), size)):
         size -= written
 
 

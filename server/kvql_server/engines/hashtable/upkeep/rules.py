@@ -31,6 +31,7 @@ class Job(IntEnum):
     URGENT_MERGE = 6
     CONTINUE_ERASURE = 7
     MERGE = 8
+    PRELOAD = 9
 
 
 class Limits(Struct, frozen=True, kw_only=True):
@@ -76,6 +77,8 @@ class State(Struct, frozen=True, kw_only=True):
     """Whether this process has written lately. A program that only reads leaves saves and merges to the writers."""
     is_busy: bool = False
     """Whether a load is under way. In a server, any commit of the last second counts."""
+    is_idle: bool = False
+    """Whether a server has had almost no requests for a while."""
     is_interval_over: bool = False
     """Whether the time between two saves of a server has passed."""
     has_failed: bool = False
@@ -106,7 +109,7 @@ class State(Struct, frozen=True, kw_only=True):
 def next_job(state: State, limits: Limits, after: Job | None = None) -> Job | None:
     """Return the most urgent job that is due. To get the next one, pass the last result as ``after``.
 
-    ``LOAD`` and the merges only permit work: the runner asks ``resident`` or ``layers.choosing`` whether there is any.
+    The loads and merges only permit work: the runner asks ``resident`` or ``layers.choosing`` whether there is any.
     """
     for job, is_due in _RULES:
         if after is not None and job <= after:
@@ -198,6 +201,10 @@ def _merges(state: State, limits: Limits) -> bool:
     return limits.has_worker or (state.has_written and not state.is_busy)
 
 
+def _preloads(state: State, limits: Limits) -> bool:
+    return state.is_idle
+
+
 _RULES: Final[tuple[tuple[Job, Callable[[State, Limits], bool]], ...]] = (
     (Job.VACUUM, _vacuums),
     (Job.TEND_HISTORY, _tends_history),
@@ -207,4 +214,5 @@ _RULES: Final[tuple[tuple[Job, Callable[[State, Limits], bool]], ...]] = (
     (Job.URGENT_MERGE, _merges_urgently),
     (Job.CONTINUE_ERASURE, _continues_erasure),
     (Job.MERGE, _merges),
+    (Job.PRELOAD, _preloads),
 )

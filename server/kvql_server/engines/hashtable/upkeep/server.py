@@ -22,6 +22,7 @@ from kvql_server.engines.hashtable.saving.layers import LayerSaver
 from kvql_server.engines.hashtable.saving.room import WORTH_BYTES
 from kvql_server.engines.hashtable.upkeep import is_working, rules, tend_tables
 from kvql_server.engines.hashtable.upkeep.observing import LOOK_US, log_size, observe
+from kvql_server.engines.hashtable.upkeep.preloading import Preloader
 from kvql_server.engines.hashtable.upkeep.rules import Job, State
 from kvql_server.engines.hashtable.upkeep.server_bulk import ServerHost
 from kvql_server.engines.hashtable.upkeep.worker import Work, Worker
@@ -52,6 +53,7 @@ class ServerRunner:
         self._clock = clock
         self._worker = Worker(saver.wal, saver.attempts, saver.interval_us, self._next_work)
         self._host = ServerHost(saver, self._worker, self._is_save_urgent)
+        self._preloader = Preloader(saver.store, self._is_worker_needed)
         self._now = clock.now()
         """The time of the last upkeep. The worker uses it, because the clock belongs to the engine's thread."""
         self._seen_revision = saver.store.revision
@@ -134,6 +136,7 @@ class ServerRunner:
         if store.revision != self._seen_revision:
             self._seen_revision = store.revision
             self._quiet_at = self._clock.steady() + LOOK_US
+        self._preloader.observe(self._clock.steady())
         self._most_bytes = max(self._most_bytes, store.pair_bytes)
         resident = self._saver.resident
         with store.mutex:
@@ -164,6 +167,11 @@ class ServerRunner:
 
     def _is_save_urgent(self) -> bool:
         return log_size(self._saver).exceeds(self._load_bytes)
+
+    def _is_worker_needed(self) -> bool:
+        """Return whether a request is waiting for the worker."""
+        needs_space = self._freeings_wanted > self._freeings_begun
+        return needs_space or self._host.has_worker or self._worker.is_asked or bool(self._index_jobs)
 
     # ── choosing the next job ─────────────────────────────────────────────────────────────────────────────────
 
@@ -208,6 +216,7 @@ class ServerRunner:
             load_bytes=self._load_bytes,
             levels=saver.stack.depth if self._is_erasing else 0,
             is_busy=steady < self._quiet_at,
+            is_idle=self._preloader.is_idle,
             has_space_to_free=is_time and self._disk_bytes < _FULL_BYTES and deleted >= WORTH_BYTES,
             is_interval_over=steady >= self._save_at,
             # while an old snapshot keeps the tables on older layers, another save would free nothing
@@ -241,9 +250,12 @@ class ServerRunner:
             return saver.resident.next_load()
         if job is Job.CONTINUE_ERASURE:
             return self._continue_erasure
-        if merges.next_merge(saver) is None:
+        if job is Job.PRELOAD:
+            return self._preloader.next_work()
+        is_quiet = steady >= self._quiet_at
+        if merges.next_merge(saver, is_quiet=is_quiet) is None:
             return None
-        return partial(merges.merge, saver, choosing.step_bytes(saver.stack.bytes))
+        return partial(merges.merge, saver, choosing.step_bytes(saver.stack.bytes), is_quiet=is_quiet)
 
     def _erasure(self, *, everything: bool) -> Work:
         self._worker.begin_rewrite()

@@ -128,3 +128,8 @@ def test_both_ends_of_a_large_layer_are_read_back(offset, monkeypatch):
 def test_levels_of_large_values_are_merged_later(keys, depth, merged):
     level = SimpleNamespace(bytes=1 << 20, drains=False, slices=[SimpleNamespace(keys=keys)])
     assert len(choosing._levels_to_merge([level] * depth)) == merged
+
+
+def test_a_quiet_server_does_not_wait_for_more_levels_of_large_values():
+    level = SimpleNamespace(bytes=1 << 20, drains=False, slices=[SimpleNamespace(keys=50)])
+    assert len(choosing._levels_to_merge([level] * 4, is_quiet=True)) == 4
