@@ -75,6 +75,14 @@ def print_changes(client: Client, output: Output, hidden: str | None = None, *, 
     if commits > 1:
         result.notices = [_for_several_commits(notice) for notice in result.notices]
     output.result(statement, result)
+    # The user can't run this hint after the rollback. Other formats have room for only one result.
+    for notice in result.notices if output.form is Format.TABLE else ():
+        if notice.reason == Reason.MEMBERS_NOT_SHOWN and notice.hint:
+            members = client.parse_one(notice.hint)
+            try:
+                output.result(members, client.run(members))
+            except Error as error:  # without a history, the members of a deleted collection can't be read
+                output.warning(f"cannot show the members: {error.message}")
 
 
 def _for_several_commits(notice: Notice) -> Notice:

@@ -64,6 +64,11 @@ def test_a_preview_shows_what_the_real_run_changes(run, words, script):
     assert changes(printed) == changes(real) != []
 
 
+def test_a_preview_shows_the_members_of_a_new_collection(run):
+    code, printed, _ = run("./shop", "--preview", "--format", "table", "-c", "PUSH jobs 'refund everyone'")
+    assert code == 0 and "refund everyone" in printed
+
+
 @pytest.mark.parametrize(
     ("script", "words"),
     [

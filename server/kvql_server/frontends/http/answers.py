@@ -15,7 +15,7 @@ from starlette.responses import Response
 from starlette.types import Send
 
 from kvql import errors
-from kvql.errors import Error
+from kvql.errors import Error, Reason
 from kvql.files.writers import delimited
 from kvql.result import Notice, Result, ResultColumn
 from kvql.values import as_json
@@ -29,6 +29,8 @@ from kvql_server.request.pages import pages_of
 
 HELD_BYTES: Final = 1 << 20
 """The size up to which an answer is held back."""
+_SENT_REASONS: Final = (Reason.CHANGES_CANCEL_OUT, Reason.MEMBERS_NOT_SHOWN)
+"""The reasons of the notices that the review page has to recognize."""
 _PIECE_BYTES: Final = 1 << 17
 _EVENT: Final = '{"event":%s,"revision":%s,"key":%s,"old_value":%s,"value":%s,"by":%s}'
 _MEMBER_EVENT: Final = _EVENT[:-1] + ',"member":%s,"score":%s}'
@@ -283,4 +285,6 @@ class EventStream(Answer):
 
 def _notice(notice: Notice) -> dict[str, str]:
     members = {name: text for name, text in notice._asdict().items() if text}
+    if notice.reason in _SENT_REASONS:
+        members["reason"] = notice.reason
     return members | {"severity": notice.severity} if notice.severity == "WARNING" else members

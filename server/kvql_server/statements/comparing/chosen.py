@@ -29,6 +29,7 @@ from kvql_server.sql.expressions.access_path import FULL
 from kvql_server.sql.history import erased
 from kvql_server.statements.comparing.definitions import Redefinition
 from kvql_server.statements.comparing.pairs import Candidate, States, candidates
+from kvql_server.statements.comparing.reversals import ReversalSearch
 from kvql_server.statements.comparing.revisions import CatalogChanges, Run, check_numbers, has_same_columns, states_of
 from kvql_server.statements.timeline.sight import Sight, Table
 from kvql_server.statements.undoing.driver.selection import Selection
@@ -196,6 +197,10 @@ class ChosenCommits:
                 opened.close()
             else:
                 yield Interleaved(self._transaction, self._sight, table, runs)
+
+    def reversals(self) -> ReversalSearch:
+        before = min(self._chosen, default=1) - 1
+        return ReversalSearch(self._sight, before, max(self._chosen, default=0), self._chosen)
 
     async def _commits(self, storage: str, before: int, last: int) -> list[Summary]:
         found: list[Summary] = []

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import sys
+from collections import Counter
 from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Sequence
 from contextlib import ExitStack
 from functools import partial
@@ -19,11 +20,15 @@ from kvql_server.engines.base import Compacted
 from kvql_server.model.rules import is_head
 from kvql_server.request.context import Call
 from kvql_server.request.memory import Memory, weight
+from kvql_server.sql.history.as_of import AsOf
 from kvql_server.sql.operators.member_tables import MemberTable
+from kvql_server.sql.operators.tables import Table
 from kvql_server.statements.comparing import members
 from kvql_server.statements.comparing.chosen import Interleaved, PairChange, joined
 from kvql_server.statements.comparing.definitions import Redefinition
 from kvql_server.statements.comparing.pairs import States, candidates, value_in
+from kvql_server.statements.comparing.reversals import ReversalSearch
+from kvql_server.statements.comparing.unlisted_members import Side, UnlistedMembers
 from kvql_server.statements.lists import Rows, keys_of
 
 Compared = Callable[[ExitStack], Iterable[States | Interleaved]]
@@ -39,7 +44,7 @@ _PARSED_FACTOR: Final = 10
 
 
 class DiffRows:
-    """Computes the rows of one SHOW DIFF. After the last row, ``notices`` says what only VERBOSE would have shown."""
+    """Computes the rows of one SHOW DIFF. After the last row, ``notices`` says what the rows leave out."""
 
     def __init__(
         self,
@@ -49,6 +54,7 @@ class DiffRows:
         compared: Compared,
         notices: list[Notice],
         closing: ExitStack,
+        reversals: ReversalSearch | None,
     ) -> None:
         self._call = call
         self._command = command
@@ -57,13 +63,18 @@ class DiffRows:
         self._notices = notices
         self._closing = closing
         self._hides_expiry = False
-        self._with_rows: set[str] = set()
+        self._reversals = reversals
+        self._differing = Counter[str]()
+        """The number of pairs with differences in each table."""
+        self._unlisted = UnlistedMembers()
 
     async def pages(self) -> AsyncIterator[Rows]:
         """Join small pages, and end at the LIMIT."""
         limit = self._command.limit if self._command.HasField("limit") else sys.maxsize
         memory = Memory(self._call.settings.query_bytes_max, self._call.work.held).part()
         opened = self._closing.enter_context(ExitStack())
+        self._differing = Counter()
+        self._unlisted = UnlistedMembers()
         pages = self._small_pages(opened, memory)
         rows: Rows = []
         size = 0
@@ -81,23 +92,25 @@ class DiffRows:
             raise errors.error(errors.COMPACTED, "the history does not go back that far") from None
         opened.close()
         memory.free()
-        self._note_omissions()
+        notices = self._unlisted.notices() if self._command.verbose else self._omissions()
+        if self._reversals is not None and limit:  # a diff that ends at its LIMIT is known to be incomplete
+            notices += await self._reversals.notices(self._differing)
+        self._notices += [
+            notice for notice in notices if notice not in self._notices
+        ]  # a query can read the rows twice
         if rows:
             yield rows
 
-    def _note_omissions(self) -> None:
-        if self._command.verbose:
-            return
+    def _omissions(self) -> list[Notice]:
+        """Return the notice about the changes that only VERBOSE would show."""
         # the rows of a new namespace already show that it exists
         hides_definitions = any(
-            not (one.is_bare_namespace and one.name in self._with_rows) and any(one.rows())
-            for one in self._redefinitions
+            not (one.is_bare_namespace and self._differing[one.name]) and any(one.rows()) for one in self._redefinitions
         )
         kinds = {"expiry times": self._hides_expiry, "definitions": hides_definitions}
         if hidden := " and ".join([kind for kind, is_hidden in kinds.items() if is_hidden]):
-            notice = Notice(f"changes to {hidden} are not shown", "to include them, use SHOW DIFF VERBOSE")
-            if notice not in self._notices:  # a query can read the rows twice
-                self._notices.append(notice)
+            return [Notice(f"changes to {hidden} are not shown", "to include them, use SHOW DIFF VERBOSE")]
+        return []
 
     async def _small_pages(self, opened: ExitStack, memory: Memory) -> AsyncIterator[Rows]:
         for redefinition in self._redefinitions if self._command.verbose else ():
@@ -108,8 +121,10 @@ class DiffRows:
             pairs = self._of_states(table, of_table) if isinstance(table, States) else self._of_runs(table, of_table)
             async for key, found, is_long in pairs:
                 rows = self._rows(table.namespace, key, found)
+                is_first_page = True
                 while some := await work.aside(_next_page, rows) if is_long else _next_page(rows):
-                    self._with_rows.add(table.namespace)
+                    self._differing[table.namespace] += is_first_page
+                    is_first_page = False
                     yield some
             of_table.free()
 
@@ -125,11 +140,13 @@ class DiffRows:
     async def _of_states(self, states: States, memory: Memory) -> AsyncIterator[tuple[str, Iterable[Difference], bool]]:
         """Yield each key with its differences, and with whether reading them may take long."""
         path, matches = keys_of(self._command)
+        sides = _side_of(states.old), _side_of(states.new)
         of_pair = memory.part()
         async for page in candidates(states, path, self._call.work, memory):
             for key, old, new in page:
                 await self._call.work.turn()
                 if matches is None or matches(key):
+                    self._note_collections(key, value_in(old), value_in(new), sides)
                     found, is_long = await self._compare(lambda: states, key, value_in(old), value_in(new), of_pair)
                     yield key, _with_expiry(found, old, new) if states.has_expiry else found, is_long
                     of_pair.free()
@@ -150,10 +167,21 @@ class DiffRows:
         self, table: Interleaved, key: str, change: PairChange, memory: Memory
     ) -> tuple[Iterable[Difference], bool]:
         await self._call.work.turn()
+        sides = Side(table.namespace, change.run.before), Side(table.namespace, change.run.last)
+        self._note_collections(key, value_in(change.old), value_in(change.new), sides)
         with ExitStack() as closing:
             states = partial(table.states_of, change.run, closing)
             found, is_long = await self._compare(states, key, value_in(change.old), value_in(change.new), memory)
         return _with_expiry(found, change.old, change.new), is_long
+
+    def _note_collections(self, key: str, old: Any, new: Any, sides: tuple[Side, Side]) -> None:
+        """Note a collection that only one of the two sides has."""
+        if is_head(old) and is_head(new) and Head.of(old).kind == Head.of(new).kind:
+            return
+        if is_head(old):
+            self._unlisted.add("DELETE", sides[0], key)
+        if is_head(new):
+            self._unlisted.add("INSERT", sides[1], key)
 
     async def _compare(
         self, states: Callable[[], States], key: str, old: Any, new: Any, memory: Memory
@@ -172,6 +200,12 @@ class DiffRows:
         size = len(old.text) + len(new.text)
         memory.take(_PARSED_FACTOR * size)
         return differences.differences(old, new), size > _SHORT_BYTES
+
+
+def _side_of(table: Table | None) -> Side:
+    if table is None:
+        return Side("", None)  # it has no collections to name
+    return Side(table.name, table.reader.revision if isinstance(table.reader, AsOf) else None)
 
 
 def _member_tables(states: States, key: str) -> list[MemberTable]:

@@ -22,6 +22,7 @@ from kvql_server.statements.comparing import definitions
 from kvql_server.statements.comparing.chosen import ChosenCommits
 from kvql_server.statements.comparing.definitions import Named, Redefinition
 from kvql_server.statements.comparing.pairs import Span, States
+from kvql_server.statements.comparing.reversals import ReversalSearch
 from kvql_server.statements.comparing.revisions import Commits, has_same_columns
 from kvql_server.statements.comparing.rows import Compared, DiffRows
 from kvql_server.statements.comparing.uncommitted import Uncommitted
@@ -39,6 +40,7 @@ class _Found(NamedTuple):
     notices: list[Notice]
     reader: Transaction
     used: Sequence[tuple[str, Namespace]]
+    reversals: ReversalSearch | None = None
 
 
 async def show(transaction: Transaction, call: Call) -> Result:
@@ -59,7 +61,7 @@ async def open_report(transaction: Transaction, call: Call, command: pb.ShowDiff
         columns = ("key", "value", "key.expires_at") if command.verbose else ("key", "value")
         transaction.will_read(columns, found.notices)
         kept = closing.pop_all()
-    rows = DiffRows(call, command, found.redefinitions, found.compared, found.notices, kept)
+    rows = DiffRows(call, command, found.redefinitions, found.compared, found.notices, kept, found.reversals)
     return Report(rows.pages, found.notices, check, kept)
 
 
@@ -92,10 +94,12 @@ async def _of_commits(transaction: Transaction, call: Call, command: pb.ShowDiff
     if command.HasField("where"):
         chosen = ChosenCommits(newest, sight, command)
         notices = await chosen.prepare(transaction)
-        return _Found(chosen.redefinitions, chosen.states, notices, newest, sight.existing)
-    commits = Commits(newest, sight, command.first, command.last if command.HasField("last") else command.first)
+        return _Found(chosen.redefinitions, chosen.states, notices, newest, sight.existing, chosen.reversals())
+    last = command.last if command.HasField("last") else command.first
+    commits = Commits(newest, sight, command.first, last)
     notices = await commits.prepare()
-    return _Found(commits.redefinitions, commits.states, notices, newest, sight.existing)
+    reversals = ReversalSearch(sight, command.first - 1, last)
+    return _Found(commits.redefinitions, commits.states, notices, newest, sight.existing, reversals)
 
 
 # ── FROM … TO ─────────────────────────────────────────────────────────────────────────────────────────────────────

@@ -185,6 +185,18 @@ def test_the_members_of_new_and_deleted_collections_are_shown(console, agent):
     agent.run("DROP NAMESPACE work")
 
 
+def test_changes_that_cancel_out_are_reported(console, agent):
+    update(agent, 1, 2)
+    console.press("Alt+a")
+    expect(console[".diff ins"]).to_have_text(["1", "2"])
+    expect(console[".account .notice"]).to_have_count(0)
+    agent.run("UPDATE stock SET n = 0 WHERE id = 1")
+    console.click("Refresh")
+    expect(console[".account .notice"]).to_contain_text("some changes cancel out")
+    console.click("Accept shown")
+    expect(console["dialog"]).to_contain_text("reverses a change to stock")
+
+
 def test_definitions_expiry_times_and_dropped_tables_are_shown(console, agent):
     agent.run("CREATE NAMESPACE notes; USE notes; PUT k 'hello' TTL 1h; DROP NAMESPACE notes")
     console.press("Alt+a")

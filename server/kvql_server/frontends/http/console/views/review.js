@@ -18,6 +18,7 @@ const BUDGETS = `SELECT usename, can_login, max_unreviewed_rows, unreviewed_rows
 FROM pg_catalog.pg_user_budgets ORDER BY usename`;
 /** The errors from servers that have no budgets: Redis, and KVQL before 0.9.0. */
 const UNSUPPORTED = ["0A000", "3F000", "42P01"];
+const CHANGES_CANCEL_OUT = "changes_cancel_out";
 
 const view = byId("view-review");
 const reload = latest();
@@ -76,6 +77,8 @@ class AccountCard {
   #hasMore;
   /** The server's notices about the account's history, such as a warning that some of it has been lost. */
   #notices = [];
+  /** The server's notice if some of the changes on the page cancel out. */
+  #reversals = [];
   #header = el("div.bar");
   #messages = el("div");
   #list = el("ol", { tabindex: 0, "aria-label": "Unreviewed commits, oldest first" });
@@ -124,6 +127,7 @@ class AccountCard {
       commit.diff = new CommitDiff(commit.revision);
       await commit.diff.load(signal);
     }
+    if (commits.length) this.#reversals = await this.#findReversals(commits.at(-1).revision);
     // the first query covers all the commits, so later pages would only repeat its notices
     if (!previous) this.#notices = found.notices ?? [];
     this.#hasMore = found.rows.length > size;
@@ -136,8 +140,20 @@ class AccountCard {
     return (await rows(text, { signal: this.#signal })).map(([revision]) => revision);
   }
 
+  /** Asks for the combined diff of the commits up to `last`, because only that reports changes which cancel out. */
+  async #findReversals(last) {
+    const diff = `SHOW DIFF VERBOSE REVISION WHERE ${this.#condition(this.#account.oldest, last)}`;
+    try {
+      const [{ notices = [] }] = await query(`SELECT count(*) FROM (${diff}) AS d`, { signal: this.#signal });
+      const hint = "Other applications may have used the values in the meantime.";
+      return notices.filter(({ reason }) => reason === CHANGES_CANCEL_OUT).map((notice) => ({ ...notice, hint }));
+    } catch (error) {
+      return [{ message: "The page couldn't check for changes that cancel out.", hint: error.message }];
+    }
+  }
+
   #warnings() {
-    return this.#notices.map((notice) => message(notice, "notice"));
+    return [...this.#notices, ...this.#reversals].map((notice) => message(notice, "notice"));
   }
 
   #drawHeader() {
