@@ -613,6 +613,7 @@ _NOT_MANY: Final = (
     ast.Has,
     ast.Count,
     ast.ShowKeys,
+    ast.ShowPrefixes,
     ast.ShowData,
     ast.ShowHistory,
     ast.ShowDiff,

@@ -390,4 +390,4 @@ Expression: TypeAlias = (
     | Row
 )
 Operand: TypeAlias = Literal | Param
-"""A constant or a parameter. Keys, patterns, durations and the number after LIMIT cannot be other expressions."""
+"""A constant or a parameter. Patterns, durations and the number after LIMIT cannot be other expressions."""

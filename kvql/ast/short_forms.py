@@ -12,10 +12,10 @@ from kvql.node import Node, node
 class Pair(Node):
     """A key and its value in a statement such as PUT.
 
-    The value is a constant, a parameter, or an expression in parentheses.
+    Each of them is a constant, a parameter, or an expression in parentheses.
     """
 
-    key: Operand
+    key: Expression
     value: Expression
 
 
@@ -43,27 +43,67 @@ class UpdateKey(Node):
 
 @node
 class Get(Node):
-    keys: tuple[Operand, ...]
+    keys: tuple[Expression, ...]
 
 
 @node
 class Has(Node):
-    keys: tuple[Operand, ...]
+    keys: tuple[Expression, ...]
 
 
 @node
 class DeleteKeys(Node):
     """The short statement ``DELETE apples, pears``, which removes pairs by their keys."""
 
-    keys: tuple[Operand, ...]
+    keys: tuple[Expression, ...]
     comment: Operand | None = None
 
 
 @node
 class RenameKey(Node):
-    key: Operand
-    new_key: Operand
+    """The statement ``RENAME KEY a TO b INTO shop``. It needs ``new_key``, ``into`` or both.
+
+    ``on_conflict`` is ``NOTHING``, ``UPDATE`` or None.
+    """
+
+    key: Expression
+    new_key: Expression | None
     comment: Operand | None = None
+    into: Name | None = None
+    on_conflict: str | None = None
+
+
+@node
+class CopyKey(Node):
+    """The statement ``COPY KEY a TO b INTO shop``. It has the same fields as ``RenameKey``."""
+
+    key: Expression
+    new_key: Expression | None
+    comment: Operand | None = None
+    into: Name | None = None
+    on_conflict: str | None = None
+
+
+@node
+class RenamePrefix(Node):
+    """The statement ``RENAME PREFIX 'a:' TO 'b:' INTO shop``. ``key`` and ``new_key`` are the two prefixes."""
+
+    key: Expression
+    new_key: Expression | None
+    comment: Operand | None = None
+    into: Name | None = None
+    on_conflict: str | None = None
+
+
+@node
+class CopyPrefix(Node):
+    """The statement ``COPY PREFIX 'a:' TO 'b:' INTO shop``. ``key`` and ``new_key`` are the two prefixes."""
+
+    key: Expression
+    new_key: Expression | None
+    comment: Operand | None = None
+    into: Name | None = None
+    on_conflict: str | None = None
 
 
 @node
@@ -87,6 +127,13 @@ class ShowData(Node):
 
 
 @node
+class ShowPrefixes(Node):
+    namespace: Name | None = None
+    pattern: Operand | None = None
+    limit: Operand | None = None
+
+
+@node
 class ShowNamespaces(Node):
     pass
 
@@ -103,14 +150,14 @@ class Use(Node):
 
 @node
 class Expire(Node):
-    key: Operand
+    key: Expression
     ttl: Operand
     comment: Operand | None = None
 
 
 @node
 class Persist(Node):
-    key: Operand
+    key: Expression
     comment: Operand | None = None
 
 
@@ -118,7 +165,7 @@ class Persist(Node):
 class Push(Node):
     """The statement ``PUSH mail a, b``, which appends items to a list."""
 
-    key: Operand
+    key: Expression
     values: tuple[Expression, ...]
     comment: Operand | None = None
 
@@ -127,10 +174,11 @@ class Push(Node):
 class Pop(Node):
     """The statement ``POP mail WAIT 5s``, which takes the first item of a list."""
 
-    key: Operand
+    key: Expression
     wait: Operand | None = None
     comment: Operand | None = None
 
 
-ShortQuery: TypeAlias = Get | Has | Count | ShowKeys | ShowData | ShowNamespaces | ShowTables
-ShortWrite: TypeAlias = Put | Upsert | UpdateKey | DeleteKeys | RenameKey | Expire | Persist | Push | Pop
+ShortQuery: TypeAlias = Get | Has | Count | ShowKeys | ShowData | ShowPrefixes | ShowNamespaces | ShowTables
+KeyTransfer: TypeAlias = RenameKey | CopyKey | RenamePrefix | CopyPrefix
+ShortWrite: TypeAlias = Put | Upsert | UpdateKey | DeleteKeys | KeyTransfer | Expire | Persist | Push | Pop

@@ -11,6 +11,7 @@ from kvql.ast.expressions import Call, Column, Each, Expression, Field, Index, N
 from kvql.node import Node, applied, changed, node, with_parts
 
 if TYPE_CHECKING:
+    from kvql.ast.short_forms import ShowPrefixes
     from kvql.ast.transactions import ShowDiff, ShowHistory
 
 
@@ -228,10 +229,10 @@ class Summary(Node):
 
 @node
 class Report(Node):
-    """The rows of SHOW DIFF or SHOW HISTORY where a query is expected, as in ``FROM (SHOW DIFF REVISION 8) AS d``. The
-    query in the parentheses is a ``Select`` of ``*`` with this source."""
+    """The rows of SHOW DIFF, SHOW HISTORY or SHOW PREFIXES where a query is expected, as in ``FROM (SHOW PREFIXES)``.
+    The query in the parentheses is a ``Select`` of ``*`` with this source."""
 
-    statement: ShowDiff | ShowHistory
+    statement: ShowDiff | ShowHistory | ShowPrefixes
 
 
 FromItem: TypeAlias = Source | Sampled | Derived | TableFunction | File | Joined

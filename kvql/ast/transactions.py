@@ -73,7 +73,7 @@ class Restore(Node):
     """
 
     as_of: AsOf
-    keys: tuple[Operand, ...] = ()
+    keys: tuple[Expression, ...] = ()
     namespace: Name | None = None
     where: Expression | None = None
     comment: Operand | None = None

@@ -172,7 +172,7 @@ class Lane:
 
 _GOES_ON: Final = frozenset({errors.TRANSACTION_ABORTED, errors.CANCELLED})
 """SQLSTATE codes of errors. If a COMMIT or ROLLBACK fails with one of them, the transaction is still open."""
-_LOCK_NOTHING: Final = frozenset({"get", "has", "list", "select", "transaction"})
+_LOCK_NOTHING: Final = frozenset({"get", "has", "list", "show_prefixes", "select", "transaction"})
 _PASSIVE: Final = frozenset({ast.Get, ast.Put, ast.Upsert, ast.UpdateKey, ast.Has, ast.DeleteKeys, ast.Select})
 
 

@@ -360,7 +360,16 @@ class Pipeline:
 _ANY: Final = ast.Get(())
 _WRITE: Final = ast.Put(())
 """A placeholder for ``Message.statement`` if a request has several writes. Only its type is used."""
-_ALONE: Final = (*CONTROL, ast.Select, ast.ShowKeys, ast.ShowData, ast.ShowHistory, ast.ShowDiff, ast.Watch)
+_ALONE: Final = (
+    *CONTROL,
+    ast.Select,
+    ast.ShowKeys,
+    ast.ShowData,
+    ast.ShowPrefixes,
+    ast.ShowHistory,
+    ast.ShowDiff,
+    ast.Watch,
+)
 """Statements that must complete before the next one is sent.
 
 They change the namespace or the transaction, or their result may be large.

@@ -55,6 +55,10 @@ class Nested:
         """Whether the statement has MEMBERS OF."""
         self.has_reports = False
         """Whether the statement has SHOW DIFF or SHOW HISTORY in the place of a query."""
+        self.has_prefixes = False
+        """Whether the statement has SHOW PREFIXES in the place of a query."""
+        self.keys: list[ast.Expression] = []
+        """The keys in parentheses, which the server computes."""
         self.has_try_cast = False
         self.resolves = False
         """Whether the statement names an enum or the temporary schema."""

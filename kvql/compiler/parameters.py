@@ -13,6 +13,7 @@ from kvql import ast, errors
 from kvql.errors import Error
 from kvql.language.dialects import KVQL
 from kvql.language.names import counted
+from kvql.protocol.commands import COMPUTED_KEY
 from kvql.span import Span
 from kvql.values import Type, from_python, parse_interval, type_of
 from kvql.values.texts import shorten
@@ -35,11 +36,11 @@ class Parameters:
     with names may remain unused: they can be all the variables of a script, or a row of data with more columns.
     """
 
-    __slots__ = ("_names", "_nested", "_places", "_python", "_used", "dialect")
+    __slots__ = ("_nested", "_places", "_python", "_used", "dialect", "names")
 
     def __init__(self, places: Sequence[Any] = (), names: Mapping[str, Any] = _NOTHING, *, python: bool = True) -> None:
         self._places = places
-        self._names = names
+        self.names = names
         self._python = python
         self._used = 0
         self.dialect = KVQL
@@ -87,7 +88,7 @@ class Parameters:
                 if name >= self._used:
                     self._used = name + 1
             else:
-                value = self._names[name]
+                value = self.names[name]
         except LookupError:
             raise self._missing(param) from None
         if type(value) is str and value.isascii():
@@ -115,12 +116,12 @@ class Parameters:
         hint: str | None = None
         if isinstance(param.name, str):
             shown = f":{param.name}"
-            if not self._names:
+            if not self.names:
                 hint = self.hint(f'pass a dict: {{"{param.name}": …}}', "pass the parameters by name")
         else:
             shown = f"?{param.name + 1}"
             hint = f"{counted(len(self._places), 'value')} given"
-            if self._names:
+            if self.names:
                 hint = self.hint("pass a list for ?, or use :name", "pass the values by position, or use :name")
         error = errors.error(errors.UNDEFINED_PARAMETER, f"no value for parameter {shown}", hint=hint, span=param.span)
         return error.about(variable=param.name) if isinstance(param.name, str) else error
@@ -134,11 +135,21 @@ def value_of(operand: ast.Operand, parameters: Parameters) -> Any:
     return operand.value if isinstance(operand, ast.Literal) else parameters.get(operand)
 
 
-def key_of(operand: ast.Operand, parameters: Parameters) -> str:
-    """Return the text of a key. Refuse the number 7, because it would be the same key as the text '7'."""
-    value = operand.value if isinstance(operand, ast.Literal) else parameters.get(operand)
+def key_of(operand: ast.Expression, parameters: Parameters) -> str:
+    """Return the text of a key. Refuse the number 7, because it would be the same key as the text '7'.
+
+    For an expression, return a placeholder. Call this for the keys of a command in their order."""
+    if isinstance(operand, ast.Literal):
+        value = operand.value
+    elif isinstance(operand, ast.Param):
+        value = parameters.get(operand)
+    else:
+        parameters.nested.keys.append(operand)
+        return COMPUTED_KEY
     if type(value) is not str:
         hint = parameters.hint("pass str(…)", "pass it as TEXT")
+        if isinstance(operand, ast.Literal):
+            hint = "put the key in single quotes"
         error = errors.error(
             errors.INVALID, f"a key must be a string, not {kind_of(value)}", hint=hint, span=operand.span, part=1
         )

@@ -72,7 +72,7 @@ def _namespaces(node: object) -> list[ast.Name | None]:
             return [node.namespace, *[part.name for part in parts_of(node.source) if part.name or part.file]]
         case ast.ShowDiff():
             return [state.namespace for state in (node.old_state, node.new_state) if state]
-    return [getattr(node, "namespace", None)]
+    return [node.into if isinstance(node, ast.KeyTransfer) else getattr(node, "namespace", None)]
 
 
 def _named_in(subject: str | None, node: ast.Statement) -> ast.Name | None:

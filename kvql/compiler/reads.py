@@ -1,4 +1,4 @@
-"""Compile the statements that read: COUNT, SHOW KEYS, SHOW DATA, SELECT, WATCH and ASSERT."""
+"""Compile the statements that read: COUNT, SHOW KEYS, SHOW DATA, SHOW PREFIXES, SELECT, WATCH and ASSERT."""
 
 from __future__ import annotations
 
@@ -12,19 +12,22 @@ from kvql.compiler.parameters import Parameters, encodable, number_of, text_of, 
 from kvql.compiler.rewrites import grouping_sets, without_named_windows
 from kvql.compiler.sources import as_of_in, compile_sources, is_plain
 from kvql.language.names import CLOCKS
+from kvql.protocol.commands import WITH_PREFIXES
 from kvql.v1 import kvql_pb2 as pb
 
 _LISTS: Final = {ast.Count: pb.ListCommand.COUNT, ast.ShowKeys: pb.ListCommand.KEYS, ast.ShowData: pb.ListCommand.DATA}
 
 
-def listing(statement: ast.Count | ast.ShowKeys | ast.ShowData, bound: Parameters) -> pb.Request:
-    out = pb.ListCommand(what=_LISTS[type(statement)])
+def listing(statement: ast.Count | ast.ShowKeys | ast.ShowData | ast.ShowPrefixes, bound: Parameters) -> pb.Request:
+    out = pb.ListCommand(what=_LISTS.get(type(statement), pb.ListCommand.COUNT))
     if statement.namespace is not None:
         out.namespace = table_of(statement.namespace, bound)
     if statement.pattern is not None:
         out.pattern = text_of(statement.pattern, bound, "a pattern")
     if not isinstance(statement, ast.Count) and statement.limit is not None:
         out.limit = number_of(statement.limit, bound, "LIMIT")
+    if isinstance(statement, ast.ShowPrefixes):
+        return pb.Request(show_prefixes=out, language=WITH_PREFIXES)
     return pb.Request(list=out)
 
 
@@ -84,11 +87,14 @@ def select(statement: ast.Select, bound: Parameters) -> pb.SelectCommand:
     return out
 
 
-def _report(statement: ast.ShowDiff | ast.ShowHistory, bound: Parameters, into: pb.Source) -> None:
+def _report(statement: ast.ShowDiff | ast.ShowHistory | ast.ShowPrefixes, bound: Parameters, into: pb.Source) -> None:
     bound.nested.is_newest = True
     bound.nested.has_reports = True
     if isinstance(statement, ast.ShowDiff):
         into.show_diff.CopyFrom(diff(statement, bound).show_diff)
+    elif isinstance(statement, ast.ShowPrefixes):
+        bound.nested.has_prefixes = True
+        into.show_prefixes.CopyFrom(listing(statement, bound).show_prefixes)
     else:
         into.show_history.CopyFrom(history(statement, bound).show_history)
 
@@ -126,6 +132,8 @@ def _inner_write(statement: ast.RowWrite, bound: Parameters) -> pb.SelectCommand
 def add_queries(request: pb.Request, bound: Parameters) -> None:
     """Compile the queries inside a statement, whose command is complete. Each of them can add more."""
     nested = bound.nested
+    for key in nested.keys:
+        compile_expression(key, bound, request.key_expressions.add())
     own = len(nested.queries)
     for query, names, columns in nested.queries:
         nested.names = names
@@ -142,6 +150,8 @@ def add_queries(request: pb.Request, bound: Parameters) -> None:
         request.language = max(request.language, WITH_MEMBERS)
     if nested.has_try_cast:
         request.language = max(request.language, WITH_TRY_CAST)
+    if nested.has_prefixes or nested.keys:
+        request.language = max(request.language, WITH_PREFIXES)
     if nested.has_reports:
         request.language = max(request.language, WITH_REPORTS)
     if nested.is_newest or nested.writes or nested.has_paths or nested.has_members:

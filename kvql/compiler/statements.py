@@ -50,6 +50,10 @@ def compile_statement(statement: ast.Statement, parameters: Given | Parameters =
     if bound.dialect is not KVQL:
         request.postgres = bound.dialect.postgres
         request.language = max(request.language, 3)
+    if bound.names:
+        from kvql.compiler import unquoted_words
+
+        request.notices.extend(unquoted_words.notices(statement, bound.names))
     if not shared:
         bound.finish(statement.span)
     return request
@@ -100,7 +104,7 @@ def _compile(statement: ast.Statement, bound: Parameters) -> pb.Request:
         case ast.DeleteKeys(keys=keys):
             request = pb.Request(delete=pb.DeleteCommand(keys=[key_of(k, bound) for k in keys]))
             return commented(request, statement.comment, bound)
-        case ast.RenameKey(key=key, new_key=new_key):
+        case ast.RenameKey(key=key, new_key=new_key, into=None, on_conflict=None) if new_key is not None:
             rename = pb.RenameCommand(key=key_of(key, bound), new_key=key_of(new_key, bound))
             return commented(pb.Request(rename=rename), statement.comment, bound)
         case ast.ShowNamespaces():
@@ -156,7 +160,7 @@ def _compile(statement: ast.Statement, bound: Parameters) -> pb.Request:
     from kvql.compiler import reads, writes
 
     match statement:
-        case ast.Count() | ast.ShowKeys() | ast.ShowData():
+        case ast.Count() | ast.ShowKeys() | ast.ShowData() | ast.ShowPrefixes():
             return reads.listing(statement, bound)
         case ast.Select():
             return pb.Request(select=reads.select(statement, bound))
@@ -170,6 +174,8 @@ def _compile(statement: ast.Statement, bound: Parameters) -> pb.Request:
             return reads.watch(statement, bound)
         case ast.Insert() | ast.Update() | ast.Delete() | ast.Merge():
             return writes.row_write(statement, bound)
+        case ast.RenameKey() | ast.CopyKey() | ast.RenamePrefix() | ast.CopyPrefix():
+            return writes.transfer(statement, bound)
         case ast.Push():
             return writes.push(statement, bound)
         case ast.Pop():

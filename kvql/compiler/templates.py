@@ -144,8 +144,13 @@ class Template:
 def template_of(statement: ast.Statement, given: Given, request: pb.Request) -> Template | None:
     """Return a template for a statement that reads or writes pairs, if all its parameters are holes. ``request`` is the
     statement, compiled with ``given``."""
-    if not isinstance(statement, _KINDS) or request.pop.HasField("wait_ms"):
+    if not isinstance(statement, _KINDS) or request.pop.HasField("wait_ms") or request.key_expressions:
         return None
+    if isinstance(given, Mapping):
+        from kvql.compiler import unquoted_words
+
+        if any(unquoted_words.suspects(statement)):
+            return None  # whether it gets a notice depends on which parameters each call passes
     try:
         made = Template(statement, given)
     except Error:

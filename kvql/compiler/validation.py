@@ -10,7 +10,7 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Collection
 from functools import cache
-from typing import Any, Final, TypeVar
+from typing import Any, Final, TypeVar, get_args
 
 from kvql import ast, errors
 from kvql.compiler.loose_operators import CHAIN_OPERATORS, proper_node
@@ -43,6 +43,7 @@ _KEYWORDS: Final[dict[type, dict[str, Collection[str]]]] = {
     ast.Sampled: {"method": ("SYSTEM", "BERNOULLI")},
     ast.JoinStep: {"kind": ("INNER", "LEFT", "RIGHT", "FULL", "CROSS", ",")},
     ast.SetStep: {"operator": ("UNION", "INTERSECT", "EXCEPT")},
+    **{kind: {"on_conflict": ("NOTHING", "UPDATE")} for kind in get_args(ast.KeyTransfer)},
     ast.RowLock: {"strength": ("UPDATE", "NO KEY UPDATE", "SHARE", "KEY SHARE"), "wait": ("", "NOWAIT", "SKIP LOCKED")},
     ast.Insert: {"overriding": _OVERRIDING, "resolution": ("", "IGNORE", "REPLACE")},
     ast.MergeClause: {"action": ("UPDATE", "DELETE", "INSERT", "NOTHING"), "overriding": _OVERRIDING},
@@ -330,6 +331,12 @@ def _sequence(node: ast.SequenceOptions) -> Any:
     return node
 
 
+def _transfer(node: ast.KeyTransfer) -> Any:
+    if node.new_key is None and node.into is None:
+        raise TypeError(f"{type(node).__name__} requires new_key, into or both")
+    return node
+
+
 _RULES: Final[dict[type, Callable[[Any], Any]]] = {
     ast.Column: _column,
     ast.Chain: _chain,
@@ -346,6 +353,7 @@ _RULES: Final[dict[type, Callable[[Any], Any]]] = {
     ast.AsOf: _as_of,
     ast.RestoreRevision: _undo,
     ast.ShowDiff: _diff,
+    **dict.fromkeys(get_args(ast.KeyTransfer), _transfer),
     ast.Values: _values,
     ast.Insert: _values,
     ast.Joined: _joined,

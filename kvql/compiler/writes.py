@@ -21,6 +21,7 @@ from kvql.language.dialects import Dialect
 from kvql.language.functions import Kind, is_of
 from kvql.language.names import joined
 from kvql.node import changed, found
+from kvql.protocol.commands import WITH_PREFIXES
 from kvql.v1 import kvql_pb2 as pb
 
 
@@ -38,6 +39,21 @@ def row_write(statement: ast.RowWrite, bound: Parameters) -> pb.Request:
             _rest(statement, bound, request.delete_rows)
         case ast.Merge():
             _merge(statement, bound, request.merge)
+    return commented(request, statement.comment, bound)
+
+
+def transfer(statement: ast.KeyTransfer, bound: Parameters) -> pb.Request:
+    request = pb.Request(language=WITH_PREFIXES)
+    command = request.transfer
+    command.key = key_of(statement.key, bound)
+    if statement.new_key is not None:
+        command.new_key = key_of(statement.new_key, bound)
+    if statement.into is not None:
+        command.namespace = table_of(statement.into, bound)
+    if statement.on_conflict is not None:
+        command.on_conflict = pb.TransferCommand.OnConflict.Value(f"DO_{statement.on_conflict}")
+    command.is_prefix = isinstance(statement, ast.RenamePrefix | ast.CopyPrefix)
+    command.is_rename = isinstance(statement, ast.RenameKey | ast.RenamePrefix)
     return commented(request, statement.comment, bound)
 
 

@@ -66,6 +66,8 @@ _INSTEAD: Final[dict[type, str]] = {
 _PLACES: Final[dict[type, str]] = {
     ast.UpdateKey: "UPDATE k v",
     ast.Push: "PUSH",
+    **dict.fromkeys((ast.Get, ast.Has, ast.DeleteKeys, ast.Expire, ast.Persist, ast.Pop), "a key"),
+    **dict.fromkeys((ast.RenameKey, ast.CopyKey, ast.RenamePrefix, ast.CopyPrefix), "a key"),
     ast.AsOf: "AS OF",
     ast.ShowHistory: "SHOW HISTORY",
     ast.ShowDiff: "SHOW DIFF",

@@ -55,7 +55,7 @@ _REPLACEMENTS: Final = {
     **dict.fromkeys(_CLOSING, _CLOSING),
 }
 _JOINING: Final = (
-    "FROM", "INTO", "SET", "VALUES", "BY", "AS", "WHERE", "ON", "TO", "THEN", "WHEN", "END", "AND", "IN", "IS", "JOIN",
+    "FROM", "TO", "INTO", "SET", "VALUES", "BY", "AS", "WHERE", "ON", "THEN", "WHEN", "END", "AND", "IN", "IS", "JOIN",
     "SELECT", "TABLE", "KEY", "OF", "EXISTS",
 )  # fmt: skip
 """The keywords that may be inserted, the likeliest first. None of them is an option, such as OR, NOT or CASCADE."""

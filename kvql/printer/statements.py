@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import assert_never
+from typing import Final, assert_never
 
 from kvql import ast, errors
 from kvql.ast import Expression, Name, Operand
@@ -56,8 +56,32 @@ def _clause(keyword: str, node: Name | Operand | Expression | None) -> str:
 # ── short forms ───────────────────────────────────────────────────────────────────────────────────────────────────
 
 
+_TRANSFERS: Final = {
+    ast.RenameKey: "RENAME KEY",
+    ast.CopyKey: "COPY KEY",
+    ast.RenamePrefix: "RENAME PREFIX",
+    ast.CopyPrefix: "COPY PREFIX",
+}
+
+
 def _pair(pair: ast.Pair) -> str:
-    return f"{word(pair.key)} {_value(pair.value)}"
+    return f"{_key(pair.key)} {_value(pair.value)}"
+
+
+def _key(node: Expression) -> str:
+    if isinstance(node, ast.Param) or (isinstance(node, ast.Literal) and isinstance(node.value, str)):
+        return word(node)
+    return f"({expression(node)})"
+
+
+def _transfer(node: ast.KeyTransfer) -> str:
+    text = f"{_TRANSFERS[type(node)]} {_key(node.key)}"
+    if node.new_key is not None:
+        text += f" TO {_key(node.new_key)}"
+    text += _clause("INTO", node.into)
+    if node.on_conflict is not None:
+        text += f" ON CONFLICT DO {node.on_conflict}"
+    return text + _comment(node.comment)
 
 
 def _value(node: Expression) -> str:
@@ -70,8 +94,8 @@ def _value(node: Expression) -> str:
     return f"({expression(node)})"
 
 
-def _words(nodes: tuple[Operand, ...]) -> str:
-    return ", ".join(map(word, nodes))
+def _words(nodes: tuple[Expression, ...]) -> str:
+    return ", ".join(map(_key, nodes))
 
 
 def _short_form(node: ast.ShortQuery | ast.ShortWrite) -> str:
@@ -87,26 +111,28 @@ def _short_form(node: ast.ShortQuery | ast.ShortWrite) -> str:
             return f"HAS {_words(keys)}"
         case ast.DeleteKeys(keys=keys, comment=comment):
             return f"DELETE {_words(keys)}{_comment(comment)}"
-        case ast.RenameKey(key=key, new_key=new_key, comment=comment):
-            return f"RENAME KEY {word(key)} TO {word(new_key)}{_comment(comment)}"
+        case ast.RenameKey() | ast.CopyKey() | ast.RenamePrefix() | ast.CopyPrefix():
+            return _transfer(node)
         case ast.Count():
             return f"COUNT{_listing(node)}"
         case ast.ShowKeys(limit=limit):
             return f"SHOW KEYS{_listing(node)}{_clause('LIMIT', limit)}"
         case ast.ShowData(limit=limit):
             return f"SHOW DATA{_listing(node)}{_clause('LIMIT', limit)}"
+        case ast.ShowPrefixes(limit=limit):
+            return f"SHOW PREFIXES{_listing(node)}{_clause('LIMIT', limit)}"
         case ast.ShowNamespaces():
             return "SHOW NAMESPACES"
         case ast.ShowTables():
             return "SHOW TABLES"
         case ast.Expire(key=key, ttl=ttl, comment=comment):
-            return f"EXPIRE {word(key)} {operand(ttl)}{_comment(comment)}"
+            return f"EXPIRE {_key(key)} {operand(ttl)}{_comment(comment)}"
         case ast.Persist(key=key, comment=comment):
-            return f"PERSIST {word(key)}{_comment(comment)}"
+            return f"PERSIST {_key(key)}{_comment(comment)}"
         case ast.Push(key=key, values=values, comment=comment):
-            return f"PUSH {word(key)} {', '.join(map(_value, values))}{_comment(comment)}"
+            return f"PUSH {_key(key)} {', '.join(map(_value, values))}{_comment(comment)}"
         case ast.Pop(key=key, wait=wait, comment=comment):
-            return f"POP {word(key)}{_clause('WAIT', wait)}{_comment(comment)}"
+            return f"POP {_key(key)}{_clause('WAIT', wait)}{_comment(comment)}"
         case _:
             assert_never(node)
 
@@ -133,7 +159,7 @@ def _show_diff(node: ast.ShowDiff) -> str:
     return text + ("" if node.pattern is None else f" LIKE {word(node.pattern)}") + _clause("LIMIT", node.limit)
 
 
-def _listing(node: ast.Count | ast.ShowKeys | ast.ShowData) -> str:
+def _listing(node: ast.Count | ast.ShowKeys | ast.ShowData | ast.ShowPrefixes) -> str:
     return _clause("FROM", node.namespace) + ("" if node.pattern is None else f" LIKE {word(node.pattern)}")
 
 

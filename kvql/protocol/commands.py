@@ -73,6 +73,13 @@ COMMANDS: Final[dict[str, Command]] = {
     "has": Command({"Has": ""}, query=True, explain="read", right="READ"),
     "delete": Command({"DeleteKeys": "{pairs} deleted"}, writes=True, explain="delete", right="WRITE"),
     "rename": Command({"RenameKey": "{pairs} renamed"}, writes=True, explain="rename", right="WRITE"),
+    "transfer": Command(
+        {"CopyKey": "{pairs} copied", "CopyPrefix": "{pairs} copied", "RenamePrefix": "{pairs} renamed"},
+        writes=True,
+        long=True,
+        explain="plan",
+        right="WRITE",
+    ),
     "expire": Command(
         {"Expire": "time to live set", "Persist": "time to live removed"},
         writes=True,
@@ -84,6 +91,7 @@ COMMANDS: Final[dict[str, Command]] = {
     "list": Command(
         {"Count": "", "ShowKeys": "", "ShowData": ""}, query=True, long=True, large=True, explain="read", right="READ"
     ),
+    "show_prefixes": Command({"ShowPrefixes": ""}, query=True, long=True, large=True, explain="read", right="READ"),
     "namespaces": Command({"ShowNamespaces": "", "ShowTables": ""}, query=True, long=True, explain="read"),
     "use": Command({"Use": "using {kind} {name}"}),
     "select": Command({"Select": ""}, query=True, long=True, large=True, explain="plan", as_of=True, right="READ"),
@@ -219,6 +227,11 @@ COMMANDS: Final[dict[str, Command]] = {
     "rotate_key": Command({"RotateKey": "key replaced"}, writes=True, audit=True, right="ADMINISTRATOR"),
 }
 
+COMPUTED_KEY: Final = "\0"
+"""The placeholder for a key that comes from ``Request.key_expressions``. No real key or prefix contains it."""
+WITH_PREFIXES: Final = 9
+"""The ``Request.language`` for SHOW PREFIXES, the ``transfer`` command and computed keys."""
+
 _GROUPED: Final = Handled(
     Request=f"{ENVELOPE} {SETTINGS} queries inputs resolves locks_rows "
     "write insert update_rows delete_rows delete expire rename push",
@@ -247,6 +260,11 @@ def keys_of(request: pb.Request) -> Sequence[str]:
     single = [getattr(command, name) for name in ("key", "new_key") if hasattr(command, name)]
     listed: Sequence[str] = getattr(command, "keys", ())
     return [*single, *listed] if single else listed  # a long list is not copied
+
+
+def reports_of(source: pb.Source) -> list[str]:
+    """Return the names of the commands that a source after FROM contains. A valid REPORT has exactly one."""
+    return [name for name in ("show_diff", "show_history", "show_prefixes") if source.HasField(name)]
 
 
 def takes_item(request: pb.Request) -> bool:

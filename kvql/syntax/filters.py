@@ -45,7 +45,9 @@ _UNDERSTOOD_SOURCES: Final = (
     ast.Source | ast.Joined | ast.Sampled | ast.Derived | ast.TableFunction | ast.File | ast.Values | ast.Combined
     | ast.Summary | ast.Report
 )  # fmt: skip
-_ON_ONE_TABLE: Final = ast.Get | ast.Has | ast.Count | ast.ShowKeys | ast.ShowData | ast.ShortWrite | ast.Export
+_ON_ONE_TABLE: Final = (
+    ast.Get | ast.Has | ast.Count | ast.ShowKeys | ast.ShowData | ast.ShowPrefixes | ast.ShortWrite | ast.Export
+)
 """These can't be filtered, but they don't need to be if all tenants share their table."""
 
 
@@ -107,6 +109,9 @@ class _Filterer(Replacer):
         if isinstance(node, ast.Let):  # which is computed as a SELECT without FROM
             return not reads_namespace_in_use(ast.Select((ast.Item(node.value),)), scope)
         if self._is_strict and isinstance(node, _ON_ONE_TABLE):
+            into = node.into if isinstance(node, ast.KeyTransfer) else None
+            if into is not None and self._condition_of(ast.Source(into)) is not None:
+                return False
             return self._condition_of(self._target(node)) is None
         return isinstance(node, _UNDERSTOOD)
 

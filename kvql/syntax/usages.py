@@ -10,9 +10,18 @@ from kvql.language.full_names import full_name, own_name, schema_of, written_nam
 from kvql.node import Node
 from kvql.syntax.tables import replace_tables
 
-_READ_IN_USE: Final = (ast.Get, ast.Has)
+_READ_IN_USE: Final = (ast.Get, ast.Has, ast.CopyKey, ast.CopyPrefix)
 _WRITE_IN_USE: Final = get_args(ast.ShortWrite)
-_READ_NAMED: Final = (ast.Take, ast.Count, ast.ShowKeys, ast.ShowData, ast.Describe, ast.ShowCreate, ast.Watch)
+_READ_NAMED: Final = (
+    ast.Take,
+    ast.Count,
+    ast.ShowKeys,
+    ast.ShowData,
+    ast.ShowPrefixes,
+    ast.Describe,
+    ast.ShowCreate,
+    ast.Watch,
+)
 _WRITE_NAMED: Final = (
     ast.Insert, ast.Update, ast.Delete, ast.Merge, ast.Restore, ast.Import, ast.Truncate, ast.CreateNamespace,
     ast.AlterNamespace, ast.DropNamespace, ast.CreateIndex, ast.DropIndex, ast.PurgeRows, ast.Take,
@@ -88,7 +97,7 @@ def _named(name: ast.Name | None, in_use: str) -> str:
 
 def _read(node: Node, in_use: str) -> Iterator[str]:
     """Yield the names that a node reads outside of queries."""
-    if isinstance(node, _READ_IN_USE):
+    if isinstance(node, _READ_IN_USE) or (isinstance(node, ast.KeyTransfer) and node.into is not None):
         yield in_use
     elif isinstance(node, _READ_NAMED) or (isinstance(node, ast.Export) and node.query is None):
         yield _named(node.namespace, in_use)
@@ -111,7 +120,11 @@ def _read(node: Node, in_use: str) -> Iterator[str]:
 
 
 def _written(node: Node, in_use: str) -> Iterator[str]:
-    if isinstance(node, _WRITE_IN_USE):
+    if isinstance(node, ast.KeyTransfer):
+        yield _named(node.into, in_use)
+        if isinstance(node, ast.RenameKey | ast.RenamePrefix):
+            yield in_use
+    elif isinstance(node, _WRITE_IN_USE):
         yield in_use
     elif isinstance(node, _WRITE_NAMED):
         yield _named(node.namespace, in_use)

@@ -145,7 +145,9 @@ class WireTransport:
     def check_known(self, request: pb.Request) -> None:
         if request.language and not self._login.knows_language(request.language):
             hint = "upgrade the server to use subqueries, WITH, UNION, windows, more kinds of joins, and JSON operators"
-            if request.language >= 8:
+            if request.language >= 9:
+                hint = "upgrade the server to a release after 0.9.0"
+            elif request.language == 8:
                 hint = "upgrade the server to 0.9.0 or later"
             elif request.language == 7:
                 hint = "upgrade the server to 0.8.0 or later"

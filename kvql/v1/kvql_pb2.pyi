@@ -595,6 +595,7 @@ class Tokens(_message.Message):
           language_6   understand requests with Request.language = 6
           language_7   understand requests with Request.language = 7
           language_8   understand requests with Request.language = 8
+          language_9   understand requests with Request.language = 9
           hand_over    honour Request.may_hand_over and Request.ticket
           all_active   every server is active; a client with several addresses should choose one at random
         """
@@ -810,6 +811,8 @@ class Request(_message.Message):
     PREPARED_FIELD_NUMBER: _builtins.int
     PARAMETERS_FIELD_NUMBER: _builtins.int
     PLACEHOLDERS_FIELD_NUMBER: _builtins.int
+    KEY_EXPRESSIONS_FIELD_NUMBER: _builtins.int
+    NOTICES_FIELD_NUMBER: _builtins.int
     WRITE_FIELD_NUMBER: _builtins.int
     GET_FIELD_NUMBER: _builtins.int
     HAS_FIELD_NUMBER: _builtins.int
@@ -868,6 +871,8 @@ class Request(_message.Message):
     PUSH_FIELD_NUMBER: _builtins.int
     POP_FIELD_NUMBER: _builtins.int
     SHOW_DIFF_FIELD_NUMBER: _builtins.int
+    TRANSFER_FIELD_NUMBER: _builtins.int
+    SHOW_PREFIXES_FIELD_NUMBER: _builtins.int
     id: _builtins.int
     """An ID that the client chooses. It must be unique among the client's unanswered requests. Use 0 in Execute and
     Select.
@@ -1030,6 +1035,18 @@ class Request(_message.Message):
         """
 
     @_builtins.property
+    def key_expressions(self) -> _containers.RepeatedCompositeFieldContainer[Global___Expression]:
+        """Language 9. Keys that the server computes before it executes the command. Each expression replaces the next key in
+        the command that consists of a single NUL character. It must return a string, and can't refer to columns.
+        """
+
+    @_builtins.property
+    def notices(self) -> _containers.RepeatedCompositeFieldContainer[Global___Notice]:
+        """Notices that the compiler found in the statement. If the command succeeds, the server adds them to the result, with
+        the severity NOTICE. Drivers don't need this field, and servers without language_9 ignore it.
+        """
+
+    @_builtins.property
     def write(self) -> Global___WriteCommand: ...
     @_builtins.property
     def get(self) -> Global___GetCommand: ...
@@ -1155,6 +1172,12 @@ class Request(_message.Message):
     def show_diff(self) -> Global___ShowDiffCommand:
         """Language 6:"""
 
+    @_builtins.property
+    def transfer(self) -> Global___TransferCommand:
+        """Language 9:"""
+
+    @_builtins.property
+    def show_prefixes(self) -> Global___ListCommand: ...
     def __init__(
         self,
         *,
@@ -1196,6 +1219,8 @@ class Request(_message.Message):
         prepared: _builtins.int = ...,
         parameters: Global___Values | None = ...,
         placeholders: _abc.Iterable[_builtins.str] | None = ...,
+        key_expressions: _abc.Iterable[Global___Expression] | None = ...,
+        notices: _abc.Iterable[Global___Notice] | None = ...,
         write: Global___WriteCommand | None = ...,
         get: Global___GetCommand | None = ...,
         has: Global___HasCommand | None = ...,
@@ -1254,14 +1279,16 @@ class Request(_message.Message):
         push: Global___PushCommand | None = ...,
         pop: Global___PopCommand | None = ...,
         show_diff: Global___ShowDiffCommand | None = ...,
+        transfer: Global___TransferCommand | None = ...,
+        show_prefixes: Global___ListCommand | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["_resume", b"_resume", "accept_changes", b"accept_changes", "access_list", b"access_list", "alter", b"alter", "alter_namespace", b"alter_namespace", "alter_user", b"alter_user", "assertion", b"assertion", "cancel", b"cancel", "check_access", b"check_access", "command", b"command", "comment_on", b"comment_on", "create_index", b"create_index", "create_namespace", b"create_namespace", "create_role", b"create_role", "create_schema", b"create_schema", "create_sequence", b"create_sequence", "create_type", b"create_type", "create_user", b"create_user", "create_view", b"create_view", "delete", b"delete", "delete_rows", b"delete_rows", "describe", b"describe", "drop", b"drop", "drop_index", b"drop_index", "drop_namespace", b"drop_namespace", "drop_role", b"drop_role", "drop_user", b"drop_user", "expire", b"expire", "get", b"get", "grant", b"grant", "grant_schema", b"grant_schema", "has", b"has", "insert", b"insert", "list", b"list", "lock", b"lock", "merge", b"merge", "namespaces", b"namespaces", "parameters", b"parameters", "pop", b"pop", "purge_rows", b"purge_rows", "push", b"push", "refresh_view", b"refresh_view", "rename", b"rename", "restore", b"restore", "restore_namespace", b"restore_namespace", "restore_revision", b"restore_revision", "resume", b"resume", "rotate_key", b"rotate_key", "select", b"select", "set_constraints", b"set_constraints", "show_create", b"show_create", "show_diff", b"show_diff", "show_history", b"show_history", "text", b"text", "transaction", b"transaction", "truncate", b"truncate", "update_rows", b"update_rows", "use", b"use", "vacuum", b"vacuum", "watch", b"watch", "write", b"write", "writing_select", b"writing_select"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_resume", b"_resume", "accept_changes", b"accept_changes", "access_list", b"access_list", "alter", b"alter", "alter_namespace", b"alter_namespace", "alter_user", b"alter_user", "assertion", b"assertion", "cancel", b"cancel", "check_access", b"check_access", "command", b"command", "comment_on", b"comment_on", "create_index", b"create_index", "create_namespace", b"create_namespace", "create_role", b"create_role", "create_schema", b"create_schema", "create_sequence", b"create_sequence", "create_type", b"create_type", "create_user", b"create_user", "create_view", b"create_view", "delete", b"delete", "delete_rows", b"delete_rows", "describe", b"describe", "drop", b"drop", "drop_index", b"drop_index", "drop_namespace", b"drop_namespace", "drop_role", b"drop_role", "drop_user", b"drop_user", "expire", b"expire", "get", b"get", "grant", b"grant", "grant_schema", b"grant_schema", "has", b"has", "insert", b"insert", "list", b"list", "lock", b"lock", "merge", b"merge", "namespaces", b"namespaces", "parameters", b"parameters", "pop", b"pop", "purge_rows", b"purge_rows", "push", b"push", "refresh_view", b"refresh_view", "rename", b"rename", "restore", b"restore", "restore_namespace", b"restore_namespace", "restore_revision", b"restore_revision", "resume", b"resume", "rotate_key", b"rotate_key", "select", b"select", "set_constraints", b"set_constraints", "show_create", b"show_create", "show_diff", b"show_diff", "show_history", b"show_history", "show_prefixes", b"show_prefixes", "text", b"text", "transaction", b"transaction", "transfer", b"transfer", "truncate", b"truncate", "update_rows", b"update_rows", "use", b"use", "vacuum", b"vacuum", "watch", b"watch", "write", b"write", "writing_select", b"writing_select"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_resume", b"_resume", "accept_changes", b"accept_changes", "access_list", b"access_list", "alter", b"alter", "alter_namespace", b"alter_namespace", "alter_user", b"alter_user", "application", b"application", "assertion", b"assertion", "call_id", b"call_id", "cancel", b"cancel", "check_access", b"check_access", "command", b"command", "comment", b"comment", "comment_on", b"comment_on", "create_index", b"create_index", "create_namespace", b"create_namespace", "create_role", b"create_role", "create_schema", b"create_schema", "create_sequence", b"create_sequence", "create_type", b"create_type", "create_user", b"create_user", "create_view", b"create_view", "day_first", b"day_first", "deadline_ms", b"deadline_ms", "delete", b"delete", "delete_rows", b"delete_rows", "describe", b"describe", "drop", b"drop", "drop_index", b"drop_index", "drop_namespace", b"drop_namespace", "drop_role", b"drop_role", "drop_user", b"drop_user", "escapes_bytes", b"escapes_bytes", "exact_values", b"exact_values", "expire", b"expire", "export", b"export", "get", b"get", "grant", b"grant", "grant_schema", b"grant_schema", "has", b"has", "has_built_json", b"has_built_json", "has_parameters", b"has_parameters", "id", b"id", "idempotency_key", b"idempotency_key", "in_public", b"in_public", "inputs", b"inputs", "insert", b"insert", "iso_intervals", b"iso_intervals", "lane", b"lane", "language", b"language", "list", b"list", "lock", b"lock", "locks_rows", b"locks_rows", "may_hand_over", b"may_hand_over", "merge", b"merge", "mode", b"mode", "namespace", b"namespace", "namespaces", b"namespaces", "needs_namespace", b"needs_namespace", "on_error", b"on_error", "parameters", b"parameters", "placeholders", b"placeholders", "pop", b"pop", "postgres", b"postgres", "prepared", b"prepared", "purge_rows", b"purge_rows", "push", b"push", "queries", b"queries", "refresh_view", b"refresh_view", "rename", b"rename", "repeat_key", b"repeat_key", "repeat_sequence", b"repeat_sequence", "resolves", b"resolves", "restore", b"restore", "restore_namespace", b"restore_namespace", "restore_revision", b"restore_revision", "resume", b"resume", "rotate_key", b"rotate_key", "select", b"select", "session_comment", b"session_comment", "set_constraints", b"set_constraints", "show_create", b"show_create", "show_diff", b"show_diff", "show_history", b"show_history", "standalone", b"standalone", "tell_changed", b"tell_changed", "tell_expiry", b"tell_expiry", "text", b"text", "ticket", b"ticket", "time_zone", b"time_zone", "transaction", b"transaction", "truncate", b"truncate", "update_rows", b"update_rows", "use", b"use", "vacuum", b"vacuum", "watch", b"watch", "write", b"write", "writing_select", b"writing_select"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_resume", b"_resume", "accept_changes", b"accept_changes", "access_list", b"access_list", "alter", b"alter", "alter_namespace", b"alter_namespace", "alter_user", b"alter_user", "application", b"application", "assertion", b"assertion", "call_id", b"call_id", "cancel", b"cancel", "check_access", b"check_access", "command", b"command", "comment", b"comment", "comment_on", b"comment_on", "create_index", b"create_index", "create_namespace", b"create_namespace", "create_role", b"create_role", "create_schema", b"create_schema", "create_sequence", b"create_sequence", "create_type", b"create_type", "create_user", b"create_user", "create_view", b"create_view", "day_first", b"day_first", "deadline_ms", b"deadline_ms", "delete", b"delete", "delete_rows", b"delete_rows", "describe", b"describe", "drop", b"drop", "drop_index", b"drop_index", "drop_namespace", b"drop_namespace", "drop_role", b"drop_role", "drop_user", b"drop_user", "escapes_bytes", b"escapes_bytes", "exact_values", b"exact_values", "expire", b"expire", "export", b"export", "get", b"get", "grant", b"grant", "grant_schema", b"grant_schema", "has", b"has", "has_built_json", b"has_built_json", "has_parameters", b"has_parameters", "id", b"id", "idempotency_key", b"idempotency_key", "in_public", b"in_public", "inputs", b"inputs", "insert", b"insert", "iso_intervals", b"iso_intervals", "key_expressions", b"key_expressions", "lane", b"lane", "language", b"language", "list", b"list", "lock", b"lock", "locks_rows", b"locks_rows", "may_hand_over", b"may_hand_over", "merge", b"merge", "mode", b"mode", "namespace", b"namespace", "namespaces", b"namespaces", "needs_namespace", b"needs_namespace", "notices", b"notices", "on_error", b"on_error", "parameters", b"parameters", "placeholders", b"placeholders", "pop", b"pop", "postgres", b"postgres", "prepared", b"prepared", "purge_rows", b"purge_rows", "push", b"push", "queries", b"queries", "refresh_view", b"refresh_view", "rename", b"rename", "repeat_key", b"repeat_key", "repeat_sequence", b"repeat_sequence", "resolves", b"resolves", "restore", b"restore", "restore_namespace", b"restore_namespace", "restore_revision", b"restore_revision", "resume", b"resume", "rotate_key", b"rotate_key", "select", b"select", "session_comment", b"session_comment", "set_constraints", b"set_constraints", "show_create", b"show_create", "show_diff", b"show_diff", "show_history", b"show_history", "show_prefixes", b"show_prefixes", "standalone", b"standalone", "tell_changed", b"tell_changed", "tell_expiry", b"tell_expiry", "text", b"text", "ticket", b"ticket", "time_zone", b"time_zone", "transaction", b"transaction", "transfer", b"transfer", "truncate", b"truncate", "update_rows", b"update_rows", "use", b"use", "vacuum", b"vacuum", "watch", b"watch", "write", b"write", "writing_select", b"writing_select"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__resume: _TypeAlias = _typing.Literal["resume"]  # noqa: Y015
     _WhichOneofArgType__resume: _TypeAlias = _typing.Literal["_resume", b"_resume"]  # noqa: Y015
-    _WhichOneofReturnType_command: _TypeAlias = _typing.Literal["write", "get", "has", "delete", "expire", "list", "namespaces", "use", "select", "transaction", "create_namespace", "drop_namespace", "text", "insert", "update_rows", "delete_rows", "truncate", "describe", "assertion", "restore", "alter_namespace", "watch", "restore_namespace", "rename", "create_user", "alter_user", "accept_changes", "drop_user", "create_role", "drop_role", "grant", "access_list", "cancel", "check_access", "rotate_key", "create_index", "drop_index", "vacuum", "alter", "drop", "create_view", "create_sequence", "comment_on", "set_constraints", "merge", "writing_select", "show_create", "create_schema", "create_type", "grant_schema", "restore_revision", "show_history", "lock", "purge_rows", "refresh_view", "push", "pop", "show_diff"]  # noqa: Y015
+    _WhichOneofReturnType_command: _TypeAlias = _typing.Literal["write", "get", "has", "delete", "expire", "list", "namespaces", "use", "select", "transaction", "create_namespace", "drop_namespace", "text", "insert", "update_rows", "delete_rows", "truncate", "describe", "assertion", "restore", "alter_namespace", "watch", "restore_namespace", "rename", "create_user", "alter_user", "accept_changes", "drop_user", "create_role", "drop_role", "grant", "access_list", "cancel", "check_access", "rotate_key", "create_index", "drop_index", "vacuum", "alter", "drop", "create_view", "create_sequence", "comment_on", "set_constraints", "merge", "writing_select", "show_create", "create_schema", "create_type", "grant_schema", "restore_revision", "show_history", "lock", "purge_rows", "refresh_view", "push", "pop", "show_diff", "transfer", "show_prefixes"]  # noqa: Y015
     _WhichOneofArgType_command: _TypeAlias = _typing.Literal["command", b"command"]  # noqa: Y015
     @_typing.overload
     def WhichOneof(self, oneof_group: _WhichOneofArgType__resume) -> _WhichOneofReturnType__resume | None: ...
@@ -1672,6 +1699,67 @@ class RenameCommand(_message.Message):
 Global___RenameCommand: _TypeAlias = RenameCommand  # noqa: Y015
 
 @_typing.final
+class TransferCommand(_message.Message):
+    """Language 9: COPY KEY, COPY PREFIX, RENAME PREFIX, and RENAME KEY with INTO or ON CONFLICT. The source is the
+    namespace in use. Fails with 02000 if a single key doesn't exist, and with 42809 for a table.
+    """
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    class _OnConflict:
+        ValueType = _typing.NewType("ValueType", _builtins.int)
+        V: _TypeAlias = ValueType  # noqa: Y015
+
+    class _OnConflictEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[TransferCommand._OnConflict.ValueType], _builtins.type):
+        DESCRIPTOR: _descriptor.EnumDescriptor
+        FAIL: TransferCommand._OnConflict.ValueType  # 0
+        """Fail with 23505, and change nothing."""
+        DO_NOTHING: TransferCommand._OnConflict.ValueType  # 1
+        DO_UPDATE: TransferCommand._OnConflict.ValueType  # 2
+
+    class OnConflict(_OnConflict, metaclass=_OnConflictEnumTypeWrapper): ...
+    FAIL: TransferCommand.OnConflict.ValueType  # 0
+    """Fail with 23505, and change nothing."""
+    DO_NOTHING: TransferCommand.OnConflict.ValueType  # 1
+    DO_UPDATE: TransferCommand.OnConflict.ValueType  # 2
+
+    KEY_FIELD_NUMBER: _builtins.int
+    NEW_KEY_FIELD_NUMBER: _builtins.int
+    NAMESPACE_FIELD_NUMBER: _builtins.int
+    IS_PREFIX_FIELD_NUMBER: _builtins.int
+    IS_RENAME_FIELD_NUMBER: _builtins.int
+    ON_CONFLICT_FIELD_NUMBER: _builtins.int
+    key: _builtins.str
+    new_key: _builtins.str
+    """Defaults to `key`."""
+    namespace: _builtins.str
+    """The target namespace, which is created if necessary. Defaults to the namespace in use."""
+    is_prefix: _builtins.bool
+    """Whether `key` and `new_key` are prefixes."""
+    is_rename: _builtins.bool
+    """Whether to delete the source keys."""
+    on_conflict: Global___TransferCommand.OnConflict.ValueType
+    def __init__(
+        self,
+        *,
+        key: _builtins.str = ...,
+        new_key: _builtins.str | None = ...,
+        namespace: _builtins.str = ...,
+        is_prefix: _builtins.bool = ...,
+        is_rename: _builtins.bool = ...,
+        on_conflict: Global___TransferCommand.OnConflict.ValueType = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_new_key", b"_new_key", "new_key", b"new_key"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_new_key", b"_new_key", "is_prefix", b"is_prefix", "is_rename", b"is_rename", "key", b"key", "namespace", b"namespace", "new_key", b"new_key", "on_conflict", b"on_conflict"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    _WhichOneofReturnType__new_key: _TypeAlias = _typing.Literal["new_key"]  # noqa: Y015
+    _WhichOneofArgType__new_key: _TypeAlias = _typing.Literal["_new_key", b"_new_key"]  # noqa: Y015
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__new_key) -> _WhichOneofReturnType__new_key | None: ...
+
+Global___TransferCommand: _TypeAlias = TransferCommand  # noqa: Y015
+
+@_typing.final
 class ExpireCommand(_message.Message):
     """EXPIRE, or PERSIST if ttl_ms is 0."""
 
@@ -1753,7 +1841,7 @@ Global___PopCommand: _TypeAlias = PopCommand  # noqa: Y015
 
 @_typing.final
 class ListCommand(_message.Message):
-    """COUNT, SHOW KEYS, SHOW DATA. If `namespace` is empty, for the namespace in use."""
+    """COUNT, SHOW KEYS, SHOW DATA. If `namespace` is empty, for the namespace in use. SHOW PREFIXES ignores `what`."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -2274,7 +2362,7 @@ class Source(_message.Message):
         MEMBERS: Source._Kind.ValueType  # 18
         """language 5: MEMBERS OF `name`"""
         REPORT: Source._Kind.ValueType  # 19
-        """language 7: the rows of `show_diff` or `show_history`"""
+        """language 7: the rows of `show_diff`, `show_history` or `show_prefixes`"""
 
     class Kind(_Kind, metaclass=_KindEnumTypeWrapper): ...
     UNSPECIFIED: Source.Kind.ValueType  # 0
@@ -2310,7 +2398,7 @@ class Source(_message.Message):
     MEMBERS: Source.Kind.ValueType  # 18
     """language 5: MEMBERS OF `name`"""
     REPORT: Source.Kind.ValueType  # 19
-    """language 7: the rows of `show_diff` or `show_history`"""
+    """language 7: the rows of `show_diff`, `show_history` or `show_prefixes`"""
 
     KIND_FIELD_NUMBER: _builtins.int
     NAME_FIELD_NUMBER: _builtins.int
@@ -2323,6 +2411,7 @@ class Source(_message.Message):
     DEFINITIONS_FIELD_NUMBER: _builtins.int
     SHOW_DIFF_FIELD_NUMBER: _builtins.int
     SHOW_HISTORY_FIELD_NUMBER: _builtins.int
+    SHOW_PREFIXES_FIELD_NUMBER: _builtins.int
     kind: Global___Source.Kind.ValueType
     name: _builtins.str
     query: _builtins.int
@@ -2345,10 +2434,14 @@ class Source(_message.Message):
 
     @_builtins.property
     def show_diff(self) -> Global___ShowDiffCommand:
-        """Language 7. A REPORT has one of these two. For PART_STEP, their expressions follow those of all queries."""
+        """Language 7. A REPORT has one of these three. For PART_STEP, their expressions follow those of all queries."""
 
     @_builtins.property
     def show_history(self) -> Global___ShowHistoryCommand: ...
+    @_builtins.property
+    def show_prefixes(self) -> Global___ListCommand:
+        """language 9"""
+
     def __init__(
         self,
         *,
@@ -2363,10 +2456,11 @@ class Source(_message.Message):
         definitions: _abc.Iterable[Global___FieldDefinition] | None = ...,
         show_diff: Global___ShowDiffCommand | None = ...,
         show_history: Global___ShowHistoryCommand | None = ...,
+        show_prefixes: Global___ListCommand | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["show_diff", b"show_diff", "show_history", b"show_history"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["show_diff", b"show_diff", "show_history", b"show_history", "show_prefixes", b"show_prefixes"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["alias", b"alias", "columns", b"columns", "definitions", b"definitions", "expressions", b"expressions", "kind", b"kind", "name", b"name", "option", b"option", "query", b"query", "show_diff", b"show_diff", "show_history", b"show_history", "width", b"width"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["alias", b"alias", "columns", b"columns", "definitions", b"definitions", "expressions", b"expressions", "kind", b"kind", "name", b"name", "option", b"option", "query", b"query", "show_diff", b"show_diff", "show_history", b"show_history", "show_prefixes", b"show_prefixes", "width", b"width"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

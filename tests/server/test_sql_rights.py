@@ -141,7 +141,7 @@ def test_another_users_namespace_cannot_be_written(people: dict[str, Wire], name
 @pytest.mark.parametrize("mode", [pb.MODE_EXPLAIN, pb.MODE_EXPLAIN_ANALYZE, pb.MODE_DRY_RUN])
 @pytest.mark.parametrize("short", [
     "GET a", "HAS a", "COUNT", "SHOW KEYS", "SHOW DATA", "PUT b 1", "UPSERT a 1", "UPDATE a 1", "DELETE a",
-    "EXPIRE a 60s", "PERSIST a", "RENAME KEY a TO b",
+    "EXPIRE a 60s", "PERSIST a", "RENAME KEY a TO b", "SHOW PREFIXES", "COPY KEY a TO b", "RENAME PREFIX a TO b",
 ])  # fmt: skip
 def test_modes_of_short_forms_need_the_same_rights(people: dict[str, Wire], short: str, mode: int) -> None:
     prefix = {pb.MODE_EXPLAIN: "EXPLAIN", pb.MODE_EXPLAIN_ANALYZE: "EXPLAIN ANALYZE", pb.MODE_DRY_RUN: "DRY RUN"}[mode]

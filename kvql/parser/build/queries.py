@@ -199,7 +199,7 @@ def summarize(query: Select | Name | ast.File, *, span: Span) -> Select:
     return _all_of(ast.Summary(query, span=span), span)
 
 
-def report(statement: ast.ShowDiff | ast.ShowHistory, *, span: Span) -> Select:
+def report(statement: ast.ShowDiff | ast.ShowHistory | ast.ShowPrefixes, *, span: Span) -> Select:
     return _all_of(ast.Report(changed(statement, span=span), span=span), span)
 
 

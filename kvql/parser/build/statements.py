@@ -27,11 +27,32 @@ def keyword(word: str, *, span: Span) -> str:
     return word.upper()
 
 
-def update_key(key: ast.Operand, value: ast.Expression, comment: ast.Operand | None, *, span: Span) -> ast.UpdateKey:
+def update_key(key: ast.Expression, value: ast.Expression, comment: ast.Operand | None, *, span: Span) -> ast.UpdateKey:
     assert key.span is not None
     assert value.span is not None
     pair = Pair(key, value, span=Span(key.span.start, value.span.end))
     return ast.UpdateKey(pair, comment, span=span)
+
+
+_Destination = tuple[ast.Expression | None, Name | None]
+"""The key after TO, and the namespace after INTO."""
+
+
+def into_first(into: Name, new_key: ast.Expression | None, *, span: Span) -> _Destination:
+    return new_key, into
+
+
+def _key_transfer(
+    kind: type[ast.KeyTransfer],
+    key: ast.Expression,
+    destination: _Destination,
+    on_conflict: str | None,
+    comment: ast.Operand | None,
+    *,
+    span: Span,
+) -> ast.KeyTransfer:
+    new_key, into = destination
+    return kind(key, new_key, comment, into, on_conflict, span=span)
 
 
 def let_default(name: Name, value: ast.Expression, *, span: Span) -> ast.Let:
@@ -329,6 +350,10 @@ BUILDERS: Final[dict[str, Any]] = {
     "put": maker(ast.Put),
     "upsert": maker(ast.Upsert),
     "get": maker(ast.Get),
+    "rename_key": partial(_key_transfer, ast.RenameKey),
+    "copy_key": partial(_key_transfer, ast.CopyKey),
+    "rename_prefix": partial(_key_transfer, ast.RenamePrefix),
+    "copy_prefix": partial(_key_transfer, ast.CopyPrefix),
     "usual_batches": partial(Literal, BATCH_PAIRS),
     "keep_later": partial(fixed, "KEEP LATER"),
     "yes": partial(fixed, True),

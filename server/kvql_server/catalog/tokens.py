@@ -58,6 +58,7 @@ FEATURES: Final = (
     "language_6",
     "language_7",
     "language_8",
+    "language_9",
     "hand_over",
 )
 """Names of abilities, by which clients recognize older servers. ``Tokens.features`` in ``kvql.proto`` explains them."""

@@ -14,7 +14,7 @@ from kvql.language.dialects import dialect_of
 from kvql.language.full_names import TEMPORARY
 from kvql.language.names import new_namespace_notice
 from kvql.protocol import phrases
-from kvql.protocol.commands import COMMANDS
+from kvql.protocol.commands import COMMANDS, WITH_PREFIXES
 from kvql.result import Notice, Result
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog.auth import Access, Principal
@@ -53,7 +53,7 @@ if TYPE_CHECKING:
     from kvql_server.statements.prepared.plan_cache import PlanCache
 
 _ROLLBACK: Final = pb.TransactionCommand.ROLLBACK
-LANGUAGE: Final = 8
+LANGUAGE: Final = 9
 """The highest ``Request.language`` that the server understands."""
 
 
@@ -129,6 +129,8 @@ class Executor:
             result = None if self.peers is None else await on_demand.across_servers.prepare(self, call, command, steps)
             if result is None:
                 result = await self.dispatch(call, command, steps)
+            if request.notices:
+                result.notices += [Notice(one.message, one.hint or None, one.sqlstate) for one in request.notices]
             if work.misspelling is not None:
                 result.notices.append(Notice(*new_namespace_notice(*work.misspelling)))
             if work.clock_notice is not None:
@@ -171,6 +173,8 @@ class Executor:
             return await on_demand.in_block.carry_out(call, command, steps, self.statement)
         if command is not None and lane.account is not None and lane.account.rows_max is not None:
             on_demand.reversibility.check_request(call, command)
+        if call.request.language >= WITH_PREFIXES:
+            await on_demand.computed_keys.fill_in(call, call.clock.statement_time())
         while HANDLERS.get(command, NO_NEEDS).sweeps_first and self.sessions.temporary.is_due:
             await self.tick()
         if not (call.request.resolves or lane.path.is_active):

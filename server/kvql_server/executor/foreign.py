@@ -41,6 +41,8 @@ _REQUEST: Final = {
     "call_id",
     "has_parameters",
     "has_built_json",
+    "key_expressions",
+    "notices",
 }
 _SELECT: Final = {
     "namespace", "from_session", "projections", "where", "distinct", "group_by", "group_all", "having", "order_by",
@@ -50,6 +52,7 @@ SUPPORTED: Final[dict[str, set[str]]] = {
     "get": {"keys", "each"},
     "has": {"keys"},
     "list": {"what", "namespace", "pattern", "limit"},
+    "show_prefixes": {"namespace", "pattern", "limit"},
     "select": _SELECT,
     "show_diff": {"old_state", "new_state", "pattern", "limit", "verbose"},
     "assertion": {"condition", "message", "subqueries"},
@@ -74,7 +77,7 @@ _NAMES: Final = {
     "writing_select": "a write in WITH", "write": "a write in WITH", "resolution": "INSERT OR …",
     "limit_expression": "an expression in LIMIT", "offset_expression": "an expression in OFFSET",
     "resolves": "a temporary table or an enum", "first": "SHOW DIFF REVISION", "where": "SHOW DIFF REVISION",
-    "transaction": "SHOW DIFF TRANSACTION",
+    "transaction": "SHOW DIFF TRANSACTION", "transfer": "copying or renaming keys",
 }  # fmt: skip
 
 

@@ -13,7 +13,7 @@ from msgspec import Struct
 
 from kvql import errors
 from kvql.errors import Error
-from kvql.protocol.commands import COMMANDS
+from kvql.protocol.commands import COMMANDS, reports_of
 from kvql.result import Result
 from kvql.support.records import NamedTuple
 from kvql.v1 import kvql_pb2 as pb
@@ -85,10 +85,12 @@ HANDLERS: Final[dict[str | None, Handler]] = {
     ),
     "delete": Handler("keys", "delete", reports_tables=True, has_plain_shape=True),
     "rename": Handler("keys", "rename"),
+    "transfer": Handler("write.transfers", "transfer", locks_target=True),
     "expire": Handler("keys", "expire"),
     "push": Handler("write.collections.queues", "push", has_plain_shape=True),
     "pop": Handler("write.collections.queues", "pop", commits="attempts", has_plain_shape=True),
     "list": Handler("lists", "show"),
+    "show_prefixes": Handler("prefixes", "show"),
     "select": Handler("read.select", "select", is_prepared=True),
     "insert": Handler(
         "write.insert",
@@ -258,8 +260,8 @@ def _with_effects(
 
 
 def open_report(transaction: Transaction, call: Call, source: pb.Source) -> Awaitable[Report]:
-    """Open the SHOW DIFF or SHOW HISTORY that a query reads. Their modules have this function beside the handler."""
-    command = "show_diff" if source.HasField("show_diff") else "show_history"
+    """Open a report that a query reads, such as SHOW DIFF. Each one's module has this function beside the handler."""
+    [command] = reports_of(source)
     module = on_demand.statements(HANDLERS[command].module)
     opening: Awaitable[Report] = module.open_report(transaction, call, getattr(source, command))
     return opening

@@ -51,6 +51,7 @@ if TYPE_CHECKING:
     from kvql_server.sql.history import as_of as as_of
     from kvql_server.sql.history import texts as texts
     from kvql_server.sql.history.texts import shapes as shapes
+    from kvql_server.statements import computed_keys as computed_keys
     from kvql_server.statements import constraints as constraints
     from kvql_server.statements import summaries as summaries
     from kvql_server.statements.admin import dropped as dropped
@@ -106,6 +107,7 @@ PACKAGES: Final = {
     "as_of": "kvql_server.sql.history",
     "texts": "kvql_server.sql.history",
     "shapes": "kvql_server.sql.history.texts",
+    "computed_keys": "kvql_server.statements",
     "summaries": "kvql_server.statements",
     "constraints": "kvql_server.statements",
     "dropped": "kvql_server.statements.admin",

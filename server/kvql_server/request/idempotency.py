@@ -461,15 +461,18 @@ def _hash(call: Call) -> bytes:
     kind = call.request.WhichOneof("command")
     if kind == "transaction":
         return b""
-    keys = call.request.write.keys
-    if call.request.repeat_key and len(keys) > 1:
+    # a computed key such as ('log:' || now()) differs in a retry, so hash its expression instead
+    sent = call.work.request
+    request = sent if sent is not None and sent.key_expressions else call.request
+    keys = request.write.keys
+    if request.repeat_key and len(keys) > 1:
         # the client library numbers its requests, so a look at the keys is enough; a whole run would take milliseconds
         return blake2b(f"{len(keys)} {keys[0]} {keys[-1]}".encode(), digest_size=16).digest()
-    asked = call.request
+    asked = request
     is_copy = kind != "write" or len(keys) == 1
     if is_copy:
         asked = pb.Request()
-        asked.CopyFrom(call.request)
+        asked.CopyFrom(request)
     if kind != "write":
         asked.ClearField("in_public")  # clients before 0.7.0 do not send it
     if kind in ("create_user", "alter_user"):
@@ -478,7 +481,7 @@ def _hash(call: Call) -> bytes:
     before = {} if is_copy else {field: getattr(asked, field) for field in ("namespace", *_UNSENT)}
     for field in _UNSENT:
         asked.ClearField(field)
-    asked.namespace = call.request.namespace or call.lane.namespace
+    asked.namespace = request.namespace or call.lane.namespace
     try:
         return blake2b(asked.SerializeToString(deterministic=True), digest_size=16).digest()
     finally:

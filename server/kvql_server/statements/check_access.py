@@ -244,6 +244,8 @@ def needs_of(call: Call, request: pb.Request) -> list[Needs]:
     inner = [need for query in queries_of(request) if query.HasField("write") for need in needs_of(call, query.write)]
     if kind in ("select", "writing_select"):
         return [*inner, *_reads(call, request, command)]
+    if kind == "transfer":
+        return _of_transfer(call, command)
     keys = keys_of(request)
     creates = kind in ("insert", "push") or (kind == "write" and command.mode != UPDATE)
     needs = Needs(
@@ -255,6 +257,17 @@ def needs_of(call: Call, request: pb.Request) -> list[Needs]:
     return [needs, *inner, *_reads(call, request, own)]
 
 
+def _of_transfer(call: Call, command: pb.TransferCommand) -> list[Needs]:
+    """Return the privileges on the source and the target. A prefix is checked like a key, so a grant must cover it all.
+    COPY PREFIX is the exception for the source, because it simply leaves out the keys that the user can't read."""
+    source_keys = [command.key] if command.is_rename or not command.is_prefix else []
+    new_key = command.new_key if command.HasField("new_key") else command.key
+    return [
+        Needs(WRITE if command.is_rename else READ, call.namespace(), source_keys, creates=False),
+        Needs(WRITE, call.namespace(command.namespace), [new_key], creates=True),
+    ]
+
+
 def _reads(call: Call, request: pb.Request, command: pb.SelectCommand) -> list[Needs]:
     """Return the rights that a query needs, and those inside its statement."""
     read: list[str] = []
@@ -262,6 +275,8 @@ def _reads(call: Call, request: pb.Request, command: pb.SelectCommand) -> list[N
     for query in (command, *queries_of(request)):
         named = [source.name for source in sources_of(query) if source.kind in opening.READ]
         named += [name for source in query.sources for name in _named_in_report(source) if name]
+        listings = [source.show_prefixes for source in query.sources if source.HasField("show_prefixes")]
+        named += [call.namespace(listing.namespace) for listing in listings]
         # without FROM, a subquery of a query with sources reads their rows
         read += [call.namespace(name) for name in named if name or not has_sources]
         has_sources = has_sources or (query is command and bool(sources_of(query)))

@@ -50,18 +50,25 @@ def keys_of(command: pb.ListCommand | pb.ShowDiffCommand) -> tuple[Path, Callabl
     return path, None if path.exact else like.matches
 
 
+async def pattern_notices(
+    transaction: Transaction, call: Call, namespace: str, command: pb.ListCommand
+) -> list[Notice]:
+    """Return a notice if the pattern misses keys because it uses ``*`` as a wildcard."""
+    if not (resembles_glob(command.pattern) and call.dialect.reports_slips):
+        return []
+    from kvql_server.sql.expressions.slips import literal, reporting
+
+    missed = await literal.of_pattern(command.pattern, ("key",), partial(transaction.look, namespace), call.work)
+    return reporting.of_request(missed, call.statement)
+
+
 async def show(transaction: Transaction, call: Call) -> Result:
     """Carry out COUNT, SHOW KEYS and SHOW DATA. The returned rows are sorted by key."""
     command = call.request.list
     namespace = call.namespace(command.namespace)
     record = await call.access.with_pairs(transaction, call.principal, namespace)
     path, matches = keys_of(command)
-    notices = []
-    if resembles_glob(command.pattern) and call.dialect.reports_slips:
-        from kvql_server.sql.expressions.slips import literal, reporting
-
-        missed = await literal.of_pattern(command.pattern, ("key",), partial(transaction.look, namespace), call.work)
-        notices = reporting.of_request(missed, call.statement)
+    notices = await pattern_notices(transaction, call, namespace, command)
 
     digest = transaction.digest
     storage = transaction.storage(namespace)

@@ -79,6 +79,8 @@ def harmless(statement: ast.Statement, nodes: list[Node]) -> ast.Statement | Non
             return ast.Explain(statement)
         case ast.Put() | ast.Upsert() | ast.Push() if any(isinstance(node, ast.Call) for node in nodes):
             return ast.DryRun(statement)
+        case _ if keys := _computed_keys(statement):
+            return ast.Explain(ast.Has(keys))
         case ast.Watch():
             return ast.Explain(_filter(statement.namespace, statement.where, members=statement.members))
         case ast.Restore():
@@ -87,9 +89,20 @@ def harmless(statement: ast.Statement, nodes: list[Node]) -> ast.Statement | Non
             return _without_history(statement)
         case ast.ShowHistory():
             return statement
-        case ast.Count() | ast.ShowKeys() | ast.ShowData() | ast.Describe() | ast.ShowCreate() | ast.Assert():
+        case ast.Count() | ast.ShowKeys() | ast.ShowData() | ast.ShowPrefixes():
+            return statement
+        case ast.Describe() | ast.ShowCreate() | ast.Assert():
             return statement
     return None
+
+
+def _computed_keys(statement: ast.Statement) -> tuple[ast.Expression, ...]:
+    """Return the keys that a short form has as expressions in parentheses."""
+    if not isinstance(statement, ast.Get | ast.Has | ast.ShortWrite):
+        return ()
+    keys = [getattr(statement, "key", None), getattr(statement, "new_key", None), *getattr(statement, "keys", ())]
+    keys += [pair.key for pair in found(statement, ast.Pair)]
+    return tuple([key for key in keys if key is not None and not isinstance(key, ast.Operand)])
 
 
 def _without_history(diff: ast.ShowDiff) -> ast.ShowDiff:
@@ -106,6 +119,8 @@ def with_written_keys(statement: ast.Statement) -> ast.Get | ast.Has | ast.Short
     if isinstance(inner, ast.Insert):
         is_constant = all(isinstance(cell, ast.Literal) for row in inner.rows for cell in row)
         return inner if inner.rows and is_constant and not inner.resolution else None
+    if isinstance(inner, ast.KeyTransfer) and inner.into is not None:  # the two namespaces may have different rules
+        return None
     return inner if isinstance(inner, ast.Get | ast.Has | ast.ShortWrite) else None
 
 

@@ -129,6 +129,8 @@ class Rehearsal:
                 self._define(statement, dialect, knows_values=not has_parameters)
             case _:
                 self._plan(statement, dialect, knows_values=not has_parameters)
+                if isinstance(statement, ast.KeyTransfer) and statement.into is not None:
+                    self._may_create(statement.into)
                 if keyed is not None:
                     self._check_keys(keyed, dialect, getattr(keyed, "namespace", None) or self._in_use(used))
 

@@ -25,7 +25,7 @@ if TYPE_CHECKING:
     from kvql_shell.display.results import Results
     from kvql_shell.render.rows import Naming
 
-_QUERIES: Final = (ast.Select, ast.ShowKeys, ast.ShowData, ast.ShowHistory, ast.ShowDiff)
+_QUERIES: Final = (ast.Select, ast.ShowKeys, ast.ShowData, ast.ShowPrefixes, ast.ShowHistory, ast.ShowDiff)
 """Statements that change nothing and can have a very long result."""
 
 

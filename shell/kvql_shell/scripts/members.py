@@ -16,7 +16,7 @@ _COLUMNS: Final = {
 }  # fmt: skip
 
 
-def previews(client: Client, keys: Sequence[ast.Operand], parameters: Mapping[str, Any]) -> Iterator[ast.Select]:
+def previews(client: Client, keys: Sequence[ast.Expression], parameters: Mapping[str, Any]) -> Iterator[ast.Select]:
     """Yield a query for the first members of each collection among some keys."""
     namespace = ast.Name(client.namespace)
     key_column = ast.Column((KEY,))

@@ -221,7 +221,7 @@ def test_the_tokens_for_keys_and_values() -> None:
     words = {"BAREWORD", "STRING", "E_STRING", "WPARAM"}
     for head in ("PUT", "UPSERT"):
         _, key, value = trace(f"{head} k v;", 0).tokens
-        assert {NAMES[t] for t in ROWS[key.scanned_in]} == words
+        assert {NAMES[t] for t in ROWS[key.scanned_in]} == words | {"LPAR"}  # an expression ends the series
         assert {NAMES[t] for t in ROWS[value.scanned_in]} == {*words, "X_STRING", "TIMESTAMP", "LBRACE", "LSQB", "LPAR"}
 
 

@@ -27,6 +27,7 @@ ONCE = [
     "PURGE FROM t WHERE key = 'a'",
     "INSERT INTO t VALUES ('b', 1)", "INSERT INTO t VALUES ('b', 1), ('c', 2) RETURNING *", "PUT b 1", "PUT b 1, c 2",
     "PUT b 'x' TTL 60s", "UPDATE a 9", "UPSERT a 5", "DELETE a", "EXPIRE a 60s", "PERSIST a", "CREATE NAMESPACE u",
+    "RENAME PREFIX a TO ab", "COPY KEY a TO b", "PUT (gen_random_uuid()::text) 1",
     "RENAME KEY a TO b", "INSERT INTO t SELECT key || 'b', value FROM t RETURNING *",
     "CREATE TABLE u (name text)", "DROP NAMESPACE t", "UPDATE t SET value = 1 WHERE key = 'no'",
     "DELETE FROM t WHERE key = 'no' RETURNING *", "UPSERT a (1 + 1)", "PUT b 1 COMMENT 'why'",

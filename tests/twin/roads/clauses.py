@@ -37,6 +37,12 @@ CLAUSES = (
     "DELETE {k} COMMENT 'c'",
     "RENAME KEY {k} TO {new}",
     "RENAME KEY {k} TO {new} COMMENT 'c'",
+    *[
+        f"{verb} {{k}} {clauses}"
+        for verb in ("RENAME KEY", "COPY KEY", "RENAME PREFIX", "COPY PREFIX")
+        for clauses in ("TO {new} ON CONFLICT DO UPDATE COMMENT 'c'", "TO {new} INTO main")
+    ],
+    "UPSERT ({k} || '') {n}",
     "EXPIRE {k} 2h",
     "EXPIRE {k} 2h COMMENT 'c'",
     "PERSIST {k}",

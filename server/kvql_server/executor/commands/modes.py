@@ -80,7 +80,7 @@ async def _stages(transaction: Transaction, call: Call, command: str) -> list[St
     request = call.request
     if command == "namespaces":
         return [Stage("read", "the namespaces that you may read")]
-    namespace = call.namespace(request.list.namespace if command == "list" else "")
+    namespace = call.namespace(getattr(command_of(request), "namespace", ""))
     if command == "write":
         await runs.access(transaction, call, await runs.read(call), namespace)
     elif command == "push":
@@ -88,8 +88,8 @@ async def _stages(transaction: Transaction, call: Call, command: str) -> list[St
     else:
         right = WRITE if COMMANDS[command].writes else READ
         await call.access.existing(transaction, call.principal, namespace, right)
-    if command == "list":
-        return _list_stages(request.list, namespace)
+    if command in ("list", "show_prefixes"):
+        return _list_stages(command_of(request), namespace, groups=command == "show_prefixes")
     message = getattr(request, command)
     read = Stage("read", described(access_path.point(*keys_of(request)), namespace, "key"))
     known = COMMANDS[command]
@@ -99,14 +99,17 @@ async def _stages(transaction: Transaction, call: Call, command: str) -> list[St
     return [read, Stage("write", f"{change} {counted(len(getattr(message, 'keys', (1,))), 'pair')}")]
 
 
-def _list_stages(command: pb.ListCommand, namespace: str) -> list[Stage]:
+def _list_stages(command: pb.ListCommand, namespace: str, *, groups: bool) -> list[Stage]:
     path, test = lists.keys_of(command)
-    if command.what == pb.ListCommand.COUNT and path == FULL and not test:
+    counts_all = command.what == pb.ListCommand.COUNT and not groups
+    if counts_all and path == FULL and not test:
         return [Stage("count", f"all pairs of namespace {namespace}")]
     stages = [Stage("read", described(path, namespace, "key"))]
     if test:
         stages.append(Stage("filter", f"key LIKE '{command.pattern}'"))
-    if command.what == pb.ListCommand.COUNT:
+    if groups:
+        stages.append(Stage("aggregate", "count and size of each prefix"))
+    if counts_all:
         stages.append(Stage("aggregate", "count"))
     elif command.HasField("limit"):
         stages.append(Stage("limit", f"limit {command.limit}"))

@@ -34,11 +34,12 @@ from kvql_server.transaction.sequence_jumps import SKIPPED
 HARMLESS: Final = frozenset({
     "get", "has", "list", "select", "assertion", "watch", "use", "namespaces", "describe", "show_create",
     "show_history", "show_diff", "access_list", "check_access", "transaction", "lock", "set_constraints", "cancel",
+    "show_prefixes",
 })  # fmt: skip
 """The commands that change nothing in the store."""
 WRITES: Final = frozenset({
     "write", "delete", "rename", "expire", "push", "pop", "insert", "update_rows", "delete_rows", "merge",
-    "writing_select", "restore", "restore_revision",
+    "writing_select", "restore", "restore_revision", "transfer",
 })  # fmt: skip
 """The commands whose effects ``check_commit`` sees in full, whichever clauses they have."""
 DEFINITIONS: Final = Handled(

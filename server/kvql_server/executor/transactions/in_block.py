@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Final
 
 from kvql import errors
 from kvql.errors import Error
-from kvql.protocol.commands import COMMANDS
+from kvql.protocol.commands import COMMANDS, WITH_PREFIXES
 from kvql.result import Notice, Result
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.executor import handlers, lifecycle, on_demand
@@ -108,6 +108,8 @@ async def _prepare(block: ExplicitTransaction, call: Call, *, writes: bool) -> l
     notices: list[Notice] = []
     if request.resolves or call.lane.path.is_active:
         notices = await on_demand.resolving.resolve(transaction, call)
+    if request.language >= WITH_PREFIXES:
+        await on_demand.computed_keys.fill_in(call, transaction.time)
     if must_be_temporary and not on_demand.naming.writes_only_temporary(call):
         raise _read_only()
     if writes:

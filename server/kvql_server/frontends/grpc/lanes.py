@@ -34,7 +34,7 @@ def is_long(request: pb.Request) -> bool:
     command = request.WhichOneof("command")
     if command is None:
         return False
-    if COMMANDS[command].long or request.standalone:
+    if COMMANDS[command].long or request.standalone or request.key_expressions:
         return True
     if command in ("push", "pop"):
         return request.pop.wait_ms > 0 or request.ByteSize() > _AT_ONCE_BYTES_MAX

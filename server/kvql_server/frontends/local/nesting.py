@@ -30,7 +30,7 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 
 _PLAIN_WRITES: Final = frozenset(
-    {"write", "delete", "expire", "push", "pop", "insert", "update_rows", "delete_rows", "create_namespace"}
+    {"write", "delete", "expire", "transfer", "push", "pop", "insert", "update_rows", "delete_rows", "create_namespace"}
 )
 """The commands that only add pairs to the transaction's writes, so that they can be compared and undone."""
 

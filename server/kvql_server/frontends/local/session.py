@@ -298,7 +298,8 @@ class LocalSession:
             (self._pause if waits else _give_way)(work, min(POLL_S, wait.until_s - work.begun_s))
 
     def _has_key(self, pop: pb.Request, work: Work) -> bool:
-        look = pb.Request(namespace=pop.namespace, has=pb.HasCommand(keys=[pop.pop.key]))
+        look = pb.Request(namespace=pop.namespace, has=pb.HasCommand(keys=[pop.pop.key]), language=pop.language)
+        look.key_expressions.extend(pop.key_expressions)
         self._enter(look, "has", work)
         call = self._executor.call(look, self._lane, self._principal, work)
         [(_, exists)] = step(self._executor.dispatch(call, "has", None)).rows

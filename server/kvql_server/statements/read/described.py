@@ -207,6 +207,9 @@ def _with_bare_reports(query: ast.Select) -> ast.Select:
         made = changed(query, **fields)
         return made
     report = query.source.statement
+    if isinstance(report, ast.ShowPrefixes):
+        made = changed(query, source=ast.Report(ast.ShowPrefixes()))
+        return made
     where = None
     if found(report.where, ast.Param):
         listing = report if isinstance(report, ast.ShowHistory) else ast.ShowHistory(where=report.where)

@@ -1,4 +1,4 @@
-"""Open SHOW DIFF and SHOW HISTORY where they stand in the place of a query, as in ``FROM (SHOW DIFF REVISION 8)``.
+"""Open SHOW DIFF, SHOW HISTORY and SHOW PREFIXES in the place of a query, as in ``FROM (SHOW DIFF REVISION 8)``.
 
 Planning needs only their columns. They are opened after it, but before the statement reads or writes any row. So a
 description of the statement runs nothing, and SHOW DIFF TRANSACTION doesn't see the writes of its own statement.
@@ -11,6 +11,7 @@ from contextlib import ExitStack
 
 from kvql import errors
 from kvql.errors import Error
+from kvql.protocol.commands import reports_of
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.engines.errors import Unusual
 from kvql_server.request.context import Call
@@ -18,6 +19,7 @@ from kvql_server.request.reports import ReportSource
 from kvql_server.sql.context import sql_context
 from kvql_server.sql.costing import steps_of, total_steps
 from kvql_server.sql.planning.opening import Query, queries_of
+from kvql_server.statements import prefixes
 from kvql_server.statements.read import history_columns
 from kvql_server.transaction import Transaction
 
@@ -38,8 +40,10 @@ def add(call: Call, queries: dict[int, Query]) -> None:
 
 
 def _described(source: pb.Source, base: int) -> ReportSource:
-    if source.HasField("show_diff") == source.HasField("show_history"):
-        raise errors.error(errors.INVALID, "a report must be either SHOW DIFF or SHOW HISTORY")
+    if len(reports_of(source)) != 1:
+        raise errors.error(errors.INVALID, "a report must be either SHOW DIFF, SHOW HISTORY or SHOW PREFIXES")
+    if source.HasField("show_prefixes"):
+        return ReportSource("SHOW PREFIXES", prefixes.COLUMNS, base)
     if source.HasField("show_diff"):
         return ReportSource("SHOW DIFF", history_columns.OF_DIFF, base)
     return ReportSource("SHOW HISTORY", history_columns.columns(verbose=source.show_history.verbose), base)
@@ -52,6 +56,8 @@ def _expressions(source: pb.Source) -> Iterator[pb.Expression]:
 
 
 def _reads_own_writes(source: pb.Source) -> bool:
+    if source.HasField("show_prefixes"):
+        return True
     diff = source.show_diff
     has_two_moments = diff.old_state.HasField("as_of") and diff.new_state.HasField("as_of")
     return diff.transaction or (diff.HasField("old_state") and not has_two_moments)
@@ -69,7 +75,7 @@ async def open_all(transaction: Transaction, call: Call, queries: dict[int, Quer
             source = query.sources[at]
             if context.written is not None and _reads_own_writes(source):
                 # the parts of a statement must not see each other's writes
-                message = "SHOW DIFF of the current state cannot be combined with a write in WITH"
+                message = f"{unopened.name} of the current state cannot be combined with a write in WITH"
                 raise errors.error(errors.NOT_SUPPORTED, message, hint="run the write as a separate statement")
             try:
                 unopened.report = await context.open_report(transaction, call, source)

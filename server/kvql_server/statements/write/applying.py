@@ -76,7 +76,7 @@ class Applier:
         for start in range(0, rows.size, size):
             page = rows.part(start, start + size)
             keys, olds = page[old.keys], page[old.entries]
-            await self._make_room(page.size)
+            await make_room(self._transaction, self._call, page.size)
             changed = await self._assigned(assignments, keys, olds, page[assignments.projection.added])
             values, ends = zip(*changed, strict=True)
             facts = assignments.facts(page[assignments.projection.added])
@@ -114,7 +114,7 @@ class Applier:
         for start in range(0, rows.size, size):
             page = rows.part(start, start + size)
             keys, olds = page[target.keys], page[target.entries]
-            await self._make_room(page.size)
+            await make_room(self._transaction, self._call, page.size)
             if transaction.abilities.commits_bulk:
                 storage = transaction.storage(self._namespace)
                 transaction.writes.weigh_removed(storage, entries_bytes(olds), by_scan=True)
@@ -131,11 +131,6 @@ class Applier:
         await self.written([key for key, _ in changes], [old for _, old in changes], Batch({}, len(changes)))
         return changes
 
-    async def _make_room(self, count: int) -> None:
-        await self._call.work.turn()
-        await self._transaction.writing.spill_ahead(count, self._call.work)
-        self._transaction.writes.weigh(_OLD_ENTRY_BYTES * count)
-
     async def written(self, keys: Sequence[str], olds: Sequence[Entry | None], rows: Batch) -> None:
         """Finish written rows. ``keys`` are those that they had before, and ``rows`` has their other sources."""
         self.count += len(keys)
@@ -144,6 +139,13 @@ class Applier:
             self.written_keys += keys
         if self.returning is not None:
             await self.returning.add(keys, olds, rows)
+
+
+async def make_room(transaction: Transaction, call: Call, count: int) -> None:
+    """Call this before changing ``count`` pairs. It lets other requests run, and spills earlier writes if necessary."""
+    await call.work.turn()
+    await transaction.writing.spill_ahead(count, call.work)
+    transaction.writes.weigh(_OLD_ENTRY_BYTES * count)
 
 
 async def _write_rows(

@@ -101,6 +101,8 @@ class Decompiler:
                 return self.select(getattr(request, kind))
             case "list":
                 return self._list(request.list)
+            case "show_prefixes":
+                return self._list(request.show_prefixes, ast.ShowPrefixes)
             case "write":
                 return self._pair(request.write)
             case "assertion":
@@ -123,12 +125,12 @@ class Decompiler:
         pair = ast.Pair(ast.Literal(command.keys[0]), self.tree(command.values.expressions[0]))
         return ast.UpdateKey(pair) if command.mode == pb.WRITE_MODE_UPDATE else ast.Upsert((pair,))
 
-    def _list(self, command: pb.ListCommand) -> ast.Statement:
+    def _list(self, command: pb.ListCommand, kind: Any = None) -> Any:
         self._check(command)
         namespace = self._name(command.namespace)
-        if command.what == pb.ListCommand.COUNT:
+        if kind is None and command.what == pb.ListCommand.COUNT:
             return ast.Count(namespace, ast.Literal(command.pattern))
-        kind = ast.ShowKeys if command.what == pb.ListCommand.KEYS else ast.ShowData
+        kind = kind or (ast.ShowKeys if command.what == pb.ListCommand.KEYS else ast.ShowData)
         return kind(namespace, ast.Literal(command.pattern), self._number(command, "limit"))
 
     def _write(self, request: pb.Request, *, returns: bool) -> Any:
@@ -374,7 +376,12 @@ class Decompiler:
             return ast.Report(self._report(one))
         return ast.File(MASK if one.kind == pb.Source.INPUT else OMITTED, alias=alias, columns=columns)
 
-    def _report(self, source: pb.Source) -> ast.ShowDiff | ast.ShowHistory:
+    def _report(self, source: pb.Source) -> ast.ShowDiff | ast.ShowHistory | ast.ShowPrefixes:
+        if source.HasField("show_prefixes"):
+            keys = source.show_prefixes
+            table = self._table(keys.namespace) if keys.namespace else None
+            pattern = MASK if keys.HasField("pattern") else None
+            return ast.ShowPrefixes(table, pattern, MASK if keys.HasField("limit") else None)
         if source.HasField("show_history"):
             listing = source.show_history
             table = self._table(listing.namespace) if listing.namespace else None

@@ -88,6 +88,10 @@ def recorded(call: Call, pairs: int = 0) -> str:
             return plain(namespace, "DELETE ?" if len(request.delete.keys) == 1 else "DELETE ?, …")
         case "rename":
             return plain(namespace, "RENAME KEY ? TO ?")
+        case "transfer":
+            from kvql_server.sql.history.texts import transfers
+
+            return transfers.lines(request.transfer, namespace)
         case "push":
             return plain(namespace, "PUSH ? ?" if len(request.push.values.types) == 1 else "PUSH ? ?, …")
         case "pop":

@@ -79,7 +79,9 @@ async def create(transaction: Transaction, call: Call) -> Result:
     if any(source.kind == pb.Source.REPORT for query in queries for source in query.sources):
         # their rows depend on the reader's privileges on all tables, and a view can't list what they read
         hint = "to keep the rows, use CREATE TABLE … AS SELECT"
-        raise errors.error(errors.NOT_SUPPORTED, "a view cannot read SHOW DIFF or SHOW HISTORY", hint=hint)
+        raise errors.error(
+            errors.NOT_SUPPORTED, "a view cannot read SHOW DIFF, SHOW HISTORY or SHOW PREFIXES", hint=hint
+        )
     if command.materialized:
         from kvql_server.statements.admin.tables import materialized
 
