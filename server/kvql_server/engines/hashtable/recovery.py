@@ -473,7 +473,7 @@ def unlisted(files: Reader, folder: str, found: Manifest) -> list[str]:
 def remove_leftovers(files: Files, paths: list[str]) -> None:
     for path in paths:
         if "logging" in sys.modules:  # otherwise no handler shows it; most programs remove an empty log
-            logger(__name__).info("removing %s, which is no longer needed", path)
+            logger(__name__).debug("removing %s, which is no longer needed", path)
         with contextlib.suppress(FileNotFoundError):
             files.remove(path)
 
