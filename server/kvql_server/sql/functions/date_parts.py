@@ -7,14 +7,15 @@ from functools import partial
 from typing import Final
 
 from kvql import errors
-from kvql.values import Type
+from kvql.values import Type, to_micros
+from kvql.values.intervals import DAY, parts_of
 from kvql.values.texts import shorten
-from kvql.values.times import is_infinite
+from kvql.values.times import days_in_month, is_infinite
 from kvql_server.sql.expressions.library.functions import Help, define
-from kvql_server.sql.expressions.library.signatures import INTERVAL, TEXT, TIME, Signature
+from kvql_server.sql.expressions.library.signatures import BIGINT, INTERVAL, ONLY_INTERVAL, TEXT, TIME, Signature
 from kvql_server.sql.functions.percent_formats import format_time
 from kvql_server.sql.functions.strftime import in_session_zone
-from kvql_server.sql.functions.times import date_bin, field_of, local_if_given
+from kvql_server.sql.functions.times import DATE_RESULT, date_bin, field_of, interval_fields, local_if_given
 
 _FIELDS: Final = ("year", "quarter", "month", "week", "day", "hour", "minute", "second")
 _MONTHS: Final = {"year": 12, "quarter": 3, "month": 1}
@@ -26,6 +27,7 @@ _DURATIONS: Final = {
     "microsecond": timedelta(microseconds=1),
 }
 _UNITS: Final = (*_MONTHS, "week", "day", *_DURATIONS)
+_EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 _MONDAY: Final = datetime(2000, 1, 3, tzinfo=UTC)
 
 
@@ -42,6 +44,76 @@ _FIELD_HELP: Final = Help(
 )
 for _unit in _FIELDS:
     define(_unit, [Signature([TIME], Type.INTEGER, partial(_field, _unit))], _FIELD_HELP, postgres=in_session_zone)
+
+
+_DAY_HELP: Final = Help(
+    "times",
+    "dayofweek(time), weekday(time), dayofyear(time)",
+    "Returns the day of the week, from 0 for Sunday to 6, or the day of the year, from 1.",
+    ["dayofweek(DATE '2026-01-02')"],
+)
+for _function, _unit in {"dayofweek": "dow", "weekday": "dow", "dayofyear": "doy"}.items():
+    define(_function, [Signature([TIME], Type.INTEGER, partial(_field, _unit))], _DAY_HELP, postgres=in_session_zone)
+
+
+def _micros(value: datetime | timedelta) -> int | None:
+    """Return the microseconds since 1970, or in an interval, where DuckDB counts every month as 30 days."""
+    if isinstance(value, datetime):
+        return None if is_infinite(value) else to_micros(value)
+    months, days, micros = parts_of(value)
+    return (months * 30 + days) * DAY + micros
+
+
+def epoch(value: datetime | timedelta) -> float | None:
+    if isinstance(value, timedelta):
+        return float(interval_fields(value)["epoch"])
+    return None if (micros := _micros(value)) is None else micros / 1e6
+
+
+def epoch_ms(value: datetime | timedelta) -> int | None:
+    """Round a time to the nearest millisecond, but truncate an interval, as DuckDB does."""
+    if (micros := _micros(value)) is None:
+        return None
+    milliseconds = (abs(micros) + (500 if isinstance(value, datetime) else 0)) // 1000
+    return -milliseconds if micros < 0 else milliseconds
+
+
+def _from_epoch_ms(milliseconds: int) -> datetime:
+    try:
+        return _EPOCH + timedelta(milliseconds=milliseconds)
+    except OverflowError:
+        raise errors.time_overflow("timestamp out of range") from None
+
+
+def last_day(time: datetime) -> datetime | None:
+    if is_infinite(time):
+        return None
+    return datetime(time.year, time.month, days_in_month(time.year, time.month), tzinfo=UTC)
+
+
+_EPOCH_HELP: Final = Help(
+    "times",
+    "epoch(time), epoch_ms(time), epoch_ms(integer)",
+    "Returns the seconds or milliseconds since 1970, or those in an interval. Given an integer, `epoch_ms` does the "
+    "opposite, and returns the time.",
+    ["epoch(DATE '2026-01-02')", "epoch_ms(1767323045000)"],
+)
+define("epoch", [Signature([TIME], Type.FLOAT, epoch), Signature([ONLY_INTERVAL], Type.FLOAT, epoch)], _EPOCH_HELP)
+define(
+    "epoch_ms",
+    [
+        Signature([TIME], "int8", epoch_ms),
+        Signature([ONLY_INTERVAL], "int8", epoch_ms),
+        Signature([BIGINT], "timestamp", _from_epoch_ms),
+    ],
+    _EPOCH_HELP,
+)
+define(
+    "last_day",
+    [Signature([TIME], DATE_RESULT, last_day)],
+    Help("times", "last_day(time)", "Returns the last day of the month, as a date.", ["last_day(DATE '2028-02-10')"]),
+    postgres=in_session_zone,
+)
 
 
 def _name(specifier: str, time: datetime) -> str | None:
