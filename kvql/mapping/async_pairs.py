@@ -42,6 +42,7 @@ from kvql.mapping.values import (
     pattern_of,
     unchanged,
     waiting_time,
+    warn_of_numeric_key,
     with_floats,
 )
 from kvql.result import Notice, WarningNotice
@@ -457,7 +458,8 @@ class AsyncPairs(ABC, OfTypes[V, K]):
         """
         if not isinstance(condition, str):
             raise TypeError(f"condition must be str, not {type(condition).__name__}")
-        check_condition(condition)
+        if (compared := check_condition(condition)) and self.__key_column == "key":
+            warn_of_numeric_key(compared, parameters)
         check_limit(limit)
         if self._value_encoding not in ("", PICKLE):
             parameters = load("kvql.mapping.typed").as_in_fields(parameters)
@@ -539,6 +541,11 @@ class AsyncPairs(ABC, OfTypes[V, K]):
         """
         from kvql._async.upserts import upsert_all
 
+        if "ttl" in more and not (type(other) is tuple and not other):  # update(ttl=1) can only mean a key
+            from kvql.support.warning import advise
+
+            message = 'update() stores a key called "ttl", and sets no time to live'
+            advise(errors.DoubtWarning(f"{message}; to let pairs expire, call set(key, value, ttl=…) for each one"))
         if isinstance(other, AsyncPairs):
             other = [item async for item in other._items()]  # noqa: RUF100, C416 - a call of list cannot await
         pairs = dict(other).items() if hasattr(other, "keys") else other

@@ -16,6 +16,8 @@ from kvql.language.names import resembles_summary
 if TYPE_CHECKING:
     import typing_extensions
 
+    from kvql import ast
+
     V = typing_extensions.TypeVar("V", default=Any)  # ``typing`` has defaults only from Python 3.13 on
     K = typing_extensions.TypeVar("K", default=str)
 else:
@@ -117,11 +119,44 @@ def pattern_of(prefix: str) -> str:
 
 
 @lru_cache(maxsize=64)
-def check_condition(condition: str) -> None:
-    """Raise 42601 unless the text is one expression, so that it cannot change the statement around it."""
+def check_condition(condition: str) -> list[ast.Expression]:
+    """Raise 42601 unless the text is one expression, so that it cannot change the statement around it.
+
+    Return the operands that it compares with ``key``.
+    """
+    from kvql import ast
     from kvql.syntax.parsing import parse_expression
 
-    parse_expression(condition)
+    compared: list[ast.Expression] = []
+    for node in parse_expression(condition).walk():
+        match node:
+            case ast.Compare() | ast.Quantified():
+                operands = [node.left, node.right]
+            case ast.In():
+                operands = [node.operand, *node.items]
+            case ast.Between():
+                operands = [node.operand, node.low, node.high]
+            case _:
+                continue
+        if any(isinstance(one, ast.Column) and [part.lower() for part in one.parts] == ["key"] for one in operands):
+            compared += operands
+    return compared
+
+
+def warn_of_numeric_key(compared: list[ast.Expression], parameters: Any) -> None:
+    """Warn if one of the operands from ``check_condition`` is a number, or a list that contains one."""
+    from kvql import ast, errors
+    from kvql.support.warning import advise
+
+    for operand in compared:
+        value = operand.value if isinstance(operand, ast.Literal) else None
+        if isinstance(operand, ast.Param):
+            with suppress(LookupError, TypeError):  # the statement reports missing parameters
+                value = parameters[operand.name]
+        if any(map(is_number, value if isinstance(value, list | tuple) else [value])):
+            message = "find() compares key with a number, but keys are stored as strings"
+            advise(errors.DoubtWarning(f"{message}; to look up keys, use get() or get_many()"))
+            return
 
 
 @lru_cache(maxsize=64)

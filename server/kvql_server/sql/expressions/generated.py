@@ -122,7 +122,7 @@ def absent(path: FieldPath, scope: Scope) -> Notice:
     field = short(shown(path.steps))
     message = phrases.ABSENT_FIELD + field
     if IN_TEXT in path.names:  # clients of Redis store JSON in this way
-        cast = f"(CASE WHEN value::text ^= '{{' THEN value::jsonb END).{field.removeprefix('value.')}"
+        cast = f"(CASE WHEN value::text ^= '{{' THEN value::jsonb END).{shown(path.steps)}"
         hint = f"some values are strings containing JSON; to read the field from them, use {cast}"
         return Notice(message, hint).about(reason=Reason.ABSENT_FIELD, subject=field)
     dotted = ".".join(map(str, path.steps))

@@ -258,6 +258,8 @@ class Assignments:
             raise
         if (may_slip or type(value) is not Json) and type(entry.value) is Json:
             self._count_slips([entry], [values])
+        elif type(entry.value) is str and type(value) is Json and self._sets_whole and not self._is_upsert:
+            self._count_json_text(entry.value)
         if document is not None and not self._sets_declared:
             self._check_times([entry], [values], [value])
         return value, expires_at
@@ -293,6 +295,20 @@ class Assignments:
         for at, check in enumerate(self._slip_checks):
             if check.is_needed:
                 check.count([entry.value for entry in entries], [values[at] for values in rows], builder.skipped)
+        self._leave_slips_to_executor()
+
+    def _count_json_text(self, old: str) -> None:
+        """Count a string that has been replaced with a document, if the string contained JSON."""
+        if self._builder.reports_slips:
+            from kvql_server.sql.expressions.library.arrays import json_in
+            from kvql_server.sql.expressions.slips.replaced import BecameDocument
+
+            if json_in(old) is not None:
+                self._builder.skipped.types[BecameDocument()] += 1
+                self._leave_slips_to_executor()
+
+    def _leave_slips_to_executor(self) -> None:
+        builder = self._builder
         if builder.skipped.types and builder.call is not None and sql_context(builder.call).makes_function:
             builder.skipped.clear()
             raise Unusual  # only the executor has notices

@@ -1,4 +1,5 @@
-"""UPDATE replaces a document by a scalar or NULL, as in ``UPDATE ann age=32`` or ``SET value = 0``.
+"""UPDATE replaces a document by a scalar or NULL, as in ``UPDATE ann age=32`` or ``SET value = 0``. Or it does the
+opposite, and replaces a string that contains JSON with a document.
 
 UPSERT and ON CONFLICT exist to replace whatever is there, and so do the dict's assignments and the commands of Redis.
 """
@@ -76,6 +77,25 @@ class Replaced(Slip):
         # ``value = n + 1`` probably means n, and ``value = 0`` a field that is called value
         is_of_field = len(fields) == 1 and new not in fields and new.find(ast.Select) is None
         return (ast.Assignment(fields.pop() if is_of_field else extended(_VALUE, (VALUE,)), new),)
+
+
+@dataclass(frozen=True)
+class BecameDocument(Slip):
+    """An application that has stored JSON in a string can't read a document in its place."""
+
+    def message(self, count: int) -> str:
+        return (
+            f"the statement replaces JSON text with a document in {counted(count, 'pair')}; "
+            "the Redis port treats a document as a hash or list instead of a string"
+        )
+
+    def advice(self) -> str:
+        return "to keep the value a string, cast the new value with ::text"
+
+    def mended(self, node: Node, names: Names) -> Node:
+        if isinstance(node, ast.Assignment) and names.means(node.target, (VALUE,)):
+            return node.replace(value=ast.Cast(node.value, ast.TypeName("text")))
+        return node
 
 
 def _assignments_in(text: str) -> tuple[ast.Assignment, ...]:
