@@ -84,9 +84,13 @@ class Later:
 
     async def values_at(self, path: Path) -> list[Any]:
         """Return the values that the later writes have given a part, from the oldest on."""
+        return [touch.after for touch in await self.touches_at(path)]
+
+    async def touches_at(self, path: Path) -> list[effects.Touch]:
+        """Return the later writes to a part that no undo has reverted, oldest first."""
         touches = (await self.history.touches()).get(path, ())
         standing = {step.revision for step in await self.history.standing() if step.revision > self.episode.until}
-        return [touch.after for touch in touches if touch.revision in standing]
+        return [touch for touch in touches if touch.revision in standing]
 
     async def was_removed(self, time: int, lost: Entry | None = None) -> bool:
         """Return whether an absent pair has existed since the episode, and was removed on purpose.

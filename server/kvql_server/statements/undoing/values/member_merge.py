@@ -6,20 +6,18 @@ from collections.abc import Sequence
 from typing import Any
 
 from kvql.language.names import short
-from kvql.values import Json
 from kvql_server.collections import heads, layout
 from kvql_server.collections.base import Collection
 from kvql_server.collections.member_pairs import Placed
 from kvql_server.engines.base import MEMBERS, Entry
 from kvql_server.model.redis_texts import bytes_of, value_of
 from kvql_server.model.sameness import is_same_value
-from kvql_server.sql.expressions.fields import json_in
 from kvql_server.statements.undoing import findings
 from kvql_server.statements.undoing.catalog.catalogs import Sides
 from kvql_server.statements.undoing.driver.commits import Commits
 from kvql_server.statements.undoing.driver.report import Conflict, Report
 from kvql_server.statements.undoing.findings import Certainty, Findings
-from kvql_server.statements.undoing.values import cells, paths
+from kvql_server.statements.undoing.values import cells, json_texts, paths
 from kvql_server.statements.undoing.values.later import Later
 from kvql_server.statements.undoing.values.merge_rules import Rules
 from kvql_server.statements.undoing.values.pair_history import PairHistory
@@ -43,15 +41,11 @@ class _Values(Documents):
             return layout.score_at(value)
         if self._kind == heads.HASH:
             value = value_of(layout.unpack(value)[1])
-        return cells.as_part(Json(value) if self._has_texts and _is_document_text(value) else value)
-
-    def value_of(self, part: Any) -> Any:
-        value = cells.as_value(part)
-        return value.text if self._has_texts else value
+        return (self._has_texts and json_texts.object_in(value)) or cells.as_part(value)
 
 
 def _is_document_text(value: Any) -> bool:
-    return type(value) is str and value.startswith("{") and cells.is_document(json_in(value))
+    return type(value) is str and json_texts.object_in(value) is not None
 
 
 class MemberMerge:
@@ -91,7 +85,11 @@ class MemberMerge:
             part = await self._merged(place, changes, now, steps, values)
             known = [state for state in states if is_same_value(values.whole(state), part)]
             if not known:
-                await self._write_computed(place, now, next(filter(None, states)), values.value_of(part))
+                value = cells.as_value(part)
+                if values is not self._values:
+                    current, *earlier = map(self._values.whole, states)
+                    value = await json_texts.edited(current, part, earlier, self._rules.turn)
+                await self._write_computed(place, now, next(filter(None, states)), value)
                 return now is None
             target = known[0]
         if not is_same(target, now):

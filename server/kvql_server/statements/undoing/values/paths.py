@@ -16,7 +16,7 @@ from kvql_server.statements.undoing import findings
 from kvql_server.statements.undoing.catalog import tables
 from kvql_server.statements.undoing.catalog.catalogs import Sides
 from kvql_server.statements.undoing.findings import Action, Findings
-from kvql_server.statements.undoing.values import cells, counters, items, review
+from kvql_server.statements.undoing.values import cells, counters, effects, items, json_texts, review
 from kvql_server.statements.undoing.values.later import Later
 
 _IN_ITEM: Final[Sequence[Path]] = ((),)
@@ -97,6 +97,8 @@ async def as_one(path: Path, sides: Sides[Any], later: Later) -> Part:
         action, value = await _with_later_work(path, sides, later)
         if action is Action.LEFT and (array := await _by_items(path, sides, later)) is not None:
             return Part(array)
+        if action is Action.LEFT and (part := await _as_json_text(path, sides, later)) is not None:
+            return part
     elif later.rules.keeps:
         action, value = Action.LEFT, current
     else:
@@ -122,6 +124,41 @@ def _with_appended(sides: Sides[Any]) -> cells.Cell:
     if old is None or written is None or current is None or current[: len(written)] != written:
         return None
     return cells.of_json(old + current[len(written) :])
+
+
+# ── JSON in strings ───────────────────────────────────────────────────────────────────────────────────────────────
+
+
+async def _as_json_text(path: Path, sides: Sides[Any], later: Later) -> Part | None:
+    """Merge the fields of three strings that hold JSON objects. Return None for any other values."""
+    old, written, current = map(json_texts.object_in, sides)
+    if old is None or written is None or current is None or old == written:
+        return None
+    turn = later.rules.turn
+    # the facts only say that the whole string was set, so the values must show which fields each write has changed
+    assigned: set[Path] = set()
+    for touch in await later.touches_at(path):
+        await turn()
+        before = json_texts.object_in(touch.before)
+        after = json_texts.object_in(touch.after)
+        if before is not None and after is not None and touch.undone is None:
+            assigned.update([own for own, _, _ in effects.differences(path, before, after)])
+
+    async def merge(own: Path, values: Sides[Any]) -> Part:
+        if not later.includes(own):
+            return Part(values.now)
+        if all(map(cells.is_object, values)):
+            return await _of_objects(values, lambda name, inner: merge((*own, name), inner), turn)
+        if values.after == values.now and own not in assigned:
+            review.check_field_in_text(later, path, own)
+            return Part(values.before)
+        later.findings.add(findings.changed_later(cells.name_of(own)))
+        return Part(values.now, [own])
+
+    target, clashes = await merge(path, Sides(old, written, current))
+    if target is current:
+        return Part(sides.now, clashes)
+    return Part(await json_texts.edited(sides.now, target, [sides.before], turn), clashes)
 
 
 # ── the items of arrays ───────────────────────────────────────────────────────────────────────────────────────────

@@ -34,6 +34,14 @@ async def check_field(later: Later, path: Path, action: Action, sides: Sides[Any
         later.findings.add(findings.restored_counter(name))
 
 
+def check_field_in_text(later: Later, path: Path, field: Path) -> None:
+    """Judge a field that is restored inside the JSON string at ``path``, which a later write has saved as a whole."""
+    evidence = _reads(later, path)._replace(is_saved=True)
+    if evidence.is_read:  # the history doesn't show which fields of the string a statement has used
+        evidence = evidence._replace(is_read=None)
+    later.findings.add(findings.judge(cells.name_of(field), Action.RESTORED, evidence))
+
+
 async def check_new_object(later: Later, path: Path) -> None:
     """Judge an object that the episode has created, and that stays because later writes have added fields to it."""
     if not await later.would_create(path):

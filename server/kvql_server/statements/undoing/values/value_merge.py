@@ -440,10 +440,10 @@ class Rows(Documents):
         return name not in self._retyped or counters.is_number(self._field(name))
 
     async def _fitted(self, name: str, cell: Cell) -> Cell:
-        """Give a computed number the type of its column."""
+        """Give a computed number or a merged text the type of its column. Raise an error if it doesn't fit."""
         if name not in self._fitting:
             field = self._field(name)
-            source = _NUMERIC if counters.is_number(field) else field
+            source = _NUMERIC if counters.is_number(field) else msgspec.structs.replace(field, arguments=())
             self._fitting[name] = await cells.cast(self._schema, self._name, source, field)
         return self._fitting[name](cell)
 
