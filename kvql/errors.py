@@ -136,6 +136,8 @@ class Reason:
     """The namespace was dropped, but can be restored. The subject is its name."""
     NAMESPACE_QUOTA: Final = "namespace_quota"
     """A write would exceed a namespace's ``max_keys`` or ``max_bytes``. The subject is its name."""
+    NEWER_DOCUMENTS: Final = "newer_documents"
+    """An undo has reverted a change to the shape of documents, but newer documents still have that shape."""
     NOT_A_DOCUMENT: Final = "not_a_document"
     """An UPDATE sets a field of a value that has no fields."""
     NOT_YET_CREATED: Final = "not_yet_created"

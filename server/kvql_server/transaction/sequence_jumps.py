@@ -60,8 +60,11 @@ async def read_value(transaction: Transaction, key: str) -> Any:
 
 async def read_skipped(transaction: Transaction, counter: str, last: int) -> list[Skipped]:
     """Return a counter's skipped ranges in order. Leave out those above ``last``, since ``setval`` has gone back."""
-    stored = json.loads(await read_value(transaction, SKIPPED + counter) or "[]")
-    return [Skipped(after, cause) for after, cause in stored if cause <= last]
+    return parse_skipped(await read_value(transaction, SKIPPED + counter) or "[]", last)
+
+
+def parse_skipped(stored: str, last: int) -> list[Skipped]:
+    return [Skipped(after, cause) for after, cause in json.loads(stored) if cause <= last]
 
 
 def write_skipped(transaction: Transaction, counter: str, ranges: Sequence[Skipped]) -> None:

@@ -23,7 +23,8 @@ from kvql_server.statements.undoing.driver.commits import Commits
 from kvql_server.statements.undoing.driver.part import PartUndo
 from kvql_server.statements.undoing.driver.report import COLUMNS, Report, Withdrawn
 from kvql_server.statements.undoing.driver.selection import Part, Selection
-from kvql_server.statements.undoing.side_effects import readers
+from kvql_server.statements.undoing.findings import Group
+from kvql_server.statements.undoing.side_effects import jumped_sequences, newer_documents, readers
 from kvql_server.statements.undoing.side_effects.moves import Item
 from kvql_server.statements.undoing.values import counters
 from kvql_server.transaction import Transaction
@@ -62,6 +63,8 @@ class Undo:
         self._newest: PartUndo | None = None
         """The part that runs first. The others are prepared again in their turn, because definitions may change."""
         self._counters: counters.Counters = {}
+        self._written: set[Id] = set()
+        """The tables whose rows the chosen commits have changed."""
         self._statements: list[tuple[int, str]] = []
         """The distinct statements of the chosen commits, each with a revision that has them."""
 
@@ -74,6 +77,7 @@ class Undo:
             self._newest = PartUndo(self._schema, self.commits)
             found = await self._newest.prepare()
             self._statements = self.commits.traces.statements()
+            self._written = set(self.commits.written)
             before, after, now = self.commits.catalogs
             self._counters = await counters.resolve(self.commits, command.counters, now, [before, after])
             if self.commits.last == self.commits.before + 1:
@@ -97,6 +101,7 @@ class Undo:
             for need in await undo.prepare():
                 needs[need.relation.id] = max(need, needs.get(need.relation.id, need), key=lambda one: one.right)
             self._statements += undo.commits.traces.statements()
+            self._written.update(undo.commits.written)
             self._newest = self._newest or undo
             earlier[1:] = [undo.commits.earliest]  # those of the newest part and of the oldest
         if command.counters:
@@ -127,6 +132,7 @@ class Undo:
                     await self._record(report)
                 if self._newest is not None:
                     await partial_calls.report_all(self._newest.commits, report, self._statements)
+                    await self._check_tables(self._newest.commits, report)
                     await readers.report_all(self._newest.commits, report)
                 notices = report.finish(self._selection.notices(has_written=report.pairs > 0))
                 if not is_dry:
@@ -146,6 +152,15 @@ class Undo:
             transaction.read_only = read_only
             transaction.statement_writes = counted
             transaction.writes.forget()
+
+    async def _check_tables(self, commits: Commits, report: Report) -> None:
+        """Report the effects of the commits that remain in their tables once all parts are undone."""
+        before = commits.before if commits.chosen is None else min(commits.chosen) - 1
+        for id, table in commits.catalogs.now.live.items():
+            if id in self._written and self._transaction.writes.of(table.storage) and commits.may_read(table):
+                report.notices += await jumped_sequences.notices(commits, table)
+                if notice := await newer_documents.notice(commits, table, before):
+                    report.add(Group.NOT_UNDONE, notice)
 
     async def _record(self, report: Report) -> None:
         """Record what the statement has reverted, so that a later undo doesn't revert it again."""
