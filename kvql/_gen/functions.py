@@ -379,6 +379,7 @@ FUNCTIONS: tuple[tuple[str, str, int, int | None, bool], ...] = (
     ('repeat', 'scalar', 2, 2, False),
     ('replace', 'scalar', 3, 3, False),
     ('reverse', 'scalar', 1, 1, False),
+    ('revision_reached_by', 'scalar', 1, 1, False),
     ('right', 'scalar', 2, 2, False),
     ('round', 'scalar', 1, 2, False),
     ('row', 'scalar', 0, None, False),

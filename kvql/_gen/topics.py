@@ -302,6 +302,7 @@ TOPICS: tuple[tuple[str, tuple[str, ...], str, str, tuple[str, ...]], ...] = (
     ('function', ('pg_try_advisory_lock_shared',), 'pg_try_advisory_lock_shared(key [, key])', 'Works like pg_try_advisory_lock, but for a lock that several sessions can hold at once.', ()),
     ('function', ('pg_try_advisory_xact_lock',), 'pg_try_advisory_xact_lock(key [, key])', 'Works like pg_advisory_xact_lock, but returns FALSE instead of waiting.', ()),
     ('function', ('pg_try_advisory_xact_lock_shared',), 'pg_try_advisory_xact_lock_shared(key [, key])', 'Works like pg_try_advisory_xact_lock, but for a lock that several sessions can hold at once.', ()),
+    ('function', ('revision_reached_by',), 'revision_reached_by(time)', "Returns a revision that had certainly been committed by time, or 0. KVQL only records this in memory, while commit times are ahead and so can't tell you.", ()),
     ('function', ('set_config',), 'set_config(name, text, is_local)', 'Changes a session setting, like SET. If is_local is true, the change lasts only until the end of the transaction. This function works only on the PostgreSQL port.', ()),
     ('function', ('txid_current',), 'txid_current()', "Returns the current transaction's ID, which is unrelated to revisions. This function works only on the PostgreSQL port. You can also call it as pg_current_xact_id.", ()),
     ('function', ('pg_current_xact_id',), 'pg_current_xact_id()', 'Another name for txid_current.', ()),

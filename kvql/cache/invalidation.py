@@ -8,7 +8,8 @@ applies to a pair that is older than the failure. The client's clock may differ 
 failure is computed as the store's time minus the time that has passed since.
 
 Times alone can't tell old from new if the store's clock has jumped ahead since the failure, or if commit times are
-still ahead after a wrong clock. Such a pair is only deleted if this process had seen its revision before the failure.
+still ahead after a wrong clock. Such a pair is only deleted if this process had seen its revision before the failure,
+or if the store knows that it had reached that revision by then.
 """
 
 from __future__ import annotations
@@ -141,10 +142,27 @@ def _delete_older(
     stored = {cache._stored_key(key): failures[key] for key in keys}
     source = f"FROM {cache._name} WHERE key = ANY(?)"
     rows = cache._rows(f"SELECT key, key.updated_at, key.revision, now() {source}", [list(stored)], writes=False)
-    revisions = {key: revision for key, at, revision, now in rows if stored[key].is_after(at, revision, boot_time, now)}
+    reached = _revisions_reached(cache, {key: boot_time + stored[key].uptime for key, *_ in rows})
+    revisions = {
+        key: revision
+        for key, at, revision, now in rows
+        if revision <= reached.get(key, 0) or stored[key].is_after(at, revision, boot_time, now)
+    }
     if revisions:
         # a pair that is written between the two statements has a higher revision than any of these
         cache._rows(f"DELETE {source} AND key.revision <= ?", [list(revisions), max(revisions.values())])
+
+
+def _revisions_reached(cache: Cache[Any, Any], times: Mapping[str, datetime]) -> dict[str, int]:
+    """Return for each key a revision that the store had certainly reached by its time."""
+    query = "SELECT revision_reached_by(t::timestamptz) FROM unnest(?) WITH ORDINALITY AS times (t, n) ORDER BY n"
+    try:
+        rows = cache._rows(query, [[one.isoformat() for one in times.values()]], writes=False)
+    except errors.Error as e:
+        if e.sqlstate not in (errors.UNKNOWN_FUNCTION, errors.NOT_SUPPORTED):
+            raise
+        return {}  # the server is older, so its commit times are never ahead
+    return {key: revision for key, (revision,) in zip(times, rows, strict=True)}
 
 
 def _delete_where_possible(

@@ -615,6 +615,10 @@ class Engine(Protocol):
         """The latest period in which commit times ran ahead of ``now()``, because the system clock had been wrong. The
         commits that were made during it are dated at its end."""
 
+    def revision_reached_by(self, time: int) -> int:
+        """Return a revision that had certainly been committed by a statement time, or 0. This is only recorded while
+        commit times are ahead."""
+
     # reading
 
     def snapshot(self, revision: int | None = None, time: int | None = None, pause: Pause = at_once) -> Snapshot:

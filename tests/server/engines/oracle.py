@@ -171,6 +171,7 @@ class Oracle:
         self.history_defaults = base.HISTORY_US, base.HISTORY_BYTES
         self.last_commit_time = 0  # its clock never goes back
         self.period_ahead = range(0)
+        self.revision_reached_by = lambda time: 0
         self.has_purged = False  # no file has to forget anything
         self.together = nullcontext()  # a crash loses everything
         self._closed = False

@@ -3,10 +3,11 @@
 import os
 import random
 from contextlib import ExitStack, closing, contextmanager
-from itertools import count
+from itertools import accumulate, count
 
 import pytest
 from kvql_server.engines.disk import clock_file
+from kvql_server.engines.hashtable.commit_times import Progress
 from kvql_server.frontends import local
 from kvql_server.system import uptime
 from kvql_server.system.clock import PAUSE_MAX_US
@@ -217,6 +218,17 @@ def test_a_namespace_without_history_is_not_reported_as_shortened(site, caplog, 
         site.run("INSERT INTO cache VALUES ('k', 1)")
     site.run(f"UPDATE cache SET value = 2; {then}; VACUUM")
     assert "shortened" not in caplog.text
+
+
+def test_the_record_of_progress_is_bounded_and_never_knows_too_much():
+    rng = random.Random(0)
+    progress = Progress()
+    times = list(accumulate(rng.choice([100, 20_000, SECOND]) for _ in range(20_000)))
+    for revision, time in enumerate(times, 1):
+        progress.note(time, revision)
+    assert len(progress._marks) <= 4096
+    assert all(progress.reached_by(times[count] - 1) <= count for count in range(0, len(times), 7))
+    assert (progress.reached_by(times[0]), progress.reached_by(times[-1])) == (1, len(times))
 
 
 # ── queues ────────────────────────────────────────────────────────────────────────────────────────────────────────

@@ -442,3 +442,25 @@ def test_a_delayed_deletion_works_on_a_server_whose_commit_times_are_ahead(serve
         cache["lock"] = "theirs"
         stale.delete(cache)
         assert dict(cache) == {"lock": "theirs"}
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("outage", ["stop", "kill", "network"])
+def test_a_delayed_deletion_knows_the_values_of_other_processes_while_commit_times_are_ahead(server, outage):
+    restart_after_pause(server)
+    with server.connect("main") as con:
+        con.execute("UPSERT a 1")
+    server.stop()
+    with kvql.Cache(server.start().url) as other:
+        other.update(page="old", lock="old")
+    if outage != "network":
+        getattr(server, outage)()
+    time.sleep(0.1)  # a value from the last round trip before a failure may survive
+    stale = StaleKeys()
+    stale.add(["page", "lock"])
+    if outage != "network":
+        server.start()
+    with kvql.Cache(server.url) as cache:
+        cache["lock"] = "theirs"
+        stale.delete(cache)
+        assert dict(cache) == {"lock": "theirs"}

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from time import monotonic
 from typing import TYPE_CHECKING, Any
 
@@ -44,6 +45,8 @@ _FOLDER = base.Abilities(renews_readers=True, has_layers=True, scrubs_rows=True,
 _SERVER = replace(_FOLDER, commits_bulk=True, waits_for_files=True)
 _LONE_PROGRAM = replace(_FOLDER, tends_in_caller=True)
 _PROGRAM = replace(_LONE_PROGRAM, commits_bulk=True, is_shared=True)
+_FILE_TIME_US = 10_000
+"""Linux dates files by a clock that can be this far behind."""
 
 
 def for_server(
@@ -249,12 +252,25 @@ def _recover(source: Follower, lock: Lock, clock: Clock, sync: SyncMode, remedie
     return _recover_once(source, lock, clock, sync)
 
 
+def _last_write(source: Follower) -> int:
+    """Return a time after which nothing was committed to a folder, or 0. Even a killed process leaves this evidence."""
+    if isinstance(source.files, OsFiles):
+        with suppress(OSError, ValueError), os.scandir(source.folder) as files:
+            # a bulk commit only changes MANIFEST
+            times = [file.stat().st_mtime_ns for file in files if file.name.startswith(("log-", manifest.NAME))]
+            return max(times) // 1000 + _FILE_TIME_US
+    return 0
+
+
 def _recover_once(source: Follower, lock: Lock, clock: Clock, sync: SyncMode) -> WriteAheadLog:
     begun_s = monotonic()
+    written_at = _last_write(source)  # recovery may write to the log
     state = source.recover()
     store = source.store
     store.start(state.revision)
     clock_file.start(clock, source.files, source.folder, store.lead.trusted_time(state.time), may_write=True)
+    if store.lead.limit and store.lead.trusted < written_at <= clock.now():
+        store.progress.note(clock.steady() - (clock.now() - written_at), state.revision)
     folder = Folder(source.files, source.folder, manifest.opened_again(state.manifest), lock)
     segment = folder.new_segment()
     if state.manifest.format < folder.manifest.format:

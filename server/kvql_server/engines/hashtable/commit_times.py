@@ -18,6 +18,7 @@ in the same way as the commits that it describes.
 
 from __future__ import annotations
 
+from bisect import bisect_right
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
@@ -34,6 +35,8 @@ if TYPE_CHECKING:
 
 LEAD_KEY: Final = "clock/lead"
 LEAD_KEY_BYTES: Final = LEAD_KEY.encode()
+_MARK_US: Final = 10_000
+_MARKS_MAX: Final = 4096
 
 
 class Lead(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -87,6 +90,31 @@ class Lead(msgspec.Struct, frozen=True, omit_defaults=True):
 
     def put(self) -> Put:
         return Put(SYSTEM_NAMESPACE, LEAD_KEY, Json(msgspec.json.encode(self).decode()))
+
+
+class Progress:
+    """Remembers when the store reached its revisions, for as long as commit times can't tell.
+
+    It is only kept in memory, and gets coarser as it grows. So it may know too little, but never too much.
+    """
+
+    def __init__(self) -> None:
+        self._marks: list[tuple[int, int]] = []
+        """Times of ``Clock.steady``, each with a revision that the store had reached by then."""
+
+    def note(self, steady: int, revision: int) -> None:
+        marks = self._marks
+        if len(marks) > 1 and steady - marks[-2][0] < _MARK_US:
+            marks.pop()
+        elif len(marks) >= _MARKS_MAX:
+            del marks[1::2]
+        marks.append((steady, revision))
+
+    def reached_by(self, steady: int) -> int:
+        """Return a revision that the store had reached by this time, or 0."""
+        marks = self._marks.copy()  # a query may run in another thread
+        count = bisect_right(marks, steady, key=lambda mark: mark[0])
+        return marks[count - 1][1] if count else 0
 
 
 def read_lead(store: Store) -> Lead:

@@ -97,6 +97,10 @@ class HashTableEngine:
     def period_ahead(self) -> range:
         return self._store.lead.period_ahead(self._store.commit_time, self._clock)
 
+    def revision_reached_by(self, time: int) -> int:
+        ago = self._clock.statement_time() - time
+        return self._store.progress.reached_by(self._clock.steady() - ago)
+
     def snapshot(
         self, revision: int | None = None, time: int | None = None, pause: base.Pause = base.at_once
     ) -> base.Snapshot:

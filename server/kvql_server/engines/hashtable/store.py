@@ -19,7 +19,7 @@ from kvql_server.engines.definitions import DEFINITIONS, SystemJournal, journal_
 from kvql_server.engines.entries import ChangedEntry, Entry, Meta, Tombstone, part
 from kvql_server.engines.hashtable.archive.reading import Archive
 from kvql_server.engines.hashtable.backlog import ALL, Backlog
-from kvql_server.engines.hashtable.commit_times import Lead, read_lead
+from kvql_server.engines.hashtable.commit_times import Lead, Progress, read_lead
 from kvql_server.engines.hashtable.expiry import ExpiryWheel
 from kvql_server.engines.hashtable.frame_cache import Frames
 from kvql_server.engines.hashtable.guards import Guards
@@ -95,6 +95,7 @@ class Store:
         """The time of the newest commit, or of the newest save if that is later."""
         self.lead = Lead()
         """The record of commit times that are ahead of the store's time. Recovery and ``wal`` keep it up to date."""
+        self.progress = Progress()
         self.pair_bytes = 0
         """The approximate memory of the pairs of all namespaces, in bytes."""
         self.opened = 0

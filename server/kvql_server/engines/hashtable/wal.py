@@ -344,6 +344,8 @@ class WriteAheadLog:
                 backlog.finish()
 
     def _after_append(self) -> None:
+        if self.store.lead.limit:
+            self.store.progress.note(self.clock.steady(), self.store.revision)
         # in the other modes, clients see commits before the sync, and so do watches
         if not self._syncs_always:
             self.store.watchers.durable(self.store.revision)

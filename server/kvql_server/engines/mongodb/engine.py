@@ -239,6 +239,9 @@ class MongoEngine:
 
     period_ahead = range(0)  # statements and commits always use the same clock
 
+    def revision_reached_by(self, time: int) -> int:
+        return 0
+
     @property
     def confirmed_s(self) -> float:
         return self.log.confirmed_s

@@ -9,9 +9,10 @@ from typing import Any, Final
 
 from kvql import errors
 from kvql.language.functions import Volatility
+from kvql.values import to_micros
 from kvql_server.request.context import Call
 from kvql_server.sql.expressions.library.functions import Help, define
-from kvql_server.sql.expressions.library.signatures import BOOLEAN, TEXT, Signature
+from kvql_server.sql.expressions.library.signatures import BOOLEAN, TEXT, TIME, Signature
 from kvql_server.sql.schemas.activity import PortSession, endpoint
 
 _help: Final = partial(Help, "session")
@@ -44,6 +45,16 @@ _define(
     _help(
         "pg_postmaster_start_time()",
         "Returns the time at which the server, or your process in embedded mode, opened the store.",
+    ),
+)
+
+_define(
+    "revision_reached_by",
+    [Signature([TIME], "bigint", lambda call, moment: call.engine.revision_reached_by(to_micros(moment)))],
+    _help(
+        "revision_reached_by(time)",
+        "Returns a revision that had certainly been committed by `time`, or 0. KVQL only records this in memory, while "
+        "[commit times are ahead](recovery.md#if-the-clock-is-corrected-within-a-minute) and so can't tell you.",
     ),
 )
 
