@@ -10,7 +10,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 from kvql_server.engines.base import Put
-from kvql_server.system.clock import SystemClock
+from kvql_server.system.clock import JUMP_US, SystemClock
 
 from tests.folders import as_server
 from tests.hash_tables import commit, state_of
@@ -29,17 +29,25 @@ JUMPS = st.sampled_from([0, 1, -1, 30, -30, 3600, -3600, DAY_S, -DAY_S, 10 * YEA
 @pytest.mark.long
 @given(st.lists(st.tuples(JUMPS, st.sampled_from([0.001, 0.7, 3, 11, 1800]), st.integers(1, 5)), max_size=20))
 def test_it_always_advances(moves: list[tuple[int, float, int]]) -> None:
-    """It advances at normal speed or up to 1 % slower. It is faster only to catch up with the system clock."""
+    """It advances at normal speed or up to 1 % slower. It is faster only to catch up with the system clock: at once
+    if that is less than a minute ahead, and otherwise only as far as a reading from a minute ago confirms."""
     machine = Machine()
     clock = machine.clock()
     last = clock.now()
+    readings: list[tuple[int, int]] = []
     for wrong_s, seconds, times in moves:
         machine.wrong_s = wrong_s
         for _ in range(times):
             machine.wait(seconds)
             now, system = clock.now(), machine.true + wrong_s * SECOND
             assert now - last >= seconds * SECOND * 0.98 - 1000
-            assert now - last <= seconds * SECOND + 1000 or now <= system
+            if now - last > seconds * SECOND + 1000:
+                confirmed = [
+                    min(system, machine.true + ahead) for at, ahead in readings if at <= machine.passed - JUMP_US
+                ]
+                steady = last + round(seconds * SECOND)
+                assert now in confirmed or (now == system and system - max([steady, *confirmed]) < JUMP_US + 1000)
+            readings.append((machine.passed, wrong_s * SECOND))
             last = now
 
 

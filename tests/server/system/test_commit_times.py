@@ -152,6 +152,17 @@ def test_a_read_under_a_wrong_clock_leaves_no_trace(site):
         assert written_at(con, "new") == site.system
 
 
+@pytest.mark.parametrize("statement", ["GET a", "VACUUM"])
+def test_an_expiry_under_a_wrong_clock_leaves_commit_times_alone(site, statement):
+    site.run("UPSERT brief 1 TTL 1s")
+    site.machine.wait(5)
+    with site.wrong_clock():
+        site.run(statement)
+    with site.connect() as con:
+        con.execute("UPSERT new 1")
+        assert written_at(con, "new") == site.system
+
+
 def test_a_jump_that_has_lasted_is_not_taken_back(site):
     with site.connect() as con, site.wrong_clock():
         for _ in range(3):
@@ -367,7 +378,7 @@ class Scenario:
         self.open = []
         self.numbers = count()
         self.last_commit = 0
-        self.latest_clock = 0
+        self.last_revision = 0
         self.lock_ends = 0
         """When the lock expires by the system clock."""
         self.tokens = {}
@@ -378,7 +389,6 @@ class Scenario:
     def process(self):
         if not self.open or (len(self.open) < 3 and self.rng.random() < 0.3):
             self.open.append(self.processes.enter_context(closing(self.site.connect())))
-        self.latest_clock = max(self.latest_clock, self.site.system)
         return self.rng.choice(self.open)
 
     def write(self):
@@ -388,10 +398,13 @@ class Scenario:
         assert began == self.site.system
         ttl_s = self.rng.choice([600, 2 * HOUR_S, 2 * DAY_S])
         con.execute(f"UPSERT ? 1 TTL {ttl_s}s", [key])
-        earliest = max(began, self.last_commit)
+        revision = con.last_revision
+        previous = self.last_commit
+        earliest = max(began, previous)
         self.last_commit = written_at(self.process(), key)
-        # the previous commit may have been an expiry, and each commit takes a microsecond while times stand still
-        assert earliest <= self.last_commit < self.latest_clock + 1000
+        # while commit times stand still, each commit takes a microsecond
+        assert earliest <= self.last_commit <= max(began, previous + revision - self.last_revision)
+        self.last_revision = revision
         self.tokens[key] = began + ttl_s * SECOND
 
     def delete(self):

@@ -362,17 +362,18 @@ class WriteAheadLog:
 
     # ── commit times ──────────────────────────────────────────────────────────────────────────────────────────
 
-    def commit_time(self, began: int = 0) -> int:
+    def commit_time(self, began: int = 0, *, is_expiry: bool = False) -> int:
         """Return the time for the next commit, whose transaction has ``began`` as its ``now()``.
 
         This may first commit a record about the clock (see ``commit_times``), so call it before you reserve space or
-        choose a revision.
+        choose a revision. An expiry is dated by the store's time, which has decided it. Otherwise even a read under a
+        wrong clock could leave commit times ahead.
         """
         store = self.store
         now = self.clock.now()
         if began <= now and not (self.clock.pause_us or store.lead.limit):
             return now
-        time = max(now + self.clock.pause_us, began)
+        time = now if is_expiry else max(now + self.clock.pause_us, began)
         with store.mutex:
             last = store.commit_time
             lead = store.lead.before_commit(time, last, now, self.clock)
@@ -518,7 +519,7 @@ class WriteAheadLog:
         return found
 
     def _commit_expiry(self, due: list[base.Delete]) -> None:
-        self._commit_own(due, record.EXPIRY, self.commit_time())
+        self._commit_own(due, record.EXPIRY, self.commit_time(is_expiry=True))
         self.removals += len(due)
 
     def _commit_own(self, writes: Sequence[base.Write], kind: int, time: int) -> None:
