@@ -1,12 +1,11 @@
-"""Run the script of ``executescript``. The cursor gets each result in turn, and keeps the last one."""
+"""Run the script of ``executescript``. The cursor emits the warnings of each result, and keeps the last one."""
 
 from __future__ import annotations
 
 import os
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping
-from contextlib import AbstractContextManager, nullcontext
+from contextlib import AbstractContextManager, contextmanager, nullcontext
 from functools import partial
-from itertools import islice
 from typing import TYPE_CHECKING, Any, Final, Protocol, TypeVar
 
 from kvql import ast, errors
@@ -18,16 +17,20 @@ from kvql.errors import Error
 from kvql.language.dialects import KVQL
 from kvql.result import Notice, Result
 from kvql.scripts import programs
+from kvql.scripts.in_flight import Flight
+from kvql.scripts.pipelining import Pipelined, ProgramFlight, pipelined
 from kvql.scripts.runner import Runner
 
 if TYPE_CHECKING:
     from kvql._async.connection import AsyncConnection
     from kvql._async.cursor import AsyncCursor
+    from kvql.parser import Columns
 
 T = TypeVar("T")
-_BATCH: Final = 64
-"""The number of statements that are read before they run."""
-_CACHED: Final = 256
+_BATCH_LENGTH: Final = 1 << 19
+"""The number of characters of the script that are read before their statements are sent."""
+_TREE_LENGTH: Final = 32
+"""The minimum length that is counted for a statement, because a syntax tree has no text."""
 
 
 class _Wait(Protocol):
@@ -38,41 +41,12 @@ async def execute(
     cursor: AsyncCursor, script: programs.Script, parameters: Mapping[str, Any] | None, timeout: float | None
 ) -> None:
     variables = programs.variables_of(parameters)
-    checked = programs.Checked(script, cursor.connection.namespace)
+    allowed = pipelined(timeout)
+    checked = programs.Checked(script, cursor.connection.namespace, columnar=allowed is Pipelined.WRITES)
     with cursor.connection._for_script() as connection:
-        if checked.plain is not None:
-            await _execute_plain(connection, cursor, checked, variables or None, timeout)
-            return
         worker = Worker()  # sync: worker = call
-        runner = _Runner(_Session(connection, cursor, timeout, worker), checked, variables)
+        runner = _Runner(_Session(connection, cursor, timeout, worker), checked, variables, allowed)
         await worker.run(runner.run)  # sync: runner.run()
-
-
-async def _execute_plain(
-    connection: AsyncConnection,
-    cursor: AsyncCursor,
-    checked: programs.Checked,
-    parameters: Given,
-    timeout: float | None,
-) -> None:
-    """Execute statements that need nothing but the store. This saves the start of the runner."""
-    assert checked.plain is not None
-    cached: set[str] = set()
-    """The statements that are passed as text, so that the client prepares those that are repeated."""
-    for item in checked.plain.statements():
-        assert item.statement is not None
-        if item.text and len(cached) < _CACHED:
-            cached.add(item.text)
-        statement = item.text if item.text in cached else item.statement
-        cursor._begin()
-        try:
-            result = await connection._run(statement, parameters, timeout)
-            connection._client.add_advice(result, item.text)
-            cursor.take(result, item.statement)
-        except Error as e:
-            e.statement = checked.index(item.span.start)
-            connection._client.explained(e, item.text or None)
-            raise programs.placed(e, checked.plain, item.span.start) from None
 
 
 class _Session:
@@ -108,34 +82,44 @@ class _Session:
     def add_advice(self, result: Result, source: str) -> None:
         self._connection._client.add_advice(result, source)
 
-    def take(self, result: Result) -> None:
-        self._wait(partial(self._take, result))
+    def take(self, result: Result, statement: ast.Statement | None = None) -> None:
+        self._wait(partial(self._take, result, statement))
 
     def run_many(
         self, statements: Iterable[Any], *, parameters: Given = None, carry_on: bool = False
     ) -> Iterator[tuple[int, Result | Error]]:
-        index, rest = 0, iter(statements)
-        while batch := list(islice(rest, _BATCH)):
-            for outcome in self._wait(partial(self._execute_all, batch, parameters)):
+        index = 0
+        # With a timeout, only the parts of a COPY get here. Each has the full time to itself.
+        for batch in _batches(statements, _BATCH_LENGTH if self._timeout is None else 0):
+            for outcome in self._wait(partial(self._send_many, batch, parameters)):
                 yield index, outcome
-                index += 1
                 if isinstance(outcome, Error):
                     return
+                index += 1
 
-    async def _execute_all(self, batch: list[tuple[ast.Statement, str]], parameters: Given) -> list[Result | Error]:
-        outcomes: list[Result | Error] = []
-        try:
-            for statement, source in batch:
-                outcomes.append(await self._execute(statement, parameters, source))
-        except Error as e:
-            outcomes.append(e)
-        return outcomes
+    async def _send_many(self, batch: list[Any], parameters: Given) -> list[Result | Error]:
+        self._cursor._begin()
+        with self._using_dialect():
+            await self._prepare_for(batch[0], parameters)
+            outcomes = self._connection._client.run_many(batch, parameters=parameters, timeout=self._timeout)
+            return [outcome async for _, outcome in outcomes]
+
+    async def _prepare_for(self, first: tuple[ast.Statement, str | None] | Columns, parameters: Given) -> None:
+        """Do for a batch of writes what the connection does before a single statement."""
+        connection = self._connection
+        connection._check_open()
+        if connection._before_statement is not None:
+            connection._before_statement(connection)
+        if connection._unsaved is not None:
+            connection._unsaved.note(ast.Put(()), -1)
+        if not connection.autocommit and connection.transaction_state == "none":
+            if isinstance(first, tuple):  # an invalid statement must not open a transaction
+                connection._client.check(first[0], parameters, None)
+            await connection._kvql_ensure_begun(ast.Begin(), self._timeout)
 
     async def _execute(self, statement: ast.Statement, parameters: Given, source: str | None) -> Result:
         self._cursor._begin()
-        result = await self._send(statement, parameters, source)
-        self._cursor.take(result, statement)
-        return Result(row_count=result.row_count)
+        return await self._send(statement, parameters, source)
 
     async def _query(self, statement: ast.Statement, parameters: Given, source: str | None) -> Result:
         cursor = self._cursor
@@ -153,20 +137,46 @@ class _Session:
             result.rows = rows
         return result
 
-    async def _take(self, result: Result) -> None:
+    async def _take(self, result: Result, statement: ast.Statement | None) -> None:
         self._cursor._begin()
-        self._cursor.take(result)
+        self._cursor.take(result, statement)
 
     async def _send(self, statement: ast.Statement, parameters: Given, source: str | None) -> Result:
+        try:
+            with self._using_dialect():
+                return await self._connection._run(statement, parameters, self._timeout)
+        except Error as e:
+            raise located(e, source or None) from None
+
+    @contextmanager
+    def _using_dialect(self) -> Iterator[None]:
         client = self._connection._client
         before = client.dialect
         client.dialect = self.dialect
         try:
-            return await self._connection._run(statement, parameters, self._timeout)
-        except Error as e:
-            raise located(e, source or None) from None
+            yield
         finally:
             client.dialect = before
+
+
+def _batches(statements: Iterable[Any], length_max: int) -> Iterator[list[Any]]:
+    """Group statements into lists. With asyncio, they are parsed here so that the event loop isn't blocked."""
+    batch: list[Any] = []
+    length = 0
+    for item in statements:
+        if isinstance(item, tuple):
+            statement, source = item
+            batch.append((statement, source or None))
+            length += max(len(source), _TREE_LENGTH)
+        else:
+            batch.append(item)
+            length += item.span.end - item.start
+        if length >= length_max:
+            yield batch
+            batch = []
+            length = 0
+    if batch:
+        yield batch
 
 
 class _Runner(Runner):
@@ -174,8 +184,15 @@ class _Runner(Runner):
 
     client: _Session
 
-    def __init__(self, session: _Session, checked: programs.Checked, variables: dict[str, Any]) -> None:
+    def __init__(
+        self, session: _Session, checked: programs.Checked, variables: dict[str, Any], allowed: Pipelined
+    ) -> None:
         super().__init__(session, variables)
+        self._allowed = allowed
+        self._outer_flight: Flight | None = None
+        """The statements of the caller's script, rather than those of a SOURCE."""
+        self._pending: Result | None = None
+        """The latest result, if the cursor doesn't have it yet."""
         self._checked = checked
         self._outer_start = 0
         """The offset of the SOURCE in the caller's script that is running."""
@@ -186,6 +203,13 @@ class _Runner(Runner):
             self.run_text(text)
         if self._error is not None:
             raise self._error
+        if self._pending is not None:
+            self._show(self._pending)
+
+    def flight(self) -> Flight:
+        flight = ProgramFlight(self, self._allowed, columnar=self._checked.columnar)
+        self._outer_flight = self._outer_flight or flight
+        return flight
 
     def execute(self, statement: ast.Statement, start: int, source: str) -> None:
         if len(self.texts) == 1:
@@ -193,17 +217,28 @@ class _Runner(Runner):
         super().execute(statement, start, source)
 
     def report(self, error: Error, start: int, source: str) -> None:
-        error.statement = self._checked.index(start if len(self.texts) == 1 else self._outer_start)
+        assert self._outer_flight is not None
+        outer_start = start if len(self.texts) == 1 else self._outer_start
+        offset, place = self._outer_flight.place_in_series() or (outer_start, 0)
+        error.statement = self._checked.index(offset) + place
         self._error = programs.placed(error, self.text, start)
 
     def notice(self, notice: Notice, start: int | None = None) -> None:
-        self.client.take(Result(notices=[notice]))
+        self._show(Result(notices=[notice]))
 
     def answer(self, statement: ast.Statement | None, result: Result) -> None:
-        """Do nothing: the session has given the result to the cursor."""
+        # With asyncio, it would take too long to pass the result of every write to the cursor's thread.
+        self._pending = result
+        if result.notices or result.columns is not None:
+            self._show(result, statement)
+
+    def _show(self, result: Result, statement: ast.Statement | None = None) -> None:
+        """Give a result to the cursor, which emits its warnings."""
+        self._pending = None
+        self.client.take(result, statement)
 
     def assigned(self, name: str, value: Any) -> None:
-        self.client.take(Result())
+        self._pending = Result()
 
     def look_up(self, statement: ast.Statement) -> Result:
         return self.client.look_up(statement)
@@ -215,7 +250,9 @@ class _Runner(Runner):
         return nullcontext(statement if isinstance(statement, ast.Export) else self._beside_script(statement))
 
     def transfer(self, statement: ast.Statement, source: str) -> Result:
-        return self.result(self._beside_script(statement), source)
+        result = self.result(self._beside_script(statement), source)
+        self._show(result, statement)
+        return result
 
     def _beside_script(self, statement: ast.Statement) -> ast.Statement:
         return programs.beside_script(statement, self.text, self.client.files, self.parameters)

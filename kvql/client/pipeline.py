@@ -87,7 +87,7 @@ class Pipeline:
         self.cancelled: Callable[[], bool] = lambda: False
         """A function that returns whether the user has cancelled the work. Then the pipeline sends nothing more."""
         self.pause: Callable[[], Awaitable[None]] | None = None
-        """A function that lets other tasks run. ``rows`` calls it before each request."""
+        """A function that lets other tasks run. It is called between requests."""
         self._next = 0
         """The index of the next statement. The writes collected for the next request come directly before it."""
 
@@ -110,6 +110,8 @@ class Pipeline:
                 taken = self._gather(item, 0)
                 while taken < size:
                     self._send_run()
+                    if self.pause is not None:
+                        await self.pause()
                     while self._full():
                         yield await self._take()
                     if self._stopped:

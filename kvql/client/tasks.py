@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterable
+from collections.abc import AsyncIterator, Iterable
+from contextlib import aclosing
 from time import perf_counter
 from typing import TYPE_CHECKING, Any, Final, cast
 
@@ -11,7 +12,7 @@ from kvql import ast, errors
 from kvql.client.base import BaseClient
 from kvql.client.events import AsyncEvents, watch_options
 from kvql.client.lane import Lane, LastCommit
-from kvql.client.messages import Tally
+from kvql.client.messages import Outcome, Tally
 from kvql.client.pipeline import Pipeline
 from kvql.client.rows import AsyncRows, whole_if_small
 from kvql.client.texts import Texts
@@ -24,6 +25,7 @@ from kvql.transport import Exchange, Transport, forks
 
 if TYPE_CHECKING:
     from kvql.client.cancelled_pops import CancelledPops
+    from kvql.parser import Columns
     from kvql.transport.exchange import SessionExchange
     from kvql.transport.wire import WireTransport
 
@@ -168,6 +170,22 @@ class AsyncClient(BaseClient):
         client = AsyncClient(shared, self.namespace, self.claims)
         return await shared.cancelled_pops.add(cast("SessionExchange", exchange), client)
 
+    async def run_many(
+        self,
+        statements: Iterable[tuple[ast.Statement, str | None] | Columns],
+        *,
+        parameters: Given = None,
+        timeout: float | None = None,
+    ) -> AsyncIterator[Outcome]:
+        """Execute writes without waiting for each one, and yield ``(index, result or error)`` up to the first error."""
+        self.check_open()
+        pipeline = Pipeline(self._transport, self._lane, _no_streams, carry_on=False, timeout=timeout)
+        pipeline.pause = self._shared.pause
+        async with aclosing(pipeline.run(statements, parameters)) as batches:
+            async for outcomes in batches:
+                for outcome in outcomes:
+                    yield outcome
+
     async def run_rows(
         self,
         statement: ast.Statement,
@@ -222,4 +240,4 @@ class AsyncClient(BaseClient):
 
 
 def _no_streams(exchange: Exchange, result: Result) -> None:
-    raise AssertionError("executemany reads all rows itself")
+    raise AssertionError("the pipeline reads all the rows of a write itself")

@@ -21,6 +21,7 @@ from kvql.migrations.scripts import Migration
 from kvql.protocol.origin import first_claims
 from kvql.result import Result
 from kvql.scripts import programs
+from kvql.scripts.pipelining import pipelined
 
 
 def migrate(
@@ -98,6 +99,6 @@ def _run(connection: Connection, variables: dict[str, Any], one: Migration, *, i
     with checked.opener as text:
         text.name = one.path
     with connection.cursor() as cursor:
-        runner = _Runner(script._Session(connection, cursor, None, call), checked, dict(variables))
+        runner = _Runner(script._Session(connection, cursor, None, call), checked, dict(variables), pipelined(None))
         runner.is_dry = is_dry
         runner.run()

@@ -116,6 +116,12 @@ class Columns:
         own = text[start : known(match(text, at)).end() - 1].rstrip()
         return Span(self._offset + start, self._offset + start + len(own)), own
 
+    def without_last(self) -> Columns:
+        """Return the series without its last statement. The result may be empty."""
+        last, _ = self.statement(len(self) - 1)
+        end = last.start - self._offset
+        return Columns(self.kind, self.keys[:-1], self.values[:-1], self._text, self._at, end, self._offset)
+
 
 def take(text: str, at: int, offset: int, window: int) -> Columns | None:
     """Read the series of PUT or UPSERT statements that begins at ``text[at]``. Read at most ``window`` characters.

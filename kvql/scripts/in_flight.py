@@ -134,15 +134,14 @@ class Flight:
                 if not self._carry_on:
                     return
                 continue
-            if (
-                is_client_side(statement)
-                or has_files(statement, source)
-                or (self.awaits_notices and not _is_quiet(statement))
-            ):
+            if is_client_side(statement) or has_files(statement, source) or self._must_run_alone(statement):
                 self.held = (start, statement, source)
                 return
             self._sent.append((start, statement, source))
             yield statement, source
+
+    def _must_run_alone(self, statement: ast.Statement) -> bool:
+        return self.awaits_notices and not _is_quiet(statement)
 
     def failed(self, start: int, error: Error) -> None:
         """Remember the first statement that has ended the script, or that Ctrl-C has cancelled."""
@@ -184,3 +183,9 @@ class Flight:
             return Answered(*oldest)
         span, source = oldest.statement(self._done)
         return Answered(span.start, None, source)
+
+    def place_in_series(self) -> tuple[int, int] | None:
+        """If the first statement without a result is in a series of PUTs, return the series' offset and its index."""
+        if not self._sent or isinstance(self._sent[0], tuple):
+            return None
+        return self._sent[0].start, self._done

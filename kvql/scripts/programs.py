@@ -8,30 +8,34 @@ from array import array
 from bisect import bisect_left
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import AbstractContextManager, nullcontext
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from kvql import ast, errors
 from kvql.compiler.parameters import Parameters, text_of
 from kvql.errors import Error
 from kvql.node import Node, changed, replaced
 from kvql.parser import Parsed
-from kvql.scripts.in_flight import is_client_side
 from kvql.scripts.reading import Text, open_file
 from kvql.span import Span
+
+if TYPE_CHECKING:
+    from kvql.parser import Columns
 
 Script = str | os.PathLike[str] | ast.Statement | Iterable[ast.Statement]
 """The text of a script, the path of its file, or its syntax trees."""
 
 
 class Checked:
-    """A script without syntax errors. The constructor raises the first one."""
+    """A script without syntax errors. The constructor raises the first one.
 
-    def __init__(self, script: Script, namespace: str | None = None) -> None:
+    With ``columnar``, a series of plain PUTs is read as one item, which can only be sent in a pipeline.
+    """
+
+    def __init__(self, script: Script, namespace: str | None = None, *, columnar: bool = False) -> None:
         self._namespace = namespace
+        self.columnar = columnar
         self._starts = array("q")
-        """The offset of each statement."""
-        self.plain: Text | None = None
-        """The script, if it is in memory, and the client carries out none of its statements itself."""
+        """The offset of each statement, or of the series that contains it."""
         self.opener: AbstractContextManager[Text]
         if isinstance(script, os.PathLike):
             path = os.fsdecode(script)
@@ -51,12 +55,14 @@ class Checked:
             text.reading.merges = True
             text.parsed = list(self._checked(text))
             self.opener = nullcontext(text)
-            if not any(item.statement and is_client_side(item.statement) for item in text.parsed):
-                self.plain = text
 
-    def _checked(self, text: Text) -> Iterator[Parsed]:
-        count = 0
-        for item in text.statements():
+    def _checked(self, text: Text) -> Iterator[Parsed | Columns]:
+        for item in text.read(columnar=self.columnar):
+            count = len(self._starts)
+            if not isinstance(item, Parsed):
+                self._starts.extend([item.start] * len(item))
+                yield item
+                continue
             if isinstance(item.statement, ast.Use):
                 self._namespace = item.statement.namespace.text
             if item.error is not None:
@@ -71,12 +77,12 @@ class Checked:
             if item.span.end > item.span.start:
                 size = getattr(item.text, "statements", 1)
                 self._starts.extend([item.span.start] * size)
-                count += size
             yield item
 
     def index(self, start: int) -> int:
         """Return the index of the statement that begins at the offset ``start``."""
-        return bisect_left(self._starts, start)
+        # the last statement is sent separately, even if it was read as part of a series
+        return min(bisect_left(self._starts, start), max(len(self._starts) - 1, 0))
 
 
 def _of_trees(script: Any) -> Text:

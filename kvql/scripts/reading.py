@@ -39,7 +39,7 @@ class Text:
     """The position of the first character in the file."""
     reading: Reading = field(default_factory=Reading)
     """``reading.rules`` names the rules of the statement that was read last."""
-    parsed: Sequence[Parsed] | None = None
+    parsed: Sequence[Parsed | Columns] | None = None
     """The statements, if they were read beforehand."""
     on_statement: Callable[[Parsed], None] | None = None
     """Called with each statement when it is parsed, except a series of plain PUTs."""

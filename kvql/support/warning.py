@@ -31,11 +31,23 @@ def advise(warning: Warning) -> None:
             registry[str(warning), category, frame.f_lineno] = True
 
 
+def raised_categories() -> list[type[Warning]]:
+    """Return the classes named by the filters that turn warnings into exceptions, whatever their other conditions."""
+    found: list[type[Warning]] = []
+    for action, _, category, _, _ in _filters():
+        if action == "error":
+            found += category if isinstance(category, tuple) else (category,)
+    return found
+
+
+def _filters() -> Any:
+    # since Python 3.14, a context can have its own filters
+    return getattr(warnings, "_get_filters", lambda: warnings.filters)()
+
+
 def _action_for_class(warning: Warning, frame: FrameType) -> str:
     """Return the action of the first matching filter that names the class of the warning."""
-    # since Python 3.14, a context can have its own filters
-    filters: Any = getattr(warnings, "_get_filters", lambda: warnings.filters)()
-    for action, message, category, module, line in filters:
+    for action, message, category, module, line in _filters():
         named = category if isinstance(category, tuple) else (category,)
         if type(warning) not in named or line not in (0, frame.f_lineno):
             continue

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import copy
 import threading
+import warnings
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -13,6 +14,7 @@ import pytest
 
 import kvql
 import kvql.aio
+from kvql.client.lane import Lane
 from tests.golden.harness import in_process
 
 DUMP = """SET statement_timeout = 0;
@@ -156,6 +158,116 @@ async def test_cancelling_the_task_ends_the_script() -> None:
             if thread.name == "kvql-script":
                 await asyncio.to_thread(thread.join)
         assert await con.get("k4999") is None
+
+
+def puts(count: int, clause: str = "") -> list[str]:
+    return [f"PUT k{n} {n}{clause}" for n in range(count)]
+
+
+@pytest.mark.parametrize("clause", ["", " TTL 1h"])
+@pytest.mark.parametrize("action", ["default", "error"])
+def test_writes_are_sent_in_batches(con: kvql.Connection, monkeypatch, clause: str, action: Any) -> None:
+    requests = []
+    prepare = Lane.prepare
+    monkeypatch.setattr(Lane, "prepare", lambda *arguments: requests.append(prepare(*arguments)))
+    with warnings.catch_warnings():
+        warnings.resetwarnings()
+        warnings.simplefilter(action)
+        con.executescript(";".join(puts(3000, clause)))
+    assert len(requests) < 10
+    assert con.execute("COUNT").fetchone() == (3000,)
+
+
+@pytest.fixture
+def lenient() -> Iterator[None]:
+    """Let warnings be warnings, so that every kind of write is pipelined."""
+    with warnings.catch_warnings():
+        warnings.resetwarnings()
+        yield
+
+
+@pytest.mark.usefixtures("lenient")
+@pytest.mark.parametrize("position", [0, 1, 1999, 2000, 2998, 2999])
+@pytest.mark.parametrize("is_file", [False, True])
+def test_a_batch_stops_at_its_error(con: kvql.Connection, tmp_path: Path, position: int, is_file: bool) -> None:
+    con.execute(f"PUT k{position} old")
+    script = "".join(f"{one};\n" for one in ["COUNT", *puts(3000)])
+    with pytest.raises(kvql.IntegrityError) as caught:
+        con.executescript(write(tmp_path / "a.kvql", script) if is_file else script)
+    assert (caught.value.statement, caught.value.line) == (position + 1, position + 2)
+    assert f"PUT k{position} {position}" in str(caught.value)
+    assert con.execute("COUNT").fetchone() == (position + 1,)
+
+
+@pytest.mark.usefixtures("lenient")
+@pytest.mark.parametrize(
+    "last", ["PUT z 1;", "UPSERT z 1, y 2", "DELETE k1", "UPDATE main SET value = 0 RETURNING key"]
+)
+@pytest.mark.parametrize("is_sourced", [False, True])
+def test_the_cursor_has_the_complete_last_result(tmp_path: Path, last: str, is_sourced: bool) -> None:
+    def facts(cursor: kvql.Cursor) -> tuple[Any, ...]:
+        revisions = cursor.revision, cursor.connection.last_revision
+        return cursor.rowcount, cursor.changes, cursor.description, cursor.rows, revisions
+
+    script = write(tmp_path / "a.kvql", ";".join([*puts(5), last]))
+    with kvql.connect(":memory:", autocommit=True) as con:
+        expected = [facts(con.execute(one)) for one in [*puts(5), last]][-1]
+    with kvql.connect(":memory:", files=tmp_path, autocommit=True) as con:
+        assert facts(con.executescript("SOURCE 'a.kvql'" if is_sourced else script)) == expected
+
+
+@pytest.mark.parametrize(
+    ("category", "statement"),
+    [
+        (Warning, "UPDATE main SET value = 0 WHERE value > 5"),
+        (kvql.ResultWarning, "DELETE FROM main WHERE value > 5"),
+        (Warning, "UPSERT n +1"),
+        (kvql.SlipWarning, "UPDATE doc 5"),
+        (kvql.SlipWarning, "put t 1 --lease=5\n"),
+    ],
+)
+def test_nothing_runs_after_a_warning_that_is_raised(con: kvql.Connection, category: Any, statement: str) -> None:
+    con.execute('PUT n 1, s text, doc {"a": 1}')
+    with warnings.catch_warnings():
+        warnings.resetwarnings()
+        warnings.simplefilter("error", category)
+        with pytest.raises(category):
+            con.executescript(f"PUT a 1; {statement}; PUT b 1; PUT c 1;")
+    assert (con.get("a"), con.get("b")) == (1, None)
+
+
+def test_a_pipelined_write_still_warns(con: kvql.Connection) -> None:
+    with pytest.warns(kvql.ResultWarning, match="skipped") as caught:
+        con.executescript("PUT s text; DELETE FROM main WHERE value > 5; PUT b 1; PUT c 1")
+    assert [one.filename for one in caught] == [__file__]
+
+
+@pytest.mark.usefixtures("lenient")
+def test_nothing_runs_after_a_timeout(con: kvql.Connection) -> None:
+    slow = "INSERT INTO main SELECT 's', sum(a * b) FROM generate_series(1, 100000) a, generate_series(1, 100000) b"
+    with pytest.raises(kvql.OperationalError) as caught:
+        con.executescript(f"COUNT; {slow}; PUT b 1; PUT c 1;", timeout=1)
+    assert (caught.value.sqlstate, caught.value.statement, con.get("b")) == ("57014", 1, None)
+
+
+@pytest.mark.usefixtures("lenient")
+def test_a_batch_opens_a_transaction(con: kvql.Connection) -> None:
+    con.autocommit = False
+    with pytest.raises(kvql.ProgrammingError):
+        con.executescript("PUT a :missing; PUT b 1")
+    assert con.transaction_state == "none"
+    con.executescript("PUT a 1; PUT b 1; COMMIT; PUT c 1; PUT d 1; PUT e 1;")
+    con.rollback()
+    assert con.execute("SHOW KEYS").fetchall() == [("a",), ("b",)]
+
+
+@pytest.mark.usefixtures("lenient")
+async def test_no_batch_runs_after_its_transaction_has_ended() -> None:
+    async with kvql.aio.connect(":memory:") as con:
+        with pytest.raises(kvql.InterfaceError, match="transaction has ended") as caught:
+            async with con.transaction() as tx:
+                await tx.executescript("PUT a 1; PUT b 1; COMMIT; PUT c 1; PUT d 1; PUT e 1;")
+        assert (caught.value.statement, await con.get("b"), await con.get("c")) == (3, 1, None)
 
 
 def test_the_shell_reads_further_folders(tmp_path: Path) -> None:

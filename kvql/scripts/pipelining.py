@@ -1,0 +1,84 @@
+"""Decide which statements of ``executescript`` can be sent before the earlier results have arrived.
+
+The store skips everything after a statement that fails. But a Python program can also stop a script in ways that the
+store doesn't know about: with a timeout for each statement, or by raising a warning as an exception. If that could
+happen, the statement runs alone. So does the last statement, because the cursor needs its complete result.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from enum import Enum, auto
+from typing import TYPE_CHECKING
+
+from kvql import ast, errors
+from kvql.parser import Parsed, parse
+from kvql.scripts.in_flight import Flight
+from kvql.support.warning import raised_categories
+from kvql.values import sum_in
+
+if TYPE_CHECKING:
+    from kvql.parser import Columns
+    from kvql.scripts.runner import Runner
+
+
+class Pipelined(Enum):
+    """The statements that are pipelined."""
+
+    WRITES = auto()
+    CONSTANTS = auto()
+    """Only writes of constant pairs, which never cause a ``ResultWarning``."""
+    NOTHING = auto()
+
+
+def pipelined(timeout: float | None) -> Pipelined:
+    """Return what is safe to pipeline, given the timeout and the current warning filters."""
+    raised = raised_categories()
+    # Any write can give these two warnings, but they are only raised if a filter names their class.
+    if timeout is not None or errors.SlipWarning in raised or errors.DoubtWarning in raised:
+        return Pipelined.NOTHING
+    if any(issubclass(errors.MetadataWarning, category) for category in raised):  # the most specific ResultWarning
+        return Pipelined.CONSTANTS
+    return Pipelined.WRITES
+
+
+def _is_plain_constant(value: ast.Expression) -> bool:
+    """Return whether a value is a constant, other than a string such as ``+1``, about which UPSERT warns."""
+    return type(value) is ast.Literal and not (type(value.value) is str and sum_in(value.value))
+
+
+class ProgramFlight(Flight):
+    """Iterates over the runner's current text, and stops at each statement that must run alone."""
+
+    def __init__(self, runner: Runner, allowed: Pipelined, *, columnar: bool) -> None:
+        super().__init__(runner.text, runner.interrupt, runner.refusal, carry_on=False, columnar=columnar)
+        self._session = runner.client
+        self._allowed = allowed
+        self._is_at_last = False
+        self._items = self._looking_ahead(self._items)
+
+    def _must_run_alone(self, statement: ast.Statement) -> bool:
+        if self._is_at_last or self._allowed is Pipelined.NOTHING:
+            return True
+        if self._allowed is Pipelined.WRITES:
+            return not isinstance(statement, ast.ShortWrite | ast.RowWrite)
+        # In a transaction, UPSERT may warn that it has read a pair that has expired in the meantime.
+        kinds = (ast.Put, ast.Upsert) if self._session.transaction_state == "none" else (ast.Put,)
+        return not (isinstance(statement, kinds) and all(_is_plain_constant(pair.value) for pair in statement.pairs))
+
+    def _looking_ahead(self, items: Iterator[Parsed | Columns]) -> Iterator[Parsed | Columns]:
+        """Yield the items, with the last statement as an item of its own."""
+        last = None
+        for item in items:
+            if last is not None:
+                yield last
+            last = item
+        if last is None:
+            return
+        if not isinstance(last, Parsed):
+            if len(last) > 1:
+                yield last.without_last()
+            span, source = last.statement(len(last) - 1)
+            last = Parsed(parse(source)[0], None, span, source)
+        self._is_at_last = True
+        yield last
