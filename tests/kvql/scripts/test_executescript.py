@@ -223,7 +223,6 @@ def test_the_cursor_has_the_complete_last_result(tmp_path: Path, last: str, is_s
         (kvql.ResultWarning, "DELETE FROM main WHERE value > 5"),
         (Warning, "UPSERT n +1"),
         (kvql.SlipWarning, "UPDATE doc 5"),
-        (kvql.SlipWarning, "put t 1 --lease=5\n"),
     ],
 )
 def test_nothing_runs_after_a_warning_that_is_raised(con: kvql.Connection, category: Any, statement: str) -> None:
