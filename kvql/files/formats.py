@@ -40,7 +40,7 @@ _SETTINGS: Final = re.compile(
     (?: \.(?:example|sample|template|dist|local|bak|orig) )* \Z"""
 )
 """Matches the names of settings files, such as ``app.yaml`` and ``app.ini.example``."""
-_SETTING: Final = re.compile(r"[^,;\t|]*\t*[=:]|[\[{<%]|-[-\s]")
+_SETTING: Final = re.compile(r"[^,;\t|]*\t*[=:]|[\[{<%]|-(?:[-\s]|$)")
 """Matches an assignment before the first delimiter of a line, and the start of a section or a list."""
 _JSON_START: Final = re.compile(r'\s*(?:\[\s*)?\{\s*(?:"(?:[^"\\]|\\.)*"\s*:|\})|\s*\[\s*(?:\]\s*\Z|\[\s*")')
 _REMARKS: Final = re.compile(r"\A(?:(?:#|//|```|/\*).*\n)+")

@@ -27,6 +27,7 @@ _OPTIONS: Final = {
     **dict.fromkeys((formats.CSV, formats.TSV), (*_OF_TABLES, *_OF_TEXTS)),
     **dict.fromkeys((formats.JSON, formats.JSONL), (*_OF_ROWS, "encoding", "path", "layout", "header", "date_format")),
     **dict.fromkeys(formats.SETTINGS, (*_OF_ROWS, "encoding", "layout")),
+    formats.YAML: (*_OF_ROWS, "encoding", "layout", "header", "date_format"),
     formats.XLSX: (*_OF_TABLES, "sheet", "merged"),
     formats.PARQUET: _OF_ROWS,
     formats.KVQL: ("encoding", "strict"),
@@ -57,9 +58,9 @@ def rows_of(
 
         return ParquetRows(source, findings)
     if form in formats.SETTINGS:
-        from kvql.files.settings.rows import SettingsRows
+        from kvql.files.settings.rows import settings_rows
 
-        return SettingsRows(source, form, chosen, findings)
+        return settings_rows(source, form, chosen, findings, names_in(key), declared)
     if form in (formats.JSON, formats.JSONL):
         from kvql.files.readers.json_rows import JsonRows
 

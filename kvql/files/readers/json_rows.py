@@ -94,7 +94,10 @@ class JsonRows:
         declared: Mapping[str, Type],
         *,
         is_named_lines: bool,
+        text: str | None = None,
     ) -> None:
+        """If the file has been converted from another format, ``text`` is the JSON to read instead."""
+        self._text = text
         self._source, self._options, self._findings = source, options, findings
         self._text_fields = [name for name, kind in declared.items() if kind is Type.TEXT]
         timed = [name for name, kind in declared.items() if kind is Type.TIMESTAMP]
@@ -118,6 +121,9 @@ class JsonRows:
             findings.options["path"] = ".".join(self._shape.path)
 
     def _chunks(self, *, counts: bool = True) -> Generator[str, None, None]:
+        if self._text is not None:
+            yield self._text
+            return
         with self._source.open(counts=counts) as file:
             yield from texts.decoded(file, self._options.encoding, has_options=True)
 

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import io
 import re
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator, Mapping
 from functools import partial
-from typing import Final
+from typing import Any, Final
 
 from kvql import errors
 from kvql.errors import Error
@@ -14,8 +14,8 @@ from kvql.files import formats
 from kvql.files import text as texts
 from kvql.files.hints import add_option
 from kvql.files.options import Options
-from kvql.files.pages import PIECE_LENGTH, ROWS_MAX, Findings, Page, Part, Reject, field_value
-from kvql.files.readers.json_rows import CheckedPage, MemberPage
+from kvql.files.pages import PIECE_LENGTH, ROWS_MAX, Findings, Page, Part, Reject, Rows, field_value
+from kvql.files.readers.json_rows import CheckedPage, JsonRows, MemberPage
 from kvql.files.readers.json_times import MemberTimes
 from kvql.files.settings import BYTES_MAX, Setting, module_of
 from kvql.files.settings.remarks import Remarks
@@ -23,7 +23,7 @@ from kvql.files.settings.scalars import in_line
 from kvql.files.source import Source
 from kvql.language.names import KEY, VALUE, short
 from kvql.result import Notice, WarningNotice
-from kvql.values import as_json
+from kvql.values import Type, as_json
 from kvql.values.limits import check_text
 
 _OVERRIDDEN: Final = WarningNotice("only the last value of each duplicate key is kept", "remove the duplicate lines")
@@ -31,14 +31,35 @@ _REPEATED: Final = Notice("these keys are set more than once, to the same value"
 _LATIN_1: Final = "ISO-8859-1"
 
 
+def settings_rows(
+    source: Source,
+    form: str,
+    options: Options,
+    findings: Findings,
+    key_names: Collection[str],
+    declared: Mapping[str, Type],
+) -> Rows:
+    """Return the reader for a settings file. A YAML list has the same rows as a JSON array."""
+    module: Any = module_of(form)
+    text = _text_of(source, form, options.encoding, findings)
+    remarks = Remarks(source.check)
+    if form == formats.YAML and module.is_list(text, remarks):
+        if options.layout not in (None, "arrays"):
+            raise errors.error(errors.INVALID, f"the {options.layout} layout does not apply to a YAML list")
+        array = module.list_as_json(text, remarks)
+        findings.notices += remarks.notices()
+        return JsonRows(source, options, findings, key_names, declared, is_named_lines=False, text=array)
+    if options.layout not in (None, "members"):
+        raise errors.error(errors.INVALID, f"the {form} format only supports layout = 'members'")
+    if options.has_date_format or options.header is not None:
+        raise errors.error(errors.INVALID, "the options date_format and header only apply to a YAML list")
+    return SettingsRows(module.read(text, remarks), remarks, options, findings)
+
+
 class SettingsRows:
     """The rows of a settings file. A query sees the columns ``key`` and ``value``."""
 
-    def __init__(self, source: Source, form: str, options: Options, findings: Findings) -> None:
-        if options.layout not in (None, "members"):
-            raise errors.error(errors.INVALID, f"the {form} format only supports layout = 'members'")
-        remarks = Remarks(source.check)
-        found = module_of(form).read(_text_of(source, form, options.encoding, findings), remarks)
+    def __init__(self, found: Iterator[Setting], remarks: Remarks, options: Options, findings: Findings) -> None:
         self._settings = _distinct(map(_check, found), remarks, is_strict=options.strict)
         findings.has_names = True
         findings.notices += remarks.notices()

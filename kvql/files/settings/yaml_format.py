@@ -42,13 +42,14 @@ _CORE: Final = {
 }
 _TYPED_IN_1_1: Final = re.compile(
     r"(?i)yes|no|on|off|[-+]?(?:0b[01_]+|0x[0-9a-f_]+|[0-9][0-9_]*+(?::[0-5]?[0-9])*(?:\.[0-9_]*)?)"
-    r"|[0-9]{4}-[0-9]{2}-[0-9]{2}(?:[t ][0-9:. z+-]+)?"
 )
+_DATE: Final = re.compile(r"(?i)[0-9]{4}-[0-9]{2}-[0-9]{2}(?:[t ][0-9:. z+-]+)?")
 _PLAIN_KEY: Final = re.compile(r"(?i)(?!(?:y|n|yes|no|on|off|true|false|null)\Z)[a-z_][a-z0-9_./-]*")
 """Matches keys that every version of YAML reads as texts."""
 _TEXTS: Final = Notice(
     "these values are strings in YAML 1.2, but not in YAML 1.1", "use true, false or a plain number, or add quotes"
 )
+_UNDER_KEY: Final = "to read it as one value, put it under a key, such as items:"
 _KEYS: Final = Notice("these keys are converted to strings")
 
 
@@ -60,6 +61,28 @@ class _Node(NamedTuple):
 
 def read(text: str, remarks: Remarks) -> Iterator[Setting]:
     yield from _Composer(_parse(text, remarks), remarks).settings()
+
+
+def is_list(text: str, remarks: Remarks) -> bool:
+    return isinstance(next(_roots(_parse(text, remarks)), None), events.SequenceStartEvent)
+
+
+def list_as_json(text: str, remarks: Remarks) -> str:
+    """Convert a list to a JSON array. Each item stays on its line, so that errors can point to it."""
+    return _Composer(_parse(text, remarks), remarks).records()
+
+
+def _roots(parsed: Iterator[Any]) -> Iterator[Any]:
+    """Yield the first event of the only document, if there is one. The caller consumes its other events."""
+    is_first = True
+    for event in parsed:
+        if not isinstance(event, events.NodeEvent) or getattr(event, "value", None) == "":
+            continue  # the borders of documents, and an empty document
+        if not is_first:
+            message = "multiple YAML documents in one file are not supported"
+            raise _refusal(event, message, "put each document in a separate file")
+        is_first = False
+        yield event
 
 
 def _parse(text: str, remarks: Remarks) -> Iterator[Any]:
@@ -117,22 +140,29 @@ class _Composer:
         self._anchors: dict[str, _Node] = {}
         self._repeated = 0
         """The length of all that aliases stand for."""
+        self._detects_dates = False
+        """Whether dates are recognised later, as in the rows of a JSON file. They then need no notice."""
 
     def settings(self) -> list[Setting]:
         members: dict[str, Setting] | None = None
-        for event in self._events:
-            if not isinstance(event, events.NodeEvent) or getattr(event, "value", None) == "":
-                continue  # the borders of documents, and an empty document
-            if members is not None:
-                raise _refusal(
-                    event,
-                    "multiple YAML documents in one file are not supported",
-                    "put each document in a separate file",
-                )
+        for event in _roots(self._events):
             if not isinstance(event, events.MappingStartEvent):
-                raise _refusal(event, "the YAML document is not a mapping", "put it under a key, such as items:")
+                raise _refusal(event, "the YAML document is neither a mapping nor a list", _UNDER_KEY)
             members = self._node(event, 0).members
         return list((members or {}).values())
+
+    def records(self) -> str:
+        self._detects_dates = True
+        items: list[str] = []
+        line = 1
+        for root in _roots(self._events):
+            _kind(root)  # rejects a custom tag
+            for event in self._until_end():
+                items.append("\n" * (_line(event) - line) + self._node(event, 0).json)
+                line = _line(event)
+            if items and not any(item.endswith(("}", "]")) for item in items):
+                raise _refusal(root, "the YAML list contains single values instead of records", _UNDER_KEY)
+        return "[" + ",".join(items) + "]"
 
     def _until_end(self) -> Iterator[Any]:
         while not isinstance(event := next(self._events), events.CollectionEndEvent):
@@ -168,7 +198,8 @@ class _Composer:
             return read_number(written, _line(event), self._remarks)
         if kind != "str":
             return written.lower() if kind == "bool" else "null"
-        if event.style is None and event.tag is None and _TYPED_IN_1_1.fullmatch(written):
+        is_plain = event.style is None and event.tag is None
+        if is_plain and (_TYPED_IN_1_1.fullmatch(written) or (not self._detects_dates and _DATE.fullmatch(written))):
             self._remarks.add(_TEXTS, f"{short(written)} (line {_line(event)})")
         return as_json(_text(event))
 

@@ -96,7 +96,9 @@ WRONG = [
     ("toml", "a=" + "[" * 50_000, "54001"),
     ("yaml", "a:\n  1: x\n  '1': y", "22023 line 3: duplicate key 1 (first defined on line 2)"),
     ("yaml", "a: 1\n---\nb: 2", "22023 line 3: multiple YAML documents"),
-    ("yaml", "- a", "22023 line 1: the YAML document is not a mapping"),
+    ("yaml", "a", "22023 line 1: the YAML document is neither a mapping nor a list"),
+    ("yaml", "- a", "22023 line 1: the YAML list contains single values instead of records"),
+    ("yaml", "- a: 1\n---\n- a: 2", "22023 line 3: multiple YAML documents"),
     ("yaml", "a: 1\nb: c: d", "42601 line 2"),
     ("yaml", "a: \x01", "42601 line 1"),
     ("yaml", 'a: "\\UFFFFFFFF"', "42601"),
@@ -125,3 +127,30 @@ def test_a_missing_library_names_the_extra(load, monkeypatch):
     monkeypatch.delitem(sys.modules, "kvql.files.settings.env_format", raising=False)
     monkeypatch.setitem(sys.modules, "dotenv.parser", None)
     assert "pip install javaproperties python-dotenv" in load.fails("a=1", name="a.env")
+
+
+PEOPLE = """\
+# people
+- id: 1
+  born: 1990-02-03
+  home: &home {zip: '007'}
+
+- {id: 2, born: '1985-11-30', home: *home, fee: 1.50}
+"""
+AS_JSON = """[{"id": 1, "born": "1990-02-03", "home": {"zip": "007"}},
+{"id": 2, "born": "1985-11-30", "home": {"zip": "007"}, "fee": 1.50}]"""
+
+
+@pytest.mark.parametrize("end", ["\n", "\r\n"])
+def test_a_yaml_list_has_the_rows_of_a_json_array(load, end):
+    expected = load(AS_JSON, "KEY id", name="a.json")
+    load.con.execute("TRUNCATE main")
+    assert len(expected.pairs) == 2
+    assert load(PEOPLE.replace("\n", end), "KEY id", name="a.yaml") == expected
+    assert load.asked("a.yaml") == load.asked("a.json")
+
+
+def test_a_rejected_item_of_a_yaml_list_has_its_line(load):
+    with pytest.warns(ResultWarning, match="line 5"):
+        done = load("-\n  a: 1, 2\n  b: 3, 4\n\n- 5, 6\n", name="a.yaml")
+    assert done.values == [{"a": "1, 2", "b": "3, 4"}]
