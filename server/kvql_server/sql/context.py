@@ -51,6 +51,8 @@ class ReturnedRows(Struct, frozen=True):
 
     fields: Sequence[Field]
     rows: Sequence[Sequence[Any]]
+    has_expiring: bool = False
+    """Whether some rows are pairs whose expiry time RETURNING has left out, if the statement needs to know."""
 
 
 class WritesInWith(Struct, frozen=True):

@@ -179,6 +179,8 @@ class Builder(CodeWriter):
         """Whether the operand that is being translated can become the value that SET stores."""
         self.watches_summaries = False
         """Whether ``summary_fields`` has added its test to the code."""
+        self.reads_contents = False
+        """Whether that test also applies to whole values and their sizes."""
         self.notes: list[Notice] = []
         """Notices for the user that do not depend on the generated code."""
         self.paths: dict[tuple[str, tuple[str | int, ...]], FieldPath] = {}
@@ -447,6 +449,8 @@ class Builder(CodeWriter):
             children = for_operator(self, node, children)
         if (node.name if op == pb.OP_CALL else op) in traps.SLIPPERY and self.reports_slips:
             children = traps.watched(self, node, children)
+        if self.scope.has_collections:
+            children = summary_fields.watched_operands(self, node, children)
         if op != pb.OP_CALL:
             if any(child.is_star for child in children):
                 raise malformed("* cannot be used as a value")
@@ -585,6 +589,8 @@ class Builder(CodeWriter):
             return self._clock(found)
         self.columns.add(found.column)
         code, kind = source_of(columns, found)
+        if found.column == "key.size" and self.scope.has_collections and FIELDS not in columns:
+            code = summary_fields.watched_content(self, code, source_of(columns, found._replace(column="value"))[0])
         if found.path:
             item = self.path_item(code, found.path)
             if found.declared is not None:

@@ -3,11 +3,14 @@
 The value of a list is ``{"collection": "list", "size": 2}``. So ``size < 10`` matches it, and ``email IS NULL`` does,
 too. Any statement gets the notice if it reads a field of a summary. A write also gets it if a condition on values has
 chosen a collection. A statement that asks for a type, as with ``key.type = 'LIST'``, gets none.
+
+Likewise, ``key.size`` and ``value::text LIKE '%word%'`` only look at the summary, and miss the members.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterable
+from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Final
 
 from kvql import errors
@@ -17,10 +20,11 @@ from kvql_server.engines.base import Entry
 from kvql_server.model.rules import is_head
 from kvql_server.request.contents import messages_in
 from kvql_server.sql.expressions.decoding import tree_of
-from kvql_server.sql.expressions.trees import Slot, walk
+from kvql_server.sql.expressions.trees import CASTS, Node, Slot, walk
 
 if TYPE_CHECKING:
     from kvql_server.sql.expressions.builder import Builder
+    from kvql_server.sql.expressions.items import Item
     from kvql_server.sql.expressions.library.operators import Skipped
     from kvql_server.sql.expressions.misspelt_names import Program
 
@@ -32,6 +36,39 @@ MET_SUMMARY: Final = Notice(
     "filter by type, for example with key.type = 'JSON' for documents or key.type = 'LIST' for lists",
     errors.DOUBT,
 )
+MISSED_MEMBERS: Final = Notice(
+    "the statement measured or searched only the summary of a collection, and not its members",
+    "query the members with SELECT … FROM MEMBERS OF namespace, get full sizes from SHOW PREFIXES, "
+    "or filter by type, as in key.type = 'TEXT'",
+    errors.DOUBT,
+)
+_READING_CONTENT: Final = CASTS | {pb.OP_CALL, pb.OP_CONCAT, pb.OP_LIKE, pb.OP_MATCH, pb.OP_STARTS_WITH, pb.OP_ANY}
+_HARMLESS: Final = ("->", "->>", "coalesce", "ifnull", "nullif", "typeof", "pg_typeof", "json_typeof", "jsonb_typeof")
+"""Functions that pass a value on, or only look at its type or at one field."""
+
+
+def watched_operands(builder: Builder, node: Node, operands: list[Item]) -> list[Item]:
+    """Return the operands of an operator. If it looks inside a whole value, their code also notes a summary."""
+    if node.op not in _READING_CONTENT or node.name in _HARMLESS:
+        return operands
+    return [
+        replace(one, code=watched_content(builder, one.code, one.code)) if one.column == "value" else one
+        for one in operands
+    ]
+
+
+def watched_content(builder: Builder, code: str, value: str) -> str:
+    """Return code that computes the same as ``code``, and gives a notice if ``value`` is a summary."""
+    if not builder.reports_slips or _asks_for_type(builder):
+        return code
+    builder.watches_summaries = builder.reads_contents = True
+    return f"{builder.bind(_noted_content)}({code}, {value}, skipped)"
+
+
+def _noted_content(result: Any, value: Any, skipped: Skipped) -> Any:
+    if is_head(value):
+        skipped.doubts[MISSED_MEMBERS] = MISSED_MEMBERS
+    return result
 
 
 def watched(builder: Builder, value: str) -> str:

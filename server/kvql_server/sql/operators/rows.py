@@ -8,6 +8,7 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
 from kvql.language.names import part
+from kvql.result import Notice
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
 from kvql_server.request.memory import Memory, Overflow
@@ -96,6 +97,26 @@ class Pass(Operator):
 
     def run(self) -> Batches:
         return self.inputs[0].batches()
+
+
+class Watcher(Pass):
+    """Passes its rows on, and gives a notice if one of them has NULL in ``slot``."""
+
+    def __init__(self, source: Operator, slot: Slot, notice: Notice, *, is_sorted: bool = False) -> None:
+        """``is_sorted`` says that any NULL comes first."""
+        super().__init__(source, "", "", [slot])
+        self.slot = slot
+        self.notice: Notice | None = notice
+        """None if the rest of the plan has turned out not to need the notice."""
+        self._is_sorted = is_sorted
+
+    async def run(self) -> Batches:
+        doubts = self.context.builder.skipped.doubts
+        async for batch in self.inputs[0].batches():
+            rows = batch.part(0, 1) if self._is_sorted else batch
+            if self.notice and self.notice not in doubts and None in list(rows[self.slot]):
+                doubts[self.notice] = self.notice
+            yield batch
 
 
 class Limit(Operator):

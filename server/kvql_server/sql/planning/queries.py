@@ -22,7 +22,7 @@ from kvql_server.sql.expressions.items import malformed
 from kvql_server.sql.expressions.library.operand_types import ANY_TYPE, MEMBER_TYPE, OperandType
 from kvql_server.sql.expressions.trees import Node
 from kvql_server.sql.operators.base import Context
-from kvql_server.sql.operators.rows import Append, Distinct, Side, Subtract
+from kvql_server.sql.operators.rows import Append, Distinct, Side, Subtract, Watcher
 from kvql_server.sql.operators.sources import Given, Named, Once, Recursion, Shared
 from kvql_server.sql.operators.subqueries import Subquery
 from kvql_server.sql.planning import selects
@@ -88,6 +88,7 @@ class Planner:
         """The indexes of the queries that have a plan."""
         self._shapes: dict[int, int] = {}
         self._texts: dict[bytes, int] = {}
+        self._expiry_watchers: list[Watcher] = []
         self._depth = 0
         self._repeats = 0
         """The number of subqueries around the query that is being planned."""
@@ -146,6 +147,12 @@ class Planner:
         if nest.use is not None:
             nest.variants = Variants.of(clauses, nest.use)
         plan = selects.plan(clauses, is_ordered=not nest.imports, is_stable=not self.binder.volatile)
+        call = self.context.call
+        is_copy = call.statement.export or call.statement.insert.HasField("select")
+        if is_copy and not (self.is_in_expression or self.context.describes):
+            from kvql_server.sql.planning import lost_expiry
+
+            plan = lost_expiry.watch(plan, clauses, call, self._expiry_watchers)
         if not nest.has_unread_list:
             self.passed_on += plan.nodes
         self._depth -= 1

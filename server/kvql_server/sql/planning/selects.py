@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
+from kvql.result import Notice
 from kvql.support.records import NamedTuple
 from kvql_server.sql.expressions.access_path import FULL
 from kvql_server.sql.expressions.library.types import class_of
@@ -13,7 +14,7 @@ from kvql_server.sql.expressions.trees import EFFECT, ROWS, SUBQUERY, VOLATILE, 
 from kvql_server.sql.operators.aggregation import Aggregate
 from kvql_server.sql.operators.base import Operator
 from kvql_server.sql.operators.joins import HashJoin, Join
-from kvql_server.sql.operators.rows import Compute, Distinct, Filter, Limit, Pass
+from kvql_server.sql.operators.rows import Compute, Distinct, Filter, Limit, Pass, Watcher
 from kvql_server.sql.operators.sorting import Sort, SortKey
 from kvql_server.sql.operators.sources import OneRow, Scan
 from kvql_server.sql.operators.subqueries import Apply
@@ -28,6 +29,10 @@ from kvql_server.sql.reading.indexed import SPARE_MAX
 _SHORT_ROWS: Final = 4096
 """For a LIMIT up to this, the pairs are read sooner than their columns are made."""
 _PAGE_ROWS: Final = 256
+_LEADING_NULLS: Final = Notice(
+    "NULL sorts first, so the result starts with rows that have no value to sort by",
+    "to see the smallest values, add NULLS LAST after the first ORDER BY expression; NULLS FIRST keeps this order",
+)
 
 
 class _Projected(NamedTuple):
@@ -80,7 +85,7 @@ def plan(clauses: Clauses, *, is_ordered: bool, is_stable: bool) -> Plan:
         paging.follow(clauses.page, flow.last, before_bounds, may_change=is_plain)
     if lock is not None:
         flow.last = lock(flow.last)
-    if clauses.orders and clauses.is_statement and flow.context.call.statement.inputs:
+    if clauses.orders and clauses.is_statement and flow.context.dialect.reports_slips:
         _watch_leading_nulls(flow, clauses, projected.orders[0])
     columns = _after_limit(flow, clauses) if late else projected.columns
     for field in clauses.optional:
@@ -215,13 +220,15 @@ def _sort(flow: Flow, clauses: Clauses, slots: Sequence[Slot], ties: Sequence[So
 
 
 def _watch_leading_nulls(flow: Flow, clauses: Clauses, key: Slot) -> None:
-    """Check a top-N query on a file, whose empty cells would come last in DuckDB and PostgreSQL."""
+    """Check a top-N query for NULLs, which would come last in DuckDB and PostgreSQL."""
     first = clauses.orders[0]
     if first.descending or first.nulls_first is not None or not clauses.command.HasField("limit"):
         return
-    from kvql_server.sql.operators.leading_nulls import LeadingNulls
-
-    flow.last = LeadingNulls(flow.last, key)
+    if (column := first.node.reference) is not None and not (column.found.nullable or clauses.sets):
+        declared = column.found.declared
+        if column.found.column == "key" or (declared is not None and declared.not_null):
+            return
+    flow.last = Watcher(flow.last, key, _LEADING_NULLS, is_sorted=True)
 
 
 def _describe_sort(sort: Sort, orders: Sequence[Order], count: int) -> None:

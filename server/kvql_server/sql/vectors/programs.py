@@ -76,6 +76,7 @@ class Program:
         self._spent = spent
         self._rules = builder.rules
         self._watches_summaries = builder.watches_summaries
+        self._reads_contents = builder.reads_contents
 
     def term(self, node: Node, depth: int = 0, *, is_test: bool = False) -> Term:
         """Return the term of a node. With ``is_test``, it only matters whether its value is TRUE."""
@@ -201,7 +202,7 @@ class Program:
         field = Field(slot, (found.column, *found.path), is_reported=bool(found.path) and found.declared is None)
         declared = found.declared
         if self._watches_summaries and declared is None:
-            field.watch_summaries()
+            field.watch_summaries(as_whole=self._reads_contents)
         if declared is None or item.location is not None:
             return field
 

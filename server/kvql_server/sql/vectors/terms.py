@@ -120,9 +120,12 @@ class Field(Term):
         """How many more rows without the field are doubtful. None as soon as a row has it."""
         self._kind: Field | None = None
 
-    def watch_summaries(self) -> None:
-        """Leave the summaries of collections to the code for single rows, if they have this field."""
-        if self._path[1:] in summary_fields.FIELDS:
+    def watch_summaries(self, *, as_whole: bool = False) -> None:
+        """Leave the summaries of collections to the code for single rows, if they have this field. With ``as_whole``,
+        do the same if this is the whole value or its size."""
+        if as_whole and self._path in (("value",), ("key.size",)):
+            self._kind = Field(self._owner, ("value", summary_fields.KIND), is_reported=False)
+        elif self._path[1:] in summary_fields.FIELDS:
             self._kind = Field(self._owner, (self._path[0], summary_fields.KIND), is_reported=False)
 
     async def documents(self, run: Run, active: Mask) -> Documents:
@@ -144,6 +147,8 @@ class Field(Term):
 
     async def value(self, run: Run, active: Mask) -> Value:
         documents = await self.documents(run, active)
+        if self._kind is not None and (summaries := some(~await self._kind.absent(run, active))) is not None:
+            run.doubt(summaries, active)
         if len(self._path) == 1:
             return documents
         _, states = await documents.read(run.work)
@@ -151,8 +156,6 @@ class Field(Term):
             run.doubt(unreadable, active)
             rows = np.where(unreadable, documents.source.null_row, documents.rows)
             documents = Documents(documents.source, documents.path, rows, documents.wishes, has_gaps=True)
-        if self._kind is not None and (summaries := some(~await self._kind.absent(run, active))) is not None:
-            run.doubt(summaries, active)
         if self._looks is not None:
             self._witness(run, states, active)
         return documents

@@ -35,7 +35,7 @@ from kvql_server.sql.operators.aggregation import Aggregate
 from kvql_server.sql.operators.base import Operator
 from kvql_server.sql.operators.batches import Batch
 from kvql_server.sql.operators.joins import Expand, HashJoin, Join, KeyJoin, Probe
-from kvql_server.sql.operators.rows import Append, Combine, Compute, Distinct, Filter, Limit, Pass, Subtract
+from kvql_server.sql.operators.rows import Append, Combine, Compute, Distinct, Filter, Limit, Pass, Subtract, Watcher
 from kvql_server.sql.operators.sorting import Sort, SortKey
 from kvql_server.sql.operators.sources import Count, Given, Named, OneRow, Recursion, Scan, Shared, keys_in, part_for
 from kvql_server.sql.operators.subqueries import Apply, Lateral, Subquery, result_of
@@ -114,6 +114,10 @@ class Loops:
                     code.add(f"if io.digest: io.digest.add_range({self._storage(operator)}, '')")
                 code.add(*[f"{slot.variable} = io.count({self._storage(operator)})" for slot in operator.added])
                 return [*operator.added]
+            case Watcher() if operator.notice is not None:
+                slots = self.each(operator.inputs[0])
+                code.unless(f"{operator.slot.variable} is None")  # the general path gives the notice
+                return slots
             case Pass():
                 return self.each(operator.inputs[0])
             case Filter():

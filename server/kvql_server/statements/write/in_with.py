@@ -25,6 +25,7 @@ from kvql_server.sql.context import ReturnedRows, WritesInWith, sql_context
 from kvql_server.sql.costing import expressions_of
 from kvql_server.sql.expressions.decoding import nodes_with
 from kvql_server.sql.expressions.library import functions
+from kvql_server.sql.planning import lost_expiry
 from kvql_server.sql.planning.opening import STAR, queries_of
 from kvql_server.statements.read.described import columns_of
 from kvql_server.transaction import Transaction
@@ -60,6 +61,8 @@ async def run(function_of: Callable[[str | None], Statement], transaction: Trans
             written.before.setdefault(namespace, transaction.reading.decided(namespace))
             members = members_storage(transaction.storage(namespace))
             written.before.setdefault(members, transaction.reading.decided(members))
+        if query.HasField("write") and lost_expiry.notice_for(call) is not None:
+            own.tell_expiry = True  # RETURNING then has the expiry time as an extra column
         part = call.nested(own)
         sql_context(part).written = WritesInWith(written.rows, written.before, is_inside=True)
         try:
@@ -75,8 +78,9 @@ async def run(function_of: Callable[[str | None], Statement], transaction: Trans
                 Field(name, sql.key, sql.arguments) if is_known and sql.stored not in loose else Field(name, "any")
                 for name, sql, is_known, *_ in columns
             ]
-            rows = [row[: len(fields)] async for page in pages_of(result) for row in page]
-            written.rows[index] = ReturnedRows(fields, rows)
+            rows = [row async for page in pages_of(result) for row in page]
+            has_expiring = any(len(row) > len(fields) and row[-1] is not None for row in rows)
+            written.rows[index] = ReturnedRows(fields, [row[: len(fields)] for row in rows], has_expiring)
     sql_context(call).written = written
     result = await function_of(request.WhichOneof("command"))(transaction, call)
     result.notices[:0] = notices
