@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping
-from contextlib import AbstractContextManager, contextmanager, nullcontext
+from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final, Protocol, TypeVar
 
@@ -29,6 +29,8 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 _BATCH_LENGTH: Final = 1 << 19
 """The number of characters of the script that are read before their statements are sent."""
+_SHORT_LENGTH: Final = 500
+_SEEN_MAX: Final = 256
 _TREE_LENGTH: Final = 32
 """The minimum length that is counted for a statement, because a syntax tree has no text."""
 
@@ -41,7 +43,9 @@ async def execute(
     cursor: AsyncCursor, script: programs.Script, parameters: Mapping[str, Any] | None, timeout: float | None
 ) -> None:
     variables = programs.variables_of(parameters)
-    allowed = pipelined(timeout)
+    # An application may run a short script many times. In embedded mode, its statements are then prepared instead.
+    is_short = isinstance(script, str) and len(script) < _SHORT_LENGTH and cursor.connection._client.is_local
+    allowed = Pipelined.NOTHING if is_short else pipelined(timeout)
     checked = programs.Checked(script, cursor.connection.namespace, columnar=allowed is Pipelined.WRITES)
     with cursor.connection._for_script() as connection:
         worker = Worker()  # sync: worker = call
@@ -59,11 +63,32 @@ class _Session:
         self._connection = connection
         self._cursor = cursor
         self._timeout = timeout
+        self._seen: set[str] = set()
+        """The texts of the first statements, to recognise those that the script repeats."""
 
     @property
     def transaction_state(self) -> TransactionState:
         state = self._connection.transaction_state
         return "open" if state == "none" and not self._connection.autocommit else state
+
+    def is_faster_alone(self, source: str) -> bool:
+        """Return whether a statement is repeated in embedded mode, where preparing it beats pipelining it."""
+        is_repeated = source in self._seen
+        self._remember(source)
+        return is_repeated and self._connection._client.is_local
+
+    def _remember(self, source: str | None) -> None:
+        if source and self.dialect is KVQL and len(self._seen) < _SEEN_MAX:
+            self._seen.add(source)
+
+    def _preparable(self, statement: ast.Statement, source: str | None) -> str | ast.Statement:
+        """Return the text of a statement that may be repeated, because the client only prepares texts."""
+        self._remember(source)
+        if source is not None and source in self._seen and self.dialect is KVQL:
+            with suppress(Error):  # a dump has its own syntax, and the runner rewrites the names of files
+                if self._connection._client.parse_one(source) == statement:
+                    return str(source)
+        return statement
 
     def run(self, statement: ast.Statement, parameters: Given = None, *, source: str | None = None) -> Result:
         return self._wait(partial(self._execute, statement, parameters, source))
@@ -119,7 +144,7 @@ class _Session:
 
     async def _execute(self, statement: ast.Statement, parameters: Given, source: str | None) -> Result:
         self._cursor._begin()
-        return await self._send(statement, parameters, source)
+        return await self._send(self._preparable(statement, source), parameters, source)
 
     async def _query(self, statement: ast.Statement, parameters: Given, source: str | None) -> Result:
         cursor = self._cursor
@@ -141,7 +166,7 @@ class _Session:
         self._cursor._begin()
         self._cursor.take(result, statement)
 
-    async def _send(self, statement: ast.Statement, parameters: Given, source: str | None) -> Result:
+    async def _send(self, statement: str | ast.Statement, parameters: Given, source: str | None) -> Result:
         try:
             with self._using_dialect():
                 return await self._connection._run(statement, parameters, self._timeout)
@@ -207,7 +232,7 @@ class _Runner(Runner):
             self._show(self._pending)
 
     def flight(self) -> Flight:
-        flight = ProgramFlight(self, self._allowed, columnar=self._checked.columnar)
+        flight = ProgramFlight(self, self._allowed, self.client.is_faster_alone, columnar=self._checked.columnar)
         self._outer_flight = self._outer_flight or flight
         return flight
 
@@ -227,9 +252,9 @@ class _Runner(Runner):
         self._show(Result(notices=[notice]))
 
     def answer(self, statement: ast.Statement | None, result: Result) -> None:
-        # With asyncio, it would take too long to pass the result of every write to the cursor's thread.
+        # With asyncio, it would take too long to pass every result to the cursor's thread.
         self._pending = result
-        if result.notices or result.columns is not None:
+        if result.notices or isinstance(result.rows, AsyncRows):
             self._show(result, statement)
 
     def _show(self, result: Result, statement: ast.Statement | None = None) -> None:

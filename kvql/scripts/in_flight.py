@@ -134,13 +134,13 @@ class Flight:
                 if not self._carry_on:
                     return
                 continue
-            if is_client_side(statement) or has_files(statement, source) or self._must_run_alone(statement):
+            if is_client_side(statement) or has_files(statement, source) or self._must_run_alone(statement, source):
                 self.held = (start, statement, source)
                 return
             self._sent.append((start, statement, source))
             yield statement, source
 
-    def _must_run_alone(self, statement: ast.Statement) -> bool:
+    def _must_run_alone(self, statement: ast.Statement, source: str) -> bool:
         return self.awaits_notices and not _is_quiet(statement)
 
     def failed(self, start: int, error: Error) -> None:

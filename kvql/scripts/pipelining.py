@@ -7,7 +7,7 @@ happen, the statement runs alone. So does the last statement, because the cursor
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from enum import Enum, auto
 from typing import TYPE_CHECKING
 
@@ -50,18 +50,21 @@ def _is_plain_constant(value: ast.Expression) -> bool:
 class ProgramFlight(Flight):
     """Iterates over the runner's current text, and stops at each statement that must run alone."""
 
-    def __init__(self, runner: Runner, allowed: Pipelined, *, columnar: bool) -> None:
+    def __init__(
+        self, runner: Runner, allowed: Pipelined, is_faster_alone: Callable[[str], bool], *, columnar: bool
+    ) -> None:
         super().__init__(runner.text, runner.interrupt, runner.refusal, carry_on=False, columnar=columnar)
         self._session = runner.client
         self._allowed = allowed
+        self._is_faster_alone = is_faster_alone
         self._is_at_last = False
         self._items = self._looking_ahead(self._items)
 
-    def _must_run_alone(self, statement: ast.Statement) -> bool:
+    def _must_run_alone(self, statement: ast.Statement, source: str) -> bool:
         if self._is_at_last or self._allowed is Pipelined.NOTHING:
             return True
         if self._allowed is Pipelined.WRITES:
-            return not isinstance(statement, ast.ShortWrite | ast.RowWrite)
+            return not isinstance(statement, ast.ShortWrite | ast.RowWrite) or self._is_faster_alone(source)
         # In a transaction, UPSERT may warn that it has read a pair that has expired in the meantime.
         kinds = (ast.Put, ast.Upsert) if self._session.transaction_state == "none" else (ast.Put,)
         return not (isinstance(statement, kinds) and all(_is_plain_constant(pair.value) for pair in statement.pairs))

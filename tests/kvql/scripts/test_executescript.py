@@ -160,6 +160,10 @@ async def test_cancelling_the_task_ends_the_script() -> None:
         assert await con.get("k4999") is None
 
 
+LONG = "--" + "." * 500 + "\n"
+"""A comment that makes a script long enough to be pipelined in embedded mode."""
+
+
 def puts(count: int, clause: str = "") -> list[str]:
     return [f"PUT k{n} {n}{clause}" for n in range(count)]
 
@@ -213,7 +217,7 @@ def test_the_cursor_has_the_complete_last_result(tmp_path: Path, last: str, is_s
     with kvql.connect(":memory:", autocommit=True) as con:
         expected = [facts(con.execute(one)) for one in [*puts(5), last]][-1]
     with kvql.connect(":memory:", files=tmp_path, autocommit=True) as con:
-        assert facts(con.executescript("SOURCE 'a.kvql'" if is_sourced else script)) == expected
+        assert facts(con.executescript(LONG + "SOURCE 'a.kvql'" if is_sourced else script)) == expected
 
 
 @pytest.mark.parametrize(
@@ -231,13 +235,13 @@ def test_nothing_runs_after_a_warning_that_is_raised(con: kvql.Connection, categ
         warnings.resetwarnings()
         warnings.simplefilter("error", category)
         with pytest.raises(category):
-            con.executescript(f"PUT a 1; {statement}; PUT b 1; PUT c 1;")
+            con.executescript(f"{LONG}PUT a 1; {statement}; PUT b 1; PUT c 1;")
     assert (con.get("a"), con.get("b")) == (1, None)
 
 
 def test_a_pipelined_write_still_warns(con: kvql.Connection) -> None:
     with pytest.warns(kvql.ResultWarning, match="skipped") as caught:
-        con.executescript("PUT s text; DELETE FROM main WHERE value > 5; PUT b 1; PUT c 1")
+        con.executescript(LONG + "PUT s text; DELETE FROM main WHERE value > 5; PUT b 1; PUT c 1")
     assert [one.filename for one in caught] == [__file__]
 
 
@@ -245,7 +249,7 @@ def test_a_pipelined_write_still_warns(con: kvql.Connection) -> None:
 def test_nothing_runs_after_a_timeout(con: kvql.Connection) -> None:
     slow = "INSERT INTO main SELECT 's', sum(a * b) FROM generate_series(1, 100000) a, generate_series(1, 100000) b"
     with pytest.raises(kvql.OperationalError) as caught:
-        con.executescript(f"COUNT; {slow}; PUT b 1; PUT c 1;", timeout=1)
+        con.executescript(f"{LONG}COUNT; {slow}; PUT b 1; PUT c 1;", timeout=1)
     assert (caught.value.sqlstate, caught.value.statement, con.get("b")) == ("57014", 1, None)
 
 
@@ -253,9 +257,9 @@ def test_nothing_runs_after_a_timeout(con: kvql.Connection) -> None:
 def test_a_batch_opens_a_transaction(con: kvql.Connection) -> None:
     con.autocommit = False
     with pytest.raises(kvql.ProgrammingError):
-        con.executescript("PUT a :missing; PUT b 1")
+        con.executescript(LONG + "PUT a :missing; PUT b 1")
     assert con.transaction_state == "none"
-    con.executescript("PUT a 1; PUT b 1; COMMIT; PUT c 1; PUT d 1; PUT e 1;")
+    con.executescript(LONG + "PUT a 1; PUT b 1; COMMIT; PUT c 1; PUT d 1; PUT e 1;")
     con.rollback()
     assert con.execute("SHOW KEYS").fetchall() == [("a",), ("b",)]
 
@@ -265,7 +269,7 @@ async def test_no_batch_runs_after_its_transaction_has_ended() -> None:
     async with kvql.aio.connect(":memory:") as con:
         with pytest.raises(kvql.InterfaceError, match="transaction has ended") as caught:
             async with con.transaction() as tx:
-                await tx.executescript("PUT a 1; PUT b 1; COMMIT; PUT c 1; PUT d 1; PUT e 1;")
+                await tx.executescript(LONG + "PUT a 1; PUT b 1; COMMIT; PUT c 1; PUT d 1; PUT e 1;")
         assert (caught.value.statement, await con.get("b"), await con.get("c")) == (3, 1, None)
 
 

@@ -116,7 +116,11 @@ class Loops:
                 return [*operator.added]
             case Watcher() if operator.notice is not None:
                 slots = self.each(operator.inputs[0])
-                code.unless(f"{operator.slot.variable} is None")  # the general path gives the notice
+                is_due = code.name("r")
+                notice = code.bind(operator.notice)
+                code.first.append(f"{is_due} = False")
+                code.add(f"if {operator.slot.variable} is None: {is_due} = True")
+                code.last.append(f"if {is_due} and {notice} not in notices: notices.insert(0, {notice})")
                 return slots
             case Pass():
                 return self.each(operator.inputs[0])
