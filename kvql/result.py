@@ -63,7 +63,7 @@ class Notice(_NoticeTuple):
     subject: str | None = None
     """The field or other name that the notice is about, if its reason has one."""
     suggestion: str | None = None
-    """The name that the hint suggests instead of the subject."""
+    """The name that the hint suggests instead of the subject, or the corrected statement for a likely mistake."""
 
     def about(self, **facts: Unpack[SentFacts]) -> Self:
         """Return a copy of the notice with these facts added."""

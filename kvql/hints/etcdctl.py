@@ -6,21 +6,30 @@ import re
 from typing import Final
 
 from kvql.hints.reading import QUOTED, command_words, duration, integer, typed
-from kvql.hints.writing import Advice, Query, Untranslatable, constant, has_key, key_word, where
+from kvql.hints.writing import SEPARATORS, Advice, Query, Untranslatable, constant, has_key, key_word, where
 from kvql.values import quote
 
 _RANGE: Final = {"prefix", "from-key"}
 _OPTIONS: Final = {
     "get": {*_RANGE, "rev", "limit", "keys-only", "print-value-only", "count-only", "order", "sort-by", "write-out"},
-    "del": {*_RANGE, "prev-kv"},
+    "del": {*_RANGE, "prev-kv", "recursive"},
     "put": {"ttl", "prev-kv"},
     "watch": {*_RANGE, "rev", "prev-kv"},
+}
+_PHRASES: Final = {
+    r"user list": Advice("SHOW USERS"),
+    r"role list": Advice("SHOW ROLES"),
+    r"(?:endpoint (?:status|health)|member list|alarm list)(?: --write-out=\w+)?": Advice(
+        "SHOW STATUS", "for the state of this store,"
+    ),
+    r"txn(?: -i| --interactive)?": Advice("BEGIN", "to start a transaction, which you end with COMMIT,"),
 }
 _VERBS: Final = {"delete": "del", "rm": "del", "set": "put", "upsert": "put"}
 _VALUED: Final = {"rev", "limit", "order", "sort-by", "write-out", "ttl", "lease"}
 _COMMAND: Final = re.compile(rf"(?i)\s*(?:{'|'.join([*_OPTIONS, *_VERBS])}) (?!\s*FROM\s)")
 _OPTION: Final = re.compile(rf"--(?:{'|'.join(sorted(_VALUED.union(*_OPTIONS.values())))})(?![\w-])")
 _COLUMNS: Final = {"keys-only": "key", "print-value-only": "value", "count-only": "count(*)"}
+WITH_METADATA: Final = "key, value, key.revision, key.version, key.created_at, key.updated_at, key.ttl"
 _ORDERS: Final = {
     "KEY": "key",
     "VALUE": "value",
@@ -43,6 +52,11 @@ def translate(text: str, namespace: str) -> Advice | None:
     if re.match(r"(?i)\s*lease\s", command):
         raise Untranslatable("a lease", _NO_LEASES)
     command = re.sub(r" -w[ =](\w+)$", r" --write-out=\1", command)
+    for phrase, advice in _PHRASES.items():
+        if re.fullmatch(phrase, command.strip().lower()):
+            return advice
+    if re.match(r"(?i)\s*snapshot save ", command):
+        return dump(command_words(command)[-1].removesuffix(".db"))
     if not _COMMAND.match(command) or (command == text and not ignored_option(text)):
         return None
     if re.search(r"""['"]--""", command):  # a quoted key would be taken for an option
@@ -54,7 +68,9 @@ def translate(text: str, namespace: str) -> Advice | None:
         raise Untranslatable(f"the option --{name}", _NO_LEASES if name == "lease" else "")
     if verb == "put":
         return Advice(_put(operands, options))
-    conditions = _range(operands, options)
+    if "recursive" in options:  # the version 2 API has directories
+        return Advice(delete_tree(namespace, *operands)) if len(operands) == 1 else None
+    conditions = _range(operands, options) if operands or verb == "del" or "prefix" not in options else []
     if verb == "get":
         return Advice(_get(namespace, conditions, options))
     if verb == "del":
@@ -62,6 +78,21 @@ def translate(text: str, namespace: str) -> Advice | None:
         return Advice(f"DELETE FROM {namespace}{where(conditions)}{returning}")
     start = f" FROM REVISION {integer(options['rev'])}" if "rev" in options else ""
     return Advice(f"WATCH {namespace}{where(conditions)}{start}")
+
+
+def dump(name: str) -> Advice:
+    """Return the advice for a command that saves a snapshot."""
+    remark = "there is no need to save commits; for a dump of the current namespace,"
+    return Advice(f"EXPORT TO {quote(name.removesuffix('.kvql') + '.kvql')}", remark)
+
+
+def delete_tree(namespace: str, path: str) -> str:
+    """Return the statement that deletes a directory, but not a key that merely begins with its name."""
+    if path.endswith(SEPARATORS):
+        return f"DELETE FROM {namespace} WHERE key ^= {quote(path)}"
+    if not path or "*" in path:
+        raise Untranslatable
+    return f"DELETE FROM {namespace} WHERE {has_key(path)} OR key ^= {quote(path + '/')}"
 
 
 def _split(words: list[str]) -> tuple[list[str], dict[str, str]]:
@@ -110,7 +141,8 @@ def _put(operands: list[str], options: dict[str, str]) -> str:
 def _get(namespace: str, conditions: list[str], options: dict[str, str]) -> str:
     revision = integer(options.get("rev", "0"))
     query = Query([f"{namespace} AS OF REVISION {revision}" if revision else namespace], conditions)
-    query.items = next((column for name, column in _COLUMNS.items() if name in options), "*")
+    whole = WITH_METADATA if options.get("write-out") in ("json", "fields") else "*"
+    query.items = next((column for name, column in _COLUMNS.items() if name in options), whole)
     query.limit = integer(options.get("limit", "0")) or None
     if options.keys() & {"order", "sort-by"}:
         column = _ORDERS.get(options.get("sort-by", "key").upper())

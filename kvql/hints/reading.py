@@ -100,10 +100,29 @@ def literal(text: str) -> Any:
     return value
 
 
-def command_words(text: str) -> list[str]:
+class Binary(str):
+    """A word whose escapes don't spell text. It holds the literal for its bytes, such as ``x'00ff'``."""
+
+
+def _with_byte_escapes(word: str) -> str:
+    """Return the content of a word in double quotes, in which redis-cli reads ``\\xff`` as one byte."""
+    pieces = re.findall(r"\\x([0-9a-fA-F]{2})|(\\u[0-9a-fA-F]{4}|\\.|.)", word[1:-1], re.DOTALL)
+    if not any(digits for digits, _ in pieces):
+        return unquoted(word)
+    data = b"".join([bytes.fromhex(digits) or unquoted(f'"{other}"').encode() for digits, other in pieces])
+    try:
+        if b"\0" not in data:
+            return data.decode()
+    except UnicodeDecodeError:
+        pass
+    return Binary(f"x'{data.hex()}'")
+
+
+def command_words(text: str, *, allows_bytes: bool = False) -> list[str]:
     """Split one line as redis-cli does. JSON without quotes is one word.
 
-    Refuse a second line, a comment, a parameter and a comma, so that none of them is taken for a key.
+    Refuse a second line, a comment, a parameter, a comma, a pipe and a redirection, so that none of them is taken for a
+    key. With ``allows_bytes``, a word can be ``Binary``.
     """
     found = []
     rest = text.strip()
@@ -113,17 +132,22 @@ def command_words(text: str) -> list[str]:
             found.append(json_text(scanner.literal()))
             size = len(rest.removesuffix(scanner.rest).rstrip())
         else:
-            word = Scanner(rest).need(rf"""{QUOTED}|(?![?:#(|]|--(?!\w)|/\*)[^\s,;'"]+""")
+            word = Scanner(rest).need(rf"""{QUOTED}|(?![?:#(|]|\\\||[<>]+\s|--(?!\w)|/\*)[^\s,;'"]+""")
             size = len(word)
             if word[0] == "'":
                 word = re.sub(r"\\'|''", "'", word[1:-1])
             elif word[0] == '"':
-                word = unquoted(word)
+                word = _with_byte_escapes(word) if allows_bytes else unquoted(word)
             found.append(word)
         if rest[size : size + 1] not in ("", " ", "\t"):
             raise Untranslatable
         rest = rest[size:].lstrip(" \t")
     return found
+
+
+def quote_root_pattern(text: str) -> str:
+    """Quote a final word such as ``/*``, for a command that takes a pattern. It would otherwise begin a comment."""
+    return re.sub(r"(?<= )/\*[\w:/*-]*$", r"'\g<0>'", text)
 
 
 def typed(word: str) -> Any:

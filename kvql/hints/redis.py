@@ -15,22 +15,40 @@ from functools import partial
 from typing import Final
 
 from kvql import ast
-from kvql.hints.reading import QUOTED, command_words, duration, integer, json_path, literal, typed
+from kvql.hints.etcdctl import dump
+from kvql.hints.reading import (
+    QUOTED,
+    Binary,
+    command_words,
+    duration,
+    integer,
+    json_path,
+    literal,
+    quote_root_pattern,
+    typed,
+)
 from kvql.hints.writing import (
+    IS_DOCUMENT,
     Advice,
     Untranslatable,
     at_path,
     bounded,
     constant,
+    for_pattern,
     has_key,
     json_text,
     key_word,
     matches_glob,
+    preview_of_delete,
     short_value,
+    where,
 )
 from kvql.printer.words import members_of
+from kvql.printer.words import namespace as namespace_word
 from kvql.values import quote
 
+TypeOf = Callable[[str], str | None]
+"""Returns the ``key.type`` of a key, or None if the key doesn't exist."""
 _Words = Sequence[str]
 _Template = str | Callable[[_Words], str]
 """A text for ``str.format``, or a function that chooses one for the arguments.
@@ -84,7 +102,7 @@ _SPELLINGS: Final[dict[str, Callable[[str], str]]] = {
     "end": lambda word: "" if word == "-1" else f", {integer(word) + 1}",
     "s": duration,
     "ms": lambda word: duration(f"{word}ms"),
-    "value": lambda word: constant(typed(word)),
+    "value": lambda word: word if isinstance(word, Binary) else constant(typed(word)),
     "item": lambda word: json_text(typed(word)),
     "field": lambda word: at_path([word]),
     "path": _one_path,
@@ -100,9 +118,13 @@ class _Arguments:
         self._words = words
 
     def __format__(self, spelling: str) -> str:
+        if spelling != "value" and any(isinstance(word, Binary) for word in self._words):
+            raise Untranslatable("binary data in this position", "write bytes as x'00ff'")
         return ", ".join(map(_SPELLINGS[spelling], self._words))
 
 
+_COLLECTIONS: Final = {"LIST": "a list", "SET": "a set", "ZSET": "a sorted set", "HASH": "a hash", "STREAM": "a stream"}
+_LENGTH: Final = "CASE key.type WHEN 'BYTES' THEN key.size ELSE octet_length(value::text) END AS length"
 _ONE: Final = " WHERE key = {0:text}"
 _SCORES: Final = "FROM {ns} AS z, jsonb_each(z.value) AS e WHERE z.key = {0:text}"
 _EXPIRY: Final = {"EX": "s", "PX": "ms"}
@@ -178,8 +200,47 @@ def _getex(words: _Words) -> str:
 
 def _scan(words: _Words) -> str:
     integer(words[0])
-    options = _options(words, 1, "", "MATCH COUNT")  # COUNT is the size of a page, and not a limit
-    return f"SELECT key WHERE {{{options['MATCH']}:glob}}" if "MATCH" in options else "SHOW KEYS"
+    options = _options(words, 1, "", "MATCH COUNT TYPE")  # COUNT is the size of a page, and not a limit
+    conditions = [f"{{{options['MATCH']}:glob}}"] if "MATCH" in options else []
+    if "TYPE" in options:
+        conditions.append(_has_type(words[options["TYPE"]].upper()))
+    return f"SELECT key{where(conditions)}" if conditions else "SHOW KEYS"
+
+
+def _has_type(name: str) -> str:
+    """Return the condition for one of the types of Redis. A small hash is stored as a JSON object."""
+    if name == "STRING":
+        return f"key.type NOT IN ('JSON', {', '.join(map(quote, _COLLECTIONS))})"
+    if name not in _COLLECTIONS:
+        raise Untranslatable
+    return f"(key.type = 'HASH' OR key.type = 'JSON' AND {IS_DOCUMENT})" if name == "HASH" else f"key.type = '{name}'"
+
+
+def _expire(words: _Words) -> str:
+    if len(words) == 2:
+        return "DELETE FROM {ns}" + _ONE if words[1] == "0" else "EXPIRE {0:key} {1:s}"
+    tests = {
+        "NX": "key.ttl IS NULL",
+        "XX": "key.ttl IS NOT NULL",
+        "GT": "key.ttl < {1:s}",
+        "LT": "(key.ttl IS NULL OR key.ttl > {1:s})",
+    }
+    return " AND ".join(
+        [_change("SET key.ttl = {1:s}"), *[tests[name] for name in _options(words, 2, "NX XX GT LT", "")]]
+    )
+
+
+def _flush(words: _Words) -> str:
+    _options(words, 0, "ASYNC SYNC", "")
+    return "DELETE FROM {ns}"
+
+
+def _scores(column: str, words: _Words) -> str:
+    """Return the conditions for the range of scores in the second and third argument."""
+    _options(words, 3, "WITHSCORES", "")
+    low = "" if words[1].lower() == "-inf" else f" AND {column} >= {{1:number}}"
+    high = "" if words[2].lower() in ("inf", "+inf") else f" AND {column} <= {{2:number}}"
+    return f" AND {column} BETWEEN {{1:number}} AND {{2:number}}" if low and high else low + high
 
 
 def _getrange(words: _Words) -> str:
@@ -231,7 +292,7 @@ COMMANDS: Final[dict[tuple[str, str], _Template]] = {
     # strings
     ("GET HGETALL SMEMBERS", "k"): "GET {0:key}",
     ("MGET", "k …"): "SELECT key, value WHERE key IN ({all:text})",
-    ("STRLEN", "k"): _read("octet_length(value::text)"),
+    ("STRLEN", "k"): _read(_LENGTH),
     ("GETRANGE SUBSTR", "k 0 4"): _getrange,
     ("SET", "k v …"): _set,
     ("SETEX", "k 60 v"): "UPSERT {0:key} {2:value} TTL {1:s}",
@@ -254,13 +315,14 @@ COMMANDS: Final[dict[tuple[str, str], _Template]] = {
     ("RENAME RENAMENX", "k new"): "RENAME KEY {0:key} TO {1:key}",
     ("COPY", "k new"): "INSERT INTO {ns} (key, value, key.expires_at) SELECT {1:text}, value, key.expires_at FROM {ns}"
     + _ONE,
-    ("KEYS", "k*"): "SELECT key WHERE {0:glob}",
+    ("KEYS", "k*"): lambda words: "SHOW KEYS" if words[0] == "*" else "SELECT key WHERE {0:glob}",
+    ("MEMORY_USAGE", "k"): _read("key.size"),
     ("SCAN", "0 …"): _scan,
     ("RANDOMKEY", ""): "SELECT key FROM {ns} ORDER BY random() LIMIT 1",
     ("DBSIZE", ""): "COUNT",
-    ("FLUSHDB", ""): "DELETE FROM {ns}",
+    ("FLUSHDB", "…"): _flush,
     # expiry
-    ("EXPIRE", "k 60"): "EXPIRE {0:key} {1:s}",
+    ("EXPIRE", "k 60 …"): _expire,
     ("PEXPIRE", "k 500"): "EXPIRE {0:key} {1:ms}",
     ("EXPIREAT", "k 4000000000"): _change("SET key.expires_at = to_timestamp({1:int})"),
     ("PEXPIREAT", "k 4000000000000"): _change("SET key.expires_at = to_timestamp({1:int} / 1000.0)"),
@@ -284,9 +346,9 @@ COMMANDS: Final[dict[tuple[str, str], _Template]] = {
     ("ZINCRBY", "h 5 f"): _create_or_set("{{{2:name}: {1:number}}}", "{2:field} = coalesce({2:field}, 0) + {1:number}"),
     ("ZRANGE", "h 0 9 …"): partial(_ranked, ""),
     ("ZREVRANGE", "h 0 9 …"): partial(_ranked, " DESC"),
-    ("ZRANGEBYSCORE", "h 1 5"): "SELECT e.key "
-    + _SCORES
-    + " AND e.value BETWEEN {1:number} AND {2:number} ORDER BY e.value, e.key",
+    ("ZRANGEBYSCORE", "h 1 5 …"): lambda words: (
+        f"SELECT e.key{', e.value' if words[3:] else ''} {_SCORES}{_scores('e.value', words)} ORDER BY e.value, e.key"
+    ),
     # lists and sets
     ("RPUSH", "l v …"): _create_or_set("[{rest:item}]", "value = array_cat(value, excluded.value)"),
     ("LPUSH", "l v …"): _create_or_set("[{reversed:item}]", "value = array_cat(excluded.value, value)"),
@@ -355,6 +417,25 @@ def _window(order: str, words: _Words) -> str:
     return order + limit + (f" OFFSET {first}" if first else "")
 
 
+def _items(words: _Words) -> str:
+    """Return the same as ``_window`` for a list, whose indexes can also count from its end."""
+    first, last = map(integer, words[1:3])
+    if first >= 0 and last >= -1:
+        return _window("", words)
+    if last >= 0:
+        raise Untranslatable
+    tail = "(SELECT member" + _MEMBERS + " ORDER BY member DESC LIMIT %d)"
+    before_end = f" AND member NOT IN {tail % (-last - 1)}" if last < -1 else ""
+    if first < 0:
+        return f" AND member IN {tail % -first}{before_end}"
+    return before_end + (f" OFFSET {first}" if first else "")
+
+
+def _rank(direction: str) -> str:
+    rank = f"row_number() OVER (ORDER BY score{direction}, member::text{direction}) - 1"
+    return f"SELECT rank FROM (SELECT member, {rank} AS rank{_MEMBERS}) AS z WHERE member::text = {{1:text}}"
+
+
 def _by_rank(is_reversed: bool, words: _Words) -> str:
     is_reversed |= "REV" in _options(words, 3, "WITHSCORES REV", "")
     return (
@@ -373,10 +454,13 @@ def _waiting_pop(words: _Words) -> str:
     return "POP {0:key} WAIT " + ("365d" if words[1] == "0" else "{1:s}")
 
 
-def _all_equal(words: _Words) -> str:
-    if words[1] != "0":
-        raise Untranslatable
-    return "DELETE" + _MEMBERS + " AND value::text = {2:text}"
+def _remove_equal(words: _Words) -> str:
+    count = integer(words[1])
+    equal = _MEMBERS + " AND value::text = {2:text}"
+    if count == 0:
+        return "DELETE" + equal
+    order = "member" if count > 0 else "member DESC"
+    return f"DELETE{_MEMBERS} AND member IN (SELECT member{equal} ORDER BY {order} LIMIT {abs(count)})"
 
 
 def _xadd(words: _Words) -> str:
@@ -396,21 +480,21 @@ def _xrange(words: _Words) -> str:
 OF_COLLECTIONS: Final[dict[tuple[str, str], _Template]] = {
     ("RPUSH LPUSH", "l v …"): "PUSH {0:key} {rest:value}",
     ("LPOP", "l"): "POP {0:key}",
+    ("SPOP", "s"): "DELETE" + _MEMBERS + " AND member IN (SELECT member" + _MEMBERS + " LIMIT 1) RETURNING member",
     ("BLPOP BRPOP", "l 1"): _waiting_pop,
     ("RPOP", "l"): "DELETE" + _MEMBERS + _ITEM_AT % " DESC LIMIT 1" + " RETURNING value",
     ("LLEN SCARD ZCARD XLEN", "l"): "SELECT count(*)" + _MEMBERS,
-    ("LRANGE", "l 0 9"): lambda words: "SELECT value" + _MEMBERS + _window("", words),
+    ("LRANGE", "l 0 9"): lambda words: "SELECT value" + _MEMBERS + _items(words),
     ("LINDEX", "l 0"): lambda words: "SELECT value" + _MEMBERS + " ORDER BY member" + _index(words[1]),
     ("LSET", "l 0 v"): lambda words: "UPDATE {members} SET value = {2:value}" + _ONE + _ITEM_AT % _index(words[1]),
-    ("LTRIM", "l 0 9"): lambda words: (
-        f"DELETE{_MEMBERS} AND member NOT IN (SELECT member{_MEMBERS}{_window('', words)})"
-    ),
-    ("LREM", "l 0 v"): _all_equal,
+    ("LTRIM", "l 0 9"): lambda words: f"DELETE{_MEMBERS} AND member NOT IN (SELECT member{_MEMBERS}{_items(words)})",
+    ("LREM", "l 0 v"): _remove_equal,
     ("SADD", "s v …"): lambda words: (
         "INSERT MEMBERS (key, key.type, member) VALUES "
         + ", ".join([f"({{0:text}}, 'SET', {{{at}:text}})" for at in range(1, len(words))])
     ),
     ("SMEMBERS", "s"): "SELECT member" + _MEMBERS,
+    ("SRANDMEMBER", "s"): "SELECT member" + _MEMBERS + " ORDER BY random() LIMIT 1",
     ("SISMEMBER", "s v"): "SELECT count(*) > 0" + _MEMBERS + " AND member::text = {1:text}",
     ("SREM ZREM XDEL", "s v …"): "DELETE" + _MEMBERS + " AND member::text IN ({rest:text})",
     ("SUNION", "s …"): "SELECT DISTINCT member FROM {members} WHERE key IN ({all:text})",
@@ -428,11 +512,52 @@ OF_COLLECTIONS: Final[dict[tuple[str, str], _Template]] = {
     ("ZSCORE", "z v"): "SELECT score" + _MEMBERS + " AND member::text = {1:text}",
     ("ZRANGE", "z 0 9 …"): partial(_by_rank, False),
     ("ZREVRANGE", "z 0 9 …"): partial(_by_rank, True),
-    ("ZRANGEBYSCORE", "z 1 5"): "SELECT member" + _MEMBERS + " AND score BETWEEN {1:number} AND {2:number}",
+    ("ZRANGEBYSCORE", "z 1 5 …"): lambda words: (
+        f"SELECT member{', score' if words[3:] else ''}{_MEMBERS}{_scores('score', words)}"
+    ),
+    ("ZCOUNT", "z 1 5"): lambda words: "SELECT count(*)" + _MEMBERS + _scores("score", words),
+    ("ZREMRANGEBYSCORE", "z 1 5"): lambda words: "DELETE" + _MEMBERS + _scores("score", words),
+    ("ZRANK", "z v"): _rank(""),
+    ("ZREVRANK", "z v"): _rank(" DESC"),
     ("XADD", "x * f v …"): _xadd,
     ("XRANGE", "x - +"): _xrange,
 }
 """The same as ``COMMANDS``, for a key that is a collection."""
+_FIELDS: Final = _MEMBERS + " AND member::text IN ({rest:text})"
+_OF_LARGE_HASHES: Final[dict[tuple[str, str], _Template]] = {
+    ("HGET", "h f"): "SELECT value" + _FIELDS,
+    ("HMGET", "h f …"): "SELECT member, value" + _FIELDS,
+    ("HGETALL", "h"): "SELECT member, value" + _MEMBERS,
+    ("HKEYS", "h"): "SELECT member" + _MEMBERS,
+    ("HVALS", "h"): "SELECT value" + _MEMBERS,
+    ("HLEN", "h"): "SELECT count(*)" + _MEMBERS,
+    ("HEXISTS", "h f"): "SELECT count(*) > 0" + _FIELDS,
+    ("HDEL", "h f …"): "DELETE" + _FIELDS,
+    ("HSET HMSET", "h f v …"): lambda words: (
+        "INSERT MEMBERS (key, member, value) VALUES " + _pairs(words, 1, "({0:text}, {A:text}, {B:text})")
+    ),
+}
+"""The same for a hash that has become a collection. These are rare, so a hint only shows them if it knows the key."""
+_OF_PATTERNS: Final[dict[tuple[str, str], _Template]] = {
+    ("GET MGET HGETALL", "k*"): "SELECT * FROM {ns} WHERE {0:glob}",
+    ("EXISTS", "k*"): "SELECT count(*) FROM {ns} WHERE {0:glob}",
+    ("TTL PTTL", "k*"): "SELECT key, key.ttl WHERE {0:glob}",
+    ("TYPE", "k*"): "SELECT key, key.type WHERE {0:glob}",
+    ("STRLEN", "k*"): f"SELECT key, {_LENGTH} WHERE {{0:glob}}",
+    ("MEMORY_USAGE", "k*"): "SELECT key, key.size WHERE {0:glob}",
+    ("EXPIRE", "k* 60"): "UPDATE {ns} SET key.ttl = {1:s} WHERE {0:glob}",
+    ("PERSIST", "k*"): "UPDATE {ns} SET key.ttl = NULL WHERE {0:glob}",
+}
+"""The statements for a key with a ``*``. Redis doesn't expand it either, but a pattern is almost always meant."""
+_NEEDS_TYPE: Final = {
+    "LIST": r"B?[LR]POP|[LR]PUSH|L(?:LEN|RANGE|INDEX|SET|TRIM|REM|POS)",
+    "SET": r"S(?:ADD|REM|CARD|MEMBERS|ISMEMBER|RANDMEMBER|POP|UNION|INTER)",
+    "ZSET": r"Z\w+",
+    "HASH": r"H\w+",
+    "STREAM": r"X\w+",
+    "TEXT": r"STRLEN|GETRANGE|SUBSTR|APPEND|(?:IN|DE)CR\w*|MEMORY_USAGE",
+}
+"""The commands whose statement depends on the type of their key, by the type that they are for."""
 AT_OTHER_END: Final = {
     "LPUSH": "PUSH appends to the end of the list",
     "BRPOP": "POP removes from the start of the list",
@@ -447,7 +572,28 @@ _SQL: Final = re.compile(
     r"(?:ROLE|SESSION|LOCAL|TRANSACTION|CONSTRAINTS|SCHEMA|NAMES|TIME)\s"
     r"|RENAME\s+(?:KEY|TABLE)\s|.*\s(?:FROM|WHERE|LIKE|TO|=|--\S*)(?:\s[^'\"]*)?$|\S+\s+(?:\S+\s+)?(?:FROM|WHERE|LIKE)\s)"
 )
-_OTHERS: Final = re.compile(r"(?:JSON|FT)\.\w+|B[LR]POP|X(?:ADD|READ|RANGE)|P?SUBSCRIBE|PUBLISH|EVAL|Z(?:REV)?RANK")
+_OTHERS: Final = re.compile(r"(?:JSON|FT)\.\w+|B[LR]POP|X(?:ADD|READ|RANGE)|P?SUBSCRIBE|PUBLISH|EVAL")
+
+
+_OTHER_SPELLINGS: Final = {
+    r"--scan +--pattern[ =]": "KEYS ",
+    r"--scan$": "KEYS *",
+    r"--(?:big|mem)keys$": "BIGKEYS",
+    r"MEMORY +USAGE ": "MEMORY_USAGE ",
+    r"OBJECT +ENCODING ": "TYPE ",
+    r"HSCAN (\S+) 0(?: COUNT \d+)?$": r"HGETALL \1",
+    r"SSCAN (\S+) 0(?: COUNT \d+)?$": r"SMEMBERS \1",
+    r"ZSCAN (\S+) 0(?: COUNT \d+)?$": r"ZRANGE \1 0 -1",
+}
+"""The beginnings of commands that are translated in the same way as another one."""
+_DELETE_KEYS: Final = re.compile(r"(?i)(.+?) *\| *xargs +(?:-r +|-[nL] *\d+ +)*(?:redis-cli +)?(?:DEL|UNLINK)")
+
+
+def database(name: str) -> str:
+    """Return the namespace for the number or name of a Redis database, as the Redis port maps them."""
+    if name.isdigit():
+        name = f"db{int(name)}" if int(name) else "main"
+    return namespace_word(ast.Name(name))
 
 
 def _without(words: _Words) -> str:
@@ -457,7 +603,17 @@ def _without(words: _Words) -> str:
     return array
 
 
-def translate(text: str, namespace: str) -> Advice | None:
+def translate(text: str, namespace: str, type_of: TypeOf | None = None) -> Advice | None:
+    if deleted := _DELETE_KEYS.fullmatch(text.strip()):
+        name, *words = words_in(deleted[1]) or [""]
+        is_listing = name == "KEYS" and len(words) == 1
+        return Advice(_filled("DELETE FROM {ns} WHERE {0:glob}", words, namespace)) if is_listing else None
+    name, *words = words_in(text) or [""]
+    if advice := _for_patterns(name, words, namespace):
+        return advice
+    needed = next((kind for kind, names in _NEEDS_TYPE.items() if re.fullmatch(names, name)), None)
+    if type_of is not None and needed and words and _is_known(name):
+        return _for_type(text, namespace, needed, type_of(words[0]))
     found = for_collection(text, namespace)
     try:
         plain = for_value(text, namespace)
@@ -471,23 +627,85 @@ def translate(text: str, namespace: str) -> Advice | None:
     return Advice(plain.statement, f"for a collection, use {bounded(found.statement)}{remark}; for a JSON value,")
 
 
+def _is_known(name: str) -> bool:
+    return any(name in names.split() for names, _ in (*COMMANDS, *OF_COLLECTIONS))
+
+
+def _for_patterns(name: str, words: _Words, namespace: str) -> Advice | None:
+    if name in ("DEL", "UNLINK") and any("*" in word for word in words):
+        tests = [matches_glob(word) if "*" in word else has_key(word) for word in words]
+        return preview_of_delete(namespace, " OR ".join(tests))
+    statement = _lookup(_OF_PATTERNS, name, words, namespace) if words and "*" in words[0] else None
+    return for_pattern(statement) if statement else None
+
+
+def _for_type(text: str, namespace: str, needed: str, actual: str | None) -> Advice | None:
+    """Translate a command for the type ``needed``, if its key has the type ``actual``.
+
+    A statement for another type would return no rows, or read a collection's summary, where Redis reports an error.
+    """
+    name, *words = words_in(text)
+    if actual not in _COLLECTIONS and (needed == "TEXT" or actual == "JSON" or (needed, actual) == ("HASH", None)):
+        if actual == "BYTES" and name in ("GETRANGE", "SUBSTR"):
+            raise Untranslatable(f"{name} of bytes")
+        return for_value(text, namespace)
+    if name == "MEMORY_USAGE":
+        return Advice(_filled("SELECT sum(key.size) AS size" + _MEMBERS, words, namespace))
+    if actual not in (None, needed):
+        wrong = Untranslatable()
+        wrong.hint = f"{name} needs {_COLLECTIONS.get(needed, 'a string')}, but the type of this key is {actual}"
+        raise wrong
+    if name == "LPUSH" and len(words) > 1:
+        return _lpush(words, namespace, is_new=actual is None)
+    if name == "BRPOP" and len(words) == 2 and (statement := _lookup(OF_COLLECTIONS, "RPOP", words[:1], namespace)):
+        return Advice(
+            statement, "only POP can wait, but it takes the first item; to take the last one without waiting,"
+        )
+    if statement := _lookup(_OF_LARGE_HASHES, name, words, namespace):
+        return Advice(statement)
+    if advice := for_collection(text, namespace):
+        return advice
+    raise Untranslatable(f"this form of {name}", f"the members of collections are rows of MEMBERS OF {namespace}")
+
+
+def _lpush(words: _Words, namespace: str, *, is_new: bool) -> Advice:
+    if is_new:
+        return Advice(_filled("PUSH {0:key} {reversed:value}", words, namespace))
+    new = "".join([f" UNION ALL SELECT 0, {-at}, {{{at}:value}}" for at in range(1, len(words))])
+    template = (
+        "INSERT OR REPLACE MEMBERS (key, value, key.expires_at) "
+        f"SELECT {{0:text}}, item, (SELECT key.expires_at FROM {{ns}}{_ONE}) "
+        f"FROM (SELECT 1 AS part, member AS place, value AS item{_MEMBERS}{new}) AS items ORDER BY part, place"
+    )
+    remark = "PUSH appends to the end of a list; to rewrite the list with the new items at its start,"
+    return Advice(_filled(template, words, namespace), remark)
+
+
 def words_in(text: str) -> list[str]:
     """Return the name of a command and its arguments, or nothing if the text is rather SQL."""
-    text = text.strip().removeprefix("redis-cli ")
+    text = re.sub(r"^redis-cli(?: +(?:--raw|--no-raw|-n 0))* +", "", text.strip())
+    for other, usual in _OTHER_SPELLINGS.items():
+        text = re.sub(f"(?i)^{other}", usual, text)
+    if re.match(r"(?i)(?:KEYS|SCAN) ", text):
+        text = quote_root_pattern(text)
     if not text or _SQL.match(re.sub(QUOTED, "''", text)):
         return []
-    name, *words = command_words(text)
+    name, *words = command_words(text, allows_bytes=True)
     return [name.upper(), *words]
 
 
 def for_collection(text: str, namespace: str) -> Advice | None:
     name, *words = words_in(text) or [""]
-    for (names, example), template in OF_COLLECTIONS.items():
+    statement = _lookup(OF_COLLECTIONS, name, words, namespace)
+    return Advice(statement, f"{AT_OTHER_END[name]};" if name in AT_OTHER_END else "") if statement else None
+
+
+def _lookup(table: dict[tuple[str, str], _Template], name: str, words: _Words, namespace: str) -> str | None:
+    """Return the statement that a table has for a command, or None."""
+    for (names, example), template in table.items():
         if name in names.split() and _fits(words, example):
             with suppress(Untranslatable):
-                return Advice(
-                    _filled(template, words, namespace), f"{AT_OTHER_END[name]};" if name in AT_OTHER_END else ""
-                )
+                return _filled(template, words, namespace)
     return None
 
 
@@ -498,12 +716,15 @@ def _fits(words: _Words, example: str) -> bool:
 
 def for_value(text: str, namespace: str) -> Advice | None:
     name, *words = words_in(text) or [""]
-    if name == "GET":  # it is KVQL's too, and ``short_forms`` corrects it
-        return Advice(text.strip().removeprefix("redis-cli ")) if len(words) == 1 else None
+    if name == "GET" and (len(words) != 1 or (re.search(r"[.\[]", words[0]) and not re.search(r'^redis-cli|"', text))):
+        return None  # it is KVQL's too, and ``short_forms`` corrects it
     if name == "FLUSHALL" and not words:
         return Advice(f"DELETE FROM {namespace}", "namespaces must be emptied one at a time; to empty the current one,")
-    if name == "EXPIRE" and len(words) == 3 and words[2].upper() in ("NX", "XX", "GT", "LT"):
-        raise Untranslatable(f"the option {words[2]}", "use UPDATE … SET key.ttl with a condition on key.ttl")
+    if name in ("SAVE", "BGSAVE") and not words:
+        return dump("dump")
+    if name == "BIGKEYS" and not words:
+        statement = f"SELECT key, key.type, key.size FROM {namespace} ORDER BY key.size DESC LIMIT 10"
+        return Advice(statement, "key.size leaves out the members of collections; for the largest other values,")
     if name.startswith("JSON.") and len(words) == 1:
         words.append("$")
     forms = {example: template for (names, example), template in COMMANDS.items() if name in names.split()}

@@ -7,8 +7,20 @@ from typing import Final
 
 from kvql import ast, errors
 from kvql.errors import Error, Reason
-from kvql.hints.reading import QUOTED, command_words, duration, json_path, literal
-from kvql.hints.writing import Advice, Untranslatable, at_path, has_key, json_text, key_word, matches_glob, update
+from kvql.hints.etcdctl import delete_tree
+from kvql.hints.reading import QUOTED, Binary, command_words, duration, json_path, literal, quote_root_pattern
+from kvql.hints.writing import (
+    Advice,
+    Untranslatable,
+    at_path,
+    for_pattern,
+    has_key,
+    json_text,
+    key_word,
+    matches_glob,
+    preview_of_delete,
+    update,
+)
 from kvql.node import changed
 from kvql.parser import parse
 from kvql.printer import unparse
@@ -20,7 +32,12 @@ _KEY: Final = rf"""(?P<key>{QUOTED}|[^\s,;='"(]+)"""
 _PHRASES: Final = {
     r"(?:show|list) (?:collections|dbs|databases|buckets|keyspaces)": "SHOW NAMESPACES",
     r"list (?:tables|namespaces)|\.tables": "SHOW NAMESPACES",
-    r"list(?: keys)?|ls|keys|scan": "SHOW KEYS",
+    r"list(?: keys)?|ls|keys|scan|tree": "SHOW KEYS",
+    r"info (?:server|memory|stats|clients|persistence|all|everything)|memory stats": "SHOW STATUS",
+    r"config get \*": "SHOW SETTINGS",
+    r"client list": "SHOW SESSIONS",
+    r"acl (?:list|users)": "SHOW USERS",
+    r"(?:acl )?whoami": "SELECT current_user",
     r"(?:show|list) all|getall": "SHOW DATA",
     r"history": "SHOW HISTORY",
     r"\.schema": "DESCRIBE {}",
@@ -29,6 +46,15 @@ _WRITE: Final = re.compile(
     rf"""(?is)(?P<verb>PUT|UPSERT|UPDATE|SET) +{_KEY}(?: *= *| +)(?P<value>{QUOTED}|[\[{{].*[\]}}]|[^\s,;='"]+)"""
     r"(?: +(?:(?:WITH|USING) +)?(?P<unit>TTL|EX|PX|EXPIRES?(?: +IN)?)[ =]+'?(?P<ttl>[\w. ]+)'?)?"
 )
+_FILE_COMMAND: Final = re.compile(
+    r"(?i)(?:etcdctl +)?(?P<verb>ls|list|tree|scan|count|(?:show +|list +)?keys|cat|rm|rmdir)(?P<operands> .+)"
+)
+_LIKE_GLOB: Final = re.compile(r"(?i)((?:SHOW +(?:KEYS|DATA)|COUNT)(?: +FROM +\w+)?) +LIKE +([\w:/*-]*/\*[\w:/*-]*)")
+_SET_PHRASE: Final = re.compile(
+    r"(?i)SET +(?!(?:ROLE|SESSION|LOCAL|TRANSACTION|CONSTRAINTS|SCHEMA|NAMES|TIME|PASSWORD)\b)([\w:/-]+) +"
+    r"(?!.*\b(?:TO|WHERE|FROM|[EP]X(?:AT)?|[NX]X|TTL|KEEPTTL|GET|EXPIRES?|IF\w+)\b)(\w[\w.!]*(?:(?:, ?| )\w[\w.!]*)+)"
+)
+"""Matches a SET whose value is several plain words, none of which can be an option or a part of SQL."""
 _SETTING: Final = re.compile(
     r"(?i)SET +(?:kvql\.|(?:\w+_\w+|timezone|datestyle) *="
     r"|(?:ROLE|SESSION|LOCAL|TRANSACTION|CONSTRAINTS|SCHEMA|NAMES|TIME)\b)"
@@ -38,21 +64,58 @@ _KEYWORDS: Final = frozenset(
 )
 
 
-def translate(text: str, namespace: str) -> Advice | None:
-    """Translate a text with a syntax error."""
-    text = text.strip()
+def translate_command(text: str, namespace: str) -> Advice | None:
+    """Translate a fixed phrase, or a command that treats keys as files, such as ``ls config/``."""
     for phrase, statement in _PHRASES.items():
-        if re.fullmatch(phrase, " ".join(text.lower().split())):
+        if re.fullmatch(phrase, " ".join(text.lower().split()).removeprefix("redis-cli ")):
             return Advice(statement.format(namespace))
+    if re.fullmatch(r"(?i)(?:redis-cli +)?CONFIG +GET +\S+", text.strip()):
+        return Advice("SHOW SETTINGS", "KVQL's settings have their own names; to list them,")
+    found = _FILE_COMMAND.fullmatch(text.strip())
+    if found is None:
+        return None
+    verb = found["verb"].upper().split()[-1]
+    # after a statement of KVQL, such as COUNT, /* begins a comment
+    words = command_words(quote_root_pattern(found["operands"]) if verb in ("LS", "LIST") else found["operands"])
+    is_recursive = any(re.fullmatch(r"-[a-zA-Z]*[rR][a-z]*|--recursive", word) for word in words)
+    words = [word for word in words if not re.fullmatch(r"-[rRfpl]+|--recursive|--sort", word)]
+    if any(word.upper() in _KEYWORDS or word.startswith("-") for word in words):
+        return None
+    match verb, words:
+        case "LS" | "TREE", [] | ["/"]:
+            return Advice("SHOW KEYS")
+        case "LIST" | "LS" | "TREE" | "SCAN" | "KEYS" | "COUNT", [pattern] if re.search("[*:/]", pattern):
+            test = matches_glob(pattern if "*" in pattern else f"{pattern}*")
+            return Advice(f"SELECT {'count(*)' if verb == 'COUNT' else 'key'} FROM {namespace} WHERE {test}")
+        case "LS" | "TREE", [name]:
+            return Advice(f"SELECT key FROM {namespace} WHERE key ^= {quote(name)}", "for the keys with this prefix,")
+        case "CAT", [key]:
+            return _for_pattern("GET", key, namespace) if "*" in key else Advice(f"GET {key_word(key)}")
+        case "RM" | "RMDIR", [path] if "*" in path:
+            return _for_pattern("DELETE", path, namespace)
+        case "RM" | "RMDIR", [path] if is_recursive or verb == "RMDIR":
+            remark = "to delete all the keys below it," if verb == "RMDIR" else ""
+            return Advice(delete_tree(namespace, path), remark)
+    return None
+
+
+def translate(text: str, namespace: str) -> Advice | None:
+    """Guess the short form that a text with a syntax error was meant to be."""
+    text = text.strip()
     if (found := _WRITE.fullmatch(text)) and not _SETTING.match(text):
         return _write(found, namespace)
     if found := re.fullmatch(r"(?is)((?:DRY RUN +)?IMPORT) +('.+)", text):
         return Advice(f"{found[1].upper()} FROM {found[2]}")
+    if found := _SET_PHRASE.fullmatch(text):
+        statement = f"UPSERT {key_word(found[1])} {quote(found[2])}"
+        return Advice(statement, "a value with spaces or commas must be in single quotes;")
+    if found := _LIKE_GLOB.fullmatch(text):
+        return Advice(f"{found[1]} {matches_glob(found[2]).removeprefix('key ')}", "LIKE uses % as its wildcard;")
     verb, *words = command_words(text) or [""]
     verb = verb.upper()
-    if any(word.startswith("--") for word in words):
+    if any(re.match("--|-[a-z]", word) for word in words):
         return None
-    if verb == "SHOW" and words and words[0].upper() in ("HISTORY", "KEYS"):
+    if verb == "SHOW" and words and words[0].upper() == "HISTORY":
         verb = words.pop(0).upper()
     if verb == "HISTORY":
         words = [word for word in words if word.upper() not in ("OF", "FOR", "KEY")]
@@ -63,9 +126,10 @@ def translate(text: str, namespace: str) -> Advice | None:
             return None
         case "HISTORY", [key]:
             return _of_key(key, f"SHOW HISTORY OF {namespace} WHERE {has_key(key)}")
-        case "LIST" | "LS" | "SCAN" | "KEYS" | "COUNT", [pattern] if re.search("[*:/]", pattern):
-            test = matches_glob(pattern if "*" in pattern else f"{pattern}*")
-            return Advice(f"SELECT {'count(*)' if verb == 'COUNT' else 'key'} FROM {namespace} WHERE {test}")
+        case "GET" | "HAS" | "DELETE" | "PERSIST", [key] if "*" in key:
+            return _for_pattern(verb, key, namespace)
+        case "EXPIRE", [key, *time] if "*" in key:
+            return _for_pattern(verb, key, namespace, duration(" ".join(time)))
         case "EXPIRE", [key, *time]:
             return Advice(f"EXPIRE {key_word(key)} {duration(' '.join(time))}")
         case "GET", [key, path] if re.search(r"[$.\[]", path) or (":" in key and path.isidentifier()):
@@ -75,10 +139,27 @@ def translate(text: str, namespace: str) -> Advice | None:
             return _at_path(verb, key, "", namespace)
         case "DELETE" | "REMOVE" | "UNSET" | "RM", [key]:
             return Advice(f"DELETE {key_word(key)}")
+        case "GET", [first, end] if text.startswith("get ") and _may_be_range(first, end):
+            remark = f"for these two keys, use GET {key_word(first)}, {key_word(end)}; for the range, as in etcdctl,"
+            return Advice(f"SELECT * FROM {namespace} WHERE key >= {quote(first)} AND key < {quote(end)}", remark)
         case "GET" | "HAS" | "DELETE", [_, *_] if all(re.fullmatch(r"[\w:/-]+", word) for word in words):
             remark = "a key with spaces must be in single quotes; for several keys," if len(words) > 1 else ""
             return Advice(f"{verb} {', '.join(map(key_word, words))}", remark)
     return None
+
+
+def _may_be_range(first: str, end: str) -> bool:
+    return first < end and (first[0] == end[0] or len(first) == len(end) == 1)
+
+
+def _for_pattern(verb: str, pattern: str, namespace: str, ttl: str = "NULL") -> Advice:
+    """Return the advice for a short form whose key contains ``*``."""
+    test = matches_glob(pattern)
+    if verb == "DELETE":
+        return preview_of_delete(namespace, test)
+    if verb in ("EXPIRE", "PERSIST"):
+        return for_pattern(update(namespace, [f"key.ttl = {ttl}"], [], [test]))
+    return for_pattern(f"SELECT {'key' if verb == 'HAS' else '*'} FROM {namespace} WHERE {test}")
 
 
 def _write(found: re.Match[str], namespace: str) -> Advice | None:
@@ -90,7 +171,8 @@ def _write(found: re.Match[str], namespace: str) -> Advice | None:
     if value[0] in "[{":
         value = json_text(literal(value))
     elif value[0] == '"':
-        value = quote(literal(value))
+        (word,) = command_words(value, allows_bytes=True)
+        value = word if isinstance(word, Binary) else quote(word)
     statement = f"{verb} {key_word(key)} {value}"
     if found["ttl"]:
         ttl = duration(found["ttl"] + ("ms" if found["unit"].upper() == "PX" else ""))
@@ -142,6 +224,8 @@ def correct(error: Error, text: str, namespace: str) -> Advice | None:
     statement = parse(text)[0]
     if isinstance(statement, ast.Update | ast.Select | ast.ShowHistory | ast.Watch):
         return _key_as_namespace(error, statement, namespace)
+    if isinstance(statement, ast.Expire | ast.Persist) and error.sqlstate == errors.NO_SUCH_KEY:
+        return translate(text, namespace) if "*" in text else None
     verb, key, value = _operands(statement)
     if error.sqlstate == errors.INVALID and error.part == pb.PART_KEY:
         advice = _at_path(verb, key, value, namespace)
@@ -149,12 +233,7 @@ def correct(error: Error, text: str, namespace: str) -> Advice | None:
         return advice and advice._replace(remark="; ".join(filter(None, [error.hint, advice.remark])))
     if error.sqlstate != errors.NO_SUCH_KEY or "*" not in key or value:
         return None
-    rows = f"FROM {namespace} WHERE {matches_glob(key)}"
-    if verb == "DELETE":
-        return Advice(
-            f"DRY RUN DELETE {rows}", "wildcards in keys are not expanded; to see what the pattern would delete,"
-        )
-    return Advice(f"SELECT * {rows}", "wildcards in keys are not expanded;")
+    return _for_pattern(verb, key, namespace)
 
 
 def _reads_fields(select: ast.Select) -> bool:

@@ -9,9 +9,10 @@ from typing import Final
 
 from kvql import ast, errors
 from kvql.errors import SLIP, Error
-from kvql.hints import etcdctl, jq, mongosh, redis, short_forms, sql, sql_trees
+from kvql.hints import consul, etcdctl, jq, mongosh, redis, short_forms, sql, sql_trees
 from kvql.hints.writing import Advice, Untranslatable, bounded
 from kvql.parser import parse
+from kvql.parser.spelling import Proposal
 from kvql.printer import words
 from kvql.protocol import phrases
 from kvql.result import Notice
@@ -19,23 +20,18 @@ from kvql.support.redaction import redact
 
 _Translator = Callable[[str, str], Advice | None]
 """Takes a text, and the namespace in use as a statement spells it."""
-_OF_SYNTAX: Final[tuple[_Translator, ...]] = (
-    mongosh.translate,
-    etcdctl.translate,
-    jq.translate,
-    redis.translate,
-    sql.translate,
-    short_forms.translate,
-)
+Hint = Advice | str
+"""A statement to suggest, or a sentence that says why there is none."""
 _SELECT_VALUE: Final = re.compile(r"\s*SELECT (?:DISTINCT )?VALUE ([a-z]\w+)\s+(?:FROM|WHERE)\b")
 """Matches PartiQL's keyword. Only its capitals distinguish it from the column ``value`` with an alias."""
 
 
-def hint_for(error: Error, text: str, namespace: str) -> str | None:
+def hint_for(error: Error, text: str, namespace: str) -> Hint | None:
     """Return a better hint than the error has, or None."""
     if _parses(text):
         translators: list[_Translator] = [
             etcdctl.translate,
+            consul.translate,
             partial(short_forms.correct, error),
             partial(sql_trees.correct, error),
         ]
@@ -43,28 +39,58 @@ def hint_for(error: Error, text: str, namespace: str) -> str | None:
         if error.sqlstate == errors.INVALID and "`" in (error.facts.get("subject") or ""):
             translators.append(sql.translate)
         return _first_hint(translators, text, namespace)
-    if hint := _first_hint(_OF_SYNTAX, text, namespace):
-        return hint
-    return phrases.with_namespace(error.hint, text, namespace)
+    return (
+        of_command(text, namespace)
+        or _first_hint([sql.translate, short_forms.translate], text, namespace)
+        or _with_namespace(error, text, namespace)
+    )
+
+
+def _with_namespace(error: Error, text: str, namespace: str) -> str | None:
+    hint = phrases.with_namespace(error.hint, text, namespace)
+    statement = phrases.with_namespace(error.facts.get("suggestion"), text, namespace)
+    return Proposal.of(hint, statement) if hint and statement else hint
+
+
+def of_command(text: str, namespace: str, type_of: redis.TypeOf | None = None) -> Hint | None:
+    """Translate a command of another tool. Unlike a corrected statement, advice without a remark is exact.
+
+    ``type_of`` looks up a key, so that a command such as LRANGE gets the one statement that fits it.
+    """
+    translators: list[_Translator] = [
+        mongosh.translate,
+        etcdctl.translate,
+        consul.translate,
+        jq.translate,
+        partial(redis.translate, type_of=type_of),
+        short_forms.translate_command,
+    ]
+    return _first_hint(translators, text, namespace)
 
 
 def advised(text: str, namespace: str, notices: Sequence[Notice]) -> list[Notice]:
     """Return the notices of a statement that has run, but means something else in another system."""
     if option := etcdctl.ignored_option(text):
         hint = _first_hint([etcdctl.translate], text, namespace)
-        return [*notices, Notice(f"{option} had no effect, because -- begins a comment", hint, SLIP)]
+        return [*notices, _slip(f"{option} had no effect, because -- begins a comment", hint)]
     if found := _SELECT_VALUE.match(text):
         message = f"VALUE selects the whole value, and {found[1]} is only its alias; add AS if that is what you meant"
-        return [*notices, Notice(message, _first_hint([sql.translate], text, namespace), SLIP)]
+        return [*notices, _slip(message, _first_hint([sql.translate], text, namespace))]
     return [
-        one._replace(hint=_first_hint([sql.translate], text, namespace) or one.hint)
+        one._replace(hint=str(_first_hint([sql.translate], text, namespace) or "") or one.hint)
         if one.subject and sql.MISREAD.search(one.subject)
         else one
         for one in notices
     ]
 
 
-def _first_hint(translators: Sequence[_Translator], text: str, namespace: str) -> str | None:
+def _slip(message: str, hint: Hint | None) -> Notice:
+    if isinstance(hint, Advice):
+        return Notice(message, str(hint), SLIP).about(suggestion=hint.statement)
+    return Notice(message, hint, SLIP)
+
+
+def _first_hint(translators: Sequence[_Translator], text: str, namespace: str) -> Hint | None:
     if redact(text) != text:  # hints are logged, so they repeat no password
         return None
     text = text.rstrip().removesuffix(";").rstrip()
@@ -72,7 +98,7 @@ def _first_hint(translators: Sequence[_Translator], text: str, namespace: str) -
         try:
             advice = translate(text, words.namespace(ast.Name(namespace or "main")))
             if advice is not None and _parses(bounded(advice.statement)):
-                return str(advice)
+                return advice
         except Untranslatable as e:
             if e.hint:
                 return e.hint

@@ -17,6 +17,8 @@ from kvql.values import quote
 Path = Sequence[str | int | EllipsisType]
 """Names of members and positions of items. ``...`` stands for all items."""
 IS_DOCUMENT: Final = "jsonb_typeof(value) = 'object'"
+SEPARATORS: Final = (":", "/")
+"""A word that ends with one of these is taken for a prefix."""
 NEW_KEY: Final = "gen_random_uuid()::text"
 _STATEMENT_MAX: Final = 4000
 _NOT_FIELDS: Final = re.compile(r"(?i)key|value|old|new|excluded|default|array|from|user|\w+_user|current_\w+|local\w+")
@@ -27,7 +29,7 @@ class Advice(NamedTuple):
 
     statement: str
     remark: str = ""
-    """The words before "write", with their punctuation."""
+    """The words before "write", with their punctuation. A guess or an approximation must have a remark."""
 
     def __str__(self) -> str:
         return f"{self.remark} write {self.statement}".lstrip()
@@ -41,6 +43,17 @@ class Untranslatable(Exception):
         self.hint = ""
         if part and part.isprintable():
             self.hint = "; ".join(filter(None, [f"{part} has no exact equivalent in KVQL", instead]))
+
+
+def for_pattern(statement: str) -> Advice:
+    """Return the advice for a key that contains ``*``, and so was probably meant as a pattern."""
+    return Advice(statement, "wildcards in keys are not expanded;")
+
+
+def preview_of_delete(namespace: str, condition: str) -> Advice:
+    """Return the advice for deleting a pattern. It is a preview, because the command itself would delete less."""
+    remark = "wildcards in keys are not expanded; to see what the pattern would delete,"
+    return Advice(f"DRY RUN DELETE FROM {namespace} WHERE {condition}", remark)
 
 
 def bounded(text: str) -> str:

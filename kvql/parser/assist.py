@@ -9,6 +9,7 @@ from typing import Final, NamedTuple
 from kvql.parser.hints import misread
 from kvql.parser.loop import Check
 from kvql.parser.scripts import _blank, _start, extent, preamble_end, unended_start
+from kvql.parser.spelling import close
 from kvql.parser.tables import KEYWORDS, NAMES, ROWS, RULES, SYMBOLS
 from kvql.parser.trace import Seen, Trace, possible, skip, trace
 
@@ -260,10 +261,27 @@ def is_complete(text: str) -> bool:
     if seen.complete:
         return True
     # a mistake is reported at once, but the lines of an open text or comment must never run as statements
-    return seen.at < len(text) and extent(text, start).open_at < 0
+    open_at = extent(text, start).open_at
+    return seen.at < len(text) and (open_at < 0 or _is_wildcard(text, seen, open_at))
+
+
+def _is_wildcard(text: str, seen: Trace, open_at: int) -> bool:
+    """Return whether an unclosed ``/*`` ends a pattern such as ``config/*``, rather than beginning a comment."""
+    if not text.startswith("/*", open_at) or open_at <= seen.at:
+        return False
+    before = text[seen.at : open_at]
+    if not seen.tokens and not close(before.split()[0].upper(), possible(seen.stack).keywords):
+        before = before.partition(" ")[2]  # the first word is a command of another tool, such as KEYS
+    return re.fullmatch(r"[^\s;,'\"()]+", before) is not None
 
 
 def open_quote(text: str) -> str:
     """Return the quotation mark that is not closed at the end of ``text``. It is empty if all are closed."""
     open_at = _last(text, 0)[1]
     return text[open_at] if open_at >= 0 and text[open_at] in "'\"" else ""
+
+
+def is_in_comment(text: str) -> bool:
+    """Return whether ``text`` ends inside a ``/*`` comment."""
+    open_at = _last(text, 0)[1]
+    return open_at >= 0 and text.startswith("/*", open_at)

@@ -7,6 +7,7 @@ from itertools import pairwise
 from typing import TYPE_CHECKING, Final
 
 from kvql.language.names import OTHER_JOINS
+from kvql.parser.spelling import Proposal
 
 if TYPE_CHECKING:
     from kvql.parser.hints import Mistake
@@ -150,10 +151,10 @@ def _earlier_state(m: Mistake) -> str:
     words = [m.text[token.start : token.end] for token in m.seen.tokens[1:]]
     if first in ("COUNT", "SHOW"):
         namespace = next((name for word, name in pairwise(words) if word.upper() == "FROM"), "ns")
-        return f"use SELECT {'count(*)' if first == 'COUNT' else '*'} FROM {namespace} {as_of}"
+        return Proposal.use(f"SELECT {'count(*)' if first == 'COUNT' else '*'} FROM {namespace} {as_of}")
     keys = [word if word[0] in "':?" else f"'{word}'" for word in words if word != ","]
     where = f"key = {keys[0]}" if len(keys) == 1 else f"key IN ({', '.join(keys)})"
-    return f"use SELECT * FROM ns {as_of} WHERE {where}"
+    return Proposal.use(f"SELECT * FROM ns {as_of} WHERE {where}")
 
 
 def unread_select(m: Mistake) -> bool:

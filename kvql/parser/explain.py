@@ -16,6 +16,7 @@ from kvql.parser.hints import Mistake
 from kvql.parser.loop import Check
 from kvql.parser.matching import known
 from kvql.parser.open_quotes import runaway_quote
+from kvql.parser.spelling import Proposal
 from kvql.parser.tables import END, ROWS, START_STATE, scans_words
 from kvql.parser.trace import possible, trace
 from kvql.span import Span
@@ -35,7 +36,7 @@ def explain(text: str, start: int, check: Check | None = None, postgres: bool = 
     if at >= len(text) or (text[at] == ";" and seen.term in (None, END)):
         mistake = Mistake(text, at, at, seen, possible(seen.stack), START_STATE + postgres)
         message = "syntax error at end of input" if at >= len(text) else 'syntax error at or near ";"'
-        return errors.error(errors.SYNTAX, message, hint=hints.at_end(mistake), span=_end_span(text, at))
+        return _with_hint(errors.error(errors.SYNTAX, message, span=_end_span(text, at)), hints.at_end(mistake))
     unclosed = _unclosed(text, at)
     if unclosed is not None:
         return unclosed
@@ -56,7 +57,12 @@ def explain(text: str, start: int, check: Check | None = None, postgres: bool = 
     shown = mask(text[start : min(end, at + 41)])[at - start :] if at - start < _USER_CHARACTERS else text[at:end]
     shown = shown if end - at <= 40 else shown[:37] + "..."
     shown = "".join(c if c.isprintable() else f"\\u{ord(c):04x}" for c in shown)
-    return errors.error(errors.SYNTAX, f'syntax error at or near "{shown}"', hint=hints.near(mistake), span=span)
+    return _with_hint(errors.error(errors.SYNTAX, f'syntax error at or near "{shown}"', span=span), hints.near(mistake))
+
+
+def _with_hint(error: Error, hint: str | None) -> Error:
+    error.hint = hint and str(hint)
+    return error.about(suggestion=hint.statement) if isinstance(hint, Proposal) else error
 
 
 def with_repair(error: Error, text: str, start: int, postgres: bool) -> Error:
@@ -64,7 +70,7 @@ def with_repair(error: Error, text: str, start: int, postgres: bool) -> Error:
     if error.facts.get("is_misread") and error.span is not None:
         seen = trace(text[: error.span.start], start, None, postgres)
         mistake = Mistake(text, error.span.start, error.span.end, seen, possible(seen.stack), START_STATE + postgres)
-        error.hint = hints.one_token(mistake) or error.hint
+        _with_hint(error, hints.one_token(mistake) or error.hint)
     return error
 
 

@@ -15,7 +15,7 @@ from kvql import ast
 from kvql.language.names import in_quotes
 from kvql.parser import clause_hints as clauses
 from kvql.parser.checks import no_subquery
-from kvql.parser.spelling import close
+from kvql.parser.spelling import Proposal, close
 from kvql.parser.tables import KEYWORDS, NAMES, START_STATE, TERMINALS
 from kvql.parser.trace import Possible, Trace, feed, possible
 
@@ -108,6 +108,8 @@ _TASKS: Final = {
     "DIFF": "use SHOW DIFF FROM a TO b, or \\diff 30m in the shell",
     "UNDO": "undo only works at the interactive prompt; elsewhere, use RESTORE REVISION n",
     "EDIT": "in the shell, use \\edit KEY",
+    "CLEAR": "to clear the screen in the shell, press Ctrl-L",
+    "MKDIR": "prefixes don't have to be created; just write a key such as config/app/port",
     "PATCH": 'use UPDATE k (json_patch(value, {"a": 1}))',
 }
 
@@ -418,12 +420,11 @@ def one_token(m: Mistake) -> str | None:
     found = repair.find(m, _spelling(m) if guess else None)
     if found is None:
         return None
-    if found.is_spelling:
-        return guess
+    hint = guess if guess and found.is_spelling else found.hint
     kind, word = m.last()
     if kind == "BAREWORD" and word.isalpha() and found.inserted == ",":
-        return f"{found.hint}; or put a key or value with spaces in single quotes"
-    return found.hint
+        hint += "; or put a key or value with spaces in single quotes"
+    return Proposal.of(hint, found.statement)
 
 
 def _spelling(m: Mistake) -> str | None:

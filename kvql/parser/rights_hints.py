@@ -11,6 +11,7 @@ from collections.abc import Callable
 from typing import Final
 
 from kvql.language.names import sql_name
+from kvql.parser.spelling import Proposal
 
 _LENGTH_MAX: Final = 200
 """Only this many characters at the start of a statement are searched for a mistake.
@@ -81,7 +82,7 @@ def _grant(m: re.Match[str]) -> str | None:
     remarks = _excess(verb, set(names))
     if not _END.match(m.string, m.end()):
         remarks.append("nothing is allowed after the user name")
-    return "; ".join([*remarks, f"{write} {statement}"])
+    return Proposal.of("; ".join([*remarks, f"{write} {statement}"]), statement)
 
 
 def _excess(verb: str, asked: set[str]) -> list[str]:
@@ -131,7 +132,7 @@ _MISTAKES: Final[tuple[tuple[re.Pattern[str], Callable[[re.Match[str]], str | No
         (r"(?P<verb>GRANT|REVOKE)\s+(?P<right>READ|WRITE|ADMIN)\s+(?P<to>TO|FROM)\s+(?P<who>NAME_)", _grant_nowhere),
         (
             r"(?P<verb>GRANT|REVOKE)\s+ROLE\s+(?P<role>NAME_)\s+(?P<to>TO|FROM)\s+(?P<who>NAME_)",
-            lambda m: f"use {m['verb'].upper()} {_named(m['role'])} {m['to'].upper()} {_named(m['who'])}",
+            lambda m: Proposal.use(f"{m['verb'].upper()} {_named(m['role'])} {m['to'].upper()} {_named(m['who'])}"),
         ),
         (
             r"CREATE\s+USER\s+(?P<who>NAME_)\s+PASSWORD\s+'[^']*'\s+(?:WITH\s+)?(?:ADMIN|SUPERUSER)",
@@ -144,7 +145,7 @@ _MISTAKES: Final[tuple[tuple[re.Pattern[str], Callable[[re.Match[str]], str | No
         ),
         (
             r"DROP\s+(?P<kind>USER|ROLE)\s+(?:IF\s+EXISTS\s+)?(?P<who>NAME_)",
-            lambda m: f"use DROP {m['kind'].upper()} {_named(m['who'])}",
+            lambda m: Proposal.use(f"DROP {m['kind'].upper()} {_named(m['who'])}"),
         ),
         (
             r"SHOW\s+GRANTS\s+(?:ON|FOR\s+NAMESPACE)(?!\w)",
@@ -152,12 +153,12 @@ _MISTAKES: Final[tuple[tuple[re.Pattern[str], Callable[[re.Match[str]], str | No
         ),
         (
             r"SHOW\s+GRANTS\s+(?:(?:TO|OF|FROM|FOR)\s+)?(?:(?:USER|ROLE)\s+)?(?P<who>NAME_)",
-            lambda m: f"use SHOW GRANTS FOR {_named(m['who'])}",
+            lambda m: Proposal.use(f"SHOW GRANTS FOR {_named(m['who'])}"),
         ),
         (
             r"ALTER\s+(?P<kind>NAMESPACE|TABLE)\s+(?P<namespace>TABLE_)\s+"
             r"(?:SET\s+)?OWNER\s+(?:(?:TO|=)\s+)?(?P<who>NAME_)",
-            lambda m: f"use ALTER {m['kind'].upper()} {m['namespace']} OWNER TO {_named(m['who'])}",
+            lambda m: Proposal.use(f"ALTER {m['kind'].upper()} {m['namespace']} OWNER TO {_named(m['who'])}"),
         ),
         (
             r"CHECK\s+ACCESS\s+(?!AS\s)(?:FOR\s+)?(?P<who>NAME_)\s+(?P<verb>GET|HAS|SHOW|COUNT|SELECT|PUT|UPSERT|UPDATE|"

@@ -35,3 +35,19 @@ def distance(a: str, b: str) -> int:
             row.append(cost)
         before_last, last = last, row
     return last[-1]
+
+
+class Proposal(str):
+    """The text of a hint that also carries the whole corrected statement."""
+
+    statement: str
+
+    @classmethod
+    def of(cls, hint: str, statement: str) -> Proposal:
+        proposal = cls(hint)
+        proposal.statement = statement
+        return proposal
+
+    @classmethod
+    def use(cls, statement: str) -> Proposal:
+        return cls.of(f"use {statement}", statement)

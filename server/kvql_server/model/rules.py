@@ -160,7 +160,9 @@ def key_error(key: str, item: int, rule: KeyRule) -> Error | None:
     found = _forbidden(key, rule.text, rule.new)
     if found is not None:
         message = f"invalid key {shorten(key)}: {_forbidden_in_key(found[0], rule)}"
-        return _invalid(message, None if rule.text else _key_hint(key, rule), item, pb.PART_KEY)
+        error = _invalid(message, None if rule.text else _key_hint(key, rule), item, pb.PART_KEY)
+        has_remedy = not rule.text and rule.remedy and keys_are_valid((key,), text=True)
+        return error.about(suggestion=rule.remedy) if has_remedy else error
     size = len(key.encode())
     if size > KEY_BYTES_MAX:
         return _invalid(

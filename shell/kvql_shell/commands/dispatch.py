@@ -33,6 +33,7 @@ from kvql_shell.display.results import Results
 from kvql_shell.exits import Misuse
 from kvql_shell.render import PEOPLE, Format, screen
 from kvql_shell.scripts import script, sources
+from kvql_shell.scripts.habits import Habits, is_command, split_command
 from kvql_shell.session import Session
 
 if TYPE_CHECKING:
@@ -80,6 +81,7 @@ class Shell:
         """The texts that the user has pasted since the last entry."""
         self.undo: str | None = None
         """The statement that undoes the last change. The prompt suggests it."""
+        self.habits = Habits()
         self.waiting: Waiting | None = None
         """Shows that a long statement is still running. After that, the user also sees its time."""
         self._log = SessionLog(session.client.namespace, self.parameters)
@@ -159,12 +161,20 @@ class Shell:
         """Return whether the Enter key runs ``text``: it ends with a command, or with a complete statement that need
         not wait for its ``;``."""
         statements = entries.last_statements(text)
-        return not statements or (parser.is_complete(statements) and not self.endings.reason_to_wait(statements))
+        if statements and not parser.is_complete(statements):
+            return is_command(statements)
+        return not statements or not self.endings.reason_to_wait(statements)
+
+    def offer(self) -> str:
+        """Return the statement that the last entry's hint has proposed, so that Enter runs it. It may be empty."""
+        text = self.habits.offer
+        return text if self.is_ready(text) else f"{text};"
 
     def run(self, text: str) -> None:
         """Run what the user has entered: statements and commands of the shell, up to the first error."""
         pasted, self.pasted = self.pasted, ""
         self._has_failed = False
+        self.habits.begin_entry()
         for part in entries.parts(text):
             if self._has_failed:
                 self.output.info("the rest of the input was not run")
@@ -226,6 +236,7 @@ class Shell:
             undo=self.undo,
             folders=self.folders,
         )
+        runner.habits = self.habits
         if isinstance(runner, LoggingRunner):
             runner.log = self._log
             runner.undo_list = self._undo_list
@@ -293,7 +304,7 @@ class Shell:
             self.execute(statements, output)
 
     def _repeat(self, interval: str) -> None:
-        repeat(self, programs.split(self._entry)[0], interval)
+        repeat(self, (split_command(self._entry) or programs.split(self._entry))[0], interval)
 
     def _edit(self, _: str) -> None:
         if self.edit is None:

@@ -8,6 +8,7 @@ from typing import Any, Final
 from kvql import ast, errors, parser
 from kvql.client import Client
 from kvql.node import changed
+from kvql.parser.assist import is_in_comment
 from kvql_shell.render.screen import safe
 from kvql_shell.scripts import questions
 from kvql_shell.session import Session
@@ -35,8 +36,10 @@ class Endings:
 
     def reason_to_wait(self, text: str) -> str:
         """Return what the user must type to end the last statement of ``text``. It is empty if Enter runs it."""
+        if "/*" in text and is_in_comment(text) and not parser.is_complete(text):
+            return "waiting for */ to close the comment"
         reason = self._reason(text)
-        return reason if reason and parser.is_complete(text) else ""  # in an open comment, a `;` would end nothing
+        return reason if reason and parser.is_complete(text) else ""  # in an open string, a `;` would end nothing
 
     def _reason(self, text: str) -> str:
         if questions.lacks_end(text):

@@ -11,6 +11,7 @@ from typing import Final, NamedTuple
 
 from kvql import parser
 from kvql_shell.commands import programs
+from kvql_shell.scripts.habits import split_command
 from kvql_shell.scripts.questions import is_ended
 
 WATCH: Final = "\\watch"
@@ -59,8 +60,8 @@ def last_statements(entry: str) -> str:
 
 
 def _split(text: str) -> tuple[str, str]:
-    """Do the same as ``programs.split``, but also stop at an ``undo`` that follows a ``;``."""
-    statements, rest = programs.split(text)
+    """Do the same as ``programs.split``, but also for other tools' commands, and stop at an ``undo`` after a ``;``."""
+    statements, rest = split_command(text) or programs.split(text)
     if "undo" in statements.lower():
         code = [token for token in parser.tokens(statements) if token.kind != "comment"]
         for before, token in pairwise(code):

@@ -23,7 +23,8 @@ from kvql_shell.render import PEOPLE, Format
 
 PIPE: Final = "\\|"
 _FORMATS: Final = {"jq": Format.JSONL}
-"""The formats for programs that cannot read a table."""
+"""The programs that need another format than tab-separated rows."""
+_PAGERS: Final = frozenset({"less", "more", "most", "pg", "pager", "pspg", "bat", "batcat", "ov", "moar"})
 _BEHIND_NAME: Final = re.compile(r"(SELECT\s.*\w)(\\(?:G|gx)\s*;?\s*)", re.IGNORECASE | re.DOTALL)
 """A query with a command directly behind a name, as in ``SELECT * FROM orders\\G``. No name contains a backslash."""
 
@@ -44,8 +45,17 @@ def split(entry: str) -> tuple[str, str]:
 
 @contextmanager
 def started(command: str, output: Output) -> Iterator[Output]:
-    """Start a program with the system's shell, and yield an ``Output`` that writes to it. Then wait for its end."""
-    form = _FORMATS.get(command.split()[0], output.form) if output.form in PEOPLE else output.form
+    """Start a program with the system's shell, and yield an ``Output`` that writes to it. Then wait for its end.
+
+    The program gets data without a header, unless it is a pager or the user has chosen a format for programs.
+    """
+    program = _name(command)
+    # PAGER=cat is a common way to turn paging off
+    is_pager = program in _PAGERS | ({_name(output.pager or ""), _name(os.environ.get("PAGER", ""))} - {"cat"})
+    output = replace(output, style=replace(output.style, color=False))
+    if output.form in PEOPLE and not is_pager:
+        form = _FORMATS.get(program, Format.TSV)
+        output = replace(output, form=form, style=replace(output.style, header=False), is_pipe=True)
     output.out.flush()
     process = subprocess.Popen(command, shell=True, stdin=subprocess.PIPE)
     assert process.stdin is not None
@@ -53,14 +63,17 @@ def started(command: str, output: Output) -> Iterator[Output]:
     try:
         # a program such as ``head`` may end before it has read everything; this is no error
         with suppress(BrokenPipeError):
-            style = replace(output.style, color=False)
-            yield replace(output, out=stream, form=form, style=style, pager=None, results=None, kept_by=output.results)
+            yield replace(output, out=stream, pager=None, results=None, kept_by=output.results)
         with suppress(BrokenPipeError):
             stream.close()
     finally:
         _wait(process)
         if process.returncode in (-signal.SIGINT, 128 + signal.SIGINT):
             output.out.write("\n")  # the terminal has printed ^C
+
+
+def _name(command: str) -> str:
+    return os.path.basename("".join(command.split()[:1]))
 
 
 def run_editor(path: str) -> int:

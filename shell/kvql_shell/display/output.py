@@ -57,6 +57,8 @@ class Output:
     """Keeps the last result for ``\\last`` if results go from a prompt to a program or a file."""
     terminal: Output | None = None
     """Gets the messages if ``out`` is a file that the command ``\\o`` has opened."""
+    is_pipe: bool = False
+    """Whether the prompt has chosen ``form`` for a program. GET then writes only the values, in the raw format."""
     has_told_formulas: bool = False
     doubt: str | None = None
     """The first notice which meant that an answer may be wrong, since ``--strict`` has last looked."""
@@ -169,7 +171,8 @@ class Output:
                 rows = self.shown(declared, rows, self.form)
                 if self.form is Format.CSV and isinstance(statement, _QUERIES):
                     rows = documents.watch(names, rows)
-                count = write_rows(self.form, names, rows, self.stream(), self.style, foot)
+                form = Format.RAW if self.is_pipe and isinstance(statement, ast.Get) else self.form
+                count = write_rows(form, names, rows, self.stream(), self.style, foot)
                 if self.terminal is not None:
                     self.out.flush()  # a full disk is an error
                     self.tell(f"{counted(count, 'row')} written to the file")

@@ -43,6 +43,7 @@ from kvql_shell.prompt.names import ServerNames
 from kvql_shell.scripts.questions import ANSWERS, QUIET_S
 
 _log: Final = logging.getLogger(__name__)
+_HOW_TO_ACCEPT: Final = "press the right arrow key to accept the suggestion"
 
 
 def loop(shell: Shell) -> int:
@@ -81,16 +82,20 @@ def loop(shell: Shell) -> int:
 def read(prompt: PromptSession[str], shell: Shell, draft: str | None) -> str:
     """Return the next entry. If ``draft`` is a text, open it in the user's editor first."""
 
+    offer = shell.offer()
+
     def begin() -> None:
         here = copy_context()
         loop = asyncio.get_running_loop()
         loop.set_exception_handler(lambda _, details: here.run(_report, prompt, shell.output, details))
         if draft is not None:
             prompt.default_buffer.open_in_editor()
+        elif offer:
+            prompt.default_buffer.suggestion = Suggestion(offer)
 
     prompt.editing_mode = EditingMode.VI if shell.vi else EditingMode.EMACS
     prompt.cursor = ModalCursorShapeConfig() if shell.vi else None
-    prompt.bottom_toolbar = None
+    prompt.bottom_toolbar = [("class:syntax", _HOW_TO_ACCEPT)] if offer else None
     prompt.reserve_space_for_menu = 0
     return prompt.prompt(lambda: _fragments(shell), default=draft or "", pre_run=begin, set_exception_handler=False)
 
@@ -154,13 +159,18 @@ def make_prompt(shell: Shell, names: Names, history: BaseHistory, **streams: Any
 
 
 class Suggestions(AutoSuggestFromHistory):
-    """Suggests the statement that undoes the last change, and otherwise entries of the history."""
+    """Suggests the statement from the last hint, the one that undoes the last change, or an entry of the history."""
 
     def __init__(self, shell: Shell) -> None:
         self._shell = shell
 
     def get_suggestion(self, buffer: Buffer, document: Document) -> Suggestion | None:
-        typed, undo = document.text, self._shell.undo
+        typed = document.text
+        # keys are case-sensitive, so only the first word of the offer may differ in case
+        verb, space, rest = typed.partition(" ")
+        if typed and self._shell.habits.offer.startswith((typed, verb.upper() + space + rest)):
+            return Suggestion(self._shell.offer()[len(typed) :])
+        undo = self._shell.undo
         if undo is not None and typed.strip() and undo.lower().startswith(typed.lower()):
             return Suggestion(undo[len(typed) :])
         return super().get_suggestion(buffer, document)

@@ -35,10 +35,9 @@ if TYPE_CHECKING:
     from kvql_shell.arguments import Arguments
     from kvql_shell.render.rows import Naming
     from kvql_shell.scripts.given_names import GivenNames
+    from kvql_shell.scripts.habits import Habits
 
 ROLLED_BACK: Final = "the open transaction was rolled back"
-_HINTED: Final = (errors.NO_SUCH_KEY, errors.SYNTAX)
-"""The errors whose hints are better at the prompt."""
 _NOT_KEPT: Final = "all changes since BEGIN were rolled back"
 Ask = Callable[[str], bool]
 
@@ -65,6 +64,8 @@ class Runner(runner.Runner):
     """False in a preview, which skips EXPORT and doesn't save the rows that IMPORT rejects."""
     skipped_files: SkippedFiles | None = None
     """Set in a preview or a dry run."""
+    habits: Habits | None = None
+    """Set at the prompt."""
 
     def __init__(
         self,
@@ -164,9 +165,22 @@ class Runner(runner.Runner):
                 self.output.notice(notice)
         return self.output.refusal(statement)
 
+    @property
+    def _typed_habits(self) -> Habits | None:
+        """``habits``, unless the current statement comes from a file."""
+        return self.habits if self.text.name is None else None
+
     def step(self, item: Parsed, rest: Iterator[Parsed]) -> None:
+        habits = self._typed_habits
+        translated = None if habits is None else habits.translation(self.client, item)
+        if translated is not None:
+            self.output.info(translated.text)
         try:
-            super().step(item, rest)
+            super().step(translated or item, rest)
+        except Error as e:
+            if translated is None:
+                raise
+            self.failed(e, item.span.start, translated.text)
         except _Declined:
             more = ", and the remaining statements were not run" if next(rest, None) is not None else ""
             self.output.info(f"nothing was changed{more}")
@@ -202,9 +216,16 @@ class Runner(runner.Runner):
             self.undo = undo.advise(self.client, statement, result, since, self.tell) or self.undo
             if isinstance(statement, ast.Get) and any(one.sqlstate == errors.SUMMARY for one in result.notices):
                 self._show_members(statement)
+            if self.habits is not None:
+                advice = self.habits.advice(self.client, statement, source)
+                for notice in advice:
+                    self.output.notice(notice)
+                self.habits.note_notices([*result.notices, *advice])
         return result
 
     def _show_members(self, statement: ast.Get) -> None:
+        if self.output.is_pipe:  # a program would take the first members for all of them
+            return
         from kvql.printer import unparse
         from kvql_shell.scripts import members
 
@@ -318,6 +339,9 @@ class Runner(runner.Runner):
     def answer(self, statement: ast.Statement | None, result: Result) -> None:
         if isinstance(statement, ast.Watch):
             self.progress.clear()
+            for notice in result.notices:
+                if notice.sqlstate == errors.SLIP:  # such as an option that was read as a comment
+                    self.output.notice(notice)
             self.output.events(result, lambda: self.interrupt.count, self._naming(statement))
         elif result.columns is not None or result.notices or self.output.messages:
             self.progress.clear()
@@ -344,6 +368,8 @@ class Runner(runner.Runner):
         outcome.ended |= exits.code(error) == exits.CONNECTION
         self.progress.clear()
         error.hint = self._hint(error, source)
+        if (habits := self._typed_habits) is not None and not self.interrupt.count:
+            habits.note_error(self.client, error, source)
         if text.name is None and outcome.mistake is None and error.span is not None:
             outcome.mistake = start + error.span.start
         self.output.doubt = None
@@ -368,13 +394,13 @@ class Runner(runner.Runner):
                 filter(None, [error.hint, "to load the rest, remove this statement or use kvql run --continue"])
             )
         if error.sqlstate == errors.SYNTAX and error.facts.get("is_translated"):
-            from kvql_shell.scripts.store_hints import of_redis_command
+            from kvql_shell.scripts.store_hints import fit_command
 
-            error.hint = of_redis_command(self.client, source) or error.hint
-        if self.ask is not None and error.sqlstate in _HINTED:
+            fit_command(self.client, error, source, sees_own_writes=self._typed_habits is not None)
+        if self.ask is not None and error.sqlstate == errors.SYNTAX:
             from kvql_shell.scripts.store_hints import hint
 
-            return hint(self.client, error, source) or error.hint
+            return hint(error, source) or error.hint
         if self.ask is not None and exits.code(error) == exits.CONNECTION and error.hint:
             from kvql.transport.failures import ROLLBACK_FIRST
 

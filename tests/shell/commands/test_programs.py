@@ -125,7 +125,7 @@ def test_a_program_reads_the_result(terminal: Open, tmp_path: Path, term: str) -
     t.wait_for("3 pairs put")
     t.keys("SELECT key ORDER BY key DESC \\| tr abc xyz > out.txt\r")
     t.wait_for("@main >", times=3)
-    assert (tmp_path / "out.txt").read_text() == " key\n-----\n z\n y\n x\n(3 rows)\n".replace("key", "key")
+    assert (tmp_path / "out.txt").read_text() == "z\ny\nx\n"
     t.keys("SELECT value * 2 AS twice \\| no-such-program\r")
     t.wait_for("not found")
     t.keys("GET nothing \\| cat\r")
@@ -151,7 +151,7 @@ def test_a_program_that_reads_only_the_beginning(terminal: Open, tmp_path: Path)
     t.keys("\\i many.kvql\r")
     t.wait_for("\n20000 statements executed")
     t.keys("SHOW KEYS \\| head -n 3 | tail -n 1\r")
-    t.wait_for("k00000")
+    t.wait_for("k00002")
     t.keys("COUNT\r")
     t.wait_for("20,000\n(1 row)")
 

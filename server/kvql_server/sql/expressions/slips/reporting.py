@@ -64,7 +64,12 @@ def of_statement(counts: Mapping[Slip, int], statement: ast.Statement | None) ->
             hints = _hints(statement, slips, names)
         except (Error, RecursionError):  # a slip never fails, however deep its statement is
             hints = {}
-    return [Notice(slip.message(totals[slip]), hints.get(slip) or slip.advice(), errors.SLIP) for slip in slips]
+    return [
+        Notice(slip.message(totals[slip]), hints.get(slip) or slip.advice(), errors.SLIP).about(
+            suggestion=hints.get(slip)
+        )
+        for slip in slips
+    ]
 
 
 def _hints(statement: ast.Statement, slips: Sequence[Slip], names: Names) -> dict[Slip, str]:

@@ -1,0 +1,265 @@
+"""At the prompt, commands of other tools are run if they only read, and otherwise offered as a suggestion."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from kvql import parser
+from tests.shell.scripts.test_overwriting import Prompt, prompt
+from tests.shell.terminal import Terminal
+
+__all__ = ["prompt"]  # a fixture
+
+PAIRS = """
+DELETE FROM main;
+PUT user:1 {"name": "Ann", "age": 31}, user:2 {"name": "Bo"}, greeting hello, visits 7, logo x'89ff00',
+    config/app/host db1, config/app/port 5432, config/apple 1, config/db/user root, tags ["a", "b"];
+PUT session:1 x, session:2 y TTL 1h;
+PUSH jobs a, b, c, a;
+INSERT MEMBERS (key, key.type, member) VALUES ('team', 'SET', 'ann');
+INSERT MEMBERS (key, key.type, member, value) VALUES ('big', 'HASH', 'f', 'v');
+INSERT MEMBERS (key, score, member) VALUES ('board', 5, 'ann'), ('board', 9, 'bo');
+"""
+READS = {
+    "KEYS user:*": "user:1 user:2",
+    "KEYS config/*;": "config/app/host config/app/port config/apple config/db/user",
+    "KEYS /*": "",
+    "SCAN 0 MATCH config/* TYPE string COUNT 9": "config/app/host config/app/port config/apple config/db/user",
+    "SCAN 0 TYPE hash": "big user:1 user:2",
+    "redis-cli --scan --pattern 'session:*'": "session:1 session:2",
+    "TTL greeting": "\\N",
+    "EXISTS greeting none": "greeting true none false",
+    "STRLEN logo": "3",
+    "STRLEN visits": "1",
+    "DBSIZE": "16",
+    "HGET user:1 name": "Ann",
+    "HGET big f": "v",
+    "HGETALL big": "f v",
+    "LRANGE jobs 0 -1": "a b c a",
+    "LRANGE jobs -2 -1": "c a",
+    "LRANGE jobs 1 -2": "b c",
+    "LRANGE jobs -3 -2": "b c",
+    "LLEN tags": "2",
+    "MEMORY USAGE jobs": "4",
+    "SMEMBERS team": "ann",
+    "ZRANGEBYSCORE board 6 +inf WITHSCORES": "bo 9",
+    "ZREVRANK board ann": "1",
+    "get config/app/ --prefix": "config/app/host db1 config/app/port 5432",
+    "get --prefix --keys-only config/db": "config/db/user",
+    "get config/apple --print-value-only": "1",
+    "consul kv get config/app/host": "config/app/host db1",
+    "kv get -keys config/": "config/app/ config/apple config/db/",
+    "get -recurse config/db/": "config/db/user root",
+    "ls config/app/": "config/app/host config/app/port",
+}
+"""Each command, with the cells of its result."""
+WRITES = {
+    'SET greeting "hi there"': ("GET greeting", "greeting hi there"),
+    "SET greeting a, b": ("GET greeting", "greeting a, b"),
+    r'SET blob "\x00\xff\x10"': ("SELECT key.type, key.size WHERE key = 'blob'", "BYTES 3"),
+    r'SET word "caf\xc3\xa9"': ("GET word", "word café"),
+    r'PUT blob "\xff"': ("SELECT key.type, key.size WHERE key = 'blob'", "BYTES 1"),
+    "SET ann@example.com 1": ("GET ann@example.com", "ann@example.com 1"),
+    "put app.name shop": ("GET app.name", "app.name shop"),
+    "put user:1.age 32": ("SELECT age WHERE key = 'user:1'", "32"),
+    "put greeting hi": ("GET greeting", "greeting hi"),
+    'put greeting "a b"': ("GET greeting", "greeting a b"),
+    "INCRBY visits 5": ("GET visits", "visits 12"),
+    "EXPIRE user:* 60": ("SELECT key WHERE key.ttl <= 60s", "user:1 user:2"),
+    "EXPIRE session:1 60 NX": ("SELECT key WHERE key.ttl <= 60s", ""),
+    "PERSIST session:*": ("SELECT key WHERE key.ttl IS NOT NULL", ""),
+    "DEL greeting none": ("HAS greeting", "greeting false"),
+    "KEYS user:* | xargs redis-cli DEL": ("COUNT", "14"),
+    "LPUSH jobs x y": ("LRANGE jobs 0 -1", "y x a b c a"),
+    "LPUSH new x y": ("LRANGE new 0 -1", "y x"),
+    "LTRIM jobs -2 -1": ("LRANGE jobs 0 -1", "c a"),
+    "LREM jobs -1 a": ("LRANGE jobs 0 -1", "a b c"),
+    "RPUSH tags c": ("LLEN tags", "3"),
+    "HSET big g w": ("HLEN big", "2"),
+    "SPOP team": ("HAS team", "team false"),
+    "del --prefix config/app/": ("ls config/", "config/apple config/db/user"),
+    "rm -r config/app": ("ls config/", "config/apple config/db/user"),
+    "consul kv delete -recurse config/app": ("ls config/", "config/db/user"),
+    "kv put config/app/port 1": ("GET config/app/port", "config/app/port 1"),
+    "kv put -cas -modify-index=1 visits 0": ("GET visits", "visits 7"),
+    "UPSER visits 8": ("GET visits", "visits 8"),
+}
+"""Each command, with a query and its cells after the suggestion has run."""
+
+
+@pytest.fixture
+def filled(prompt: Prompt) -> Prompt:
+    prompt.answer = True
+    assert "ERROR" not in prompt.run(PAIRS)
+    prompt.run("\\format tsv")
+    return prompt
+
+
+def cells(prompt: Prompt, entry: str) -> str:
+    """Run an entry with Enter, and return its rows without the translation and the header."""
+    assert prompt.shell.is_ready(entry)
+    lines = prompt.run(entry).splitlines()
+    assert not any(line.startswith("ERROR") for line in lines), lines
+    is_translated = lines[0].startswith(("SELECT ", "GET ", "HAS ", "SHOW ", "COUNT"))
+    return " ".join(lines[1 + is_translated :]).replace("\t", " ")
+
+
+def contents(prompt: Prompt) -> list[Any]:
+    client = prompt.shell.session.client
+    return list(client.run("SELECT key, key.revision FROM main").rows)
+
+
+@pytest.mark.parametrize("command", READS)
+def test_an_exact_read_runs(filled: Prompt, command: str) -> None:
+    assert cells(filled, command) == READS[command]
+    assert filled.shell.offer() == ""
+
+
+@pytest.mark.parametrize("command", WRITES)
+def test_a_write_is_only_offered(filled: Prompt, command: str) -> None:
+    before = contents(filled)
+    assert filled.shell.is_ready(command)
+    assert "ERROR" in filled.run(command)
+    assert contents(filled) == before
+    offer = filled.shell.offer()
+    assert filled.shell.is_ready(offer)
+    assert "ERROR" not in filled.run(offer)
+    query, expected = WRITES[command]
+    assert cells(filled, query) == expected
+
+
+@pytest.mark.parametrize("command", ["DEL config/app/*", "DELETE config/app/*", "DELETE config/app", "rm config/app/*"])
+def test_deleting_a_pattern_is_previewed_first(filled: Prompt, command: str) -> None:
+    filled.run(command)
+    assert "config/app/port" in filled.run(filled.shell.offer())
+    assert len(contents(filled)) == 16
+    filled.run(filled.shell.offer())
+    assert cells(filled, "ls config/") == "config/apple config/db/user"
+
+
+@pytest.mark.parametrize(
+    ("entry", "offer"),
+    [
+        ("GET user:*", "SELECT * FROM main WHERE key LIKE 'user:%'"),
+        ("GET config/*", "SELECT * FROM main WHERE key LIKE 'config/%'"),
+        ("GET config/db", "SELECT * FROM main WHERE key ^= 'config/db/'"),
+        ("SHOW KEYS LIKE config/*;", "SHOW KEYS LIKE 'config/%'"),
+        ("SHOW KEYS LIKE user:*", "SHOW KEYS LIKE user:%"),
+        ("GET visits AS OF REVISION 3", "SELECT * FROM main AS OF REVISION 3 WHERE key = 'visits'"),
+        ("SELCT 1", "SELECT 1"),
+        ("SHOW GRANTS TO ann", "SHOW GRANTS FOR ann"),
+        ("KEYS * | wc -l", "SHOW KEYS \\| wc -l"),
+        ("GET logo > logo.png", "GET logo \\| cat > logo.png"),
+        ("put a 1 --ttl 60", "UPSERT a 1 TTL 60s"),
+        ("DBSIZE; SELECT 2", "USE db2"),
+        ("SELECT 2", ""),
+        ("GET none", ""),
+        ("SELECT valeu FROM main", ""),
+        ("DEL a | sort", ""),
+        ("DEL a /*", ""),
+        ("CREATE USER ann 'secret'", ""),
+    ],
+)
+def test_what_is_offered(filled: Prompt, entry: str, offer: str) -> None:
+    filled.run(entry)
+    assert filled.shell.offer() == offer
+    filled.run("COUNT")
+    assert filled.shell.offer() == ""
+
+
+@pytest.mark.parametrize("command", ["LLEN greeting", "SMEMBERS jobs", "HGET jobs size", "STRLEN team", "LPUSH team x"])
+def test_a_command_for_another_type_is_an_error(filled: Prompt, command: str) -> None:
+    assert "but the type of this key is" in filled.run(command)
+    assert filled.shell.offer() == ""
+
+
+def test_a_translation_sees_the_open_transaction_and_keeps_it_open(filled: Prompt) -> None:
+    filled.run("BEGIN; PUT new [1, 2]")
+    assert cells(filled, "LLEN new") == "2"
+    filled.run("USE empty; RPUSH l a")
+    assert filled.shell.offer() == "PUSH l 'a'"
+    assert filled.shell.session.client.transaction_state == "open"
+
+
+def test_an_error_shows_the_translation_that_failed(filled: Prompt) -> None:
+    assert "key does not exist: none\nLINE 1: GET none\n" in filled.run("HGETALL none; PUT later 1")
+    assert cells(filled, "HAS later") == "later false"
+
+
+def test_files_get_the_error_and_saved_sessions_the_translation(filled: Prompt) -> None:
+    Path("keys.kvql").write_text("KEYS user:*;")
+    for entry in ("\\i keys.kvql", "SOURCE 'keys.kvql'"):
+        assert "ERROR 42601" in filled.run(entry)
+        assert filled.shell.offer() == ""
+    filled.run("KEYS user:*")
+    filled.run("\\save session.kvql")
+    assert "SELECT key WHERE key LIKE 'user:%';" in Path("session.kvql").read_text()
+
+
+def test_storing_the_name_of_a_file_gets_a_notice(filled: Prompt) -> None:
+    assert "NOTICE" not in filled.run("put handle @ann")
+    assert "not the contents of the file" in filled.run("put cert @a.csv")
+
+
+@pytest.mark.parametrize("text", ["KEYS config/*", "GET config/*", "SHOW KEYS LIKE config/*;", "DEL a/*/b"])
+def test_a_pattern_is_not_a_comment(text: str) -> None:
+    assert parser.is_complete(text)
+
+
+@pytest.mark.parametrize("text", ["GET a /*", "COUNT /*", "SELCT 1 /* a;", "SELCT 1/*", "SELECT 4/*", "DEL a /* b"])
+def test_an_open_comment_waits_and_says_so(prompt: Prompt, text: str) -> None:
+    assert not prompt.shell.is_ready(text)
+    assert prompt.shell.endings.reason_to_wait(text) == "waiting for */ to close the comment"
+
+
+@pytest.mark.skipif(sys.platform == "win32", reason="the commands need a POSIX shell")
+@pytest.mark.parametrize(
+    ("query", "program", "received"),
+    [
+        ("GET logo", "cat", b"\x89\xff\x00"),
+        ("GET greeting", "cat", b"hello\n"),
+        ("GET user:2", "./jq", b'{"name": "Bo"}\n'),
+        ("SELECT name WHERE key = 'user:2'", "./jq", b'{"name": "Bo"}\n'),
+        ("SHOW DATA LIKE 'session:%'", "cat", b"session:1\tx\nsession:2\ty\n"),
+        ("KEYS user:*", "cat", b"user:1\nuser:2\n"),
+        ("KEYS config/db/*", "cat", b"config/db/user\n"),
+        ("LRANGE jobs 0 1", "cat", b"a\nb\n"),
+        ("get --prefix --keys-only user:", "cat", b"user:1\nuser:2\n"),
+        ("get user: --prefix --keys-only", "cat", b"user:1\nuser:2\n"),
+        ("SHOW KEYS LIKE 'user:1'", "./less", b"  key\n--------\n user:1\n(1 row)\n"),
+    ],
+)
+def test_a_program_receives_data_and_a_pager_the_table(
+    filled: Prompt, query: str, program: str, received: bytes
+) -> None:
+    for name in ("jq", "less"):
+        Path(name).write_text("#!/bin/sh\nexec cat\n")
+        Path(name).chmod(0o755)
+    filled.run("\\format table")
+    entry = f"{query} \\| {program} > out"
+    assert filled.shell.is_ready(entry)
+    assert "ERROR" not in filled.run(entry)
+    assert Path("out").read_bytes() == received
+
+
+@pytest.mark.long
+def test_the_suggestion_needs_the_right_arrow_key(terminal: Callable[..., Terminal]) -> None:
+    t = terminal(":memory:")
+    t.wait_for("@main >")
+    t.keys("PUT config/a 1, config/b 2, other 3\r")
+    t.wait_for("3 pairs put")
+    t.keys("\x1b[200~DEL config/a\n\n\x1b[201~\r")
+    t.wait_for("> DELETE FROM main WHERE key IN ('config/a');")
+    t.keys("\rKEYS config/*\r")
+    t.wait_for("(2 rows)")
+    t.keys("DEL config/b\r")
+    t.wait_for("> DELETE FROM main WHERE key IN ('config/b');")
+    t.keys("\x1b[C\r")
+    t.wait_for("1 pair deleted")
+    t.keys("GET a /* note\r")
+    t.wait_for("waiting for */ to close the comment")
