@@ -41,6 +41,7 @@ from kvql.hints.writing import (
     matches_glob,
     preview_of_delete,
     short_value,
+    transfer,
     where,
 )
 from kvql.printer.words import members_of
@@ -275,8 +276,18 @@ def _json_delete(words: _Words) -> str:
 
 
 def _json_mget(words: _Words) -> str:
-    statement = f"SELECT key, {_json_read(words[-1])} WHERE {has_key(*words[:-1])}"
+    return _verbatim(f"SELECT key, {_json_read(words[-1])} WHERE {has_key(*words[:-1])}")
+
+
+def _verbatim(statement: str) -> str:
+    """Return the template for a finished statement."""
     return statement.replace("{", "{{").replace("}", "}}")
+
+
+def _copy(words: _Words) -> str:
+    options = _options(words, 2, "REPLACE", "DB")
+    into = database(words[options["DB"]]) if "DB" in options else ""
+    return _verbatim(transfer("COPY", *words[:2], into=into, overwrites="REPLACE" in options).statement)
 
 
 def _lrem(words: _Words) -> str:
@@ -312,9 +323,9 @@ COMMANDS: Final[dict[tuple[str, str], _Template]] = {
     ("DEL UNLINK", "k …"): "DELETE FROM {ns} WHERE key IN ({all:text})",
     ("EXISTS TOUCH", "k …"): "HAS {all:key}",
     ("TYPE", "k"): _read("key.type"),
-    ("RENAME RENAMENX", "k new"): "RENAME KEY {0:key} TO {1:key}",
-    ("COPY", "k new"): "INSERT INTO {ns} (key, value, key.expires_at) SELECT {1:text}, value, key.expires_at FROM {ns}"
-    + _ONE,
+    ("RENAME RENAMENX", "k new"): lambda words: _verbatim(transfer("RENAME", *words).statement),
+    ("COPY", "k new …"): _copy,
+    ("MOVE", "k 1"): lambda words: _verbatim(transfer("RENAME", words[0], None, into=database(words[1])).statement),
     ("KEYS", "k*"): lambda words: "SHOW KEYS" if words[0] == "*" else "SELECT key WHERE {0:glob}",
     ("MEMORY_USAGE", "k"): _read("key.size"),
     ("SCAN", "0 …"): _scan,
@@ -570,7 +581,7 @@ _SQL: Final = re.compile(
     # these words are keys if an option of Redis follows, or if SQL would need more words
     r"|SET\s+(?!(?:SESSION|LOCAL|TIME)\s+(?!ZONE\b)[^\s=]+$|.*\s(?:[EP]X(?:AT)?\s+\d+|NX|XX|KEEPTTL)$)"
     r"(?:ROLE|SESSION|LOCAL|TRANSACTION|CONSTRAINTS|SCHEMA|NAMES|TIME)\s"
-    r"|RENAME\s+(?:KEY|TABLE)\s|.*\s(?:FROM|WHERE|LIKE|TO|=|--\S*)(?:\s[^'\"]*)?$|\S+\s+(?:\S+\s+)?(?:FROM|WHERE|LIKE)\s)"
+    r"|RENAME\s+TABLE\s|(?:RENAME|COPY)\s+(?:KEY|PREFIX)\s|.*\s(?:FROM|WHERE|LIKE|TO|=|--\S*)(?:\s[^'\"]*)?$|\S+\s+(?:\S+\s+)?(?:FROM|WHERE|LIKE)\s)"
 )
 _OTHERS: Final = re.compile(r"(?:JSON|FT)\.\w+|B[LR]POP|X(?:ADD|READ|RANGE)|P?SUBSCRIBE|PUBLISH|EVAL")
 
@@ -586,6 +597,11 @@ _OTHER_SPELLINGS: Final = {
     r"ZSCAN (\S+) 0(?: COUNT \d+)?$": r"ZRANGE \1 0 -1",
 }
 """The beginnings of commands that are translated in the same way as another one."""
+_LARGEST: Final = (
+    "SELECT key, key.type AS type, key.size AS size FROM {ns} "
+    f"WHERE key.type NOT IN ({', '.join(map(quote, _COLLECTIONS))}) "
+    "UNION ALL SELECT key, key.type, sum(key.size) FROM {members} GROUP BY 1, 2 ORDER BY size DESC LIMIT 10"
+)
 _DELETE_KEYS: Final = re.compile(r"(?i)(.+?) *\| *xargs +(?:-r +|-[nL] *\d+ +)*(?:redis-cli +)?(?:DEL|UNLINK)")
 
 
@@ -620,7 +636,8 @@ def translate(text: str, namespace: str, type_of: TypeOf | None = None) -> Advic
     except Untranslatable:
         if found is None:
             raise
-        plain = None
+        is_for_json_too = any(name in names.split() for names, _ in COMMANDS)
+        return found._replace(remark="for a collection,") if is_for_json_too else found
     if found is None or plain is None:
         return found or plain
     remark = f" ({found.remark.removesuffix(';')})" if found.remark else ""
@@ -691,6 +708,8 @@ def words_in(text: str) -> list[str]:
     if not text or _SQL.match(re.sub(QUOTED, "''", text)):
         return []
     name, *words = command_words(text, allows_bytes=True)
+    if name.upper() in ("RENAME", "RENAMENX", "COPY", "MOVE", "DEL", "UNLINK"):
+        return [name.upper(), *command_words(text)[1:]]  # these only take keys, which can't be binary
     return [name.upper(), *words]
 
 
@@ -723,8 +742,7 @@ def for_value(text: str, namespace: str) -> Advice | None:
     if name in ("SAVE", "BGSAVE") and not words:
         return dump("dump")
     if name == "BIGKEYS" and not words:
-        statement = f"SELECT key, key.type, key.size FROM {namespace} ORDER BY key.size DESC LIMIT 10"
-        return Advice(statement, "key.size leaves out the members of collections; for the largest other values,")
+        return Advice(_filled(_LARGEST, words, namespace))
     if name.startswith("JSON.") and len(words) == 1:
         words.append("$")
     forms = {example: template for (names, example), template in COMMANDS.items() if name in names.split()}

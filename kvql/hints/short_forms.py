@@ -10,6 +10,7 @@ from kvql.errors import Error, Reason
 from kvql.hints.etcdctl import delete_tree
 from kvql.hints.reading import QUOTED, Binary, command_words, duration, json_path, literal, quote_root_pattern
 from kvql.hints.writing import (
+    SEPARATORS,
     Advice,
     Untranslatable,
     at_path,
@@ -19,6 +20,7 @@ from kvql.hints.writing import (
     key_word,
     matches_glob,
     preview_of_delete,
+    transfer,
     update,
 )
 from kvql.node import changed
@@ -47,7 +49,7 @@ _WRITE: Final = re.compile(
     r"(?: +(?:(?:WITH|USING) +)?(?P<unit>TTL|EX|PX|EXPIRES?(?: +IN)?)[ =]+'?(?P<ttl>[\w. ]+)'?)?"
 )
 _FILE_COMMAND: Final = re.compile(
-    r"(?i)(?:etcdctl +)?(?P<verb>ls|list|tree|scan|count|(?:show +|list +)?keys|cat|rm|rmdir)(?P<operands> .+)"
+    r"(?i)(?:etcdctl +)?(?P<verb>ls|list|tree|scan|count|(?:show +|list +)?keys|cat|rm|rmdir|mv|cp)(?P<operands> .+)"
 )
 _LIKE_GLOB: Final = re.compile(r"(?i)((?:SHOW +(?:KEYS|DATA)|COUNT)(?: +FROM +\w+)?) +LIKE +([\w:/*-]*/\*[\w:/*-]*)")
 _SET_PHRASE: Final = re.compile(
@@ -91,6 +93,10 @@ def translate_command(text: str, namespace: str) -> Advice | None:
             return Advice(f"SELECT key FROM {namespace} WHERE key ^= {quote(name)}", "for the keys with this prefix,")
         case "CAT", [key]:
             return _for_pattern("GET", key, namespace) if "*" in key else Advice(f"GET {key_word(key)}")
+        case "MV" | "CP", [old, new]:
+            if is_recursive and not old.endswith((*SEPARATORS, "*")):
+                old += "/"
+            return transfer("RENAME" if verb == "MV" else "COPY", old, new)
         case "RM" | "RMDIR", [path] if "*" in path:
             return _for_pattern("DELETE", path, namespace)
         case "RM" | "RMDIR", [path] if is_recursive or verb == "RMDIR":
@@ -120,8 +126,10 @@ def translate(text: str, namespace: str) -> Advice | None:
     if verb == "HISTORY":
         words = [word for word in words if word.upper() not in ("OF", "FOR", "KEY")]
     match verb, words:
-        case "RENAME", [old, "TO" | "to", new] if old.upper() != "KEY":
-            return Advice(f"RENAME KEY {key_word(old)} TO {key_word(new)}")
+        case "RENAME" | "MOVE", [old, "TO" | "to", new] if old.upper() not in ("KEY", "PREFIX"):
+            return transfer("RENAME", old, new)
+        case "COPY", [old, "TO" | "to", new] if re.search("[:/]", old):  # otherwise it is rather a table
+            return transfer("COPY", old, new)
         case _ if any(word.upper() in _KEYWORDS for word in words):
             return None
         case "HISTORY", [key]:

@@ -56,6 +56,24 @@ def preview_of_delete(namespace: str, condition: str) -> Advice:
     return Advice(f"DRY RUN DELETE FROM {namespace} WHERE {condition}", remark)
 
 
+def transfer(verb: str, old: str, new: str | None, *, into: str = "", overwrites: bool = False) -> Advice:
+    """Return the RENAME or COPY of a key, or of a prefix that is written like ``config/`` or ``user:*``."""
+    names = [old] if new is None else [old, new]
+    is_prefix = old.endswith((*SEPARATORS, "*"))
+    if is_prefix:
+        names = [name.removesuffix("*") for name in names]
+    if any("*" in name for name in names):
+        raise Untranslatable("a wildcard in this position", f"use {verb} PREFIX 'old:' TO 'new:'")
+    if new is not None and names[0].endswith(SEPARATORS) != names[1].endswith(SEPARATORS):
+        if is_prefix:  # mv config/app/ config/web
+            names[1] += names[0][-1] if names[0].endswith(SEPARATORS) and not new.endswith("*") else ""
+        else:  # mv config/port old/
+            names[1] += old.rpartition(new[-1])[2]
+    operands = " TO ".join(map(quote if is_prefix else key_word, names))
+    clauses = (f" INTO {into}" if into else "") + (" ON CONFLICT DO UPDATE" if overwrites else "")
+    return Advice(f"{verb} {'PREFIX' if is_prefix else 'KEY'} {operands}{clauses}")
+
+
 def bounded(text: str) -> str:
     """Return a text unless it is too long. Nested translations that repeat an operand grow exponentially."""
     if len(text) > _STATEMENT_MAX:

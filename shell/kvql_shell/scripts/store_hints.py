@@ -15,6 +15,7 @@ from kvql import ast, errors
 from kvql.client import Client
 from kvql.errors import Error, Reason
 from kvql.language.names import sql_table
+from kvql.node import changed
 from kvql.printer import unparse, words
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import quote
@@ -94,6 +95,10 @@ def fitted(
     ``failed`` is None after a syntax error.
     """
     if failed is None:
+        if isinstance(proposed, ast.RenameKey | ast.CopyKey) and not any(
+            type_of(client, key) for key in _keys(proposed)
+        ):
+            return _as_prefix(client, proposed)
         return _runnable(client, proposed) if error.sqlstate == errors.SYNTAX and proposed else None
     if error.sqlstate == errors.INVALID and error.part == pb.PART_KEY:
         # app.port is a field if there is a document called app, and otherwise a key with a dot
@@ -104,6 +109,8 @@ def fitted(
         return error.hint, runnable and runnable[1]
     if error.sqlstate == errors.KEY_EXISTS and isinstance(failed, ast.Put):
         return error.hint, unparse(_as_upsert(failed))
+    if error.sqlstate == errors.KEY_EXISTS and isinstance(failed, ast.KeyTransfer):
+        return error.hint, unparse(changed(failed, on_conflict="UPDATE"))
     if error.reason == Reason.KEY_NOT_FOUND and proposed is None:
         return _namespace_of(client, error) or _as_prefix(client, failed)
     return None
@@ -118,7 +125,7 @@ def _keys(statement: ast.Statement) -> list[str]:
             keys = list(named)
         case ast.UpdateKey(pair):
             keys = [pair.key]
-        case ast.Push(key):
+        case ast.Push(key) | ast.RenameKey(key) | ast.CopyKey(key):
             keys = [key]
         case ast.Insert(namespace=None, rows=rows):
             keys = [row[0] for row in rows]
@@ -150,7 +157,7 @@ def _runnable(client: Client, write: ast.Statement) -> tuple[str, str] | None:
 
 def _as_prefix(client: Client, statement: ast.Statement) -> tuple[str, str] | None:
     """Return a hint and a statement if a missing key is the prefix of others, as ``config/app`` may be."""
-    if not isinstance(statement, ast.Get | ast.DeleteKeys) or len(statement.keys) > 1:
+    if not isinstance(statement, ast.Get | ast.DeleteKeys | ast.RenameKey | ast.CopyKey) or len(_keys(statement)) > 1:
         return None
     from kvql.hints.writing import SEPARATORS
 
@@ -158,10 +165,22 @@ def _as_prefix(client: Client, statement: ast.Statement) -> tuple[str, str] | No
         for prefix in [key] if key.endswith(SEPARATORS) else [key + separator for separator in SEPARATORS]:
             rows = f"FROM {words.namespace(ast.Name(client.namespace))} WHERE key ^= {quote(prefix)}"
             with suppress(Error):
-                if _rows(client, f"SELECT key {rows} LIMIT 1"):
+                if not _rows(client, f"SELECT key {rows} LIMIT 1"):
+                    continue
+                if isinstance(statement, ast.Get | ast.DeleteKeys):
                     text = f"SELECT * {rows}" if isinstance(statement, ast.Get) else f"DRY RUN DELETE {rows}"
                     return f"other keys begin with {quote(prefix)}; to see them, write {text}", text
+                text = unparse(_for_prefix(statement, prefix))
+                return f"other keys begin with {quote(prefix)}; for all of them, write {text}", text
     return None
+
+
+def _for_prefix(statement: ast.RenameKey | ast.CopyKey, prefix: str) -> ast.Statement:
+    new = statement.new_key
+    if isinstance(new, ast.Literal):
+        new = ast.Literal(str(new.value).removesuffix(prefix[-1]) + prefix[-1])
+    kind = ast.RenamePrefix if isinstance(statement, ast.RenameKey) else ast.CopyPrefix
+    return kind(ast.Literal(prefix), new, statement.comment, statement.into, statement.on_conflict)
 
 
 def _namespace_of(client: Client, missing: Error) -> tuple[str, str] | None:

@@ -47,6 +47,7 @@ READS = {
     "LLEN tags": "2",
     "MEMORY USAGE jobs": "4",
     "SMEMBERS team": "ann",
+    "TYPE tags": "JSON",
     "ZRANGEBYSCORE board 6 +inf WITHSCORES": "bo 9",
     "ZREVRANK board ann": "1",
     "get config/app/ --prefix": "config/app/host db1 config/app/port 5432",
@@ -87,6 +88,17 @@ WRITES = {
     "consul kv delete -recurse config/app": ("ls config/", "config/db/user"),
     "kv put config/app/port 1": ("GET config/app/port", "config/app/port 1"),
     "kv put -cas -modify-index=1 visits 0": ("GET visits", "visits 7"),
+    "RENAME config/app/* web/*": ("ls web/", "web/host web/port"),
+    "RENAME session:* old:*": ("SELECT key WHERE key.ttl IS NOT NULL", "old:1 old:2"),
+    "RENAME KEY config/app TO web": ("ls web/", "web/host web/port"),
+    "RENAME KEY greeting TO visits": ("GET visits", "visits hello"),
+    "mv config/app web": ("ls web/", "web/host web/port"),
+    "mv config/apple old/": ("ls old/", "old/apple"),
+    "cp -r config/app web": ("ls web*", "web/host web/port"),
+    "COPY jobs jobs:old": ("LLEN jobs:old", "4"),
+    "COPY greeting visits REPLACE": ("GET visits", "visits hello"),
+    "COPY user:1 TO user:9": ("HGET user:9 name", "Ann"),
+    "MOVE greeting 1": ("SHOW KEYS FROM db1", "greeting"),
     "UPSER visits 8": ("GET visits", "visits 8"),
 }
 """Each command, with a query and its cells after the suggestion has run."""
@@ -176,6 +188,11 @@ def test_what_is_offered(filled: Prompt, entry: str, offer: str) -> None:
 def test_a_command_for_another_type_is_an_error(filled: Prompt, command: str) -> None:
     assert "but the type of this key is" in filled.run(command)
     assert filled.shell.offer() == ""
+
+
+def test_the_largest_keys_include_collections(filled: Prompt) -> None:
+    filled.run("PUSH long (repeat('x', 5000))")
+    assert cells(filled, "redis-cli --bigkeys").startswith("long LIST 5000 user:1 JSON")
 
 
 def test_a_translation_sees_the_open_transaction_and_keeps_it_open(filled: Prompt) -> None:
