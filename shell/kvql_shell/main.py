@@ -136,7 +136,7 @@ def _shell(options: Arguments) -> int:
 
 
 def _key_command(options: Arguments, settings: Config) -> int:
-    from kvql_shell import key_commands
+    from kvql_shell.subcommands import key_commands
 
     _check_named(options.target, "TARGET")
     if not config.target(options.target, os.environ, settings).named:

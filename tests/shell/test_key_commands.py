@@ -12,6 +12,7 @@ from kvql_shell.exits import Misuse
 
 import kvql as library
 from tests import preloaded
+from tests.servers import ADMIN, PASSWORDS, Server
 from tests.shell.conftest import Kvql, environment
 
 
@@ -133,3 +134,13 @@ def test_a_data_file_can_only_be_read(kvql: Kvql, tmp_path: Path) -> None:
     (tmp_path / "a.json").write_text('[{"key": "port", "value": 80}]')
     assert kvql("a.json", "get", "port").stdout == "80\n"
     assert kvql("a.json", "upsert", "port", "81").returncode == 1
+
+
+@pytest.mark.long
+def test_on_a_server(kvql: Kvql, server: Server) -> None:
+    login = {"KVQL_URL": f"kvql://{ADMIN}@localhost:{server.port}/shop", "KVQL_CA": str(server.ca)}
+    login["KVQL_PASSWORD"] = PASSWORDS[ADMIN]
+    assert kvql("put", "a", input="one\n", env=login).returncode == 0
+    assert kvql("get", "a", env=login).stdout == "one\n"
+    assert kvql("has", "b", env=login).returncode == 7
+    assert kvql("has", "b", env=login | {"KVQL_PASSWORD": "wrong"}).returncode == 2
