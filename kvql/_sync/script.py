@@ -245,7 +245,7 @@ class _Runner(Runner):
     def report(self, error: Error, start: int, source: str) -> None:
         assert self._outer_flight is not None
         outer_start = start if len(self.texts) == 1 else self._outer_start
-        offset, place = self._outer_flight.place_in_series() or (outer_start, 0)
+        offset, place = self._outer_flight.place_in_series(outer_start)
         error.statement = self._checked.index(offset) + place
         self._error = programs.placed(error, self.text, start)
 

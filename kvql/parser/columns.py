@@ -12,7 +12,7 @@ the normal parser reads it.
 from __future__ import annotations
 
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from functools import cache
 from typing import Any, Final
 
@@ -106,15 +106,25 @@ class Columns:
         last = len(self._text[self._at : self.end - 1].rstrip())
         return Span(self._offset + self._at, self._offset + self._at + last)
 
+    @property
+    def text(self) -> str:
+        return self._text[self._at : self.end]
+
     def statement(self, place: int) -> tuple[Span, str]:
         """Return the position and the text of one statement of the series. ``place`` is its index in the series."""
+        return next(self.statements(place))
+
+    def statements(self, first: int = 0) -> Iterator[tuple[Span, str]]:
+        """Yield the position and the text of each statement from the index ``first`` on."""
         text, at = self._text, self._at
         match = _form(FIRST[text[at]]).match
-        for _ in range(place):
-            at = known(match(text, at)).end()
-        start = _blank(text, at).end()
-        own = text[start : known(match(text, at)).end() - 1].rstrip()
-        return Span(self._offset + start, self._offset + start + len(own)), own
+        for place in range(len(self)):
+            end = known(match(text, at)).end()
+            if place >= first:
+                start = _blank(text, at).end()
+                own = text[start : end - 1].rstrip()
+                yield Span(self._offset + start, self._offset + start + len(own)), own
+            at = end
 
     def without_last(self) -> Columns:
         """Return the series without its last statement. The result may be empty."""

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any, Protocol
 from kvql import ast, errors
 from kvql.compiler.statements import has_files, transfers
 from kvql.errors import Error
-from kvql.parser import Parsed
+from kvql.parser import Parsed, parse
 from kvql.parser.scripts import CopyRows
 from kvql.result import Result
 from kvql.span import Position
@@ -112,12 +112,18 @@ class Flight:
         """The rest of the text, if the iteration has stopped at the rows of a COPY. Take these, and set it to None."""
         self.awaits_notices = False
         """Whether a statement that can have notices is held, so that nothing is sent before they are known."""
+        self.parameters: Mapping[str, Any] = {}
+        """The script's variables. A word such as ``user::id`` gets a notice if one of them is called ``id``."""
+        self._unpacked: deque[Parsed] = deque()
+        """The remaining statements of a series of PUTs that couldn't be sent as a whole."""
+        self._places: dict[int, tuple[int, int]] = {}
+        """For the offset of each such statement: the offset of its series, and its index in the series."""
         self._positions = text.positions
         self._unsent: int | None = None
         self._failed: Position | None = None
 
     def __iter__(self) -> Iterator[tuple[ast.Statement, str] | Columns]:
-        for item in self._items:
+        while (item := self._next()) is not None:
             if self._interrupt.count:
                 self._unsent = item.span.start
                 return
@@ -134,11 +140,38 @@ class Flight:
                 if not self._carry_on:
                     return
                 continue
-            if is_client_side(statement) or has_files(statement, source) or self._must_run_alone(statement, source):
+            if (
+                is_client_side(statement)
+                or has_files(statement, source)
+                or self._must_run_alone(statement, source)
+                or (self.parameters and self._ignores_parameter(statement, source))
+            ):
                 self.held = (start, statement, source)
                 return
             self._sent.append((start, statement, source))
             yield statement, source
+
+    def _next(self) -> Parsed | Columns | None:
+        if self._unpacked:
+            return self._unpacked.popleft()
+        item = next(self._items, None)
+        if item is None or isinstance(item, Parsed) or not (self.parameters and self._mentions_parameter(item.text)):
+            return item
+        for place, (span, source) in enumerate(item.statements()):
+            self._unpacked.append(Parsed(parse(source)[0], None, span, source))
+            self._places[span.start] = item.start, place
+        return self._unpacked.popleft()
+
+    def _mentions_parameter(self, text: str) -> bool:
+        from kvql.compiler.unquoted_words import EMBEDDED_NAME
+
+        return not self.parameters.keys().isdisjoint(EMBEDDED_NAME.findall(text))
+
+    def _ignores_parameter(self, statement: ast.Statement, source: str) -> bool:
+        """Return whether a statement gets a notice about a parameter in a word, which it would lose in a batch."""
+        from kvql.compiler.unquoted_words import notices
+
+        return self._mentions_parameter(source) and next(notices(statement, self.parameters), None) is not None
 
     def _must_run_alone(self, statement: ast.Statement, source: str) -> bool:
         return self.awaits_notices and not _is_quiet(statement)
@@ -156,7 +189,7 @@ class Flight:
         if self._failed is not None:
             return self._failed
         start = self.oldest().start if self._sent else self._unsent
-        if start is None and (item := next(self._items, None)) is not None:
+        if start is None and (item := self._next()) is not None:
             start = item.span.start
         return None if start is None else self._positions.at(start)
 
@@ -184,8 +217,9 @@ class Flight:
         span, source = oldest.statement(self._done)
         return Answered(span.start, None, source)
 
-    def place_in_series(self) -> tuple[int, int] | None:
-        """If the first statement without a result is in a series of PUTs, return the series' offset and its index."""
-        if not self._sent or isinstance(self._sent[0], tuple):
-            return None
+    def place_in_series(self, start: int) -> tuple[int, int]:
+        """Locate the failed statement at the offset ``start``: return the offset of its series of PUTs, and its index
+        there. Any other statement counts as a series of one."""
+        if not self._sent or isinstance(self._sent[0], tuple) or start < self._sent[0].start:
+            return self._places.get(start, (start, 0))
         return self._sent[0].start, self._done

@@ -42,9 +42,11 @@ def pipelined(timeout: float | None) -> Pipelined:
     return Pipelined.WRITES
 
 
-def _is_plain_constant(value: ast.Expression) -> bool:
-    """Return whether a value is a constant, other than a string such as ``+1``, about which UPSERT warns."""
-    return type(value) is ast.Literal and not (type(value.value) is str and sum_in(value.value))
+def _is_constant(pair: ast.Pair) -> bool:
+    """Return whether a pair has no expression, and no string such as ``+1``, about which UPSERT warns."""
+    if type(pair.key) is not ast.Literal or type(pair.value) is not ast.Literal:
+        return False
+    return not (type(pair.value.value) is str and sum_in(pair.value.value))
 
 
 class ProgramFlight(Flight):
@@ -67,7 +69,7 @@ class ProgramFlight(Flight):
             return not isinstance(statement, ast.ShortWrite | ast.RowWrite) or self._is_faster_alone(source)
         # In a transaction, UPSERT may warn that it has read a pair that has expired in the meantime.
         kinds = (ast.Put, ast.Upsert) if self._session.transaction_state == "none" else (ast.Put,)
-        return not (isinstance(statement, kinds) and all(_is_plain_constant(pair.value) for pair in statement.pairs))
+        return not (isinstance(statement, kinds) and all(map(_is_constant, statement.pairs)))
 
     def _looking_ahead(self, items: Iterator[Parsed | Columns]) -> Iterator[Parsed | Columns]:
         """Yield the items, with the last statement as an item of its own."""

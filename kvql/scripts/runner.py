@@ -262,6 +262,7 @@ class Runner(ABC):
 
     def _pipelined(self) -> None:
         flight = self.flight()
+        flight.parameters = self.parameters
         self._fly(flight)
         if self.interrupt.count and self.text.position is not None:  # a pipe cannot be read again
             # an open transaction is rolled back, so all of it must be repeated

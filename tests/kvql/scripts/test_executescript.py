@@ -16,6 +16,7 @@ import kvql
 import kvql.aio
 from kvql.client.lane import Lane
 from tests.golden.harness import in_process
+from tests.servers import Server
 
 DUMP = """SET statement_timeout = 0;
 CREATE TABLE public."People" (id integer PRIMARY KEY, Name text);
@@ -237,6 +238,28 @@ def test_nothing_runs_after_a_warning_that_is_raised(con: kvql.Connection, categ
         with pytest.raises(category):
             con.executescript(f"{LONG}PUT a 1; {statement}; PUT b 1; PUT c 1;")
     assert (con.get("a"), con.get("b")) == (1, None)
+
+
+@pytest.mark.usefixtures("lenient")
+def test_a_parameter_inside_a_word_is_reported_in_a_batch(con: kvql.Connection, tmp_path: Path) -> None:
+    script = f"{LONG}LET id = 7; PUT a 1; PUT user::id 5; PUT std::vector 1; PUT a 2; PUT c 1; PUT d 1;"
+    with pytest.warns(kvql.DoubtWarning, match="user::id") as warned, pytest.raises(kvql.IntegrityError) as caught:
+        con.executescript(script)
+    assert (len(warned), caught.value.statement, con.get("c")) == (1, 4, None)
+    printed = in_process(["run", str(write(tmp_path / "a.kvql", script)), ":memory:"], "")
+    assert printed.count("is used literally") == 1
+
+
+@pytest.mark.long
+@pytest.mark.usefixtures("lenient")
+def test_batches_on_a_server(server: Server) -> None:
+    with server.connect("main") as con:
+        con.execute("PUT k2500 old")
+        with pytest.raises(kvql.IntegrityError) as caught:
+            con.executescript(";".join([*puts(3000), "DELETE k0", "PUT y 1", "PUT z 1"]))
+        assert (caught.value.statement, con.execute("COUNT").fetchone()) == (2500, (2501,))
+        cursor = con.executescript("DELETE k0; UPDATE k1 (value + 1); UPSERT y 1; DELETE k1")
+        assert (cursor.fetchall(), cursor.revision) == ([("k1", 2)], con.last_revision)
 
 
 def test_a_pipelined_write_still_warns(con: kvql.Connection) -> None:
