@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from kvql_server.engines.hashtable.layers import sorting
+from kvql_server.engines.hashtable.layers import old_pairs, sorting
 from kvql_server.transaction import batches, bulk_writes, guards, index_use, scratch, spilled, write_set
 
 SERVER_PREFIX = ("env", f"PYTHONPATH={Path(__file__).parents[1]}", sys.executable, "-m", "tests.spilling")
@@ -28,6 +28,8 @@ def spill_early(monkeypatch: pytest.MonkeyPatch, size: int) -> list[int]:
 
     monkeypatch.setattr(bulk_writes, "commit", noted)
     monkeypatch.setattr(bulk_writes, "SMALL_WRITES", 2)
+    monkeypatch.setattr(bulk_writes, "PAGE_WRITES", 30)
+    monkeypatch.setattr(old_pairs, "PAGE_BYTES", 2000)
     monkeypatch.setattr(write_set, "SPILL_BYTES", size)
     monkeypatch.setattr(write_set, "AHEAD_WRITES", 10)
     monkeypatch.setattr(guards, "DROPPED_READS", 10)

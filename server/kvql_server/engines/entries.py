@@ -7,9 +7,12 @@ garbage collector, which would otherwise visit millions of them.
 
 from __future__ import annotations
 
+from decimal import Decimal
 from typing import Any, ClassVar
 
 import msgspec
+
+from kvql.values import Json, Type
 
 
 class Meta(msgspec.Struct, array_like=True, frozen=True, gc=False):
@@ -96,3 +99,20 @@ def visible(entry: Entry | None, revision: int, time: int) -> Entry | None:
     if type(entry) is Tombstone or (entry.expires_at is not None and entry.expires_at <= time):
         return None
     return entry
+
+
+def type_code(value: Any) -> int:
+    """Return the code that files store beside a value. It is that of NULL for the types that MessagePack has."""
+    kind = type(value)
+    return int(Type.JSON if kind is Json else Type.DECIMAL if kind is Decimal else Type.NULL)
+
+
+def plain_value(value: Any) -> Any:
+    """Return a value in a type that MessagePack has."""
+    kind = type(value)
+    return value.text if kind is Json else str(value) if kind is Decimal else value
+
+
+def typed(code: int, value: Any) -> Any:
+    """Undo ``plain_value``, given the result of ``type_code``."""
+    return Json(value) if code == Type.JSON else Decimal(value) if code == Type.DECIMAL else value

@@ -55,8 +55,8 @@ class Definition(NamedTuple):
     """Gives stored rows the layout that ``term`` reads, if an indexed column has changed since some were written."""
     members: tuple[str, ...] = ()
     """The members of a JSON object on which alone its term depends, if this is known."""
-    many_terms: Callable[[Sequence[Any]], list[Any] | None] | None = None
-    """Return the terms of many values faster than ``term``, or None if they are unusual."""
+    many_terms: Callable[[list[list[Any]]], list[Any]] | None = None
+    """Return the terms of many values faster than ``term``. It takes a decoded column for each of the ``members``."""
     has_several: bool = False
     """Whether a pair can have several entries. ``term`` then joins their terms with ``END``. It is never unique."""
     former: Definition | None = None
@@ -70,8 +70,12 @@ class Definition(NamedTuple):
         return [f"{term}\0{key}" for term, key in pairs if term is not None]
 
     def terms(self, keys: Sequence[str], values: Sequence[Any]) -> list[str | None]:
-        found = self.many_terms(values) if self.many_terms is not None and len(values) >= _MANY else None
-        return found or list(map(self.term, keys, values))
+        if self.many_terms is not None and len(values) >= _MANY:
+            from kvql_server.engines.member_columns import member_columns
+
+            if (columns := member_columns(self.members, values)) is not None:
+                return self.many_terms(columns)
+        return list(map(self.term, keys, values))
 
 
 def entries_of(term: str) -> tuple[str, str]:

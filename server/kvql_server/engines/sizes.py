@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from decimal import Decimal
+from itertools import filterfalse
 from sys import getsizeof
 from typing import Any, Final
 
@@ -53,11 +54,19 @@ def entries_bytes(entries: Sequence[Any]) -> int:
 def run_bytes(keys: Sequence[str], values: Sequence[Any]) -> int:
     """Return how many bytes of memory many pairs need together. This is fastest if all values have the same type."""
     kinds = set(map(type, values))
+    if kinds == {Json}:
+        return json_run_bytes(keys, [value.text for value in values])
     size = PAIR_BYTES * len(keys) + sum(map(len, keys))
     if kinds <= _SMALL:
         return size
     if kinds == {str} and all(map(str.isascii, values)):
         return size + sum(map(len, values))
-    if kinds == {Json} and all(map(str.isascii, texts := [value.text for value in values])):
-        return size + _ASCII_BYTES * len(texts) + sum(map(len, texts))
     return size + sum(map(value_bytes, values))
+
+
+def json_run_bytes(keys: Sequence[str], texts: Sequence[str]) -> int:
+    """Do the same as ``run_bytes`` for the texts of JSON values."""
+    size = PAIR_BYTES * len(keys) + sum(map(len, keys)) + _ASCII_BYTES * len(texts) + sum(map(len, texts))
+    if others := list(filterfalse(str.isascii, texts)):
+        size += sum(map(_other_text_bytes, others)) - _ASCII_BYTES * len(others) - sum(map(len, others))
+    return size

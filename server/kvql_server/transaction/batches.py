@@ -63,7 +63,7 @@ class Batches:
         self._cache: dict[int, tuple[int, dict[str, Any]]] = {}
         """The last block that was read of some batches. So ascending look-ups read each block once."""
 
-    def pack(self, values: list[Any]) -> Any:
+    def pack(self, keys: list[str], values: list[Any]) -> Any:
         return values
 
     def unpack(self, keys: list[str], packed: Any) -> list[Any]:
@@ -91,7 +91,7 @@ class Batches:
     def _encode(self, keys: list[str], values: list[Any]) -> Iterator[tuple[str, bytes]]:
         at = 0
         while some := keys[at : at + self._block_keys]:
-            block = pickle.dumps((some, self.pack(values[at : at + len(some)])), pickle.HIGHEST_PROTOCOL)
+            block = pickle.dumps((some, self.pack(some, values[at : at + len(some)])), pickle.HIGHEST_PROTOCOL)
             self._block_keys = max(1, min(BLOCK_KEYS, len(some) * _BLOCK_BYTES // len(block)))
             if len(block) <= 2 * _BLOCK_BYTES or len(some) == 1:
                 yield some[0], block
@@ -155,9 +155,14 @@ class Batches:
         return block
 
     def _read(self, batch: Batch, at: int) -> Page:
+        keys, packed = self.read_packed(batch, at)
+        return keys, self.unpack(keys, packed)
+
+    def read_packed(self, batch: Batch, at: int) -> tuple[list[str], Any]:
+        """Return the keys of a block, and the result of :meth:`pack` for its values. Any thread may call this."""
         start, end = batch.offsets[at : at + 2]
         keys, packed = pickle.loads(self.file.read(start, end - start))  # noqa: S301 - only this process has the file
-        return keys, self.unpack(keys, packed)
+        return keys, packed
 
     def pages(
         self, run: Sequence[Batch], start: str = "", end: str | None = None, reverse: bool = False

@@ -4,13 +4,15 @@ from __future__ import annotations
 
 from collections.abc import Collection, Generator, ItemsView, Iterator, Mapping, MutableMapping, ValuesView
 from copy import copy
-from itertools import chain, repeat
+from itertools import chain
 from typing import TYPE_CHECKING, Any, TypeVar
 
-from kvql.values import Json
-from kvql_server.engines.base import Delete, Put
+from msgspec.structs import astuple
+
+from kvql_server.engines.write_columns import WriteColumns
 from kvql_server.transaction.batches import Batch, Batches, Page, merged, runs_of
 from kvql_server.transaction.steps import finished
+from kvql_server.transaction.write_set import PutNew
 
 if TYPE_CHECKING:
     from kvql_server.system.temporary import TemporaryFile
@@ -164,26 +166,11 @@ class _WriteBatches(Batches):
         super().__init__(file)
         self._namespace = namespace
 
-    def pack(self, values: list[Any]) -> Any:
-        puts = [write for write in values if type(write) is not Delete]
-        contents = [put.value for put in puts]
-        is_json = set(map(type, contents)) == {Json}
-        if is_json:
-            contents = [content.text for content in contents]
-        facts = [put.facts for put in puts]
-        return list(map(type, values)), is_json, contents, [put.expires_at for put in puts], facts if any(facts) else []
+    def pack(self, keys: list[str], values: list[Any]) -> Any:
+        return astuple(WriteColumns.of(keys, values))[1:]
 
     def unpack(self, keys: list[str], packed: Any) -> list[Any]:
-        kinds, is_json, contents, ends, facts = packed
-        facts = facts or [""] * len(ends)
-        values = map(Json, contents) if is_json else contents
-        if kinds.count(Put) == len(keys):
-            return list(map(Put, repeat(self._namespace), keys, values, ends, facts))
-        puts = zip(values, ends, facts, strict=True)
-        return [
-            Delete(self._namespace, key) if kind is Delete else kind(self._namespace, key, *next(puts))
-            for key, kind in zip(keys, kinds, strict=True)
-        ]
+        return WriteColumns(keys, *packed).writes(self._namespace, PutNew)
 
 
 def spilling(

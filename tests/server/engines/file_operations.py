@@ -18,12 +18,13 @@ from zlib import crc32
 
 import pytest
 from kvql_server.engines import opening
-from kvql_server.engines.base import Clear, Delete, Put, PutRun, Transaction, at_once
+from kvql_server.engines.base import Clear, Put, PutRun, Transaction, at_once
 from kvql_server.engines.bulk import Bulk, SortedWrites
 from kvql_server.engines.disk.log import Log
 from kvql_server.engines.disk.os_files import OsFile, OsFiles
 from kvql_server.engines.hashtable.layers import output
 from kvql_server.engines.threads import Threads
+from kvql_server.engines.write_columns import WriteColumns
 from kvql_server.system.clock import ManualClock
 from kvql_server.system.temporary import Quota, TemporaryFile
 
@@ -144,8 +145,8 @@ class Workload:
 
     async def bulk_commit(self) -> None:
         writes = self.puts("kept", 1000, 100)
-        large = SortedWrites("kept", [([write.key for write in writes], writes)].__iter__)
-        small = SortedWrites("plain", [(["k0001"], [Delete("plain", "k0001")])].__iter__, is_small=True)
+        large = SortedWrites("kept", [WriteColumns.of([write.key for write in writes], writes)].__iter__)
+        small = SortedWrites("plain", [WriteColumns.deleting(["k0001"])].__iter__, is_small=True)
         with self.writer() as engine:
             if engine.abilities.commits_bulk:
                 snapshot = engine.snapshot()

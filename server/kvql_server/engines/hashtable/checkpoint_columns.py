@@ -10,13 +10,12 @@ import sys
 import zlib
 from array import array
 from collections.abc import Iterable
-from decimal import Decimal
 from typing import Any, Final, Protocol
 
 import msgspec
 
 from kvql.values import Json, Type
-from kvql_server.engines.entries import ChangedEntry, Entry, Meta
+from kvql_server.engines.entries import ChangedEntry, Entry, Meta, plain_value, type_code, typed
 
 _NATIVE: Final = frozenset((type(None), bool, int, float, str, bytes))
 UNREADABLE: Final = (
@@ -51,8 +50,8 @@ def encode_states(entries: list[Entry]) -> tuple[Any, ...]:
     if kinds == {Json}:
         types, values = bytes([Type.JSON]) * len(values), [value.text for value in values]
     elif not kinds <= _NATIVE:
-        types = bytes([_type_code(value) for value in values])
-        values = [_plain(value) for value in values]
+        types = bytes([type_code(value) for value in values])
+        values = [plain_value(value) for value in values]
     metas, which = encode_metas([entry.meta for entry in entries])
     return (
         types,
@@ -98,16 +97,6 @@ def numbers_of(code: str, data: bytes) -> array[int]:
     return numbers
 
 
-def _type_code(value: Any) -> int:
-    kind = type(value)
-    return int(Type.JSON if kind is Json else Type.DECIMAL if kind is Decimal else Type.NULL)
-
-
-def _plain(value: Any) -> Any:
-    kind = type(value)
-    return value.text if kind is Json else str(value) if kind is Decimal else value
-
-
 def decode_states(columns: States) -> list[Entry]:
     """Return the values and metadata of the pairs in a block of a checkpoint. Raises ``ValueError`` if the block is
     damaged."""
@@ -117,7 +106,7 @@ def decode_states(columns: States) -> list[Entry]:
     if columns.types.count(Type.JSON) == len(columns.values):
         values = map(Json, columns.values)
     elif columns.types:
-        values = [_typed(code, value) for code, value in zip(columns.types, columns.values, strict=True)]
+        values = [typed(code, value) for code, value in zip(columns.types, columns.values, strict=True)]
     which = map(columns.metas.__getitem__, numbers_of("H", columns.which))
     entries = list(map(Entry, values, numbers_of("q", columns.revisions), which))
     for at, version, created_at, expires_at in columns.extras:
@@ -128,14 +117,10 @@ def decode_states(columns: States) -> list[Entry]:
 
 def decode_state(columns: States, at: int) -> Entry:
     """Return one item of the result of :func:`decode_states`."""
-    value = _typed(columns.types[at], columns.values[at]) if columns.types else columns.values[at]
+    value = typed(columns.types[at], columns.values[at]) if columns.types else columns.values[at]
     meta = columns.metas[numbers_of("H", columns.which)[at]]
     fields = value, numbers_of("q", columns.revisions)[at], meta
     for number, version, created_at, expires_at in columns.extras:
         if number == at:
             return ChangedEntry(*fields, version, created_at, expires_at, None)
     return Entry(*fields)
-
-
-def _typed(code: int, value: Any) -> Any:
-    return Json(value) if code == Type.JSON else Decimal(value) if code == Type.DECIMAL else value

@@ -106,7 +106,7 @@ def definition(index: Index, fields: tuple[Field, ...], conversion: Conversion |
     made = Definition(index, index.unique, term, index.name, show, index.id, form, conversion if steps else None)
     if not (index.condition or index.nulls_equal) and {*map(len, paths)} == {1}:
         members = tuple([path[0] for path in paths])
-        made = made._replace(members=members, many_terms=partial(_many_terms, members, conversions))
+        made = made._replace(members=members, many_terms=partial(_many_terms, conversions))
     if not (positions := member_terms.listed(index, fields)):
         return made
     term = _term_function(paths, [*spellings, *functions.items()], partial(member_terms.term, part, positions))
@@ -123,14 +123,8 @@ def definition(index: Index, fields: tuple[Field, ...], conversion: Conversion |
     )
 
 
-def _many_terms(
-    members: tuple[str, ...], conversions: Sequence[tuple[int, Callable[[Any], Any]]], values: Sequence[Any]
-) -> list[str] | None:
-    from kvql_server.engines.member_columns import member_columns
-
-    columns = member_columns(members, values)
-    if columns is None:
-        return None
+def _many_terms(conversions: Sequence[tuple[int, Callable[[Any], Any]]], columns: list[list[Any]]) -> list[str]:
+    columns = columns.copy()
     for at, convert in conversions:
         columns[at] = list(map(convert, columns[at]))
     parts = list(map(_parts, columns))

@@ -21,6 +21,7 @@ from kvql_server.engines.bulk import Bulk, SortedWrites
 from kvql_server.engines.disk import log
 from kvql_server.engines.hashtable import HashTableEngine, assembly
 from kvql_server.engines.hashtable.sharing.writers import Sharing
+from kvql_server.engines.write_columns import WriteColumns
 from kvql_server.system.clock import ManualClock
 from kvql_server.system.temporary import Quota, TemporaryFile
 
@@ -130,7 +131,7 @@ class Programs:
         engine.sharing.hold()
         try:
             assert self.shown <= keys(engine), "a write from a stale state"
-            pages = [(sorted(new), [Put("a", key, Json('{"n": 1}')) for key in sorted(new)])]
+            pages = [WriteColumns.of(sorted(new), [Put("a", key, Json('{"n": 1}')) for key in sorted(new)])]
             writes = [SortedWrites("a", pages.__iter__)]
             bulk = Bulk(Transaction((), ()), engine._store.revision, writes, lambda: TemporaryFile(Quota(2**62)))
             if (revision := step(engine.commit_bulk(bulk))) is None:

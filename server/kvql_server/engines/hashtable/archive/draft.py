@@ -8,7 +8,7 @@ from bisect import bisect_left
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import closing, suppress
 from itertools import accumulate, islice
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Final
 
 from msgspec.structs import replace
 
@@ -23,6 +23,7 @@ from kvql_server.engines.journal_records import Step
 
 if TYPE_CHECKING:
     from kvql_server.engines.hashtable.archive.space import Space
+    from kvql_server.engines.hashtable.pair_columns import PairColumns
 
 VOLUME_BYTES = 3 << 20
 SMALL_BYTES = 16 << 10
@@ -77,34 +78,22 @@ class BulkBinder:
         self._now = now
         self._scrubbed = scrubbed
         self._volume = BulkVolume()
-        self._waiting: list[list[Any]] = [[], [], [], []]
-        """The keys, new entries, old entries and facts that do not fill a block yet."""
         self._block_steps = 1
 
-    def add(
-        self, keys: Sequence[str], entries: Sequence[Any], olds: Sequence[Any], facts: Sequence[str]
-    ) -> Iterator[tuple[manifest.Volume, bytes]]:
-        """Yield the volumes that become full."""
-        for column, more in zip(self._waiting, (keys, entries, olds, facts), strict=True):
-            column += more
-        return self._bind(ends=False)
-
-    def end(self) -> Iterator[tuple[manifest.Volume, bytes]]:
-        yield from self._bind(ends=True)
-        if self._volume.size:
-            yield self._take()
-
-    def _bind(self, *, ends: bool) -> Iterator[tuple[manifest.Volume, bytes]]:
-        keys, entries, olds, facts = self._waiting
+    def add(self, olds: PairColumns, kinds: bytes, facts: Sequence[str]) -> Iterator[tuple[manifest.Volume, bytes]]:
+        """Take the old state, the kind and the facts of some steps. Yield the volumes that become full."""
         at = 0
-        while len(keys) - at >= (1 if ends else self._block_steps):
-            part = slice(at, min(len(keys), at + self._block_steps))
-            is_added, self._block_steps = self._volume.add_block(keys[part], entries[part], olds[part], facts[part])
+        while at < len(kinds):
+            rows = range(at, min(len(kinds), at + self._block_steps))
+            is_added, self._block_steps = self._volume.add_block(olds, kinds, facts, rows)
             if is_added:
-                at = part.stop
+                at = rows.stop
             if self._volume.size >= VOLUME_BYTES:
                 yield self._take()
-        self._waiting = [keys[at:], entries[at:], olds[at:], facts[at:]]
+
+    def end(self) -> Iterator[tuple[manifest.Volume, bytes]]:
+        if self._volume.size:
+            yield self._take()
 
     def _take(self) -> tuple[manifest.Volume, bytes]:
         listed, data = self._volume.finish(self._now)

@@ -27,7 +27,7 @@ from kvql_server.engines.hashtable.archive.draft import (
     BulkBinder,
     Draft,
 )
-from kvql_server.engines.hashtable.archive.volume import GivenUp, read_bytes
+from kvql_server.engines.hashtable.archive.volume import DELETED, INSERTED, UPDATED, GivenUp, read_bytes
 from kvql_server.engines.hashtable.layers.file import Damaged
 from kvql_server.engines.journal_records import Record, Step, steps_in
 from kvql_server.engines.row_layouts import Scrub
@@ -36,6 +36,7 @@ from kvql_server.system.logs import logger
 if TYPE_CHECKING:
     from kvql_server.engines.erasures import Erasures
     from kvql_server.engines.hashtable.archive.keeper import Keeper, Unsaved
+    from kvql_server.engines.hashtable.pair_columns import PairColumns
 
 MERGE_BYTES = 2 << 20
 """The most that one save writes again in order to merge volumes. Its layers use up to three quarters of this."""
@@ -309,6 +310,15 @@ def _stripped(old: Any, scrubs: list[Scrub]) -> Any:
     return old
 
 
+def _kinds_of(olds: PairColumns, news: PairColumns) -> bytes:
+    kinds = bytearray([UPDATED]) * len(olds)
+    for at in olds.absent_rows():
+        kinds[at] = INSERTED
+    for at in news.absent_rows():
+        kinds[at] = DELETED
+    return bytes(kinds)
+
+
 class BulkHistory:
     """The history of one bulk commit. It is written before the revision and time are known. Close it after use."""
 
@@ -321,19 +331,16 @@ class BulkHistory:
         self._binders: dict[str, BulkBinder] = {}
         self._system: list[Step] = []
 
-    def add(
-        self, namespace: str, keys: Sequence[str], entries: Sequence[Any], olds: Sequence[Any], facts: Sequence[str]
-    ) -> None:
-        """Add changes, whose keys must ascend over all calls for a namespace. A removed pair has None in ``entries``,
-        and a new one in ``olds``."""
+    def add(self, namespace: str, olds: PairColumns, news: PairColumns, facts: Sequence[str]) -> None:
+        """Add changes, whose keys must ascend over all calls for a namespace."""
         if namespace == SYSTEM_NAMESPACE:
-            self._system += map(Step, repeat(0), repeat(self._UNKNOWN), keys, entries, olds)
+            self._system += map(Step, repeat(0), repeat(self._UNKNOWN), news.keys, news.entries(), olds.entries())
         elif namespace not in self.draft.lost:
             if namespace not in self._binders:
                 self._binders[namespace] = BulkBinder(self._now, self._keeper.scrubbed(namespace, self._now))
             if scrubs := self._keeper.scrubs(namespace, self._now):
-                olds = [_stripped(old, scrubs) for old in olds]
-            self.draft.add(namespace, self._binders[namespace].add(keys, entries, olds, facts))
+                olds = olds.of(olds.keys, [_stripped(old, scrubs) for old in olds.entries()])
+            self.draft.add(namespace, self._binders[namespace].add(olds, _kinds_of(olds, news), facts))
 
     def flush(self) -> None:
         """Write all changes that were added."""

@@ -8,7 +8,7 @@ from bisect import bisect_right
 from collections.abc import Iterator, Sequence
 from itertools import accumulate, compress
 from operator import itemgetter
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 from zlib import crc32
 
 import msgspec
@@ -32,6 +32,9 @@ from kvql_server.engines.hashtable.checkpoint_history import FactColumn
 from kvql_server.engines.journal_records import Erased, Step
 from kvql_server.engines.sizes import value_bytes
 from kvql_server.model import digests, statement_lines
+
+if TYPE_CHECKING:
+    from kvql_server.engines.hashtable.pair_columns import PairColumns
 
 BLOCK_BYTES = 12 << 10
 """The usual size of a block. A look-up reads one block of each volume."""
@@ -186,30 +189,29 @@ class BulkVolume:
         self._kinds = bytearray()
         self._numbers = array("H")
 
-    def add_block(
-        self, keys: Sequence[str], entries: Sequence[Any], olds: Sequence[Any], facts: Sequence[str]
-    ) -> tuple[bool, int]:
-        """Add the changes as a block, unless they are far too large for one. Return whether they were added, and how
-        many changes of their size fit into a block."""
+    def add_block(self, olds: PairColumns, kinds: bytes, facts: Sequence[str], rows: range) -> tuple[bool, int]:
+        """Add some of the changes as a block, unless they are far too large for one. Return whether they were added,
+        and how many changes of their size fit into a block."""
         threads.pace()
-        previous = list(filter(None, olds))
-        if not previous or (len(previous) == len(keys) and all(entries)):
-            kinds = bytes([UPDATED if previous else INSERTED]) * len(keys)
-        else:
-            pairs = zip(olds, entries, strict=True)
-            kinds = bytes([INSERTED if old is None else DELETED if new is None else UPDATED for old, new in pairs])
+        start, end = rows.start, rows.stop
+        keys = olds.keys[start:end]
+        kinds = kinds[start:end]
+        if INSERTED in kinds:  # these have no old state
+            olds = olds.take(list(compress(rows, kinds)) if any(kinds) else ())
+            start, end = 0, len(olds)
         removals = kinds.count(DELETED)
         commits = [(0, "", "")] if removals else []
-        states = _encode((encode_states(previous), commits, bytes(2 * removals), FactColumn.of(facts)))
-        block = _encode(Block(list(keys), kinds, bytes(8 * len(keys)), msgspec.Raw(states)))
-        size = len(block) + _STEP_BYTES * (len(keys) + len(previous))
+        described = FactColumn.of(facts[rows.start : rows.stop])
+        states = _encode((olds.states(start, end), commits, bytes(2 * removals), described))
+        block = _encode(Block(keys, kinds, bytes(8 * len(keys)), msgspec.Raw(states)))
+        size = len(block) + _STEP_BYTES * (len(keys) + end - start)
         fits = size <= 2 * BLOCK_BYTES or len(keys) == 1
         if fits:
             self._numbers += array("H", [len(self._blocks)]) * len(keys)
             self._blocks.append(block)
             self._firsts.append(keys[0])
             self._last = keys[-1]
-            self._oldest.append(min([state.revision for state in previous], default=NO_STATE))
+            self._oldest.append(min(olds.revisions[start:end], default=NO_STATE))
             self._kinds += kinds
             self.size += size
         return fits, max(1, len(keys) * BLOCK_BYTES // size)

@@ -4,15 +4,18 @@ from __future__ import annotations
 
 from bisect import bisect_left
 from collections.abc import Container, Iterator, Sequence
+from functools import cached_property
 from itertools import compress
 from operator import ne
 from typing import Any, Final
 
+from kvql.values import Type
 from kvql_server.engines.entries import Entry
-from kvql_server.engines.hashtable.layers.file import GONE, NO_PAIRS, Section, Totals
+from kvql_server.engines.hashtable.layers.file import NO_PAIRS, Section, Totals
 from kvql_server.engines.hashtable.layers.sorting import Sorter
 from kvql_server.engines.hashtable.layers.stack import Stack, look_up, stored_pages
 from kvql_server.engines.hashtable.layers.stored_index import section_name
+from kvql_server.engines.hashtable.pair_columns import PairColumns
 from kvql_server.engines.index_entries import (
     AFTER,
     END,
@@ -26,9 +29,9 @@ from kvql_server.engines.index_entries import (
     unescaped,
 )
 from kvql_server.engines.index_guards import sharing
-from kvql_server.engines.member_columns import member_columns
+from kvql_server.engines.member_columns import decoded_members, members_of_texts
+from kvql_server.engines.write_columns import ABSENT
 
-_PRESENT: Final = Entry(None, 1, GONE.meta)
 _REMOVED: Final = "\0\1"
 _EXPIRED: Final = "\0\2"
 """While entries are sorted, these ends mark a removed one, and that of a pair which a unique index does not count. No
@@ -39,6 +42,49 @@ _DENSE: Final = 32
 
 class Twins(Exception):
     """A unique index forbids a write. The arguments are the index and the keys of two pairs with the same term."""
+
+
+class Indexed:
+    """Some pairs, whose JSON is parsed only once for all indexes. ``names`` has the members that these may need."""
+
+    def __init__(self, pairs: PairColumns, names: tuple[str, ...]) -> None:
+        self.pairs = pairs
+        self._names = names
+
+    @cached_property
+    def present(self) -> PairColumns:
+        return self.pairs.present()
+
+    @cached_property
+    def _members(self) -> dict[str, list[Any]]:
+        """The JSON texts of each member in the ``present`` pairs. This is empty unless they are all objects."""
+        columns = members_of_texts(self._names, self.present.values, raw=True) if self.present.are_json else None
+        return {} if columns is None else dict(zip(self._names, columns, strict=True))
+
+    def has_same(self, other: Indexed, names: Sequence[str]) -> bool:
+        """Return whether all pairs exist on both sides, and these members have the same texts."""
+        if not names or ABSENT in self.pairs.types or ABSENT in other.pairs.types:
+            return False
+        return all(name in self._members and self._members[name] == other._members.get(name) for name in names)
+
+    def terms(self, index: Index, *, is_stored: bool) -> list[str | None]:
+        """Return the term of each pair, or None. Pairs that are ``is_stored`` may have an earlier layout."""
+        terms = self._present_terms(index, is_stored=is_stored) if len(self.present) else []
+        if len(terms) == len(self.pairs):
+            return terms
+        found = iter(terms)
+        return [None if code == ABSENT else next(found) for code in self.pairs.types]
+
+    def _present_terms(self, index: Index, *, is_stored: bool) -> list[str | None]:
+        pairs = self.present
+        definition = index.definition
+        if is_stored and index.conversion is not None:
+            return list(map(index.term_at, pairs.keys, pairs.entries()))
+        if definition.many_terms is not None and self._members:
+            columns: list[Any] = [decoded_members(self._members[name]) for name in definition.members]
+            if all(columns):
+                return definition.many_terms(columns)
+        return list(map(definition.term, pairs.keys, pairs.typed_values()))
 
 
 class IndexChanges:
@@ -60,36 +106,35 @@ class IndexChanges:
         self._now = now
         self._removed = removed
 
-    def add(self, keys: Sequence[str], olds: Sequence[Any], entries: Sequence[Any]) -> None:
-        """Record changes of pairs. None stands for a missing one."""
-        terms = self._terms(keys, entries, is_stored=False)
-        if not self.is_whole and any(olds):
-            before = self._terms(keys, olds, is_stored=True)
+    def add(self, olds: Indexed, news: Indexed) -> None:
+        """Record changes of pairs."""
+        keys = news.pairs.keys
+        has_olds = not self.is_whole and len(olds.present) > 0
+        if has_olds and not self.index.conversion and olds.has_same(news, self.index.definition.members):
+            return
+        terms = news.terms(self.index, is_stored=False)
+        ends = news.pairs.ends
+        if has_olds:
+            before = olds.terms(self.index, is_stored=True)
             differ = list(map(ne, before, terms))
-            keys, entries, terms, before = (list(compress(one, differ)) for one in (keys, entries, terms, before))
+            keys = list(compress(keys, differ))
+            ends = list(compress(ends, differ))
+            terms, before = (list(compress(one, differ)) for one in (terms, before))
             if self.index.definition.has_several:
                 before, terms = list(map(_without, before, terms)), list(map(_without, terms, before))
             self._sorter.add([text + _REMOVED for text in self._counted(keys, before, -1)])
-        self._add_entries(keys, entries, terms)
+        self._add_entries(keys, ends, terms)
 
-    def keep(self, keys: Sequence[str], entries: Sequence[Entry]) -> None:
+    def keep(self, olds: Indexed) -> None:
         """Record pairs that stay as they are."""
         if self.is_whole:
-            self._add_entries(keys, entries, self._terms(keys, entries, is_stored=True))
+            self._add_entries(olds.pairs.keys, olds.pairs.ends, olds.terms(self.index, is_stored=True))
 
-    def _terms(self, keys: Sequence[str], entries: Sequence[Any], *, is_stored: bool) -> list[str | None]:
-        if not all(entries):
-            found = iter(self._terms(list(compress(keys, entries)), list(filter(None, entries)), is_stored=is_stored))
-            return [entry and next(found) for entry in entries]
-        if is_stored and self.index.conversion is not None:
-            return list(map(self.index.term_at, keys, entries))
-        return self.index.definition.terms(keys, [entry.value for entry in entries])
-
-    def _add_entries(self, keys: Sequence[str], entries: Sequence[Any], terms: list[str | None]) -> None:
+    def _add_entries(self, keys: Sequence[str], ends: list[int | None], terms: list[str | None]) -> None:
         texts = self._counted(keys, terms, 1)
-        if self.index.unique and set(map(type, entries)) != {Entry}:
-            pairs = zip(texts, compress(entries, terms), strict=True)
-            texts = [text + _EXPIRED if self._has_expired(entry) else text for text, entry in pairs]
+        if self.index.unique and ends.count(None) < len(ends):
+            pairs = zip(texts, compress(ends, terms), strict=True)
+            texts = [text + _EXPIRED if end is not None and end <= self._now else text for text, end in pairs]
         self._sorter.add(texts)
 
     def _has_expired(self, entry: Entry) -> bool:
@@ -103,7 +148,7 @@ class IndexChanges:
         self.section.totals = Totals(totals.pairs + sign * len(texts), totals.bytes + sign * size, 0, (), 0)
         return texts if all(map(str.isascii, texts)) else list(map(escaped, texts))
 
-    def pages(self) -> Iterator[tuple[list[str], list[Entry]]]:
+    def pages(self) -> Iterator[PairColumns]:
         """Yield the sorted entries as pairs for a layer. Raises :class:`Twins`."""
         waiting: list[str] = []
         for page in self._sorter.pages():
@@ -114,11 +159,7 @@ class IndexChanges:
                 end = len(waiting) if is_null(last) else bisect_left(waiting, last)
                 self._check(waiting[:end])
                 del waiting[:end]
-            if _are_plain(page):
-                yield page, [_PRESENT] * len(page)
-            else:
-                texts = [text.removesuffix(_REMOVED).removesuffix(_EXPIRED) for text in page]
-                yield texts, [GONE if text.endswith(_REMOVED) else _PRESENT for text in page]
+            yield _as_pairs(page)
         self._check(waiting)
 
     def _check(self, texts: list[str]) -> None:
@@ -178,15 +219,14 @@ def _are_plain(texts: list[str]) -> bool:
     return "".join(texts).count(END) == len(texts)
 
 
-def touched(indexes: list[IndexChanges], olds: Sequence[Any], entries: Sequence[Any]) -> list[IndexChanges]:
-    """Leave out the indexes whose members are the same in all old and new pairs. This decodes each value only once."""
-    plain = [one for one in indexes if one.index.definition.members and not (one.is_whole or one.index.conversion)]
-    if not (plain and all(olds) and all(entries)):
-        return indexes
-    names = tuple(sorted({name for one in plain for name in one.index.definition.members}))
-    before = member_columns(names, [old.value for old in olds], raw=True)
-    after = member_columns(names, [entry.value for entry in entries], raw=True)
-    if before is None or after is None:
-        return indexes
-    changed = set(compress(names, map(ne, before, after)))
-    return [one for one in indexes if one not in plain or not changed.isdisjoint(one.index.definition.members)]
+def _as_pairs(texts: list[str]) -> PairColumns:
+    """Return the pairs that a layer stores for some sorted entries."""
+    pairs = PairColumns.absent(texts)
+    if _are_plain(texts):
+        pairs.types = [Type.NULL] * len(texts)
+        pairs.revisions = [1] * len(texts)
+    else:
+        pairs.keys = [text.removesuffix(_REMOVED).removesuffix(_EXPIRED) for text in texts]
+        pairs.revisions = [0 if text.endswith(_REMOVED) else 1 for text in texts]
+        pairs.types = [Type.NULL if revision else ABSENT for revision in pairs.revisions]
+    return pairs

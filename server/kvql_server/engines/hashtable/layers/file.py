@@ -25,7 +25,7 @@ from kvql_server.engines.entries import Entry, Meta, Tombstone
 from kvql_server.engines.hashtable.checkpoint_columns import UNREADABLE, decode_state, decode_states
 from kvql_server.engines.hashtable.checkpoint_history import read_steps
 from kvql_server.engines.journal_records import Step
-from kvql_server.engines.sizes import run_bytes
+from kvql_server.engines.sizes import json_run_bytes, run_bytes
 from kvql_server.engines.threads import pace, read_at
 
 T = TypeVar("T")
@@ -115,6 +115,16 @@ class Totals(msgspec.Struct, array_like=True, frozen=True, gc=False):
             self.expiring + len(ends) - ends.count(None),
             tuple(sorted({*self.kinds, *[kind.__name__ for kind in set(map(type, values))]})),
             max([self.longest, *[len(value.text) for value in values if type(value) is Json]]),
+        )
+
+    def plus_json(self, keys: Sequence[str], texts: Sequence[str], ends: Sequence[int | None]) -> Totals:
+        """Do the same as :meth:`plus` for the texts of one or more JSON values."""
+        return Totals(
+            self.pairs + len(keys),
+            self.bytes + json_run_bytes(keys, texts),
+            self.expiring + len(ends) - ends.count(None),
+            tuple(sorted({*self.kinds, Json.__name__})),
+            max(self.longest, max(map(len, texts))),
         )
 
 
@@ -335,7 +345,7 @@ class Pieces:
                 return _entry_in(block, key)
 
         def decode(payload: memoryview) -> Entry | None:
-            block = _block_in(payload, self.stamp)
+            block = block_in(payload, self.stamp)
             if recent is not None and block.keys:
                 recent[id(part)] = block
             return _entry_in(block, key)
@@ -488,7 +498,7 @@ def _keys_in(payload: memoryview) -> tuple[list[str], list[int]]:
     return block.keys, block.gone
 
 
-def _block_in(payload: memoryview, stamp: Stamp | None) -> Block:
+def block_in(payload: memoryview, stamp: Stamp | None) -> Block:
     block = _decode_block(payload)
     if stamp is not None:
         block.revisions = stamp.revision.to_bytes(8, "little") * len(block.keys)
@@ -500,7 +510,7 @@ def _block_in(payload: memoryview, stamp: Stamp | None) -> Block:
 
 
 def decode_pairs(payload: memoryview, stamp: Stamp | None = None) -> tuple[list[str], list[Entry]]:
-    block = _block_in(payload, stamp)
+    block = block_in(payload, stamp)
     entries = decode_states(block)
     for at in block.gone:
         entries[at] = GONE
@@ -511,7 +521,7 @@ def decode_pairs(payload: memoryview, stamp: Stamp | None = None) -> tuple[list[
 
 def entry_at(at: int, stamp: Stamp | None, payload: memoryview) -> Entry:
     """Return one entry of a block. Its key must not be removed."""
-    return decode_state(_block_in(payload, stamp), at)
+    return decode_state(block_in(payload, stamp), at)
 
 
 def _entry_in(block: Block, key: str) -> Entry | None:

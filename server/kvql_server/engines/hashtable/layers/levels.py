@@ -149,6 +149,18 @@ class Level:
             for at in range(max(0, bisect_right(firsts, start) - 1), high)[order]:
                 yield number, offsets[at], offsets[at + 1] - offsets[at]
 
+    def blocks_for(self, keys: list[str]) -> Iterator[tuple[str, Slice, int, int]]:
+        """Find the blocks that may have some of these sorted keys. For each, yield the first such key, its slice, its
+        offset and its length."""
+        for number in self.within(keys[0], keys[-1] + "\0"):
+            one = self.slices[number]
+            low, end = span(keys, one.first, one.end)
+            while low < end:
+                firsts, offsets = self._listed(number)
+                at = max(0, bisect_right(firsts, keys[low]) - 1)
+                yield keys[low], one, offsets[at], offsets[at + 1] - offsets[at]
+                low = bisect_left(keys, firsts[at + 1], low + 1, end) if at + 1 < len(firsts) else end
+
     def block_at(self, number: int, share: float) -> tuple[str, str]:
         """Return the range of keys of the block that lies at a share of a slice, from 0 up to 1."""
         one = self.slices[number]

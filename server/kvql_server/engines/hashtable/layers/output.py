@@ -22,6 +22,7 @@ from kvql_server.engines.hashtable.layers.stack import BEFORE_ALL, Stack
 from kvql_server.engines.hashtable.layers.writer import UNLIMITED, Writer
 
 if TYPE_CHECKING:
+    from kvql_server.engines.hashtable.pair_columns import PairColumns
     from kvql_server.engines.row_layouts import Scrub
 
 FILE_BYTES = 2 << 20
@@ -82,16 +83,31 @@ class Output:
             entries = [_scrubbed(entry, scrub) for entry in entries]
         done = 0
         while done < len(keys) and self.written < self.limit:
-            self.expect(name, section.totals.bytes // SHARED if section.is_whole else 0)
-            writer = self._open()
-            self._namespaces.add(namespace_of(name))
-            own = self._sections.setdefault(name, Section(name, NO_PAIRS, False))
-            ends_at = min(self._file_bytes(), self.limit - self._ended_bytes)
+            writer, own, ends_at = self._open_for(section)
             done += writer.add_pairs(own, keys[done:], entries[done:], ends_at)
             if writer.offset >= ends_at:
                 self.end_part(section)
                 self.end_file()
         return done
+
+    def add_columns(self, section: Section, pairs: PairColumns) -> None:
+        """Do the same as :meth:`add_pairs` for a bulk commit, which has neither ``scrubs`` nor a ``limit``."""
+        done = 0
+        while done < len(pairs):
+            writer, own, ends_at = self._open_for(section)
+            done = writer.add_columns(own, pairs, done, ends_at)
+            if writer.offset >= ends_at:
+                self.end_part(section)
+                self.end_file()
+
+    def _open_for(self, section: Section) -> tuple[Writer, Section, int]:
+        """Return the layer for the next pairs of a section, its own copy of the section, and where it should end."""
+        name = section.namespace
+        self.expect(name, section.totals.bytes // SHARED if section.is_whole else 0)
+        writer = self._open()
+        self._namespaces.add(namespace_of(name))
+        own = self._sections.setdefault(name, Section(name, NO_PAIRS, False))
+        return writer, own, min(self._file_bytes(), self.limit - self._ended_bytes)
 
     def _file_bytes(self) -> int:
         if len(self._namespaces) > 1:

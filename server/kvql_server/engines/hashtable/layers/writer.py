@@ -7,7 +7,7 @@ from array import array
 from bisect import bisect_left
 from collections.abc import Callable, Sequence
 from itertools import pairwise
-from typing import Any, Final, Self
+from typing import TYPE_CHECKING, Any, Final, Self
 from zlib import crc32
 
 import msgspec
@@ -32,6 +32,9 @@ from kvql_server.engines.hashtable.layers.file import (
     layer_name,
 )
 from kvql_server.engines.threads import pace
+
+if TYPE_CHECKING:
+    from kvql_server.engines.hashtable.pair_columns import PairColumns
 
 BLOCK_BYTES = 6 << 10
 BLOCK_PAIRS = 96
@@ -134,20 +137,49 @@ class Writer:
         while at < len(keys) and (self.offset < ends_at or not at):
             count = self._block_pairs
             if self._measures_values:
-                count = _fitting(entries[at : at + count])
+                count = _fitting([entry.value for entry in entries[at : at + count]])
             some = keys[at : at + count]
             payload, states, gone, kinds = encode_block(some, entries[at : at + count])
-            self._block_pairs = max(1, min(BLOCK_PAIRS, len(some) * BLOCK_BYTES // len(payload)))
-            is_long = len(payload) > 2 * BLOCK_BYTES
-            self._measures_values = is_long or len(some) < _FEW_PAIRS
-            if is_long and len(some) > 1:
+            if not self._accepts(payload, len(some)):
                 continue  # these values are larger than those before
-            part = self._part
-            part.add(self.add_piece(payload), some, states, gone, may_expire=not kinds <= {Entry, Tombstone})
+            self._part.add(self.add_piece(payload), some, states, gone, may_expire=not kinds <= {Entry, Tombstone})
             at += len(some)
-            if len(part.slots) >= PART_PAIRS or self.offset - part.offsets[0] >= PART_BYTES:
+            if self._is_part_full:
                 self.end_part(section)
         return at
+
+    def add_columns(self, section: Section, pairs: PairColumns, start: int, ends_at: int) -> int:
+        """Do the same as :meth:`add_pairs` for the rows from ``start`` on, but also stop at the end of a part. Return
+        the index of the first row that is left."""
+        part = self._part
+        at = start
+        while True:
+            end = min(at + self._block_pairs, len(pairs))
+            if self._measures_values:
+                end = at + _fitting(pairs.values[at:end])
+            keys, gone, *_ = block = pairs.block(at, end)
+            payload = encode(block)
+            if not self._accepts(payload, len(keys)):
+                continue
+            part.add_block(self.add_piece(payload), keys, gone)
+            at = end
+            if at == len(pairs) or self.offset >= ends_at or self._is_part_full:
+                break
+        part.add_columns(pairs.part(start, at))
+        if self._is_part_full:
+            self.end_part(section)
+        return at
+
+    def _accepts(self, payload: bytes, count: int) -> bool:
+        """Choose the number of pairs for the next block. Return False if this one must be encoded again with fewer."""
+        self._block_pairs = max(1, min(BLOCK_PAIRS, count * BLOCK_BYTES // len(payload)))
+        is_long = len(payload) > 2 * BLOCK_BYTES
+        self._measures_values = is_long or count < _FEW_PAIRS
+        return count == 1 or not is_long
+
+    @property
+    def _is_part_full(self) -> bool:
+        return len(self._part.slots) >= PART_PAIRS or self.offset - self._part.offsets[0] >= PART_BYTES
 
     def end_part(self, section: Section) -> None:
         """Append the hash table and the lists for the blocks since the last part."""
@@ -175,17 +207,18 @@ class Writer:
             from kvql_server.engines.hashtable.layers import columns
         except ImportError:  # queries need numpy too
             return 0
-        return columns.write(self.add_piece, part.keys, part.values, bytes(part.counts), part.gone)
+        values = part.values or [value for page in part.pages for value in page.typed_values()]
+        return columns.write(self.add_piece, part.keys, values, bytes(part.counts), part.gone)
 
 
-def _fitting(entries: Sequence[Entry]) -> int:
-    """Return how many of the first entries may fit into a block, but at least 1."""
+def _fitting(values: Sequence[Any]) -> int:
+    """Return how many of the first values may fit into a block, but at least 1."""
     size = 0
-    for count, entry in enumerate(entries):
-        size += length_of(entry.value)
+    for count, value in enumerate(values):
+        size += length_of(value)
         if size > 2 * BLOCK_BYTES:
             return max(1, count)
-    return len(entries)
+    return len(values)
 
 
 _REMOVED: Final = Entry(None, 0, GONE.meta)
@@ -210,21 +243,33 @@ class _OpenPart:
         self.expiring: list[tuple[int, str]] = []
         self.keys: list[str] = []
         self.values: list[Any] = []
+        self.pages: list[PairColumns] = []
+        """In a bulk commit, these have the values instead."""
         self.counts: list[int] = []
         self.gone: list[int] = []
         self.newest = 0
 
     def add(self, offset: int, keys: Sequence[str], entries: list[Any], gone: list[int], *, may_expire: bool) -> None:
+        self.add_block(offset, keys, gone)
+        self.values += [entry.value for entry in entries]
+        self.newest = max(self.newest, *[entry.revision for entry in entries])
+        if may_expire:
+            self.expiring += expiring_of(keys, entries)
+
+    def add_block(self, offset: int, keys: Sequence[str], gone: list[int]) -> None:
         self.firsts.append(keys[0])
         self.offsets.append(offset)
         self.slots += slots_of(keys, offset - self.offsets[0])
         self.gone += [len(self.keys) + at for at in gone]
         self.keys += keys
-        self.values += [entry.value for entry in entries]
         self.counts.append(len(keys))
-        self.newest = max(self.newest, *[entry.revision for entry in entries])
-        if may_expire:
-            self.expiring += expiring_of(keys, entries)
+
+    def add_columns(self, pairs: PairColumns) -> None:
+        """Add the values and metadata for earlier calls of :meth:`add_block`."""
+        self.pages.append(pairs)
+        self.newest = max(self.newest, max(pairs.revisions))
+        if pairs.ends.count(None) < len(pairs):
+            self.expiring += [(end, key) for end, key in zip(pairs.ends, pairs.keys, strict=True) if end is not None]
 
 
 def slots_of(keys: Sequence[str], offset: int) -> list[int]:

@@ -167,8 +167,9 @@ class ServerHost:
 
 
 def _listed(namespaces: Sequence[SortedWrites]) -> Iterator[base.Write]:
-    for write in (write for one in namespaces for _, page in one.pages() for write in page):
-        if type(write) is not base.Put:
-            yield base.Delete(write.namespace, write.key)
-        if isinstance(write, base.Put):
-            yield base.Put(write.namespace, write.key, write.value, write.expires_at, write.facts)
+    for one in namespaces:
+        for page in one.pages():
+            for write, is_new in zip(page.writes(one.namespace, base.Put), page.are_new, strict=True):
+                if is_new:
+                    yield base.Delete(write.namespace, write.key)
+                yield write

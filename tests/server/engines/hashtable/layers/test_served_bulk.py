@@ -16,6 +16,7 @@ from kvql_server.engines.hashtable.layers.columns import PartRows
 from kvql_server.engines.hashtable.layers.levels import slices_of
 from kvql_server.engines.index_entries import Definition, Search, entries_of
 from kvql_server.engines.interests import Interest
+from kvql_server.engines.write_columns import WriteColumns
 from kvql_server.system.clock import ManualClock
 from kvql_server.system.temporary import Quota, TemporaryFile
 from kvql_server.tools.examine import examine
@@ -58,11 +59,11 @@ async def commit_bulk(engine, meanwhile, guards=(), expires_at=None):
 
     def pages():
         assert threading.current_thread() is not threading.main_thread()
-        yield KEYS[:15], writes[:15]
+        yield WriteColumns.of(KEYS[:15], writes[:15])
         engine._store.threads.inside(meanwhile)
-        yield KEYS[15:], writes[15:]
+        yield WriteColumns.of(KEYS[15:], writes[15:])
 
-    small = SortedWrites("b", [(["done"], [Put("b", "done", 1)])].__iter__, is_small=True)
+    small = SortedWrites("b", [WriteColumns.of(["done"], [Put("b", "done", 1)])].__iter__, is_small=True)
     namespaces = [SortedWrites("a", pages), small]
     about = Transaction(guards, (), "ann")
     return await engine.commit_bulk(

@@ -1,0 +1,110 @@
+"""Hold the values and metadata of many pairs as parallel lists, as ``write_columns`` does for writes."""
+
+from __future__ import annotations
+
+from array import array
+from collections.abc import Iterator, Sequence
+from itertools import compress
+from typing import Any, Final, Self
+
+from msgspec.structs import astuple
+
+from kvql.values import Type
+from kvql_server.engines.entries import ChangedEntry, Entry, Meta
+from kvql_server.engines.hashtable.checkpoint_columns import encode_metas, numbers_bytes
+from kvql_server.engines.write_columns import ABSENT, Columns, WriteColumns, stored_form
+
+_NO_META: Final = Meta(0, "", "")
+_ABSENT_AS_NULL: Final = bytes.maketrans(bytes([ABSENT]), bytes([Type.NULL]))
+
+
+class PairColumns(Columns, gc=False):
+    """The values and metadata of pairs. An absent pair has the revision 0, as a removed key has in a layer."""
+
+    revisions: list[int]
+    metas: list[Meta]
+    versions: list[int]
+    """0 stands for a plain ``Entry``: a pair that was written once, and doesn't expire."""
+    created: list[int]
+    ends: list[int | None]
+
+    @classmethod
+    def absent(cls, keys: list[str]) -> Self:
+        zeros = [0] * len(keys)
+        nothing = [None] * len(keys)
+        return cls(keys, [ABSENT] * len(keys), nothing, zeros, [_NO_META] * len(keys), zeros, zeros, [*nothing])
+
+    @classmethod
+    def of(cls, keys: list[str], entries: Sequence[Entry | None]) -> Self:
+        found = [entry or Entry(None, 0, _NO_META) for entry in entries]
+        types, values = stored_form([entry.value for entry in found])
+        return cls(
+            keys,
+            [ABSENT if entry is None else code for entry, code in zip(entries, types, strict=True)],
+            values,
+            [entry.revision for entry in found],
+            [entry.meta for entry in found],
+            [0 if type(entry) is Entry else entry.version for entry in found],
+            [entry.created_at for entry in found],
+            [entry.expires_at for entry in found],
+        )
+
+    def entries(self) -> Iterator[Entry | None]:
+        """Undo ``of``."""
+        _, types, _, *metadata = astuple(self)
+        for code, value, revision, meta, version, created, end in zip(
+            types, self.typed_values(), *metadata, strict=True
+        ):
+            if code == ABSENT:
+                yield None
+            elif version:
+                yield ChangedEntry(value, revision, meta, version, created, end, None)
+            else:
+                yield Entry(value, revision, meta)
+
+    def after(self, writes: WriteColumns, revision: int, meta: Meta) -> PairColumns:
+        """Return what these pairs become in a commit. ``writes`` must have the same keys."""
+        count = len(writes)
+        if writes.types.count(ABSENT) == count:
+            return PairColumns.absent(writes.keys)
+        revisions = [revision] * count
+        metas = [meta] * count
+        if self.types.count(ABSENT) == count:
+            restarted: Sequence[int] = range(count) if writes.ends.count(None) < count else ()
+            versions = [0] * count
+            created = [meta.time] * count
+        else:
+            restarted = [*self.absent_rows(), *compress(range(count), writes.are_new)]
+            versions = [(version or 1) + 1 for version in self.versions]
+            created = self.created.copy()
+        for at in restarted:
+            versions[at] = 0 if writes.ends[at] is None else 1
+            created[at] = meta.time
+        for at in writes.absent_rows():
+            revisions[at] = versions[at] = 0
+            metas[at] = _NO_META
+        return PairColumns(writes.keys, writes.types, writes.values, revisions, metas, versions, created, writes.ends)
+
+    def states(self, start: int, end: int) -> tuple[Any, ...]:
+        """Return what ``checkpoint_columns.encode_states`` does, for some of the rows."""
+        types = bytes(self.types[start:end]).translate(_ABSENT_AS_NULL)
+        metas, which = encode_metas(self.metas[start:end])
+        versions = self.versions[start:end]
+        extras = []
+        if any(versions):
+            rows = zip(range(len(versions)), versions, self.created[start:end], self.ends[start:end], strict=True)
+            extras = list(compress(rows, versions))
+        return (
+            types if any(types) else b"",
+            self.values[start:end],
+            numbers_bytes(array("q", self.revisions[start:end])),
+            [(meta.time, meta.user, meta.comment) for meta in metas],
+            which,
+            extras,
+        )
+
+    def block(self, start: int, end: int) -> tuple[Any, ...]:
+        """Return the items of a layer's block with some of the rows."""
+        types = self.types[start:end]
+        gone = [at for at, code in enumerate(types) if code == ABSENT] if ABSENT in types else []
+        return self.keys[start:end], gone, *self.states(start, end)
