@@ -106,7 +106,9 @@ async def _fitting(commits: Commits, report: Report) -> str:
     return statement + clauses(columns, command.MERGE)
 
 
-def clauses(counted_columns: Iterable[tuple[str, str]], on_conflict: int) -> str:
+def clauses(
+    counted_columns: Iterable[tuple[str, str]], on_conflict: pb.RestoreRevisionCommand.OnConflict.ValueType
+) -> str:
     """Return the COUNTERS and ON CONFLICT clauses of an undo, each with a space before it."""
     named = ", ".join([f"{sql_table(table)}.{sql_name(column)}" for table, column in counted_columns])
     found = f" COUNTERS ({named})" if named else ""

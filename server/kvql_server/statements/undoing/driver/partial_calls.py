@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Collection, Iterable
 from contextlib import aclosing, closing
 from typing import Final
@@ -20,6 +21,7 @@ from kvql_server.statements.undoing.findings import Group
 
 _CALLS_MAX: Final = 100
 """The number of calls that one hint names."""
+_NEARBY: Final = 16
 
 
 async def report_all(commits: Commits, report: Report, statements: Iterable[tuple[int, str]]) -> None:
@@ -47,16 +49,21 @@ async def _with_remaining_commits(commits: Commits, sight: Sight, call_ids: Coll
     last = max(chosen)
     has_gaps = len(chosen) <= last - first
     partial: set[str] = set()
-    undone: Collection[int] | None = None
-    # the earlier commits come first, because the start of the call limits that search
-    for after, until in ((since, last if has_gaps else first - 1), (last, sight.snapshot.revision)):
+    undone: Collection[int] = ()
+    replayed_after = sys.maxsize
+    newest = sight.snapshot.revision
+    ranges = [(since, last if has_gaps else first - 1), (last, newest)]
+    if first == last:  # another commit of the call is nearly always close by, and finding it ends the search
+        ranges[:0] = [(max(since, first - _NEARBY), first - 1), (last, min(newest, last + _NEARBY))]
+    for after, until in ranges:
         async with aclosing(commits_of(sight, sight.tables, call_ids, after, until)) as others:
             async for revision, (call_id, _) in others:
                 if revision in chosen or call_id in partial:
                     continue
-                if undone is None:
-                    replay = await Replay.read(sight, since, commits.transaction.writes)
+                if revision <= replayed_after:
+                    replay = await Replay.read(sight, after, commits.transaction.writes)
                     undone = (await replay.run()).commits
+                    replayed_after = after
                 if revision not in undone:
                     partial.add(call_id)
                 if len(partial) == min(len(call_ids), _CALLS_MAX):

@@ -44,7 +44,8 @@ async def _jumps(commits: Commits, sequence: Sequence) -> dict[int, Skipped]:
     """Return the jumps that have left a gap, by the ids of their rows."""
     # reading the snapshot adds no guard, so inserts in other sessions can't make the undo fail
     keys = [sequence.counter, SKIPPED + sequence.counter]
-    counter, skipped = await commits.transaction.snapshot.get_many(SYSTEM_NAMESPACE, keys)
+    entries: list[Any] = await commits.transaction.snapshot.get_many(SYSTEM_NAMESPACE, keys)
+    counter, skipped = entries
     if counter is None or skipped is None:
         return {}
     ranges = parse_skipped(skipped.value, sequence.last(counter.value))

@@ -72,7 +72,7 @@ class _Migration:
         """For each trait, the top-level fields that all its documents have in both shapes."""
 
     def add(self, old: Shape, new: Shape, *, is_table: bool) -> None:
-        fields = {path for path in old.keys() & new.keys() if len(path) == 1}
+        fields: set[Path] = {path for path in old.keys() & new.keys() if len(path) == 1}
         for path in old | new:
             trait = _Trait(path, old.get(path, ""), new.get(path, ""))
             if trait.old_kind == trait.new_kind or len(path) <= is_table:  # a table's columns have a definition

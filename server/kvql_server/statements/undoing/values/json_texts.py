@@ -94,7 +94,7 @@ async def _edited(text: str, target: Any, earlier: list[str], turn: Pause) -> st
             kept += [field, *restored_after.pop(field.name, [])]
     first_separator = next((some[0].separator for some in (fields, *models) if some), "")
     usual_separator = next((some[1].separator for some in (fields, *models) if len(some) > 1), ", ")
-    pieces = []
+    pieces: list[str] = []
     for field in kept:
         await turn()
         if not pieces:
