@@ -44,6 +44,7 @@ from bench import (
     peers,
     ports,
     postgres,
+    prefixes,
     queries,
     queues,
     record,
@@ -130,6 +131,7 @@ ROWS: dict[str, tuple[Callable[[], list[Figure]], str]] = {
         "SELECT … WHERE key LIKE over TLS; ratio: how much longer it takes among a million. "
         "Warm: an earlier read has sorted the keys.",
     ),
+    "rename": (prefixes.measure, prefixes.METHOD),
     "where": (queries.where, "ratio of the first: time for a fifth of the terms, so 0.2 is linear."),
     "stream": (queries.stream, "peak of resident memory while all rows are read over TLS."),
     "watch": (watching.measure, "durable over TLS; the peer of the last rows is the same load with nobody watching."),

@@ -138,11 +138,13 @@ def value_of(operand: ast.Operand, parameters: Parameters) -> Any:
 def key_of(operand: ast.Expression, parameters: Parameters) -> str:
     """Return the text of a key. Refuse the number 7, because it would be the same key as the text '7'.
 
-    For an expression, return a placeholder. Call this for the keys of a command in their order."""
+    For an expression that the server must compute, return a placeholder. Call this for a command's keys in order."""
     if isinstance(operand, ast.Literal):
         value = operand.value
     elif isinstance(operand, ast.Param):
         value = parameters.get(operand)
+    elif (joined := _concatenation(operand, parameters)) is not None:
+        return encodable(joined, operand.span)
     else:
         parameters.nested.keys.append(operand)
         return COMPUTED_KEY
@@ -159,6 +161,22 @@ def key_of(operand: ast.Expression, parameters: Parameters) -> str:
     if not value.isascii() and type(operand) is ast.Literal:
         encodable(value, operand.span)
     return value
+
+
+def _concatenation(node: ast.Expression, parameters: Parameters) -> str | None:
+    """Compute the most common kind of key, a string followed by strings and integers, as in ``'user:' || :id``.
+
+    Return None for any other expression. Computing a key on the server doubles the cost of a short statement.
+    """
+    if not isinstance(node, ast.Chain) or any(operator != "||" for operator, _ in node.rest):
+        return None
+    parts = []
+    for term in (node.first, *[term for _, term in node.rest]):
+        value = value_of(term, parameters) if isinstance(term, ast.Operand) else None
+        if type(value) is not str and not (parts and type(value) is int):
+            return None
+        parts.append(str(value))
+    return "".join(parts)
 
 
 def encodable(text: str, span: Span | None) -> str:

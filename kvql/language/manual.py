@@ -44,6 +44,7 @@ COMMANDS: Final = (
 """The commands of the shell."""
 TASKS: Final = (
     ("browse your data", "\\d   or   \\d orders"),
+    ("explore the keys", "SHOW PREFIXES;"),
     ("switch namespace", "USE orders;"),
     ("read and write", "PUT a 5; GET a; UPDATE a 6; DELETE a;"),
     ("find rows or pairs", "SELECT * WHERE city = 'Ulm';"),
@@ -58,7 +59,6 @@ TASKS: Final = (
     ("export to a file", "EXPORT orders TO 'orders.csv';"),
     ("see a full result", "\\last"),
     ("cancel or exit", "Ctrl-C, Ctrl-D"),
-    ("", ""),
     ("look up a topic", "help select, help upper, help 23505"),
     ("list all topics", "help statements, help commands,"),
     ("", "help functions, help types, help errors"),

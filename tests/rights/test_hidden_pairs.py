@@ -109,7 +109,7 @@ SHORT_READS = st.one_of(
     st.sampled_from(
         (
             "COUNT", "COUNT LIKE '%1'", "COUNT LIKE 'a%'", "SHOW KEYS", "SHOW DATA", "SHOW DATA LIMIT 2",
-            "SHOW KEYS LIKE '%1'", "SHOW DATA LIKE 'b%'",
+            "SHOW KEYS LIKE '%1'", "SHOW DATA LIKE 'b%'", "SHOW PREFIXES", "SELECT sum(keys) FROM (SHOW PREFIXES)",
         )
     ),
 )  # fmt: skip
@@ -121,6 +121,13 @@ WRITES = st.one_of(
     st.builds("DELETE {}".format, KEYS),
     st.builds("DELETE {}, {}".format, KEYS, KEYS),
     st.builds("RENAME KEY {} TO {}".format, KEYS, KEYS),
+    st.builds(
+        "{} {} TO {}{}".format,
+        st.sampled_from(("COPY KEY", "COPY PREFIX", "RENAME PREFIX")),
+        st.one_of(KEYS, st.just("''")),
+        KEYS,
+        st.sampled_from(("", " ON CONFLICT DO NOTHING", " ON CONFLICT DO UPDATE")),
+    ),
     st.builds("EXPIRE {} 5s".format, KEYS),
     st.builds("PERSIST {}".format, KEYS),
     st.builds(

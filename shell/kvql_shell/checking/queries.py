@@ -119,6 +119,8 @@ def with_written_keys(statement: ast.Statement) -> ast.Get | ast.Has | ast.Short
     if isinstance(inner, ast.Insert):
         is_constant = all(isinstance(cell, ast.Literal) for row in inner.rows for cell in row)
         return inner if inner.rows and is_constant and not inner.resolution else None
+    if _computed_keys(inner):
+        return None
     if isinstance(inner, ast.KeyTransfer) and inner.into is not None:  # the two namespaces may have different rules
         return None
     return inner if isinstance(inner, ast.Get | ast.Has | ast.ShortWrite) else None

@@ -96,6 +96,8 @@ def change_of(statement: ast.Statement | None) -> Change | None:
             return Change(_IN_USE, _OVERWRITES, write=statement, named=len(pairs))
         case ast.DeleteKeys(keys):
             return Change(_IN_USE, _DELETES, write=statement, named=len(keys))
+        case ast.RenamePrefix(on_conflict="UPDATE") | ast.CopyPrefix(on_conflict="UPDATE"):
+            return Change(statement.into or _IN_USE, _OVERWRITES, write=statement)
         case ast.Explain(explained, True):
             return change_of(explained)
     return None
@@ -278,7 +280,7 @@ def _may_hide_changes(client: Client, write: ast.Statement, change: Change | Non
         return False
     if inner := writes_in_with(write):
         return change is not None or any(map(change_of, inner))
-    if change is None or isinstance(write, ast.Import | ast.Restore | ast.DropNamespace):
+    if change is None or isinstance(write, ast.Import | ast.Restore | ast.DropNamespace | ast.KeyTransfer):
         return False
     if isinstance(write, ast.Alter):
         drops = any(one.action == "DROP_COLUMN" for one in write.actions)
@@ -444,6 +446,8 @@ def _tried(client: Client, write: ast.Write, source: str, parameters: dict[str, 
     """Return the number of pairs that DRY RUN replaces or deletes."""
     plain = {name: value for name, value in (("batch_size", None), ("returning", ())) if hasattr(write, name)}
     trial = client.run(ast.DryRun(changed(write, **plain)), parameters or None, source=source)
+    if isinstance(write, ast.KeyTransfer):  # the keys that it deletes live on under their new names
+        return sum(row[0] == "UPDATE" for row in trial.rows)
     return sum(row[0] != "INSERT" for row in trial.rows)
 
 

@@ -27,6 +27,13 @@ NEW = [
     "ASSERT EXISTS (SELECT 1 FROM main)",
     "SELECT TRY_CAST('x' AS int)",
     "CREATE TABLE t (s text CHECK (TRY_CAST(s AS int) > 0))",
+    "RENAME PREFIX a TO b",
+    "RENAME KEY a TO b ON CONFLICT DO UPDATE",
+    "COPY KEY a INTO other",
+    "SHOW PREFIXES",
+    "SELECT * FROM (SHOW PREFIXES)",
+    "UPSERT (lower('A')) 1",
+    "CHECK ACCESS GET (lower('A'))",
 ]
 TOO_OLD = "the server is too old for this statement"
 

@@ -23,7 +23,7 @@ from tests.servers import PASSWORD, WAIT_S, Server, wait_until
 TASKS = 8
 STATEMENTS = [
     "PUT new 1", "PUT new 1, newer 2", "UPDATE a 5", "UPSERT a 5", "UPSERT new (1 + 1) TTL 60s", "DELETE a",
-    "RENAME PREFIX a TO an", "COPY KEY a TO new", "PUT ('n' || 'ew') 1",
+    "RENAME PREFIX a TO an", "COPY KEY a TO new", "PUT (lower('NEW')) 1",
     "RENAME KEY a TO new", "EXPIRE a 60s", "UPDATE main SET value = value + 1",
     "UPDATE main SET value = value + 1 RETURNING key, value",
     "INSERT INTO main VALUES ('new', 1) RETURNING *", "INSERT INTO main SELECT key || 'x', value FROM main",

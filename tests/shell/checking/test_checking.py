@@ -135,6 +135,9 @@ def test_names_of_a_store(known: Schema, text: str, codes: list[str]) -> None:
     [
         ("PUT app.title Shop", 1),
         ("USE docs; PUT a.b :v; UPSERT 'a b' (now()); GET a.b; DELETE a.b; PUSH a.b 1; RENAME KEY k TO a.b", 6),
+        ("USE docs; COPY KEY k TO a.b; COPY KEY k TO a.b INTO dotted; RENAME PREFIX '' TO :new", 1),
+        ("USE docs; DELETE ('user:' || :id); POP (:a::text || :b); PUT (lower(:k)) 1", 0),
+        ("USE docs; COPY PREFIX a INTO fresh; SHOW PREFIXES FROM fresh; SELECT keys FROM (SHOW PREFIXES)", 0),
         ("USE docs; GET k; UPDATE k 1; PUT :k :v; POP q WAIT 1h; UPSERT a 1; UPSERT a 2; SELECT x", 0),
         ("INSERT INTO docs (key, value) VALUES ('a.b', 1); INSERT INTO docs VALUES (:k, 1)", 1),
         ("USE dotted; PUT a.b 1; PUT c 'two words'; USE fresh; PUT a.b 1", 2),
@@ -151,6 +154,10 @@ def test_names_of_a_store(known: Schema, text: str, codes: list[str]) -> None:
 def test_keys_and_values_that_a_store_refuses(known: Schema, text: str, count: int) -> None:
     assert _codes(text, known) == ["22023"] * count
     assert _codes(text) == []
+
+
+def test_the_expression_of_a_key_is_checked() -> None:
+    assert _codes("GET (lowr(:k)); EXPIRE (usr || ':1') 1h") == ["42883", "42703"]
 
 
 def test_a_server_may_allow_dots_in_new_namespaces(known: Schema) -> None:

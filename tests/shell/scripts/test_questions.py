@@ -365,6 +365,17 @@ def test_the_statement_that_undoes_a_change_of_keys(change: str) -> None:
     assert len(pairs) == 2 and pairs[0] == pairs[1], again
 
 
+def test_a_prefix_asks_only_before_it_overwrites_many_pairs() -> None:
+    asked, shown = typed("COPY PREFIX '' INTO other", "RENAME PREFIX '' INTO other ON CONFLICT DO UPDATE")
+    assert "3 pairs copied" in shown
+    assert "renamed" not in shown
+    assert len(asked) == 1
+    assert asked[0].startswith("this overwrites all 3 pairs of other")
+    asked, shown = typed("RENAME PREFIX '' TO x ON CONFLICT DO UPDATE")
+    assert not asked
+    assert shown.endswith("3 pairs renamed\nto undo it: RESTORE REVISION 2;\n")
+
+
 @pytest.mark.long
 def test_the_prompt_suggests_the_statement_that_undoes_the_last_change(terminal: Open) -> None:
     t = opened(terminal)

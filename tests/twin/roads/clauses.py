@@ -43,6 +43,7 @@ CLAUSES = (
         for clauses in ("TO {new} ON CONFLICT DO UPDATE COMMENT 'c'", "TO {new} INTO main")
     ],
     "UPSERT ({k} || '') {n}",
+    "UPSERT (concat({k}, '')) {n}",
     "EXPIRE {k} 2h",
     "EXPIRE {k} 2h COMMENT 'c'",
     "PERSIST {k}",

@@ -55,6 +55,7 @@ _TAGS: Final = {
     "CreateUser": "CREATE ROLE", "AlterUser": "ALTER ROLE", "DropUser": "DROP ROLE", "DryRun": "SELECT {}",
     "RestoreRevision": "RESTORE {}", "GrantSchema": "GRANT", "PurgeRows": "PURGE {}",
     "RefreshView": "REFRESH MATERIALIZED VIEW",
+    "CopyKey": "INSERT 0 {}", "CopyPrefix": "INSERT 0 {}", "RenamePrefix": "UPDATE {}",
 }  # fmt: skip
 
 

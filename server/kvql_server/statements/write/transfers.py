@@ -103,7 +103,7 @@ class _Transfer:
             await call.access.existing(transaction, call.principal, source, WRITE)
         if not command.is_prefix:
             check_keys(transaction, source, record, [command.key])
-        must_exist = call.request.needs_namespace or not call.dialect.insert_creates_namespaces
+        must_exist = call.request.needs_namespace
         record, is_new = await call.access.writable(transaction, call.principal, target, must_exist=must_exist)
         _check_not_table(target, record, command)
         job = cls(transaction, call, source, target, record)

@@ -23,7 +23,17 @@ from tests.rights.examples import COMMAND_OF, EXAMPLES
 from tests.server import nested_sources
 from tests.server.engines.foreign.redis_process import WRITABLE, Redis
 
-OTHERS = {"key.size", "key.expires_at", "key.ttl", "now()", "gen_random_uuid", "show namespaces", "describe", "explain"}
+OTHERS = {
+    "key.size",
+    "key.expires_at",
+    "key.ttl",
+    "now()",
+    "gen_random_uuid",
+    "show namespaces",
+    "describe",
+    "explain",
+    "show prefixes",
+}
 """Words of statements whose answers differ on a Redis: sizes, times, settings of namespaces, and access paths."""
 
 
