@@ -86,6 +86,7 @@ if TYPE_CHECKING:
     from kvql.errors import RollbackWarning as RollbackWarning
     from kvql.errors import SlipWarning as SlipWarning
     from kvql.errors import TransactionWarning as TransactionWarning
+    from kvql.mapping.queues.batches import JobBatch as JobBatch
     from kvql.mapping.queues.jobs import Job as Job
     from kvql.mapping.queues.jobs import Queue as Queue
     from kvql.mapping.store import Store as Store
@@ -122,6 +123,7 @@ _HOME: Final = {
         "kvql.errors": "Warning Error InterfaceError DatabaseError DataError OperationalError IntegrityError "
         "InternalError ProgrammingError NotSupportedError KeyNotFound MetadataWarning ResultWarning SlipWarning "
         "CacheWarning DoubtWarning ReplicaWarning RollbackWarning TransactionWarning",
+        "kvql.mapping.queues.batches": "JobBatch",
         "kvql.mapping.queues.jobs": "Queue Job",
         "kvql.mapping.store": "open Store",
         "kvql.migrations.api": "migrate",
@@ -144,6 +146,7 @@ __all__.remove("open")  # ``from kvql import *`` must not replace Python's ``ope
 __all__.remove("migrate")  # nor a program's own function of this common name
 __all__.remove("Cache")  # nor its class
 __all__.remove("Job")
+__all__.remove("JobBatch")
 __all__.remove("Queue")
 __all__.remove("grammar")  # nor import Lark
 

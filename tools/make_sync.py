@@ -32,6 +32,7 @@ WORDS: Final = (
     (r"\bkvql\._async\b", "kvql._sync"),
     (r"\bkvql\.client\.tasks\b", "kvql.client.sync"),
     (r"\bmapping\.async_backend\b", "mapping.backend"),
+    (r"\bqueues\.async_batches\b", "queues.batches"),
     (r"\bqueues\.tasks\b", "queues.threads"),
 )
 HEAD: Final = "# Made by tools/make_sync.py from {}. Never edit: run `make sync`.\n"
@@ -69,6 +70,7 @@ def main(arguments: list[str]) -> int:
     files = {OUT / source.name: made(source) for source in sorted(SOURCE.glob("*.py"))}
     files[MAPPING / "pairs.py"] = made(MAPPING / "async_pairs.py")
     files[MAPPING / "queues" / "jobs.py"] = made(MAPPING / "queues" / "async_jobs.py")
+    files[MAPPING / "queues" / "batches.py"] = made(MAPPING / "queues" / "async_batches.py")
     stale = [p for p, text in files.items() if not p.exists() or p.read_text(encoding="utf-8") != text]
     stale += [p for p in OUT.glob("*.py") if p not in files]
     if arguments:

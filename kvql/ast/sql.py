@@ -453,6 +453,7 @@ class Take(Node):
     lease: Operand | None = None
     wait: Operand | None = None
     comment: Operand | None = None
+    limit: Operand | None = None
 
 
 @node

@@ -36,8 +36,8 @@ def statement(node: ast.Statement) -> str:
         case ast.Merge():
             return _merge(node)
         case ast.Take(namespace=target):
-            clauses = _clause("FOR", node.lease) + _clause("WAIT", node.wait) + _comment(node.comment)
-            return f"TAKE FROM {namespace(target)}{clauses}"
+            clauses = _clause("FOR", node.lease) + _clause("WAIT", node.wait) + _clause("LIMIT", node.limit)
+            return f"TAKE FROM {namespace(target)}{clauses}{_comment(node.comment)}"
         case ast.PurgeRows(namespace=target):
             return f"PURGE FROM {namespace(target)}{_clause('WHERE', node.where)}{_comment(node.comment)}"
         case ast.Update() | ast.Delete() | ast.Truncate() | ast.Restore() | ast.RestoreRevision():

@@ -17,7 +17,14 @@ from kvql.language.dialects import KVQL, POSTGRES, Dialect
 
 ROOT = Path(__file__).resolve().parent.parent.parent
 FOLDERS = ("kvql", "server", "shell", "tests", "bench", "tools", "examples")
-GENERATED = ("kvql/v1/", "kvql/_gen/", "kvql/_sync/", "kvql/mapping/pairs.py", "kvql/mapping/queues/jobs.py")
+GENERATED = (
+    "kvql/v1/",
+    "kvql/_gen/",
+    "kvql/_sync/",
+    "kvql/mapping/pairs.py",
+    "kvql/mapping/queues/jobs.py",
+    "kvql/mapping/queues/batches.py",
+)
 
 # ruff accepts a reason after a dash, mypy needs it in a separate comment
 _IGNORE = re.compile(r"#\s*(?:type:\s*ignore|noqa)\b", re.IGNORECASE)

@@ -6,13 +6,13 @@ A job's ``tries`` is its receipt: the next TAKE changes it, and then the stateme
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping
 from contextlib import suppress
 from datetime import timedelta
 from functools import cached_property, partial
 from time import monotonic
 from types import TracebackType
-from typing import Any, Final, Generic, Literal, Self, cast, overload
+from typing import Any, Final, Generic, Literal, NoReturn, Self, TypeVar, cast, overload
 
 from kvql import errors
 from kvql._async.connection import AsyncConnection
@@ -22,6 +22,7 @@ from kvql.mapping.async_backend import AsyncBackend
 from kvql.mapping.async_pairs import _fetch, catch_up  # sync: from kvql.mapping.pairs import _fetch, catch_up
 from kvql.mapping.cancellation import Cancellation
 from kvql.mapping.coding import _is_parameter
+from kvql.mapping.queues.async_batches import AsyncJobBatch, finish_jobs, insert_jobs
 from kvql.mapping.queues.leases import (
     LOG,
     Lease,
@@ -32,18 +33,20 @@ from kvql.mapping.queues.leases import (
     pause_after,
 )
 from kvql.mapping.queues.outages import PAUSE_S, Outage, is_server_outage
-from kvql.mapping.queues.table import Host, JobTable
+from kvql.mapping.queues.table import DONE, EXTEND, GIVE_BACK, Host, JobTable
 from kvql.mapping.queues.tasks import AsyncKeeper, wait_for_job
 from kvql.mapping.queues.wrapping import unwrapped, wrapped
 from kvql.mapping.values import V, waiting_time
-from kvql.values import to_python
+from kvql.values import from_python, to_python
+
+T = TypeVar("T")
 
 _ERROR_MAX: Final = 2_000
 """The number of characters of an error that a job keeps."""
 _OBJECTS: Final = "specify the class of the values with store.queue(name, type=…), or open the store with pickle=True"
 _OWN: Final = " WHERE id = ? AND tries = ?"
-_DONE: Final = "DELETE FROM {}" + _OWN
-_EXTEND: Final = "UPDATE {} SET due = now() + ?" + _OWN
+_DONE: Final = DONE + _OWN
+_EXTEND: Final = EXTEND + _OWN
 # after its last try, a job is dead at once
 _POSTPONE: Final = "UPDATE {} SET due = CASE WHEN tries < max_tries THEN now() + ? ELSE now() END"
 _IS_DEAD: Final = " RETURNING tries >= max_tries"
@@ -60,7 +63,7 @@ _LEASE_EXPIRED: Final = "the lease expired during the last attempt, so the worke
 _SWEPT_MAX: Final = 100
 _FOLDER_WAIT: Final = timedelta(seconds=1)
 """The longest wait of a loop in embedded mode, where a statement that is just beginning can miss a cancellation."""
-_GIVE_BACK: Final = "UPDATE {} SET due = now(), max_tries = max_tries + 1" + _OWN
+_GIVE_BACK: Final = GIVE_BACK + _OWN
 _LONG_WAIT_S: Final = 1.0
 _GRACE_S: Final = 0.5
 """Leases can't be renewed while someone else holds the write lock. After a long wait for the lock, a worker gives the
@@ -148,12 +151,7 @@ class AsyncQueue(Generic[V]):
         A job that violates a unique index of the table raises an error (23505). With ``on_conflict="skip"``, this
         method returns None instead, and an open transaction can continue.
         """
-        if on_conflict not in (None, "skip"):
-            raise ValueError(f'on_conflict must be "skip" or None, not {on_conflict!r}')
-        if type(max_tries) is not int:
-            raise TypeError(f"max_tries must be int, not {type(max_tries).__name__}")
-        if max_tries < 1:
-            raise ValueError("max_tries must be at least 1")
+        _check_push_options(max_tries, on_conflict)
         encoded = self._table.coding.encode(value)
         pause = checked_delay(delay)
         if not self._exists:
@@ -168,6 +166,52 @@ class AsyncQueue(Generic[V]):
             raise
         number: int | None = rows[0][0] if rows else None
         return number
+
+    @overload
+    async def push_many(
+        self, values: Iterable[V], delay: float | timedelta = 0, max_tries: int = 5, *, on_conflict: None = None
+    ) -> list[int]: ...
+    @overload
+    async def push_many(
+        self,
+        values: Iterable[V],
+        delay: float | timedelta = 0,
+        max_tries: int = 5,
+        *,
+        on_conflict: Literal["skip"] | None,
+    ) -> list[int | None]: ...
+    async def push_many(
+        self,
+        values: Iterable[V],
+        delay: float | timedelta = 0,
+        max_tries: int = 5,
+        *,
+        on_conflict: Literal["skip"] | None = None,
+    ) -> list[Any]:
+        """Add a job for each value in one commit, and return their IDs in the same order.
+
+        The options work as in ``push``. If one value is rejected, no job is added.
+        """
+        if isinstance(values, str | bytes | Mapping):
+            raise TypeError(f"values must be a list of jobs, not {type(values).__name__}; to add one job, use push()")
+        _check_push_options(max_tries, on_conflict)
+        pause = checked_delay(delay)
+        stored = [self.__to_column(value) for value in values]
+        if not stored:
+            return []
+        if not self._exists:
+            await self._open()
+        table = self._table
+        return await table.backend.run(insert_jobs, table.quoted_name, stored, pause, max_tries, bool(on_conflict))
+
+    def __to_column(self, value: V) -> Any:
+        encoded = self._table.coding.encode(value)
+        try:
+            return from_python(wrapped(encoded))
+        except errors.DataError as e:
+            if not _is_parameter(encoded):
+                e.hint = _OBJECTS
+            raise
 
     async def take(
         self, lease: float | timedelta | None = None, timeout: float | timedelta | None = 0
@@ -194,18 +238,57 @@ class AsyncQueue(Generic[V]):
         number, stored, tries = rows[0]
         return AsyncJob(self._table, number, stored, tries, Lease(lease))
 
+    async def take_many(
+        self, count: int, lease: float | timedelta | None = None, timeout: float | timedelta | None = 0
+    ) -> AsyncJobBatch[V]:
+        """Take up to ``count`` of the jobs that have been due the longest, in one commit.
+
+        The options work as in ``take``, and ``timeout`` only waits for the first job. If there is none, the batch is
+        empty. A batch ends early if more jobs wouldn't fit into a message. A job on its last attempt is taken alone, so
+        that a job which crashes its workers can't use up the last attempt of others.
+        """
+        _check_positive(count, "count")
+        length = self._lease if lease is None else checked_lease(lease)
+        take = partial(self._take_on, length, None, count=count)
+        backend = self._table.backend
+        if wait := waiting_time(timeout):
+            rows = await wait_for_job(backend, self.name, wait, take, Cancellation())
+        else:
+            rows = await backend.run(take, wait)
+        jobs: list[AsyncJob[V]] = [AsyncJob(self._table, row[0], row[1], row[2], Lease(length)) for row in rows]
+        return AsyncJobBatch(self._table, jobs, length)
+
+    async def done_many(self, jobs: Iterable[AsyncJob[V]]) -> list[AsyncJob[V]]:
+        """Delete the jobs that this worker still holds in one commit, and return the others.
+
+        A worker no longer holds a job that was taken again, deleted, finished or retried. Inside a transaction, such a
+        job raises an error (55000) instead, and the transaction can only be rolled back.
+        """
+        given = dict.fromkeys(jobs)
+        for job in given:
+            if not isinstance(job, AsyncJob):
+                raise TypeError(f"done_many() needs the jobs that you have taken, not {type(job).__name__}")
+            if (job._table.name, job._table.backend.target) != (self.name, self._table.backend.target):
+                raise ValueError(f"{job!r} was not taken from {self!r}")
+        finish = partial(finish_jobs, self._table, given)
+        finished = await _persistently(self._table, finish, any(job._survives_outages for job in given))
+        return [job for job in given if job not in finished]
+
     async def _take_on(
-        self, lease: timedelta, timeout: float | None, connection: AsyncConnection, wait: timedelta
+        self, lease: timedelta, timeout: float | None, connection: AsyncConnection, wait: timedelta, count: int = 0
     ) -> list[Any]:
         if not self._exists:
             await self._create(connection, timeout)
         if self._sweeps.is_due(is_idle=False):
             await self._sweep(connection, timeout)
         take = f"TAKE FROM {self._table.quoted_name} FOR ?"
+        parameters: list[Any] = [lease]
         if wait:
-            rows = await _fetch(connection, f"{take} WAIT ?", [lease, wait], True, timeout=timeout)
-        else:
-            rows = await _fetch(connection, take, [lease], True, timeout=timeout)
+            take += " WAIT ?"
+            parameters.append(wait)
+        if count:
+            take += f" LIMIT {count}"  # as a parameter, it would keep the call off the client's fast path
+        rows = await _fetch(connection, take, parameters, True, timeout=timeout)
         if not rows and self._sweeps.is_due(is_idle=True):
             await self._sweep(connection, timeout)
         return rows
@@ -309,6 +392,9 @@ class AsyncJob(Generic[V]):
     be rolled back.
     """
 
+    _kvql_batch: AsyncJobBatch[V] | None = None
+    """The job's batch, while the batch's block is running."""
+
     def __init__(self, queue: JobTable[AsyncBackend], id: int, stored: Any, tries: int, lease: Lease) -> None:
         self.id: Final = id
         self.tries: Final = tries
@@ -320,6 +406,10 @@ class AsyncJob(Generic[V]):
         self._survives_outages = False
         """True for a job from a loop, which must go on even if the job can't be settled."""
         self._keeper: AsyncKeeper | None = None
+
+    def __getstate__(self) -> dict[str, Any]:
+        """Leave out the batch, which goes on renewing the lease in this process."""
+        return {name: value for name, value in vars(self).items() if name != "_kvql_batch"}
 
     def __setstate__(self, state: dict[str, Any]) -> None:
         vars(self).update(state)
@@ -389,7 +479,7 @@ class AsyncJob(Generic[V]):
     async def extend(self, lease: float | timedelta) -> None:
         """Renew the lease so that it expires ``lease`` seconds from now."""
         length = checked_lease(lease)
-        is_kept = self._keeper is not None
+        is_kept = self._keeper is not None or self._kvql_batch is not None
         try:
             await self._stop_keeping()
             if is_kept and self._table.backend.is_in_transaction and await self._is_ours():
@@ -408,24 +498,9 @@ class AsyncJob(Generic[V]):
         return bool(await self._table.backend.run_urgently(_fetch, query, (self.id, self.tries)))
 
     async def _settle(self, statement: str, *parameters: Any) -> list[Row]:
-        """Finish the job with a statement. Outside a transaction, keep trying while the write lock is busy."""
-        backend = self._table.backend
-        if backend.is_in_transaction or (backend.is_remote and not self._survives_outages):
-            return await self.__settle_once(statement, parameters)
-        outage = Outage(self._table.name, self._table.timeout_s, is_remote=backend.is_remote)
-        began_s = monotonic()
-        while True:
-            try:
-                rows = await self.__settle_once(statement, parameters, outage.begin_attempt())
-                break
-            except errors.Error as e:
-                if is_server_outage(e, is_remote=backend.is_remote):  # the connection has already waited and retried
-                    raise
-                outage.note_failure(e)
-        outage.note_success()
-        if not backend.is_remote and monotonic() - began_s > _LONG_WAIT_S:
-            await asyncio.sleep(_GRACE_S)
-        return rows
+        """Finish the job with a statement."""
+        settle = partial(self.__settle_once, statement, parameters)
+        return await _persistently(self._table, settle, self._survives_outages)
 
     async def __settle_once(
         self, statement: str, parameters: tuple[Any, ...], timeout: float | None = None
@@ -458,6 +533,9 @@ class AsyncJob(Generic[V]):
             rows = [] if cursor.columns is None else await cursor.fetchall()
             if rows or cursor.rowcount > 0:
                 return rows
+        await self._kvql_raise_lost(connection)
+
+    async def _kvql_raise_lost(self, connection: AsyncConnection) -> NoReturn:
         if connection.transaction_state == "open":
             with suppress(errors.Error):  # abort the transaction, because the caller might catch our error
                 await connection.execute("ASSERT FALSE")
@@ -479,7 +557,10 @@ class AsyncJob(Generic[V]):
     # ── the block ─────────────────────────────────────────────────────────────────────────────────────────────────
 
     def _keep(self) -> None:
-        if self._is_entered and not self._is_settled and self._keeper is None:
+        batch = self._kvql_batch
+        if batch is not None and batch._keep(self):
+            return
+        if (self._is_entered or batch is not None) and not self._is_settled and self._keeper is None:
             self._keeper = AsyncKeeper(self._table.backend, self._lease, self._extend_on)
 
     async def _extend_on(self, connection: AsyncConnection) -> bool:
@@ -487,6 +568,8 @@ class AsyncJob(Generic[V]):
         return cursor.rowcount > 0
 
     async def _stop_keeping(self) -> None:
+        if (batch := self._kvql_batch) is not None:
+            await batch._stop_keeping(self)
         if (keeper := self._keeper) is not None:
             self._keeper = None
             await keeper.stop()
@@ -501,6 +584,7 @@ class AsyncJob(Generic[V]):
     ) -> bool:
         self._is_entered = False
         await self._stop_keeping()
+        self._keep()  # only for a batch, whose renewals have just been stopped
         if self._table.backend.is_in_transaction:
             # swallow nothing, or the transaction around the block would commit the half of a job
             if e is None and not self._is_settled:
@@ -532,6 +616,42 @@ class AsyncJob(Generic[V]):
             await self.retry(pause_after(self.tries), e)
         else:  # Ctrl-C or a cancelled task, which is not the job's fault
             await self.__settle_once(_GIVE_BACK, ())
+
+
+async def _persistently(
+    table: JobTable[AsyncBackend], attempt: Callable[[float | None], Awaitable[T]], survives_outages: bool
+) -> T:
+    """Call ``attempt`` with its timeout. Outside a transaction, keep trying while the write lock is busy."""
+    backend = table.backend
+    if backend.is_in_transaction or (backend.is_remote and not survives_outages):
+        return await attempt(None)
+    outage = Outage(table.name, table.timeout_s, is_remote=backend.is_remote)
+    began_s = monotonic()
+    while True:
+        try:
+            result = await attempt(outage.begin_attempt())
+            break
+        except errors.Error as e:
+            if is_server_outage(e, is_remote=backend.is_remote):  # the connection has already waited and retried
+                raise
+            outage.note_failure(e)
+    outage.note_success()
+    if not backend.is_remote and monotonic() - began_s > _LONG_WAIT_S:
+        await asyncio.sleep(_GRACE_S)
+    return result
+
+
+def _check_push_options(max_tries: int, on_conflict: str | None) -> None:
+    if on_conflict not in (None, "skip"):
+        raise ValueError(f'on_conflict must be "skip" or None, not {on_conflict!r}')
+    _check_positive(max_tries, "max_tries")
+
+
+def _check_positive(number: int, name: str) -> None:
+    if type(number) is not int:
+        raise TypeError(f"{name} must be int, not {type(number).__name__}")
+    if number < 1:
+        raise ValueError(f"{name} must be at least 1")
 
 
 def _log_death(queue: str, number: int, tries: int, reason: str) -> None:

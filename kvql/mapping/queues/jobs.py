@@ -7,13 +7,13 @@ A job's ``tries`` is its receipt: the next TAKE changes it, and then the stateme
 from __future__ import annotations
 
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import suppress
 from datetime import timedelta
 from functools import cached_property, partial
 from time import monotonic
 from types import TracebackType
-from typing import Any, Final, Generic, Literal, Self, cast, overload
+from typing import Any, Final, Generic, Literal, NoReturn, Self, TypeVar, cast, overload
 
 from kvql import errors
 from kvql._sync.connection import Connection
@@ -23,6 +23,7 @@ from kvql.mapping.backend import Backend
 from kvql.mapping.cancellation import Cancellation
 from kvql.mapping.coding import _is_parameter
 from kvql.mapping.pairs import _fetch, catch_up
+from kvql.mapping.queues.batches import JobBatch, finish_jobs, insert_jobs
 from kvql.mapping.queues.leases import (
     LOG,
     Lease,
@@ -33,18 +34,20 @@ from kvql.mapping.queues.leases import (
     pause_after,
 )
 from kvql.mapping.queues.outages import PAUSE_S, Outage, is_server_outage
-from kvql.mapping.queues.table import Host, JobTable
+from kvql.mapping.queues.table import DONE, EXTEND, GIVE_BACK, Host, JobTable
 from kvql.mapping.queues.threads import Keeper, wait_for_job
 from kvql.mapping.queues.wrapping import unwrapped, wrapped
 from kvql.mapping.values import V, waiting_time
-from kvql.values import to_python
+from kvql.values import from_python, to_python
+
+T = TypeVar("T")
 
 _ERROR_MAX: Final = 2_000
 """The number of characters of an error that a job keeps."""
 _OBJECTS: Final = "specify the class of the values with store.queue(name, type=…), or open the store with pickle=True"
 _OWN: Final = " WHERE id = ? AND tries = ?"
-_DONE: Final = "DELETE FROM {}" + _OWN
-_EXTEND: Final = "UPDATE {} SET due = now() + ?" + _OWN
+_DONE: Final = DONE + _OWN
+_EXTEND: Final = EXTEND + _OWN
 # after its last try, a job is dead at once
 _POSTPONE: Final = "UPDATE {} SET due = CASE WHEN tries < max_tries THEN now() + ? ELSE now() END"
 _IS_DEAD: Final = " RETURNING tries >= max_tries"
@@ -61,7 +64,7 @@ _LEASE_EXPIRED: Final = "the lease expired during the last attempt, so the worke
 _SWEPT_MAX: Final = 100
 _FOLDER_WAIT: Final = timedelta(seconds=1)
 """The longest wait of a loop in embedded mode, where a statement that is just beginning can miss a cancellation."""
-_GIVE_BACK: Final = "UPDATE {} SET due = now(), max_tries = max_tries + 1" + _OWN
+_GIVE_BACK: Final = GIVE_BACK + _OWN
 _LONG_WAIT_S: Final = 1.0
 _GRACE_S: Final = 0.5
 """Leases can't be renewed while someone else holds the write lock. After a long wait for the lock, a worker gives the
@@ -147,12 +150,7 @@ class Queue(Generic[V]):
         A job that violates a unique index of the table raises an error (23505). With ``on_conflict="skip"``, this
         method returns None instead, and an open transaction can continue.
         """
-        if on_conflict not in (None, "skip"):
-            raise ValueError(f'on_conflict must be "skip" or None, not {on_conflict!r}')
-        if type(max_tries) is not int:
-            raise TypeError(f"max_tries must be int, not {type(max_tries).__name__}")
-        if max_tries < 1:
-            raise ValueError("max_tries must be at least 1")
+        _check_push_options(max_tries, on_conflict)
         encoded = self._table.coding.encode(value)
         pause = checked_delay(delay)
         if not self._exists:
@@ -167,6 +165,52 @@ class Queue(Generic[V]):
             raise
         number: int | None = rows[0][0] if rows else None
         return number
+
+    @overload
+    def push_many(
+        self, values: Iterable[V], delay: float | timedelta = 0, max_tries: int = 5, *, on_conflict: None = None
+    ) -> list[int]: ...
+    @overload
+    def push_many(
+        self,
+        values: Iterable[V],
+        delay: float | timedelta = 0,
+        max_tries: int = 5,
+        *,
+        on_conflict: Literal["skip"] | None,
+    ) -> list[int | None]: ...
+    def push_many(
+        self,
+        values: Iterable[V],
+        delay: float | timedelta = 0,
+        max_tries: int = 5,
+        *,
+        on_conflict: Literal["skip"] | None = None,
+    ) -> list[Any]:
+        """Add a job for each value in one commit, and return their IDs in the same order.
+
+        The options work as in ``push``. If one value is rejected, no job is added.
+        """
+        if isinstance(values, str | bytes | Mapping):
+            raise TypeError(f"values must be a list of jobs, not {type(values).__name__}; to add one job, use push()")
+        _check_push_options(max_tries, on_conflict)
+        pause = checked_delay(delay)
+        stored = [self.__to_column(value) for value in values]
+        if not stored:
+            return []
+        if not self._exists:
+            self._open()
+        table = self._table
+        return table.backend.run(insert_jobs, table.quoted_name, stored, pause, max_tries, bool(on_conflict))
+
+    def __to_column(self, value: V) -> Any:
+        encoded = self._table.coding.encode(value)
+        try:
+            return from_python(wrapped(encoded))
+        except errors.DataError as e:
+            if not _is_parameter(encoded):
+                e.hint = _OBJECTS
+            raise
 
     def take(self, lease: float | timedelta | None = None, timeout: float | timedelta | None = 0) -> Job[V] | None:
         """Return the job that has been due the longest, and hide it from other workers for ``lease`` seconds.
@@ -191,16 +235,57 @@ class Queue(Generic[V]):
         number, stored, tries = rows[0]
         return Job(self._table, number, stored, tries, Lease(lease))
 
-    def _take_on(self, lease: timedelta, timeout: float | None, connection: Connection, wait: timedelta) -> list[Any]:
+    def take_many(
+        self, count: int, lease: float | timedelta | None = None, timeout: float | timedelta | None = 0
+    ) -> JobBatch[V]:
+        """Take up to ``count`` of the jobs that have been due the longest, in one commit.
+
+        The options work as in ``take``, and ``timeout`` only waits for the first job. If there is none, the batch is
+        empty. A batch ends early if more jobs wouldn't fit into a message. A job on its last attempt is taken alone, so
+        that a job which crashes its workers can't use up the last attempt of others.
+        """
+        _check_positive(count, "count")
+        length = self._lease if lease is None else checked_lease(lease)
+        take = partial(self._take_on, length, None, count=count)
+        backend = self._table.backend
+        if wait := waiting_time(timeout):
+            rows = wait_for_job(backend, self.name, wait, take, Cancellation())
+        else:
+            rows = backend.run(take, wait)
+        jobs: list[Job[V]] = [Job(self._table, row[0], row[1], row[2], Lease(length)) for row in rows]
+        return JobBatch(self._table, jobs, length)
+
+    def done_many(self, jobs: Iterable[Job[V]]) -> list[Job[V]]:
+        """Delete the jobs that this worker still holds in one commit, and return the others.
+
+        A worker no longer holds a job that was taken again, deleted, finished or retried. Inside a transaction, such a
+        job raises an error (55000) instead, and the transaction can only be rolled back.
+        """
+        given = dict.fromkeys(jobs)
+        for job in given:
+            if not isinstance(job, Job):
+                raise TypeError(f"done_many() needs the jobs that you have taken, not {type(job).__name__}")
+            if (job._table.name, job._table.backend.target) != (self.name, self._table.backend.target):
+                raise ValueError(f"{job!r} was not taken from {self!r}")
+        finish = partial(finish_jobs, self._table, given)
+        finished = _persistently(self._table, finish, any(job._survives_outages for job in given))
+        return [job for job in given if job not in finished]
+
+    def _take_on(
+        self, lease: timedelta, timeout: float | None, connection: Connection, wait: timedelta, count: int = 0
+    ) -> list[Any]:
         if not self._exists:
             self._create(connection, timeout)
         if self._sweeps.is_due(is_idle=False):
             self._sweep(connection, timeout)
         take = f"TAKE FROM {self._table.quoted_name} FOR ?"
+        parameters: list[Any] = [lease]
         if wait:
-            rows = _fetch(connection, f"{take} WAIT ?", [lease, wait], True, timeout=timeout)
-        else:
-            rows = _fetch(connection, take, [lease], True, timeout=timeout)
+            take += " WAIT ?"
+            parameters.append(wait)
+        if count:
+            take += f" LIMIT {count}"  # as a parameter, it would keep the call off the client's fast path
+        rows = _fetch(connection, take, parameters, True, timeout=timeout)
         if not rows and self._sweeps.is_due(is_idle=True):
             self._sweep(connection, timeout)
         return rows
@@ -304,6 +389,9 @@ class Job(Generic[V]):
     be rolled back.
     """
 
+    _kvql_batch: JobBatch[V] | None = None
+    """The job's batch, while the batch's block is running."""
+
     def __init__(self, queue: JobTable[Backend], id: int, stored: Any, tries: int, lease: Lease) -> None:
         self.id: Final = id
         self.tries: Final = tries
@@ -315,6 +403,10 @@ class Job(Generic[V]):
         self._survives_outages = False
         """True for a job from a loop, which must go on even if the job can't be settled."""
         self._keeper: Keeper | None = None
+
+    def __getstate__(self) -> dict[str, Any]:
+        """Leave out the batch, which goes on renewing the lease in this process."""
+        return {name: value for name, value in vars(self).items() if name != "_kvql_batch"}
 
     def __setstate__(self, state: dict[str, Any]) -> None:
         vars(self).update(state)
@@ -384,7 +476,7 @@ class Job(Generic[V]):
     def extend(self, lease: float | timedelta) -> None:
         """Renew the lease so that it expires ``lease`` seconds from now."""
         length = checked_lease(lease)
-        is_kept = self._keeper is not None
+        is_kept = self._keeper is not None or self._kvql_batch is not None
         try:
             self._stop_keeping()
             if is_kept and self._table.backend.is_in_transaction and self._is_ours():
@@ -403,24 +495,9 @@ class Job(Generic[V]):
         return bool(self._table.backend.run_urgently(_fetch, query, (self.id, self.tries)))
 
     def _settle(self, statement: str, *parameters: Any) -> list[Row]:
-        """Finish the job with a statement. Outside a transaction, keep trying while the write lock is busy."""
-        backend = self._table.backend
-        if backend.is_in_transaction or (backend.is_remote and not self._survives_outages):
-            return self.__settle_once(statement, parameters)
-        outage = Outage(self._table.name, self._table.timeout_s, is_remote=backend.is_remote)
-        began_s = monotonic()
-        while True:
-            try:
-                rows = self.__settle_once(statement, parameters, outage.begin_attempt())
-                break
-            except errors.Error as e:
-                if is_server_outage(e, is_remote=backend.is_remote):  # the connection has already waited and retried
-                    raise
-                outage.note_failure(e)
-        outage.note_success()
-        if not backend.is_remote and monotonic() - began_s > _LONG_WAIT_S:
-            time.sleep(_GRACE_S)
-        return rows
+        """Finish the job with a statement."""
+        settle = partial(self.__settle_once, statement, parameters)
+        return _persistently(self._table, settle, self._survives_outages)
 
     def __settle_once(self, statement: str, parameters: tuple[Any, ...], timeout: float | None = None) -> list[Row]:
         try:
@@ -451,6 +528,9 @@ class Job(Generic[V]):
             rows = [] if cursor.columns is None else cursor.fetchall()
             if rows or cursor.rowcount > 0:
                 return rows
+        self._kvql_raise_lost(connection)
+
+    def _kvql_raise_lost(self, connection: Connection) -> NoReturn:
         if connection.transaction_state == "open":
             with suppress(errors.Error):  # abort the transaction, because the caller might catch our error
                 connection.execute("ASSERT FALSE")
@@ -468,7 +548,10 @@ class Job(Generic[V]):
     # ── the block ─────────────────────────────────────────────────────────────────────────────────────────────────
 
     def _keep(self) -> None:
-        if self._is_entered and not self._is_settled and self._keeper is None:
+        batch = self._kvql_batch
+        if batch is not None and batch._keep(self):
+            return
+        if (self._is_entered or batch is not None) and not self._is_settled and self._keeper is None:
             self._keeper = Keeper(self._table.backend, self._lease, self._extend_on)
 
     def _extend_on(self, connection: Connection) -> bool:
@@ -476,6 +559,8 @@ class Job(Generic[V]):
         return cursor.rowcount > 0
 
     def _stop_keeping(self) -> None:
+        if (batch := self._kvql_batch) is not None:
+            batch._stop_keeping(self)
         if (keeper := self._keeper) is not None:
             self._keeper = None
             keeper.stop()
@@ -488,6 +573,7 @@ class Job(Generic[V]):
     def __exit__(self, kind: type[BaseException] | None, e: BaseException | None, tb: TracebackType | None) -> bool:
         self._is_entered = False
         self._stop_keeping()
+        self._keep()  # only for a batch, whose renewals have just been stopped
         if self._table.backend.is_in_transaction:
             # swallow nothing, or the transaction around the block would commit the half of a job
             if e is None and not self._is_settled:
@@ -519,6 +605,40 @@ class Job(Generic[V]):
             self.retry(pause_after(self.tries), e)
         else:  # Ctrl-C or a cancelled task, which is not the job's fault
             self.__settle_once(_GIVE_BACK, ())
+
+
+def _persistently(table: JobTable[Backend], attempt: Callable[[float | None], T], survives_outages: bool) -> T:
+    """Call ``attempt`` with its timeout. Outside a transaction, keep trying while the write lock is busy."""
+    backend = table.backend
+    if backend.is_in_transaction or (backend.is_remote and not survives_outages):
+        return attempt(None)
+    outage = Outage(table.name, table.timeout_s, is_remote=backend.is_remote)
+    began_s = monotonic()
+    while True:
+        try:
+            result = attempt(outage.begin_attempt())
+            break
+        except errors.Error as e:
+            if is_server_outage(e, is_remote=backend.is_remote):  # the connection has already waited and retried
+                raise
+            outage.note_failure(e)
+    outage.note_success()
+    if not backend.is_remote and monotonic() - began_s > _LONG_WAIT_S:
+        time.sleep(_GRACE_S)
+    return result
+
+
+def _check_push_options(max_tries: int, on_conflict: str | None) -> None:
+    if on_conflict not in (None, "skip"):
+        raise ValueError(f'on_conflict must be "skip" or None, not {on_conflict!r}')
+    _check_positive(max_tries, "max_tries")
+
+
+def _check_positive(number: int, name: str) -> None:
+    if type(number) is not int:
+        raise TypeError(f"{name} must be int, not {type(number).__name__}")
+    if number < 1:
+        raise ValueError(f"{name} must be at least 1")
 
 
 def _log_death(queue: str, number: int, tries: int, reason: str) -> None:

@@ -3,12 +3,17 @@
 from __future__ import annotations
 
 import math
-from typing import Any, Generic, Protocol, TypeVar
+from typing import Any, Final, Generic, Protocol, TypeVar
 
 from kvql.language.names import in_quotes
 from kvql.mapping.coding import Coding, Holder, Place
 
 B = TypeVar("B")
+
+# The statements for one job or a batch of them, without their WHERE.
+DONE: Final = "DELETE FROM {}"
+EXTEND: Final = "UPDATE {} SET due = now() + ?"
+GIVE_BACK: Final = "UPDATE {} SET due = now(), max_tries = max_tries + 1"
 
 
 class Host(Protocol[B]):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from contextlib import closing
 from typing import Any
 
@@ -14,6 +15,7 @@ from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json
 from kvql_server.catalog.auth import WRITE
 from kvql_server.catalog.records import Namespace
+from kvql_server.engines.base import Put
 from kvql_server.request.context import Call
 from kvql_server.sql.expressions.access_path import point
 from kvql_server.sql.history.as_of import History
@@ -37,6 +39,11 @@ async def check_take(transaction: Transaction, call: Call, namespace: str) -> No
     if call.lane.transaction is not None and call.request.mode not in (pb.MODE_EXPLAIN, pb.MODE_DRY_RUN):
         hint = "take the job before the transaction begins; if you are using a driver, enable autocommit"
         raise errors.error(errors.ACTIVE_TRANSACTION, "TAKE cannot run inside a transaction", hint=hint)
+
+
+def has_last_attempt(writes: Iterable[Put]) -> bool:
+    """Return whether TAKE may have started the last attempt of one of the jobs that it has written."""
+    return any(_number(put.value, "tries") >= _number(put.value, "max_tries") for put in writes)
 
 
 def call_for(call: Call, statement: ast.Statement) -> Call:

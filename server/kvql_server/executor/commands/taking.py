@@ -2,6 +2,9 @@
 
 An attempt that finds no job asks in the same snapshot when the next one is due, and passes this to its line.
 
+With LIMIT, an attempt first looks at the next jobs. It lowers the limit so that the batch fits into a message, and so
+that a job on its last attempt is taken alone. A prepared function leaves such batches to this module.
+
 A job that was pushed while the system clock was wrong has that wrong time as its ``due``. Until real time catches up,
 an attempt that finds no other job looks for such a job too.
 """
@@ -25,7 +28,9 @@ from kvql.values import from_micros
 from kvql_server.request.context import Call, Statement
 from kvql_server.request.idempotency import Key
 from kvql_server.request.pages import pages_of
+from kvql_server.statements import jobs
 from kvql_server.statements.watching.running_watches import watches_of
+from kvql_server.statements.write.returning import MESSAGE_SPARE_BYTES
 from kvql_server.system.clock import JUMP_US
 from kvql_server.transaction import Transaction
 
@@ -34,6 +39,9 @@ _HORIZON: Final = timedelta(minutes=1)
 """A waiter looks again after this time at the latest, because the clock may have been set."""
 _REFUSED_S: Final = 1.0
 """The pause if a job is due, but the UPDATE has not changed it."""
+_BATCH_MAX: Final = 10_000
+_ROW_BYTES: Final = 32
+"""An upper bound for the bytes that a row adds to a message, apart from its id and job."""
 
 
 class _NoJob(Exception):
@@ -42,7 +50,8 @@ class _NoJob(Exception):
 
 async def carry_out(call: Call, statement_of: Callable[[str], Statement], autocommit: _Autocommit) -> Result:
     take = _Take(call, statement_of, autocommit)
-    if not call.request.update_rows.job_wait_ms:
+    # with LIMIT 0, it would only keep the waiters behind it from getting jobs
+    if not call.request.update_rows.job_wait_ms or (call.is_served and not _limit_of(call.request)):
         return await take.commit(take.update)
     if not call.is_served:  # ``frontends.local`` repeats the request
         return await take.attempt() or take.empty
@@ -101,14 +110,31 @@ class _Take:
     async def update(self, transaction: Transaction, call: Call) -> Result:
         """Run the statement with WAIT 0s. It has the same prepared function, which then accepts an empty queue."""
         run = self._statement_of("update_rows")
-        if call.request.update_rows.job_wait_ms:
+        limit = _limit_of(call.request)
+        if call.request.update_rows.job_wait_ms or limit > 1:
             call = call.nested(deepcopy(call.request))
             call.request.update_rows.job_wait_ms = 0
+        if limit > 1:
+            call.request.queries[0].limit = await self._batch_size(transaction, call, limit)
         result = await run(transaction, call)
-        if not result.row_count and (end := call.engine.period_ahead.stop) > transaction.time:
+        if limit and not result.row_count and (end := call.engine.period_ahead.stop) > transaction.time:
             with suppress(errors.ProgrammingError):  # a view has no commit times
                 return await run(transaction, call.nested(_for_stranded_job(call.request, end)))
         return result
+
+    async def _batch_size(self, transaction: Transaction, call: Call, limit: int) -> int:
+        """Return how many of the next jobs can be taken together. This is at least one."""
+        await jobs.check_take(transaction, call, self.queue)
+        look = call.nested(_part_of(call.request, _next_jobs(call.request.update_rows.namespace, limit)))
+        room = call.settings.message_bytes_max - 2 * MESSAGE_SPARE_BYTES
+        count = 0
+        result = await self._statement_of("select")(transaction, look)
+        for size, is_last_attempt in [row async for page in pages_of(result) for row in page]:
+            room -= size + _ROW_BYTES
+            if room < 0 or is_last_attempt:
+                break
+            count += 1
+        return max(count, 1)
 
     async def _job_or_nothing(self, transaction: Transaction, call: Call) -> Result:
         result = await self.update(transaction, call)
@@ -135,8 +161,17 @@ def _for_stranded_job(take: pb.Request, end: int) -> pb.Request:
 
 def look_for(take: pb.Request) -> pb.Request:
     """Return the query for the time until a TAKE can get a job. Pass its result to ``seconds_in``."""
+    return _part_of(take, _look(take.update_rows.namespace))
+
+
+def _limit_of(take: pb.Request) -> int:
+    return take.queries[0].limit if take.queries else 1
+
+
+def _part_of(take: pb.Request, query: pb.Request) -> pb.Request:
+    """Return a copy of a query that runs under the same rules as a TAKE."""
     look = pb.Request()
-    look.CopyFrom(_look(take.update_rows.namespace))
+    look.CopyFrom(query)
     look.namespace = take.namespace
     copy_rules(take, look)
     return look
@@ -145,6 +180,11 @@ def look_for(take: pb.Request) -> pb.Request:
 @lru_cache(maxsize=64)
 def _look(queue: str) -> pb.Request:
     return compile_statement(queues.seconds_to_next(queue, _HORIZON))
+
+
+@lru_cache(maxsize=64)
+def _next_jobs(queue: str, limit: int) -> pb.Request:
+    return compile_statement(queues.next_jobs(queue, min(limit, _BATCH_MAX)))
 
 
 async def seconds_in(result: Result) -> float:
