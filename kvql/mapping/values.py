@@ -122,7 +122,7 @@ def pattern_of(prefix: str) -> str:
 def check_condition(condition: str) -> list[ast.Expression]:
     """Raise 42601 unless the text is one expression, so that it cannot change the statement around it.
 
-    Return the operands that it compares with ``key``.
+    Return the constants and parameters that it compares with ``key``.
     """
     from kvql import ast
     from kvql.syntax.parsing import parse_expression
@@ -139,7 +139,7 @@ def check_condition(condition: str) -> list[ast.Expression]:
             case _:
                 continue
         if any(isinstance(one, ast.Column) and [part.lower() for part in one.parts] == ["key"] for one in operands):
-            compared += operands
+            compared += [one for one in operands if isinstance(one, ast.Literal | ast.Param)]
     return compared
 
 

@@ -110,7 +110,7 @@ def test_a_query_without_a_limit_is_direct_until_its_result_is_large(con, monkey
     large = con.execute(query, ["k", "l"])
     assert con.execute("GET ?", ["a"]).fetchall() == [("a", "first")]  # the unread rows don't block the session
     assert len({key for key, _ in large}) == 10_000
-    with pytest.raises(kvql.Error, match="42883|42804|22P02|22023"):
+    with pytest.raises(kvql.Error, match="42883"):
         con.execute(query, [1, 2]).fetchall()
     assert len(con.execute(query, ["k10000", "k10004"]).fetchall()) == 4
     assert not con._client._transport._streams
