@@ -1,4 +1,7 @@
-"""Compare RENAME PREFIX with the equivalent INSERT … SELECT and DELETE (ROW=rename). ``KVQL_BENCH_KEYS`` sets the size."""
+"""Compare RENAME PREFIX with the equivalent INSERT … SELECT and DELETE (ROW=rename).
+
+``KVQL_BENCH_KEYS`` sets the number of keys.
+"""
 
 from __future__ import annotations
 

@@ -95,7 +95,7 @@ def run_against_model(connection: Any, seed: int, rounds: int) -> None:
         statement = f"{verb} PREFIX '{old}' TO '{new}' INTO {target}" + (action and f" ON CONFLICT DO {action}")
         after = expected(before, verb, old, new, target, action)
         if after is None:
-            with pytest.raises(kvql.Error, match="already exists|cannot be empty"):
+            with pytest.raises(kvql.Error, match=r"already exists|cannot be empty"):
                 connection.execute(statement)
             if is_block:
                 connection.execute("ROLLBACK")
