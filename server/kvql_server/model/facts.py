@@ -20,6 +20,8 @@ ALL_FIELDS: Final[frozenset[str]] = frozenset()
 """Stands for a change of which nothing was reverted."""
 ALL_EXCEPT: Final = "\0all except"
 """Inverts the set of fields that contains it: the other members name the reverted fields. It is never stored."""
+NO_FIELDS: Final = frozenset({"\0none"})
+"""Stands for a change of which nothing is left. An undo records this for the changes that it has reopened."""
 
 _LENGTH_MAX: Final = 2_000
 """A longer text is replaced by a less exact one, which does not name each part."""

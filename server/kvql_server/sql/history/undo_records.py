@@ -10,18 +10,20 @@ from __future__ import annotations
 import zlib
 from base64 import b64decode, b64encode
 from collections.abc import Collection, Mapping
+from dataclasses import dataclass, field
 from itertools import accumulate, chain, pairwise
-from typing import Final, NamedTuple
+from typing import Final
 
 from kvql_server.model import statement_lines
-from kvql_server.model.statement_lines import NOTHING, RESTORED_TO, REVERTED
+from kvql_server.model.statement_lines import CLAUSES, NOTHING, REOPENED, RESTORED_TO, REVERTED
 from kvql_server.sql.history.reads import paths_in, word
 
 _SKIPPED: Final = "s"
 _DROPPED: Final = "d"
 
 
-class UndoRecord(NamedTuple):
+@dataclass(slots=True)
+class UndoRecord:
     """The commits that an undo has reverted, with the exceptions."""
 
     commits: set[int]
@@ -29,11 +31,18 @@ class UndoRecord(NamedTuple):
     """For each storage, the commits with a change that stayed. The system namespace stands for definitions."""
     dropped: dict[str, set[int]]
     """For each storage whose table the undo has dropped, the commits that had defined the table."""
+    reopened: set[int] = field(default_factory=set)
+    """The commits of earlier undos about which this one has decided again in some rows (``values.reopening``)."""
+    clauses: set[str] = field(default_factory=set)
+    """How each undo of the commit has resolved conflicts. Release 0.9 didn't record this, and never reopened a row."""
 
     @property
     def line(self) -> str:
         words = [NOTHING, REVERTED + _encode(self.commits)]
         words += _words(_SKIPPED, self.skipped) + _words(_DROPPED, self.dropped)
+        words += [CLAUSES + one for one in sorted(self.clauses)]
+        if self.reopened:
+            words.append(REOPENED + _encode(self.reopened))
         return statement_lines.line_of((), "", " ".join(words))
 
 
@@ -53,6 +62,9 @@ def of_commit(lines: str) -> UndoRecord | None:
             record.commits.update(revisions)
             for skipped in record.skipped.values():  # a second undo in the transaction has retried them
                 skipped.difference_update(revisions)
+        if line.facts.startswith(f"{NOTHING} {REVERTED}"):
+            record.clauses.update([one for (one,) in paths_in(line.facts, CLAUSES)])
+            record.reopened.update(*[_decode(text) for (text,) in paths_in(line.facts, REOPENED)])
     return record
 
 

@@ -8,7 +8,8 @@ to the oldest, and an undo counts unless a newer one has reverted it::
     9  RESTORE REVISION 8      in effect
 
 Usually this settles whole commits. If an undo has skipped rows of a table, or ``RESTORE … AS OF`` has taken rows back
-to a time before an undo, the same replay runs on the history of each row in that table.
+to a time before an undo, the same replay runs on the history of each row in that table. It also runs if an undo has
+reopened rows (``undoing.values.reopening``), because its decisions there replace those of the earlier undos.
 """
 
 from __future__ import annotations
@@ -23,12 +24,13 @@ from kvql.result import Notice
 from kvql_server.collections.layout import SEPARATOR
 from kvql_server.engines.base import MEMBERS, SYSTEM_NAMESPACE, Put, Removed, members_storage
 from kvql_server.model import facts, statement_lines
-from kvql_server.model.facts import ALL_EXCEPT, ALL_FIELDS, Remainders
+from kvql_server.model.facts import ALL_EXCEPT, ALL_FIELDS, NO_FIELDS, Remainders
 from kvql_server.model.sameness import is_same_value
 from kvql_server.sql.history import undo_records
 from kvql_server.sql.history.recorded import statements_of
 from kvql_server.sql.history.undo_records import UndoRecord
 from kvql_server.statements.timeline.sight import Sight
+from kvql_server.statements.timeline.uncovered import DELETED, UncoveredChanges
 from kvql_server.transaction import Transaction
 from kvql_server.transaction.write_set import WriteSet
 
@@ -83,6 +85,8 @@ class _Row(NamedTuple):
     remainders: dict[int, Remainders]
     """What each undo that wrote the row has left in place."""
     restores: dict[int, _Restore]
+    reopened: dict[int, Remainders]
+    """What each undo has decided about changes that earlier undos had selected. This replaces their decisions."""
 
 
 async def find_undone(transaction: Transaction, sight: Sight, revisions: range) -> tuple[Collection[int], list[Notice]]:
@@ -124,6 +128,7 @@ class Replay:
         """For each commit, the undos that have selected it, the oldest first."""
         self._selected: Collection[int] = ()
         self._cancelled: set[int] = set()
+        self._uncovered = UncoveredChanges({})
         self._result = Reverted()
 
     @classmethod
@@ -213,6 +218,7 @@ class Replay:
                 for revision in piece:
                     self._undos_of[revision].append(undo)
         self._cancelled = self._replay_commits()
+        self._uncovered = UncoveredChanges({undo: one for undo, one in self._undos.items() if self._counts(undo)})
         result.definitions = self._replay_commits(SYSTEM_NAMESPACE)
         undone: set[int] = set()
         in_effect: set[int] = set()
@@ -228,7 +234,7 @@ class Replay:
             in_effect |= result.intact[storage]
         result.commits = undone - in_effect
         result.partly = undone & in_effect
-        result.notices = self._doubts()
+        result.notices = self._doubts() + self._uncovered.notices(selected)
         return result
 
     def _replay_commits(self, storage: str = "") -> set[int]:
@@ -246,8 +252,9 @@ class Replay:
         candidates = set(self._selected or set[int]().union(*self._written.values())) - self._result.commits
         undos = []
         for undo, ranges in sorted(self._unrecorded.items()):
-            counts = undo not in self._cancelled and undo not in self._selected
-            if counts and any(revision in one for one in ranges for revision in (*candidates, *self._undos)):
+            if self._counts(undo) and any(
+                revision in one for one in ranges for revision in (*candidates, *self._undos)
+            ):
                 undos.append(undo)
         if not undos:
             return []
@@ -265,6 +272,10 @@ class Replay:
         written = self._written[storage]
         if any(not written.isdisjoint(one.skipped.get(storage, ())) for one in self._undos.values()):
             return True
+        if any(not written.isdisjoint(one.reopened) for one in self._undos.values()):
+            return True
+        if self._uncovered.may_concern(written):
+            return True
         restores = self._restores[storage].items()
         return any(min(one.revisions) < undo <= revision for revision, one in restores for undo in self._undos)
 
@@ -275,20 +286,29 @@ class Replay:
         reach = self._sight.tables[storage.removesuffix(MEMBERS)].reach
         undone = set()
         seen = set()
-        async for key, states in self._row_histories(storage):
+        is_suspect = self._uncovered.may_concern(self._written[storage])
+        needs_values = is_suspect or not all(one.is_alone for one in self._restores[storage].values())
+        async for key, states in self._row_histories(storage, needs_values):
             changes = [revision for revision in states if revision in self._undos_of]
             if not changes or (reach is not None and reach.hides(key.partition(SEPARATOR)[0])):
                 continue
             await self._work.turn()
             by_undo = {undo: remainders.get((key, undo), {}) for undo in states if undo in self._undos}
+            deleted_by = {undo for undo in by_undo if states[undo] is DELETED}
             if self._writes is not None and (write := self._writes.write(storage, key)) is not None:
                 by_undo[self._uncommitted] = facts.remainders(write.facts) if isinstance(write, Put) else {}
-            row = _Row(states, self._targets(storage, changes, by_undo), by_undo, self._restores[storage])
+                if not isinstance(write, Put):
+                    deleted_by.add(self._uncommitted)
+            targets = self._targets(storage, changes, by_undo)
+            reopened = self._reopened(storage, changes, {*targets, *by_undo}, by_undo, deleted_by)
+            row = _Row(states, targets, by_undo, self._restores[storage], reopened)
             in_effect, overridden = self._replay_row(row, self._uncommitted + 1, self._selected)
             if overridden:
                 self._work.take(_ROW_BYTES + len(key) + _REVISION_BYTES * len(overridden))
                 self._result.overridden[storage, key] = overridden
             await self._correct_retries(row, in_effect, overridden)
+            if is_suspect:
+                self._uncovered.check(states, self._undos_of, in_effect)
             seen.update(changes)
             undone.update([one for one in changes if in_effect.get(one) != ALL_FIELDS])
             if left := {one: in_effect[one] for one in changes if one in in_effect}:
@@ -312,6 +332,29 @@ class Replay:
                 del targets[undo]
         return targets
 
+    def _reopened(
+        self, storage: str, changes: list[int], undos: set[int], by_undo: dict[int, Remainders], deleted_by: set[int]
+    ) -> dict[int, Remainders]:
+        """Return the new state of each change about which one of the ``undos`` has decided again in a row."""
+        found: dict[int, Remainders] = {}
+        for undo in undos & self._undos.keys():
+            record = self._undos[undo]
+            for change in record.reopened.intersection(changes):
+                if not any(one <= undo and self._counts(one) for one in self._undos_of[change]):
+                    continue  # the undo that had selected the change is reverted
+                if undo in by_undo and undo not in deleted_by:
+                    state = by_undo[undo].get(change)
+                elif change in record.skipped.get(storage, ()):
+                    state = ALL_FIELDS if undo in deleted_by else None
+                else:
+                    state = NO_FIELDS
+                if state is not None:
+                    found.setdefault(undo, {})[change] = state
+        return found
+
+    def _counts(self, undo: int) -> bool:
+        return undo not in self._cancelled and undo not in self._selected
+
     def _replay_row(self, row: _Row, before: int, ignored: Collection[int] = ()) -> tuple[Remainders, set[int]]:
         """Return the changes of one row that were in effect just ``before`` a revision, with their fields.
 
@@ -320,12 +363,28 @@ class Replay:
         revisions = sorted([one for one in {*row.states, *row.targets} if one < before], reverse=True)
         in_effect = dict.fromkeys(revisions, ALL_FIELDS)
         overridden: set[int] = set()
+        decided: set[int] = set()  # a newer undo has dealt with these changes
+        settled: set[int] = set()  # a newer undo has reopened these, so the older ones no longer have a say
         for revision in revisions:
             if revision not in in_effect or revision in ignored:
                 continue
             restore = row.restores.get(revision) if revision in row.states else None
             since = revision if restore is None else _restored_state(restore, revision, row.states)
+            for target, state in row.reopened.get(revision, {}).items():
+                if target <= since < revision:
+                    continue
+                settled.add(target)
+                if target in decided or target not in in_effect:
+                    continue
+                decided.add(target)
+                if state == NO_FIELDS:
+                    del in_effect[target]
+                else:
+                    in_effect[target] = state
             for target in row.targets.get(revision, ()):
+                if target in settled:
+                    continue
+                decided.add(target)
                 if target <= since < revision:
                     continue  # the undo's own transaction went on to restore a state that includes this change
                 fields = row.remainders.get(revision, {}).get(target)
@@ -359,9 +418,10 @@ class Replay:
             counted_before[undo] = {one for one in row.targets if one in earlier and one not in selected}
             for change in row.targets[undo]:
                 undos_of[change].append(undo)
+        settled = overridden.union(*[changes for undo, changes in row.reopened.items() if self._counts(undo)])
         for change, undos in undos_of.items():
             await self._work.turn()
-            if change in overridden or counting.isdisjoint(undos) or counting.issuperset(undos):
+            if change in settled or counting.isdisjoint(undos) or counting.issuperset(undos):
                 continue
             kept = {undo: row.remainders.get(undo, {}).get(change) for undo in undos}
             if (fields := _fields_in_effect(kept, counted_before, counting)) is not None:
@@ -370,7 +430,7 @@ class Replay:
     async def _read_remainders(self, storage: str) -> dict[tuple[str, int], Remainders]:
         found = {}
         for undo, record in self._undos.items():
-            if not (record.skipped.get(storage) and undo in self._written[storage]):
+            if not ((record.skipped.get(storage) or record.reopened) and undo in self._written[storage]):
                 continue
             async for page in self._snapshot.facts(storage, undo - 1, undo):
                 await self._work.turn()
@@ -378,9 +438,8 @@ class Replay:
                 found.update({(one.key, undo): facts.remainders(one.text) for one in page})
         return found
 
-    async def _row_histories(self, storage: str) -> AsyncIterator[tuple[str, dict[int, Any]]]:
-        """Yield each key with its states by revision. The values are kept only if a RESTORE must be recognized."""
-        needs_values = not all(one.is_alone for one in self._restores[storage].values())
+    async def _row_histories(self, storage: str, needs_values: bool) -> AsyncIterator[tuple[str, dict[int, Any]]]:
+        """Yield each key with its states by revision. Unless the caller ``needs_values``, they are None or DELETED."""
         current = ""
         states: dict[int, Any] = {}
         async for page in self._snapshot.history(storage, after=min(self._undos_of, default=self._uncommitted) - 1):
@@ -390,7 +449,8 @@ class Replay:
                     yield current, states
                     current = key
                     states = {}
-                states[state.revision] = state.value if needs_values and type(state) is not Removed else None
+                value = state.value if needs_values else None
+                states[state.revision] = DELETED if type(state) is Removed else value
         yield current, states
 
 
@@ -421,6 +481,6 @@ def _restored_state(restore: _Restore, revision: int, states: dict[int, Any]) ->
     """Return the revision to which a commit has restored a row, or its own if another statement wrote the row."""
     for since in reversed(restore.revisions):
         then = max([one for one in states if one <= since], default=0)
-        if restore.is_alone or is_same_value(states.get(then), states[revision]):
+        if restore.is_alone or is_same_value(states.get(then, DELETED), states[revision]):
             return since
     return revision

@@ -335,6 +335,13 @@ def written_later(*, is_evident: bool = False) -> Finding:
     return Finding(Group.SAVED_AGAIN, Certainty.EVIDENT if is_evident else Certainty.POSSIBLE, "it was written later")
 
 
+def in_effect_again(revisions: Sequence[int]) -> Finding:
+    """Report changes that an earlier undo didn't revert, because a commit that is now undone had covered them."""
+    numbers = ", ".join(map(str, revisions[:_TARGETS_MAX])) + (", …" if len(revisions) > _TARGETS_MAX else "")
+    noun = "revision" if len(revisions) == 1 else "revisions"
+    return Finding(Group.NOT_UNDONE, Certainty.POSSIBLE, f"it has the changes of {noun} {numbers} again")
+
+
 def kept_conflict(reason: str) -> Finding:
     """Report a conflict of a whole pair that KEEP LATER or MERGE has resolved in favour of the later write."""
     return Finding(Group.NOT_UNDONE, Certainty.KEPT, reason)

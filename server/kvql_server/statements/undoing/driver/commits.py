@@ -25,6 +25,7 @@ from kvql_server.statements.undoing.catalog import catalogs
 from kvql_server.statements.undoing.catalog.catalogs import Definitions, Id, Relation, Sides
 from kvql_server.statements.undoing.catalog.labels import Renamings
 from kvql_server.statements.undoing.driver import lost
+from kvql_server.statements.undoing.driver.earlier_undos import EarlierUndos
 from kvql_server.statements.undoing.driver.selection import Part
 from kvql_server.transaction import Transaction
 
@@ -62,6 +63,9 @@ class Commits:
         self.chosen = chosen
         self.reverted = Reverted()
         """The changes that the statement leaves out, because earlier undos have reverted them."""
+        self.earlier = EarlierUndos(transaction, call.work)
+        self.clauses = f"{command.on_conflict}{'c' if command.counters else ''}"
+        """How the statement resolves conflicts, as its record spells it."""
         self.definers: dict[int, str] = {}
         """The statements of the commits that have changed definitions."""
         self.has_undo = False

@@ -13,19 +13,32 @@ from msgspec.structs import replace
 
 from kvql_server.engines.base import Put
 from kvql_server.model import facts
-from kvql_server.model.facts import ALL_FIELDS, Remainders
+from kvql_server.model.facts import ALL_FIELDS, NO_FIELDS, Remainders
 from kvql_server.request.work import Work
 from kvql_server.sql.history.undo_records import UndoRecord
 from kvql_server.statements.undoing.driver.commits import Commits
 from kvql_server.statements.undoing.values.trails import Episode, Trails
+from kvql_server.transaction.write_set import WriteSet
 
 _SPAN_BYTES: Final = 200
+WHOLE: Final = "\0whole"
+"""Among the changed fields of a row, this stands for an insertion, a deletion or a change of type."""
 
 
 class _Span(NamedTuple):
     since: int
     until: int
     fields: frozenset[str]
+
+
+class _Reopened(NamedTuple):
+    """The changes of one row that earlier undos had selected, and that this one has merged again."""
+
+    changes: list[int]
+    skipped: set[int]
+    """Those that may have been in effect until now."""
+    written: set[str]
+    """The fields that the earlier undos have written."""
 
 
 class Unreverted:
@@ -37,6 +50,8 @@ class Unreverted:
         self._is_needed = is_needed
         self._rows: dict[str, dict[str, list[_Span]]] = {}
         self._commits: dict[str, set[int]] = {}
+        self._reopened: dict[tuple[str, str], _Reopened] = {}
+        self._revived: dict[tuple[str, str], Remainders] = {}
         self.dropped: dict[str, set[int]] = {}
         """As in ``UndoRecord``."""
 
@@ -49,7 +64,19 @@ class Unreverted:
         """Note that these commits stay in effect wherever the undo hasn't written the storage."""
         self._commits.setdefault(storage, set()).update(revisions)
 
+    def add_reopened(self, storage: str, key: str, changes: list[int], skipped: set[int], written: set[str]) -> None:
+        """Note the changes of earlier undos that count as reverted in a row, unless ``add_row`` says otherwise."""
+        self._work.take(_SPAN_BYTES + len(key))
+        self._reopened[storage, key] = _Reopened(changes, skipped, written)
+
+    def add_revived(self, storage: str, key: str, changes: Remainders) -> None:
+        """Note the changes of earlier undos that are in effect again if this undo writes the row."""
+        self._work.take(_SPAN_BYTES + len(key))
+        self._revived.setdefault((storage, key), {}).update(changes)
+
     def absorb(self, older: Unreverted) -> None:
+        self._reopened |= older._reopened
+        self._revived |= older._revived
         for storage, rows in older._rows.items():
             for key, spans in rows.items():
                 self._rows.setdefault(storage, {}).setdefault(key, []).extend(spans)
@@ -61,24 +88,71 @@ class Unreverted:
         """Add the record to the transaction, after the undo's last write. ``commits`` are those of any part."""
         writes = commits.transaction.writes
         chosen = set(commits.chosen or commits.revisions)
+        shared = commits.earlier.in_transaction
+        together = chosen | shared
         for storage, rows in self._rows.items():
-            trails = Trails(commits, storage, min(chosen) - 1)
+            trails = Trails(commits, storage, min(together) - 1)
             for key in sorted(rows):
                 await self._work.turn()
                 changes: Collection[int] = chosen
-                if len(chosen) > 1:
-                    changes = [one.revision for one in await trails.of(key) if trails.reverts(key, one.revision)]
+                revisions = []
+                if len(together) > 1:
+                    revisions = [one.revision for one in await trails.of(key)]
+                    changes = [one for one in revisions if one in chosen and trails.reverts(key, one)]
                 write = writes.write(storage, key)
                 if write is None:
-                    self.add_commits(storage, changes)
+                    # an unwritten row counts as skipped only if the record lists all of its changes
+                    self.add_commits(storage, [*changes, *shared.intersection(revisions)])
                 elif isinstance(write, Put):
                     remainders = _remainders(changes, rows[key])
                     self.add_commits(storage, remainders)
-                    text = facts.with_remainders(write.facts, remainders)
-                    writes.add(replace(write, facts=text), len(text))
-        record = UndoRecord(chosen, self._commits, self.dropped)
+                    _set_remainders(writes, write, remainders)
+                elif commits.follows_writes:  # the deletion may be that of an earlier statement
+                    self.add_revived(storage, key, _remainders(changes, rows[key]))
+        skipped = {storage: revisions & together for storage, revisions in self._commits.items()}
+        record = UndoRecord(chosen, skipped, self.dropped, clauses={commits.clauses})
+        await self._record_reopened(writes, record)
         writes.record(record.line)
         return record
+
+    async def _record_reopened(self, writes: WriteSet, record: UndoRecord) -> None:
+        """Record the new state of the changes that earlier undos had selected, wherever it may differ from the old."""
+        for row in [*self._reopened, *self._revived]:
+            await self._work.turn()
+            storage, key = row
+            write = writes.write(storage, key)
+            spans = self._rows.get(storage, {}).get(key, [])
+            if isinstance(write, Put):
+                if states := self._revived.get(row) or _new_states(self._reopened[row], spans):
+                    _set_remainders(writes, write, facts.remainders(write.facts) | states)
+                    record.reopened.update(states)
+            elif write is not None and row in self._revived:  # a deleted row has no facts
+                record.reopened.update(self._revived[row])
+                record.skipped.setdefault(storage, set()).update(self._revived[row])
+            elif row in self._reopened and (write is not None or not spans):
+                record.reopened.update(self._reopened[row].skipped)
+
+
+def overlap(first: Collection[str], second: Collection[str]) -> bool:
+    """Return whether two sets of top-level fields have one in common."""
+    if WHOLE in first or WHOLE in second:
+        return bool(first and second)
+    return any(name in second for name in first)
+
+
+def _set_remainders(writes: WriteSet, write: Put, remainders: Remainders) -> None:
+    text = facts.with_remainders(write.facts, remainders)
+    writes.add(replace(write, facts=text), len(text))
+
+
+def _new_states(row: _Reopened, spans: list[_Span]) -> Remainders:
+    kept = _remainders(row.changes, spans)
+    states = dict.fromkeys(row.skipped - kept.keys(), NO_FIELDS)
+    for revision, fields in kept.items():
+        # what an earlier undo has written may still be in the row, and a retry must not subtract it again
+        if not overlap({name.partition(".")[0] for name in fields} or {WHOLE}, row.written):
+            states[revision] = fields
+    return states
 
 
 def _remainders(changes: Collection[int], spans: list[_Span]) -> Remainders:

@@ -93,6 +93,8 @@ class Selection:
         """The newest one comes first."""
         self._has_gap = False
         self.reverted = Reverted()
+        self.undo_records: list[UndoRecord] | None = None
+        """The records of the undos after the oldest matching commit, or None if they weren't read."""
         self.chosen: set[int] = set()
         self.parts: list[Part] = []
         """The newest one comes first."""
@@ -163,6 +165,7 @@ class Selection:
         if skips_undone and self._matches:
             replay = await Replay.read(self._sight, min(self._matches) - 1, transaction.writes)
             self.reverted = await replay.run(self._matches)
+            self.undo_records = list(replay.undos.values())
             check = RedoCheck(self._sight, self._matches.keys() - self.reverted.commits, transaction.writes)
             await check.run(replay, may_leave_out=True)
             self._redos_left_out = check.left_out

@@ -114,6 +114,7 @@ class Undo:
         commits = Commits(self._transaction, self._call, self._command, self.commits.user, part, chosen)
         commits.has_other_parts = len(self._parts) > 1
         commits.reverted = self._selection.reverted
+        commits.earlier = self.commits.earlier
         commits.follows_writes = self.commits.follows_writes
         return PartUndo(self._schema, commits)
 
@@ -168,7 +169,8 @@ class Undo:
             self._transaction.writes.record(undo_records.UndoRecord(set(), {}, {}).line)
             return
         record = await report.unreverted.record(self._newest.commits)
-        if not self._transaction.writes and self._selection.is_worth_recording(record):
+        is_news = self.commits.earlier.has_combined or self._selection.is_worth_recording(record)
+        if is_news and not self._transaction.writes:
             self._transaction.put(SYSTEM_NAMESPACE, UNDO_KEY, None, None)
         chosen = self._selection.chosen
         if self._command.whole_history:
@@ -179,6 +181,10 @@ class Undo:
         if (undo := self._newest) is None:
             return Report(self._call, Withdrawn())
         transaction = self._transaction
+        now = undo.commits.catalogs.now
+        storages = {table.storage for table in (*now.live.values(), *now.dropped.values())}
+        chosen = self._selection.chosen or {self.commits.last}
+        await self.commits.earlier.find(storages, chosen, self._selection.undo_records)
         total = await undo.run(self._counters, ())
         tables = dict(undo.tables)
         has_installed = undo.has_installed

@@ -48,7 +48,7 @@ class Identities:
         self._values = values
         self._merge = merge
         self._changes: MutableMapping[str, list[_Change]] = {}
-        """Only a mixed part needs these, because all rows of another go back to the same moment."""
+        """Only a mixed part and reopened rows need these, because all other rows go back to the same moment."""
 
     def note(self, key: str, episodes: Sequence[Episode]) -> None:
         changes = []
@@ -60,6 +60,9 @@ class Identities:
             changes.append(_Change(Moment(one.since, one.time), columns, born))
         self._changes[key] = changes
         self._changes = scratch.lightened(self._transaction.writes, self._changes)
+
+    def knows(self, key: str) -> bool:
+        return key in self._changes
 
     def moment(self, key: str, columns: Sequence[str]) -> Moment:
         """Return the moment at which a written row had the values that it gets in some columns."""

@@ -179,7 +179,9 @@ class MemberMerge:
         if is_present:
             [found] = await self.collection.entries_at([ranked])
         else:
-            with self._commits.snapshot(max(entry.revision, self._commits.before)) as earlier:
+            with self._commits.snapshot(
+                max(entry.revision, min(self._commits.before, self._rules.trails.since))
+            ) as earlier:
                 found = await earlier.get(self._storage, key + layout.SEPARATOR + ranked)
         assert found is not None
         return ranked, found.value

@@ -32,6 +32,7 @@ from kvql_server.statements.undoing.findings import Finding, Findings
 from kvql_server.statements.undoing.values import removals
 from kvql_server.statements.undoing.values.member_merge import MemberMerge, is_same
 from kvql_server.statements.undoing.values.removals import Loss
+from kvql_server.statements.undoing.values.reopening import Reopening
 from kvql_server.statements.undoing.values.trails import Episode, Step, Trails
 from kvql_server.transaction.statement_writes import DELETED, INSERTED, UPDATED
 
@@ -68,7 +69,7 @@ def meets_head(episodes: Sequence[Episode], now: Entry | None) -> bool:
 class CollectionUndo:
     """Undoes the collections of one namespace. Call ``undo`` with ascending keys, and then ``finish``."""
 
-    def __init__(self, commits: Commits, report: Report, relation: Relation) -> None:
+    def __init__(self, commits: Commits, report: Report, relation: Relation, first_revision: int) -> None:
         self._commits = commits
         self._transaction = commits.transaction
         self._report = report
@@ -76,19 +77,21 @@ class CollectionUndo:
         self._record = relation.record
         self._storage = members_storage(relation.storage)
         self._pages = Trails(commits, self._storage).episodes()
-        self._heads = Trails(commits, relation.storage)
-        since = commits.before if commits.is_mixed else commits.last
+        self._heads = Trails(commits, relation.storage, first_revision)
+        since = first_revision if commits.is_mixed or first_revision < commits.before else commits.last
         self._later = Trails(commits, self._storage, since)
         self._of_lost = Trails(commits, self._storage, since)
         """The same trails for expired members, so that each reader gets ascending keys."""
         self._waiting = deque[_Changed]()
+        self._reopening = Reopening()
         self._returned = 0
         self._has_taken = False
         """Whether a member comes back that has left without its collection, or after a RENAME under another key."""
         self.removes = False
 
-    async def undo(self, key: str, episodes: Sequence[Episode], now: Entry | None) -> bool:
+    async def undo(self, key: str, episodes: Sequence[Episode], now: Entry | None, reopening: Reopening) -> bool:
         """Undo the episodes of a head, from the oldest on, and those of its members. Return False for a skip."""
+        self._reopening = reopening
         before = episodes[0].before
         kinds = [_kind_of(side) for one in episodes for side in (one.before, one.after)]
         kind = _kind_of(before) if before is not None else next(filter(None, kinds), "")
@@ -101,7 +104,7 @@ class CollectionUndo:
             present = await self._as_collection(key, now.value, now.expires_at)
         elif not kind or (now is not None and _kind_of(now) != kind):
             if not self._may_replace(key, episodes, now):
-                await self._leave(key, episodes)
+                await self.leave(key, episodes)
                 return False
             self._transaction.delete(self._name, key, effect=None)
             self.removes = True
@@ -124,6 +127,7 @@ class CollectionUndo:
             self._transaction.put(self._name, key, before.value, before.expires_at, effect=None)
             is_changed = True
         if is_changed:
+            found.add(reopening.finding)
             await self._count(key, now, found)
         elif found and not is_merged:
             summary = now and heads.summary(now.value)
@@ -132,12 +136,14 @@ class CollectionUndo:
             self._report.add_pair(Conflict(self._name, "", key), found)
         return not (self._report.merges and life.removed_at and before is not None)
 
-    async def _leave(self, key: str, episodes: Sequence[Episode]) -> None:
+    async def leave(self, key: str, episodes: Sequence[Episode]) -> None:
         """Note that a whole collection stays as it is, so that a later undo can retry it."""
         unreverted = self._report.unreverted
         unreverted.add_row(self._storage.removesuffix(MEMBERS), key, episodes)
         trail = await self._heads.of(key)
-        unreverted.add_commits(self._storage, [one.revision for one in trail if self._heads.reverts(key, one.revision)])
+        revisions = {step.revision for step in trail}
+        unreverted.add_commits(self._storage, [one for one in revisions if self._heads.reverts(key, one)])
+        unreverted.add_commits(self._storage, revisions & self._commits.earlier.in_transaction)
 
     async def _life(self, key: str, episodes: Sequence[Episode], now: Entry | None) -> _Life:
         first = episodes[0]
@@ -206,7 +212,7 @@ class CollectionUndo:
         self._report.expired += any(map(self._has_expired, episodes))
         if self._report.merges and life.removed_at > episodes[-1].until:
             members.findings.add(findings.REMOVED_LATER)
-            await self._leave(collection.key, episodes)
+            await self.leave(collection.key, episodes)
             return False
         is_changed = existed and expires_at != collection.expires_at
         loss = life.loss
@@ -331,6 +337,13 @@ class CollectionUndo:
         """Yield places with their episodes."""
         prefix, end = layout.key_range(collection.key)
         wanted = prefix + _tag_of(collection)
+        if self._reopening.episodes is not None:
+            own = [(key.removeprefix(prefix), one) for key, one in self._reopening.members if key.startswith(wanted)]
+            for start in range(0, len(own), PAGE):
+                await self._commits.call.work.turn()
+                await self._transaction.writing.spill_ahead(min(PAGE, len(own) - start), self._commits.call.work)
+                yield own[start : start + PAGE]
+            return
         waiting = self._waiting
         while self._commits.has_written(self._storage) and (not waiting or waiting[0][0] < end):
             if not waiting:

@@ -173,6 +173,8 @@ class PairHistory:
     async def _note_uncommitted(self, now: Entry) -> None:
         """Add the transaction's own earlier writes. They have no recorded facts yet, so they count as computed."""
         values = self.rules.values
+        if self.episodes[-1].until > self.rules.trails.newest:
+            return  # the row was reopened, so these writes are a part of its last episode
         for last in (await self.rules.trails.of(self._key))[-1:]:
             for path, old, new in effects.differences((), values.whole(last.after), values.present(now)):
                 revision = max(last.revision, self.episodes[-1].until) + 1

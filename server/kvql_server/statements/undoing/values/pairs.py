@@ -12,15 +12,13 @@ from kvql_server.statements.undoing import findings
 from kvql_server.statements.undoing.values import cells, counters, removals, review
 from kvql_server.statements.undoing.values.later import Later
 from kvql_server.statements.undoing.values.merge_rules import Rules
-from kvql_server.statements.undoing.values.trails import Episode, is_successor
+from kvql_server.statements.undoing.values.trails import EXPIRY, Episode, is_successor
 from kvql_server.statements.undoing.values.value_merge import Documents, Merged
 
 GONE: Final = object()
 """The value of a pair that is deleted."""
 _REUSED: Final = findings.KEY_REUSED.reason
 _NEW_EXPIRY: Final = findings.EXPIRY_CHANGED.reason
-_EXPIRY: Final = "key.expires_at"
-"""Stands for the time of expiry among the fields of an episode."""
 REMOVED: Final = "it was created again and removed later"
 
 
@@ -61,7 +59,7 @@ class PairMerge:
         newest, values = merges[-1]
         if newest.after is None or not self.has_passed(wrong := newest.after.expires_at):
             return merges
-        causes = [at for at, (one, _) in enumerate(merges) if one.changes_expiry and one.includes(_EXPIRY)]
+        causes = [at for at, (one, _) in enumerate(merges) if one.changes_expiry and one.includes(EXPIRY)]
         if not causes or (now is not None and is_successor(newest.after, now)):
             return merges
         before, after, *_ = merges[causes[-1]][0]
@@ -193,7 +191,7 @@ class PairMerge:
         """The time of expiry is merged like a cell."""
         conflict = merged.conflict
         expires_at = now.expires_at
-        if before.expires_at != after.expires_at and later.episode.includes(_EXPIRY):
+        if before.expires_at != after.expires_at and later.episode.includes(EXPIRY):
             is_changed_later = now.expires_at != after.expires_at
             conflict = conflict or (_NEW_EXPIRY if is_changed_later else "")
             if is_changed_later and self._rules.keeps:
@@ -278,7 +276,7 @@ def _kept_fields(outcome: Outcome, episode: Episode, state: Entry | None, values
         return ALL_FIELDS if is_same_value(outcome.value, state.value) else None
     fields = set(outcome.columns)
     if episode.changes_expiry and outcome.expires_at != episode.before.expires_at:
-        fields.add(_EXPIRY)
+        fields.add(EXPIRY)
     if not fields:
         return ALL_FIELDS
     earlier = values.stored_cells(episode.before)

@@ -6,7 +6,7 @@ from bisect import bisect_left, bisect_right
 from collections import Counter
 from collections.abc import AsyncIterator, Collection, MutableMapping, Sequence
 from operator import attrgetter, itemgetter
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from kvql import errors
 from kvql.errors import Error
@@ -37,17 +37,17 @@ from kvql_server.statements.undoing.values.members import CollectionUndo, meets_
 from kvql_server.statements.undoing.values.merge_rules import Rules
 from kvql_server.statements.undoing.values.pair_history import PairHistory
 from kvql_server.statements.undoing.values.pairs import GONE, REMOVED, Outcome, PairMerge, is_repaired
-from kvql_server.statements.undoing.values.trails import Episode, Step, Trails, is_successor
+from kvql_server.statements.undoing.values.reopening import Reopener, Reopening, first_revision
+from kvql_server.statements.undoing.values.trails import Episode, States, Step, Trails, is_successor
 from kvql_server.statements.undoing.values.value_merge import STAYS_CONVERTED, Documents, Rows, Span
 from kvql_server.transaction import scratch
 from kvql_server.transaction.spilled_reading import stored_entries
 from kvql_server.transaction.statement_writes import INSERTED, UPDATED
 
-States: TypeAlias = tuple[str, Entry | None, Entry | None, Entry | None]
-"""A key, with its entries before the commits, after them, and now."""
 _KEY_BYTES: Final = 100
 _GUARDED_KEYS: Final = 2_000
 """A larger undo reads its pairs by ranges. Unless it runs at READ COMMITTED, it guards the whole namespace."""
+_NOT_REOPENED: Final = Reopening()
 _key: Final = attrgetter("key")
 
 
@@ -62,6 +62,8 @@ class PairUndo:
     identities: Identities
     _rules: Rules
     _merge: PairMerge
+    _trails: Trails
+    _reopener: Reopener
 
     def __init__(self, schema: Schema, commits: Commits, report: Report, relation: Relation) -> None:
         name, target, _ = self._relation = relation
@@ -86,7 +88,6 @@ class PairUndo:
         """The numbers of the deleted rows that are back, by the revisions since which they were absent."""
         self._last_before_expiry: dict[str, int] = {}
         """The last revision of each pair on this page that was written again before a wrong TTL made it expire."""
-        self._trails = Trails(commits, self.id[0])
         self._key_rule = rule_of(schema.transaction, name, target)
         self._value_rule = value_rule(target, schema.call)
         self._is_verbatim = False
@@ -105,7 +106,7 @@ class PairUndo:
         """The evicted keys that have not been reported yet."""
         self._links = Links(name, target)
         self._jobs = RevivedJobs(schema.transaction, schema.call, name, target)
-        self._collections = CollectionUndo(commits, report, relation) if target.has_collections else None
+        self._collections: CollectionUndo | None = None
 
     async def open(self, counters: Collection[int | str]) -> None:
         commits = self._commits
@@ -124,6 +125,11 @@ class PairUndo:
         names.update([one for one in counters if isinstance(one, str)])
         self.has_counters = bool(names)
         report = self._report
+        since = await first_revision(commits, self._relation)
+        self._trails = Trails(commits, self.id[0], since)
+        self._reopener = Reopener(commits, report, self._trails, self.values)
+        if self.target.has_collections:
+            self._collections = CollectionUndo(commits, report, self._relation, since)
         self._rules = Rules(
             self._trails,
             self.values,
@@ -213,10 +219,12 @@ class PairUndo:
                 may_return = await removals.may_have_come_and_gone(commits, self._relation)
             recreated = {key for key in deleted if await later.of(key)} if may_return else set()
             self._absent = set(deleted) - recreated
-            for key, before, after, now in self._write_plain(page, recreated):
+            shared = await self._reopener.candidates(page)
+            for key, before, after, now in self._write_plain(page, recreated | shared):
                 await self._schema.call.work.turn()
                 episode = Episode(before, after, commits.before, commits.last, commits.began_at)
-                is_written = before is not after and await self._undo(key, [(episode, self.values)], now)
+                merges = [(episode, self.values)]
+                is_written = before is not after and await self._undo(key, merges, now, may_reopen=key in shared)
                 if not is_written and now is not None and self.values.changes_all:
                     await self._keep(key, before, now)
             self.returned.update([self._absent_since(key, commits.last) for key in self._returned_keys()])
@@ -245,12 +253,14 @@ class PairUndo:
                 is_last = (await self._trails.of(key))[-1].revision == first.until
                 is_plain = is_last and first.since >= starts[-1]  # ``values`` has the columns of the last epoch
                 (plain if is_plain else others).append((key, first.before, first.after, now))
-            for key, _, _, now in sorted(self._write_plain(plain) + others, key=itemgetter(0)):
-                await self._undo(key, [(one, await merger(one)) for one in found[key]], now)
+            shared = await self._reopener.candidates(plain + others)
+            for key, _, _, now in sorted(self._write_plain(plain, shared) + others, key=itemgetter(0)):
+                await self._undo(key, [(one, await merger(one)) for one in found[key]], now, may_reopen=key in shared)
             self.returned.update([self._absent_since(key, found[key][-1].until) for key in self._returned_keys()])
             await self._count_jobs()
             for key in self._end_page():
-                self.identities.note(key, found[key])
+                if not self.identities.knows(key):  # a reopened row has other episodes
+                    self.identities.note(key, found[key])
 
     async def _count_jobs(self) -> None:
         if self._jobs.is_queue:
@@ -294,7 +304,8 @@ class PairUndo:
     async def last_change(self, key: str) -> int:
         """Return the last commit that has changed a pair since the undone ones began, and that stays, or 0."""
         steps = await self._trails.of(key)
-        return max([step.revision for step in steps if not self._trails.is_chosen(step.revision)], default=0)
+        later = [step.revision for step in steps if step.revision > self._commits.before]
+        return max([revision for revision in later if not self._trails.is_chosen(revision)], default=0)
 
     async def _all_rows(self) -> AsyncIterator[list[States]]:
         """Yield the rows that exist now, and the others that the commits have changed."""
@@ -318,20 +329,33 @@ class PairUndo:
 
     # ── merging ───────────────────────────────────────────────────────────────────────────────────────────────
 
-    async def _undo(self, key: str, merges: Sequence[tuple[Episode, Documents]], now: Entry | None) -> bool:
+    async def _undo(
+        self, key: str, merges: Sequence[tuple[Episode, Documents]], now: Entry | None, *, may_reopen: bool
+    ) -> bool:
         """Undo the episodes of a pair, and report its conflict. Return False if the pair stays as it is."""
         report = self._report
         episodes = [episode for episode, _ in merges]
         self._evicted.discard(key)
         if self.is_held or (self.id, key) in report.withdrawn:
-            report.unreverted.add_row(self.id[0], key, episodes)
+            if self._collections is not None and meets_head(episodes, now):
+                await self._collections.leave(key, episodes)
+            else:
+                report.unreverted.add_row(self.id[0], key, episodes)
             if self.is_held:
                 report.left[self.name] += 1
             if not self.is_held or episodes[0].before is not None:
                 self._note_skip(key, episodes)
             return False
+        reopening = await self._reopener.plan(key) if may_reopen else _NOT_REOPENED
+        if reopening.episodes is not None:
+            if not reopening.episodes:
+                return False
+            episodes = list(reopening.episodes)
+            merges = [(episode, merges[-1][1]) for episode in episodes]
+            self.identities.note(key, episodes)
+            self._absent.discard(key)
         if self._collections is not None and meets_head(episodes, now):
-            if not await self._collections.undo(key, episodes, now):
+            if not await self._collections.undo(key, episodes, now, reopening):
                 self._note_skip(key, episodes)
             return True
         merges = await self._merge.with_late_expiry(key, merges, now)
@@ -339,6 +363,7 @@ class PairUndo:
             self._last_before_expiry[key] = until
         steps: list[Step] | None = [] if key in self._absent else None
         later = Later(PairHistory(self._rules, key, [episode for episode, _ in merges], now, steps))
+        later.findings.add(reopening.finding)
         current = None if now is None else now.value
         try:
             if (outcome := await self._merge.outcome(key, merges, now, later)) is None:
@@ -513,7 +538,7 @@ class PairUndo:
 
     # ── writing ───────────────────────────────────────────────────────────────────────────────────────────────
 
-    def _write_plain(self, page: list[States], recreated: Collection[str] = ()) -> list[States]:
+    def _write_plain(self, page: list[States], excepted: Collection[str]) -> list[States]:
         """Undo the pairs that need no merge, because nobody has written them since. Return the others."""
         report = self._report
         if not self._is_verbatim or report.withdrawn or report.lists or self.is_held:
@@ -526,7 +551,7 @@ class PairUndo:
             is_collection = self._collections is not None and any(
                 one and rules.is_head(one.value) for one in states[1:]
             )
-            if is_collection or key in recreated or (after and after.revision) != (now and now.revision):
+            if is_collection or key in excepted or (after and after.revision) != (now and now.revision):
                 others.append(states)
             elif before is None:
                 deletes[key] = now and now.value, None, False

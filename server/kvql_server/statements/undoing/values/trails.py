@@ -11,6 +11,7 @@ from collections import deque
 from collections.abc import AsyncIterator, Container, Sequence
 from typing import Any, Final, NamedTuple, TypeAlias
 
+from kvql_server.collections.layout import SEPARATOR
 from kvql_server.engines.base import Change, Entry, Page, Removed, members_storage
 from kvql_server.engines.sizes import pair_bytes
 from kvql_server.model.facts import ALL_EXCEPT, ALL_FIELDS, Path, is_within
@@ -25,6 +26,10 @@ _LOOK_UPS_MAX: Final = 64
 """After so many single trails, a scan reads the others, because each look-up goes through all recent changes."""
 _LONG_TRAIL: Final = 64
 """From so many states on, a trail is charged to the user's memory."""
+EXPIRY: Final = "key.expires_at"
+"""Stands for the time of expiry among the fields of an episode."""
+States: TypeAlias = tuple[str, Entry | None, Entry | None, Entry | None]
+"""A key, with its entries before the commits, after them, and now."""
 _Group: TypeAlias = tuple[str, list[Any]]
 """A key with its states, as ``Snapshot.history`` returns them."""
 
@@ -144,9 +149,10 @@ class Trails:
         """By default, the trails begin with the part."""
         self._commits = commits
         self.is_chosen = commits.is_chosen
-        self._since = commits.before if since is None else since
+        self.since = commits.before if since is None else since
+        self.newest = commits.transaction.snapshot.revision
         self._whole: Trails | None = None
-        self._storage = storage
+        self.storage = storage
         self._work = commits.call.work
         self._known: dict[str, list[Step]] = {}
         self._look_ups = 0
@@ -158,11 +164,17 @@ class Trails:
         tables = [table for catalog in commits.catalogs for table in catalog.live.values()]
         self._names = {table.name for table in tables if storage in (table.storage, members_storage(table.storage))}
         self._is_of_pairs = any(table.storage == storage for table in tables)
-        later = self._since if commits.is_mixed else commits.last  # a large accident need not be read again
+        self._reopened = commits.earlier.reopened.setdefault(storage.removesuffix(members_storage("")), {})
+        is_range = not commits.is_mixed and self.since >= commits.before
+        later = commits.last if is_range else self.since  # a large accident need not be read again
         self.facts = FactReader(commits.transaction.snapshot, storage, later, self._work, self._names)
 
     def _fields_to_revert(self, key: str, revision: int) -> frozenset[str] | None:
-        return self._commits.reverted.remaining(self._storage, key, revision) if self.is_chosen(revision) else None
+        if self._reopened:
+            row = key if self._is_of_pairs else key.partition(SEPARATOR)[0]
+            if revision in self._reopened.get(row, ()):
+                return ALL_FIELDS
+        return self._commits.reverted.remaining(self.storage, key, revision) if self.is_chosen(revision) else None
 
     def reverts(self, key: str, revision: int) -> bool:
         """Return whether the statement undoes a change of a pair."""
@@ -170,7 +182,7 @@ class Trails:
 
     def stays(self, key: str, revision: int) -> bool:
         """Return whether a change of a pair counts as other work, which the merge must respect."""
-        return not (self.reverts(key, revision) or self._commits.reverted.is_overridden(self._storage, key, revision))
+        return not (self.reverts(key, revision) or self._commits.reverted.is_overridden(self.storage, key, revision))
 
     async def of(self, key: str) -> list[Step]:
         if key not in self._known:
@@ -181,6 +193,26 @@ class Trails:
                 states = [state async for page in self._groups(key, key + "\0") for _, own in page for state in own]
             self._known = {key: self._steps(states)}
         return self._known[key]
+
+    async def of_range(self, start: str, end: str) -> AsyncIterator[tuple[str, list[Step]]]:
+        """Yield the keys of a range in their order, each with its trail."""
+        async for groups in self._groups(start, end):
+            for key, states in groups:
+                yield key, self._steps(states)
+
+    async def of_commits(self, commits: Sequence[Step], start: str, end: str) -> AsyncIterator[tuple[str, list[Step]]]:
+        """Do the same as ``of_range`` without a scan, given all the commits that have written the range."""
+        found: dict[str, list[Step]] = {}
+        for revision, time, *_ in commits:
+            async for page in self._commits.transaction.snapshot.changes(self.storage, revision - 1, revision):
+                await self._work.turn()
+                for change in page:
+                    if start <= change.key < end:
+                        self._work.take(pair_bytes(change.key, change.entry and change.entry.value))
+                        found.setdefault(change.key, []).append(Step(revision, time, change.previous, change.entry))
+        for key in sorted(found):
+            await self._work.turn()
+            yield key, found[key]
 
     async def _next_scanned(self, key: str) -> list[Any]:
         if self._scan is None:
@@ -201,7 +233,7 @@ class Trails:
     ) -> AsyncIterator[list[_Group]]:
         """Yield the keys of a range with their states; with ``revisions``, only those that one of these has written."""
         commits = self._commits
-        pages: AsyncIterator[Page] = commits.transaction.snapshot.history(self._storage, start, end, self._since)
+        pages: AsyncIterator[Page] = commits.transaction.snapshot.history(self.storage, start, end, self.since)
         current = ""
         states: list[Any] = []
         is_wanted = False
@@ -233,7 +265,7 @@ class Trails:
         previous = None
         for state in states:
             entry = None if type(state) is Removed else state
-            if state.revision > self._since:
+            if state.revision > self.since:
                 steps.append(Step(state.revision, state.updated_at, previous, entry, entry is None and state.expired))
             previous = entry
         return steps
@@ -245,10 +277,10 @@ class Trails:
         No episode of a mixed part goes across one of the sorted revisions in ``boundaries``."""
         commits = self._commits
         if not commits.is_mixed:
-            async for changes in commits.changes(self._storage):
+            async for changes in commits.changes(self.storage):
                 yield [(one.key, [self.episode_of(one)]) for one in changes]
             return
-        staying = commits.staying.get(self._storage, ())
+        staying = commits.staying.get(self.storage, ())
         async for groups in self._groups("", None, commits.chosen):
             async for piece in self._work.pieces(groups):
                 self._known = {key: self._steps(states) for key, states in piece}
@@ -282,7 +314,7 @@ class Trails:
         if not self._commits.chosen or not self._commits.has_other_parts:
             return False
         if self._whole is None:
-            self._whole = Trails(self._commits, self._storage, min(self._commits.chosen) - 1)
+            self._whole = Trails(self._commits, self.storage, min(self._commits.chosen) - 1)
         steps = await self._whole.of(key)
         own = [at for at, step in enumerate(steps) if episode.since < step.revision <= episode.until]
         if not own:
@@ -299,7 +331,7 @@ class Trails:
         """Yield the deletions that stay, unless their rows have come back since."""
         snapshot = self._commits.transaction.snapshot
         revisions: set[int] = set()
-        async for page in snapshot.commits(self._storage, self._since, snapshot.revision):
+        async for page in snapshot.commits(self.storage, self.since, snapshot.revision):
             await self._work.turn()
             revisions.update([one.revision for one in page if one.deleted and not one.expired])
         if not (revisions := {revision for revision in revisions if not self.is_chosen(revision)}):
@@ -321,7 +353,7 @@ class Trails:
         """Yield the keys that have expired or were evicted, with their trails."""
         snapshot = self._commits.transaction.snapshot
         revisions: set[int] = set()
-        async for page in snapshot.commits(self._storage, self._since, snapshot.revision):
+        async for page in snapshot.commits(self.storage, self.since, snapshot.revision):
             await self._work.turn()
             revisions.update([one.revision for one in page if one.expired])
         if revisions:
@@ -335,7 +367,7 @@ class Trails:
         if not ends:
             return None
         revision = ends[0].revision
-        async for move in moves(self._commits.transaction.snapshot, self._storage, revision - 1, revision, self._work):
+        async for move in moves(self._commits.transaction.snapshot, self.storage, revision - 1, revision, self._work):
             if move.old_key == key:
                 states = {step.revision: step.after for step in await self.of(move.new_key)}
                 return move.new_key, states.get(revision)
@@ -350,7 +382,7 @@ class Trails:
                 changes_rows=any(one.on_old is not None for one in writes),
                 updates=any(one.on_old is not None and not one.inserts for one in writes),
                 restores=any(one.restores for one in writes),
-                restored_to=undo_records.restored_revisions(lines, self._storage),
+                restored_to=undo_records.restored_revisions(lines, self.storage),
                 only_restores=all(one.restores for one in writes),
                 undone=_undone_by(lines),
                 pops=any(one.pops for one in writes),
@@ -367,7 +399,7 @@ class Trails:
         own = [
             one
             for one in recorded
-            if one.table in self._names or self._storage in (one.table, members_storage(one.table))
+            if one.table in self._names or self.storage in (one.table, members_storage(one.table))
         ]
         paths = [path for one in own for path in one.own | one.searched]
         # a read of members is no evidence against a plain pair that the same commit has written

@@ -1,0 +1,170 @@
+"""Find the undos that were made between the selected commits and this statement.
+
+``values.reopening`` needs them, because such an undo has treated the selected commits as work that stays. Most
+statements have none. Finding their records is cheap, but finding their revisions means reading every commit in between,
+so that waits until a row needs it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable
+from functools import lru_cache
+from typing import Final, NamedTuple
+
+from kvql_server.engines.base import SYSTEM_NAMESPACE, Snapshot, Summary
+from kvql_server.model import statement_lines
+from kvql_server.request.work import Work
+from kvql_server.sql.history import undo_records
+from kvql_server.sql.history.recorded import statements_of
+from kvql_server.sql.history.undo_records import UndoRecord
+from kvql_server.transaction import Transaction
+
+_REVISION_BYTES: Final = 80
+
+
+class EarlierUndo(NamedTuple):
+    revision: int
+    record: UndoRecord
+    oldest: int
+    """The oldest commit that it has selected."""
+    is_alone: bool
+    """Whether its commit contains nothing but undos."""
+
+
+class EarlierUndos:
+    """The undos of one statement's past. A new instance has none."""
+
+    def __init__(self, transaction: Transaction, work: Work) -> None:
+        self._transaction = transaction
+        self._work = work
+        self._storages: list[str] = []
+        self._chosen: Collection[int] = ()
+        self._own_lines = ""
+        self._waiting: set[str] = set()
+        """The statements of the undos whose records aren't decoded yet."""
+        self._is_read = False
+        self.uncommitted = transaction.snapshot.revision + 1
+        """Stands for the revision of the open transaction."""
+        self.oldest = 0
+        """The oldest commit that one of the undos has selected, or 0 if there are none."""
+        self.since = 0
+        """A revision before both that commit and the chosen ones."""
+        self.selected: set[int] = set()
+        """The commits that these undos have selected, including undos that no longer count. See ``read_selected``."""
+        self.skipped: set[int] = set()
+        """Those of them in which an undo has skipped a change."""
+        self.in_transaction: set[int] = set()
+        """Those that the open transaction has selected. Its undos will share one record with this statement."""
+        self.by_revision: dict[int, EarlierUndo] = {}
+        """All undos after ``since``. This and the next two are empty until ``read`` is called."""
+        self.standing: dict[int, list[EarlierUndo]] = {}
+        """For each commit, the undos that have selected it and that still count, the newest first."""
+        self.movers: set[int] = set()
+        """The ``skipped`` commits that have deleted or copied rows."""
+        self.reopened: dict[str, dict[str, Collection[int]]] = {}
+        """For each storage and key that is reopened, all the revisions that the statement reverts in that row."""
+
+    async def find(
+        self, storages: Iterable[str], chosen: Collection[int], known: Collection[UndoRecord] | None
+    ) -> None:
+        """Look for undos after the oldest ``chosen`` commit, unless their records are ``known`` already."""
+        self._storages = [SYSTEM_NAMESPACE, *storages]
+        self._chosen = chosen
+        self._own_lines = self._transaction.writes.statements
+        if (own := undo_records.of_commit(self._own_lines)) is not None:
+            self.in_transaction = own.commits
+        after = min(chosen) - 1
+        if known is None:
+            self._waiting = await self._lines_of_undos(after)
+            starts = list(map(_oldest_in, self._waiting))
+        else:
+            await self._add_selected(known)
+            starts = [min(self.selected, default=0)]
+        self.oldest = min(filter(None, starts), default=0)
+        self.since = min(after, self.oldest - 1) if self.oldest else after
+
+    async def read_selected(self) -> None:
+        """Fill in ``selected`` and ``skipped``."""
+        waiting = self._waiting
+        self._waiting = set()
+        await self._add_selected(filter(None, map(undo_records.of_commit, waiting)))
+
+    async def _add_selected(self, records: Iterable[UndoRecord]) -> None:
+        for record in records:
+            await self._work.turn()
+            self._work.take(_REVISION_BYTES * len(record.commits))
+            self.selected |= record.commits
+            self.skipped.update(*record.skipped.values(), record.reopened)
+
+    async def _lines_of_undos(self, after: int) -> set[str]:
+        snapshot = self._transaction.snapshot
+        found = {self._own_lines}
+
+        def collect(lines: str) -> bool:
+            if _has_record(lines):
+                found.add(lines)
+            return False
+
+        for storage in self._changed_storages(snapshot, after):
+            await self._work.turn()
+            # the engine answers with a later revision if it can't show all statements quickly
+            until = await snapshot.statements_until(storage, after, collect)
+            if until > after:
+                async for page in snapshot.commits(storage, after, until):
+                    await self._work.turn()
+                    found.update(filter(_has_record, {commit.meta.statements for commit in page}))
+        return found
+
+    def _changed_storages(self, snapshot: Snapshot, after: int) -> list[str]:
+        return [storage for storage in self._storages if snapshot.commits_until(storage) > after]
+
+    async def read(self) -> None:
+        """Find the revisions of the undos, and work out which of them still count."""
+        if self._is_read:
+            return
+        self._is_read = True
+        snapshot = self._transaction.snapshot
+        self._add(self.uncommitted, self._own_lines)
+        for storage in self._changed_storages(snapshot, self.since):
+            await self._work.turn()
+            last_undo = await snapshot.statements_until(storage, self.since, _has_record)
+            async for page in snapshot.commits(storage, self.since, max([last_undo, *self.skipped])):
+                await self._work.turn()
+                for commit in page:
+                    if _has_record(commit.meta.statements) and not commit.expired:
+                        self._add(commit.revision, commit.meta.statements)
+                    if commit.revision in self.skipped and _may_move_rows(commit):
+                        self.movers.add(commit.revision)
+        for revision, undo in sorted(self.by_revision.items(), reverse=True):
+            if revision in self.standing or revision in self._chosen:
+                continue
+            async for piece in self._work.pieces(list(undo.record.commits)):
+                for one in piece:
+                    self.standing.setdefault(one, []).append(undo)
+
+    @property
+    def has_combined(self) -> bool:
+        """Whether the statement has reopened a row for a commit that no undo had selected yet."""
+        return any(self.reopened.values()) and any(revision not in self.standing for revision in self._chosen)
+
+    def _add(self, revision: int, lines: str) -> None:
+        if revision in self.by_revision or (record := undo_records.of_commit(lines)) is None:
+            return
+        self._work.take(2 * _REVISION_BYTES * len(record.commits))
+        is_alone = all(write.undone for write in statements_of(lines))
+        self.by_revision[revision] = EarlierUndo(revision, record, min(record.commits, default=revision), is_alone)
+
+
+def _has_record(lines: str) -> bool:
+    return statement_lines.UNDO_RECORD in lines
+
+
+@lru_cache(maxsize=256)
+def _oldest_in(lines: str) -> int:
+    """Return the oldest commit that an undo has selected, or 0. Each step of a series asks about all the others."""
+    record = undo_records.of_commit(lines)
+    return 0 if record is None else min(record.commits, default=0)
+
+
+def _may_move_rows(commit: Summary) -> bool:
+    return bool(commit.deleted) or any(write.sources for write in statements_of(commit.meta.statements))

@@ -1,0 +1,217 @@
+"""Undoing commits in several steps ends with the same data as undoing them at once, or reports the rows that differ."""
+
+from collections import Counter
+from collections.abc import Iterator
+from contextlib import closing, contextmanager
+from pathlib import Path
+
+import pytest
+from kvql_server.sql.history.undo_records import UndoRecord
+from kvql_server.statements.undoing.driver import recording
+from kvql_server.statements.undoing.driver.earlier_undos import EarlierUndos
+
+from kvql import errors
+from kvql.result import Notice
+from tests.repetitions import enough
+from tests.server.statements.undoing.stepwise import MERGE, SUBJECTS, Verdict, play
+from tests.server.statements.undoing.twins import Store
+
+SETUP = """CREATE TABLE t (id int PRIMARY KEY, state text, n int);
+    INSERT INTO t VALUES (1, 'open', 0), (2, 'open', 0), (3, 'open', 0);
+    INSERT INTO MEMBERS OF main (key, key.type, member) VALUES ('s', 'SET', 'ann'), ('s', 'SET', 'bob')"""
+RELOAD = "INSERT INTO t VALUES (1, 'open', 0), (2, 'open', 0)"
+HOLD = "UPDATE t SET state = 'held'"
+REOPEN = "UPDATE t SET state = 'open' WHERE id < 3"
+REMOVE = "DELETE FROM MEMBERS OF main WHERE key = 's'"
+ADD = "INSERT INTO MEMBERS OF main (key, key.type, member) VALUES ('s', 'SET', 'ann')"
+CANCELLING = {
+    "delete and reload": ("DELETE FROM t", RELOAD),
+    "insert and delete": ("INSERT INTO t VALUES (8, 'test', 0), (9, 'test', 0)", "DELETE FROM t WHERE id = 9"),
+    "set and set back": (HOLD, REOPEN),
+    "set two fields and set one back": ("UPDATE t SET state = 'held', n = 1", REOPEN),
+    "remove a member and add it again": (REMOVE, ADD),
+}
+with_cancelling_changes = pytest.mark.parametrize("changes", CANCELLING.values(), ids=CANCELLING)
+
+
+@pytest.fixture(params=["folder", pytest.param("memory", marks=pytest.mark.long)])
+def store(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Store]:
+    with closing(Store(tmp_path if request.param == "folder" else None, SETUP)) as made:
+        yield made
+
+
+def commit(store: Store, *statements: str) -> list[int]:
+    revisions = []
+    for statement in statements:
+        store.happen(statement)
+        revisions.append(store.revision)
+    return revisions
+
+
+def undo(store: Store, *revisions: int, clause: str = MERGE) -> list[Notice]:
+    statement = f"RESTORE REVISION WHERE revision IN ({', '.join(map(str, revisions))}) {clause}"
+    return list(store.first.result(statement).notices)
+
+
+def data(store: Store) -> list[tuple]:
+    return store("SELECT * FROM t ORDER BY id") + store("SELECT member FROM MEMBERS OF main ORDER BY member")
+
+
+def undone(store: Store) -> list[int]:
+    return sorted(row[0] for row in store("SHOW HISTORY WHERE undone()"))
+
+
+def doubts(notices: list[Notice]) -> str:
+    return "\n".join([notice.message for notice in notices if notice.sqlstate == errors.DOUBT])
+
+
+@contextmanager
+def as_release_09() -> Iterator[None]:
+    """Make undos that reopen no rows, and that don't record their clauses."""
+
+    async def find_nothing(*_: object) -> None:
+        pass
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(EarlierUndos, "find", find_nothing)
+        patch.setattr(recording, "UndoRecord", lambda *parts, clauses: UndoRecord(*parts))
+        yield
+
+
+@pytest.mark.parametrize("subject", SUBJECTS)
+@pytest.mark.parametrize("count", [3, pytest.param(enough(40, soak=1000), marks=pytest.mark.long)])
+def test_steps_end_like_a_single_undo(subject: str, count: int) -> None:
+    verdicts = Counter([play(subject, count, number) for number in range(count)])
+    # a report about every row would satisfy the rule too
+    assert verdicts[Verdict.SAME] + verdicts[Verdict.REPAIRED] >= 0.6 * count
+
+
+@with_cancelling_changes
+@pytest.mark.parametrize(
+    "script",
+    [
+        "RESTORE REVISION {first} {merge}; RESTORE REVISION {second}",
+        "RESTORE REVISION {second}; RESTORE REVISION {first}",
+        "RESTORE REVISION {first} ON CONFLICT DO UPDATE; RESTORE REVISION {second} ON CONFLICT DO UPDATE",
+        "RESTORE REVISION {first} {merge}; RESTORE REVISION {first} TO {second} {merge}",
+        "BEGIN; RESTORE REVISION {first} {merge}; RESTORE REVISION {second}; COMMIT",
+    ],
+)
+def test_changes_that_cancel_each_other(store: Store, changes: tuple[str, str], script: str) -> None:
+    before = data(store)
+    first, second = commit(store, *changes)
+    store(script.format(first=first, second=second, merge=MERGE))
+    assert data(store) == before
+    assert undone(store) == [first, second]
+
+
+def test_the_preview_shows_no_deletions(store: Store) -> None:
+    first, second = commit(store, "DELETE FROM t", RELOAD)
+    undo(store, first)
+    assert store(f"DRY RUN RESTORE REVISION {second}") == []
+
+
+def test_a_change_that_was_skipped_is_undone_with_the_commit_that_blocked_it(store: Store) -> None:
+    before = data(store)
+    first, second = commit(store, HOLD, "UPDATE t SET state = 'lost' WHERE id = 1")
+    undo(store, first)
+    assert undone(store) == []
+    undo(store, second)
+    assert data(store) == before
+    assert undone(store) == [first, second]
+    store(f"RESTORE REVISION {store.revision}")
+    assert undone(store) == [store.revision - 1]
+
+
+def test_good_work_between_the_steps_stays(store: Store) -> None:
+    first, second = commit(store, "DELETE FROM t", RELOAD)
+    undo(store, first)
+    store("UPDATE t SET n = n + 5")
+    undo(store, second)
+    assert store("SELECT * FROM t ORDER BY id") == [(1, "open", 5), (2, "open", 5), (3, "open", 5)]
+
+
+@pytest.mark.parametrize("clause", [MERGE, "", "ON CONFLICT DO UPDATE"])
+def test_a_change_counts_as_undone_only_while_its_repair_stands(store: Store, clause: str) -> None:
+    first, _, repair = commit(store, HOLD, "UPDATE t SET state = 'paid' WHERE id = 1", REOPEN)
+    undo(store, first)
+    assert undone(store) == [first]
+    notices = undo(store, repair, clause=clause)
+    assert store("SELECT state FROM t ORDER BY id") == [("paid",), ("open",), ("open",)]
+    assert undone(store) == [repair]
+    assert "t (id)=(1)" in notices[0].message
+
+
+@pytest.mark.parametrize("changes", [CANCELLING["delete and reload"], CANCELLING["set and set back"]])
+def test_a_row_that_cannot_be_reopened_is_reported_and_retried(store: Store, changes: tuple[str, str]) -> None:
+    before = store("SELECT id, state FROM t ORDER BY id")
+    first, second = commit(store, *changes)
+    undo(store, first)
+    store("ALTER TABLE t RENAME n TO number")
+    assert f"t (id)=(1): it has the changes of revision {first} again" in doubts(undo(store, second))
+    assert undone(store) == [second]
+    undo(store, first, second)
+    assert store("SELECT id, state FROM t ORDER BY id") == before
+    assert undone(store) == [first, second]
+
+
+def test_another_clause_does_not_take_back_an_earlier_repair(store: Store) -> None:
+    first, _, second = commit(store, "UPDATE t SET n = 100", "UPDATE t SET n = 101", "UPDATE t SET n = n + 10")
+    undo(store, first, clause="COUNTERS (t.n)")
+    undo(store, second)
+    assert store("SELECT DISTINCT n FROM t") == [(1,)]
+
+
+def test_the_last_copy_of_a_moved_row_stays(store: Store) -> None:
+    move = "UPDATE t SET id = CASE id WHEN 1 THEN 9 ELSE id END, n = 7"
+    first, second = commit(store, move, "UPDATE t SET state = 'held' WHERE id = 9")
+    undo(store, first)
+    undo(store, second)
+    assert store("SELECT id FROM t ORDER BY id") == [(2,), (3,), (9,)]
+    undo(store, first)
+    assert store("SELECT id, n FROM t ORDER BY id") == [(1, 0), (2, 0), (3, 0)]
+
+
+def test_a_large_collection_is_reopened_without_a_scan(store: Store, monkeypatch: pytest.MonkeyPatch) -> None:
+    store("INSERT INTO MEMBERS OF main (key, member) SELECT 's', 'm' || n FROM generate_series(1, 500) AS n")
+    before = data(store)
+    first, second = commit(store, f"{REMOVE} AND member IN ('ann', 'bob')", ADD)
+    monkeypatch.delattr("kvql_server.statements.undoing.values.trails.Trails.of_range")
+    undo(store, first)
+    undo(store, second)
+    assert data(store) == before
+
+
+@with_cancelling_changes
+def test_a_first_step_by_release_09_is_completed(store: Store, changes: tuple[str, str]) -> None:
+    before = data(store)
+    first, second = commit(store, *changes)
+    with as_release_09():
+        undo(store, first)
+    assert not doubts(undo(store, first, second))
+    assert data(store) == before
+
+
+@with_cancelling_changes
+def test_two_steps_by_release_09_get_a_warning(store: Store, changes: tuple[str, str]) -> None:
+    before = data(store)
+    first, second = commit(store, *changes)
+    with as_release_09():
+        undo(store, first)
+        undo(store, second)
+    assert data(store) != before
+    (notice,) = store.first.result("SHOW HISTORY WHERE undone()").notices
+    assert f"may not be completely undone (revision {first})" in doubts([notice])
+    assert notice in undo(store, first, second)
+    store(notice.hint.partition("DRY RUN ")[2])
+    assert data(store) == before
+    assert not store.first.result("SHOW HISTORY WHERE undone()").notices
+
+
+@pytest.mark.parametrize("changes", [(HOLD, "UPDATE t SET n = 1"), ("UPDATE t SET n = n + 1",) * 2, (REMOVE, HOLD)])
+def test_independent_steps_by_release_09_get_no_warning(store: Store, changes: tuple[str, str]) -> None:
+    first, second = commit(store, *changes)
+    with as_release_09():
+        undo(store, first)
+        undo(store, second)
+    assert not store.first.result("SHOW HISTORY WHERE undone()").notices
