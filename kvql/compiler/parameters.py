@@ -170,7 +170,7 @@ def _concatenation(node: ast.Expression, parameters: Parameters) -> str | None:
     """
     if not isinstance(node, ast.Chain) or any(operator != "||" for operator, _ in node.rest):
         return None
-    parts = []
+    parts: list[str] = []
     for term in (node.first, *[term for _, term in node.rest]):
         value = value_of(term, parameters) if isinstance(term, ast.Operand) else None
         if type(value) is not str and not (parts and type(value) is int):

@@ -49,9 +49,11 @@ _WRITE: Final = re.compile(
     r"(?: +(?:(?:WITH|USING) +)?(?P<unit>TTL|EX|PX|EXPIRES?(?: +IN)?)[ =]+'?(?P<ttl>[\w. ]+)'?)?"
 )
 _FILE_COMMAND: Final = re.compile(
-    r"(?i)(?:etcdctl +)?(?P<verb>ls|list|tree|scan|count|(?:show +|list +)?keys|cat|rm|rmdir|mv|cp)(?P<operands> .+)"
+    r"(?i)(?:etcdctl +)?(?P<verb>ls|list|tree|scan|count|(?:show +|list +)?keys|show +prefixes|cat|rm|rmdir|mv|cp)(?P<operands> .+)"
 )
-_LIKE_GLOB: Final = re.compile(r"(?i)((?:SHOW +(?:KEYS|DATA)|COUNT)(?: +FROM +\w+)?) +LIKE +([\w:/*-]*/\*[\w:/*-]*)")
+_LIKE_GLOB: Final = re.compile(
+    r"(?i)((?:SHOW +(?:KEYS|DATA|PREFIXES)|COUNT)(?: +FROM +\w+)?) +LIKE +([\w:/*-]*/\*[\w:/*-]*)"
+)
 _SET_PHRASE: Final = re.compile(
     r"(?i)SET +(?!(?:ROLE|SESSION|LOCAL|TRANSACTION|CONSTRAINTS|SCHEMA|NAMES|TIME|PASSWORD)\b)([\w:/-]+) +"
     r"(?!.*\b(?:TO|WHERE|FROM|[EP]X(?:AT)?|[NX]X|TTL|KEEPTTL|GET|EXPIRES?|IF\w+)\b)(\w[\w.!]*(?:(?:, ?| )\w[\w.!]*)+)"
@@ -89,6 +91,9 @@ def translate_command(text: str, namespace: str) -> Advice | None:
         case "LIST" | "LS" | "TREE" | "SCAN" | "KEYS" | "COUNT", [pattern] if re.search("[*:/]", pattern):
             test = matches_glob(pattern if "*" in pattern else f"{pattern}*")
             return Advice(f"SELECT {'count(*)' if verb == 'COUNT' else 'key'} FROM {namespace} WHERE {test}")
+        case "PREFIXES", [pattern] if re.fullmatch(r"[^?\[]*[*:/.][^?\[]*", pattern):
+            like = matches_glob(pattern if "*" in pattern else f"{pattern}*", "")
+            return Advice(f"SHOW PREFIXES{like}")
         case "LS" | "TREE", [name]:
             return Advice(f"SELECT key FROM {namespace} WHERE key ^= {quote(name)}", "for the keys with this prefix,")
         case "CAT", [key]:

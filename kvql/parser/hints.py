@@ -273,6 +273,19 @@ def _clause_first(m: Mistake) -> str | None:
     return f"a statement cannot start with {m.word}"
 
 
+def _list_of_keys(m: Mistake) -> str | None:
+    """Explain that parentheses don't make a list in a short form, as in ``GET (a, b)``."""
+    kinds = [NAMES[token.term] for token in m.seen.tokens]
+    if m.piece != "," or kinds[1:2] != ["LPAR"] or kinds.count("LPAR") != 1 or "RPAR" in kinds:
+        return None
+    first = m.first()
+    if first in ("GET", "HAS", "DELETE"):
+        return f"list the keys without parentheses, as in {first} a, b"
+    if first in ("PUT", "UPSERT", "UPDATE"):
+        return f"write the key and the value without parentheses or a comma, as in {first} apples 5"
+    return None
+
+
 def _short_form_words(m: Mistake) -> str | None:
     """Explain which characters need quotes in a key or a value of PUT, GET and similar statements."""
     piece = m.piece
@@ -613,6 +626,7 @@ _RULES: Final[tuple[Callable[[Mistake], str | None], ...]] = (
     _next_statement,
     _command,
     _clause_first,
+    _list_of_keys,
     _keyword_as_key,
     _rights,
     clauses.open_quote,
