@@ -49,7 +49,8 @@ _WRITE: Final = re.compile(
     r"(?: +(?:(?:WITH|USING) +)?(?P<unit>TTL|EX|PX|EXPIRES?(?: +IN)?)[ =]+'?(?P<ttl>[\w. ]+)'?)?"
 )
 _FILE_COMMAND: Final = re.compile(
-    r"(?i)(?:etcdctl +)?(?P<verb>ls|list|tree|scan|count|(?:show +|list +)?keys|show +prefixes|cat|rm|rmdir|mv|cp)(?P<operands> .+)"
+    r"(?i)(?:etcdctl +)?(?P<verb>ls|list|tree|scan|count|(?:show +|list +)?keys|show +prefixes|cat|rm|rmdir|mv|cp)"
+    r"(?P<operands> .+)"
 )
 _LIKE_GLOB: Final = re.compile(
     r"(?i)((?:SHOW +(?:KEYS|DATA|PREFIXES)|COUNT)(?: +FROM +\w+)?) +LIKE +([\w:/*-]*/\*[\w:/*-]*)"
