@@ -4,11 +4,12 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import ExitStack
-from typing import TYPE_CHECKING, Any, Self, TypeAlias
+from typing import TYPE_CHECKING, Any, Final, Self, TypeAlias
 
 from kvql.errors import Error
 from kvql.result import Notice, Result, ResultColumn
 from kvql.v1 import kvql_pb2 as pb
+from kvql.values import Type
 from kvql_server.request.pages import Pages
 
 if TYPE_CHECKING:
@@ -22,6 +23,13 @@ AffectedFinder: TypeAlias = (
     "Callable[[Transaction, Call, Subject, int, int], Awaitable[tuple[list[int], list[Notice]]]]"
 )
 """Takes a user and a range of revisions. Returns the commits that have read their changes, and notices about them."""
+PREFIX_COLUMNS: Final = (
+    ResultColumn("prefix", Type.TEXT),
+    ResultColumn("keys", Type.INTEGER),
+    ResultColumn("bytes", Type.INTEGER),
+    ResultColumn("expiring", Type.INTEGER),
+)
+"""The columns of SHOW PREFIXES."""
 
 
 class Report:

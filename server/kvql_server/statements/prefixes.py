@@ -20,34 +20,27 @@ from itertools import groupby
 from operator import add
 from typing import Any, Final
 
-from kvql.result import Result, ResultColumn
+from kvql.result import Result
 from kvql.v1 import kvql_pb2 as pb
-from kvql.values import Type
 from kvql_server.collections.heads import Head
 from kvql_server.engines.base import Entry, Page
 from kvql_server.engines.sizes import PAIR_BYTES
 from kvql_server.model.key_ranges import prefix_end
 from kvql_server.model.rules import is_head
 from kvql_server.request.context import Call
-from kvql_server.request.reports import Report, RowPages
+from kvql_server.request.reports import PREFIX_COLUMNS, Report, RowPages
 from kvql_server.sql import expressions
 from kvql_server.sql.expressions.runtime import size_of
 from kvql_server.statements.lists import pattern_notices
 from kvql_server.transaction import Transaction
 from kvql_server.transaction.read_digest import VALUE_AND_EXPIRY
 
-COLUMNS: Final = (
-    ResultColumn("prefix", Type.TEXT),
-    ResultColumn("keys", Type.INTEGER),
-    ResultColumn("bytes", Type.INTEGER),
-    ResultColumn("expiring", Type.INTEGER),
-)
 _SEPARATOR: Final = re.compile("[:/.]")
 _PATTERN_ITEM: Final = re.compile(r"\\?.", re.DOTALL)
 
 
 async def show(transaction: Transaction, call: Call) -> Result:
-    return (await open_report(transaction, call, call.request.show_prefixes)).result(COLUMNS)
+    return (await open_report(transaction, call, call.request.show_prefixes)).result(PREFIX_COLUMNS)
 
 
 async def open_report(transaction: Transaction, call: Call, command: pb.ListCommand) -> Report:

@@ -23,10 +23,11 @@ from kvql_server.frontends.postgres.prepared import COMMAND_OF, Prepared, table,
 from kvql_server.frontends.postgres.rows import Columns, columns_of
 from kvql_server.frontends.postgres.session import Session
 from kvql_server.frontends.shared.text import TextStatement
+from kvql_server.request.reports import PREFIX_COLUMNS
 from kvql_server.sql.describing import Column
 from kvql_server.sql.reading import explain
 from kvql_server.sql.session_settings import SETTINGS
-from kvql_server.statements import keys, lists, prefixes
+from kvql_server.statements import keys, lists
 from kvql_server.statements.admin.schemas import temporary
 from kvql_server.statements.read import history_columns
 from kvql_server.statements.undoing.driver import report
@@ -36,7 +37,7 @@ _PLAN: Final = "QUERY PLAN"
 _COLUMNS: Final[dict[type, tuple[ResultColumn, ...]]] = {
     ast.Get: keys.KEY_VALUE, ast.Has: keys.KEY_EXISTS, ast.Count: lists.COUNT, ast.ShowKeys: lists.KEY,
     ast.ShowData: keys.KEY_VALUE, ast.DryRun: modes.CHANGES, ast.Watch: events.COLUMNS, ast.DeleteKeys: keys.KEY_VALUE,
-    ast.Pop: keys.KEY_VALUE, ast.ShowDiff: history_columns.OF_DIFF, ast.ShowPrefixes: prefixes.COLUMNS,
+    ast.Pop: keys.KEY_VALUE, ast.ShowDiff: history_columns.OF_DIFF, ast.ShowPrefixes: PREFIX_COLUMNS,
 }  # fmt: skip
 
 

@@ -15,11 +15,10 @@ from kvql.protocol.commands import reports_of
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.engines.errors import Unusual
 from kvql_server.request.context import Call
-from kvql_server.request.reports import ReportSource
+from kvql_server.request.reports import PREFIX_COLUMNS, ReportSource
 from kvql_server.sql.context import sql_context
 from kvql_server.sql.costing import steps_of, total_steps
 from kvql_server.sql.planning.opening import Query, queries_of
-from kvql_server.statements import prefixes
 from kvql_server.statements.read import history_columns
 from kvql_server.transaction import Transaction
 
@@ -43,7 +42,7 @@ def _described(source: pb.Source, base: int) -> ReportSource:
     if len(reports_of(source)) != 1:
         raise errors.error(errors.INVALID, "a report must be either SHOW DIFF, SHOW HISTORY or SHOW PREFIXES")
     if source.HasField("show_prefixes"):
-        return ReportSource("SHOW PREFIXES", prefixes.COLUMNS, base)
+        return ReportSource("SHOW PREFIXES", PREFIX_COLUMNS, base)
     if source.HasField("show_diff"):
         return ReportSource("SHOW DIFF", history_columns.OF_DIFF, base)
     return ReportSource("SHOW HISTORY", history_columns.columns(verbose=source.show_history.verbose), base)
