@@ -106,6 +106,18 @@ def test_several_mistakes_and_a_retry(store):
     assert store("SELECT value FROM main WHERE key = 'k'") == [('{"a":2,"b":9,"n":3}',)]
 
 
+@pytest.mark.parametrize("order", [(0, 1), (1, 0)])
+def test_two_mistakes_can_be_undone_in_either_order(store, order):
+    store("""PUT k '{"a":1,"b":1,"n":1}'""")
+    undos = [
+        store.release(["""!UPDATE k '{"a":0,"b":1,"n":1}'""", """UPDATE k '{"a":0,"b":1,"n":2}'"""]),
+        store.release(["""!UPDATE k '{"a":0,"b":0,"n":2}'""", """UPDATE k '{"a":0,"b":0,"n":3}'"""]),
+    ]
+    for at in order:
+        store(f"{undos[at]} ON CONFLICT MERGE")
+    assert store("SELECT value FROM main WHERE key = 'k'") == [('{"a":1,"b":1,"n":3}',)]
+
+
 def test_a_merged_text_must_fit_its_column(store):
     store("""UPDATE t SET brief = '{"a":"0123456789012345"}'""")
     later = '{"b":"0123456789012345"}'
