@@ -62,10 +62,12 @@ _JOINING: Final = (
 _CLAUSES: Final = frozenset({"WHERE", "FROM", "AND", "OR", "SET", "SELECT", "THEN", "WHEN", "BY", "AS", "ON"})
 _STRUCTURAL: Final = _CLAUSES | {
     "LIMIT", "ORDER", "GROUP", "JOIN", "LIKE", "IN", "IS", "INTO", "VALUES", "TTL", "NOT", "DISTINCT", "ASC", "DESC",
-    "INTERVAL",
+    "INTERVAL", "WITH", "HAVING", "OFFSET", "UNION", "INTERSECT", "EXCEPT", "RETURNING", "USING", "CASE", "ELSE",
+    "BETWEEN", "ILIKE", "QUALIFY",
 }  # fmt: skip
 """No word is reserved, but a repair that turns one of these into a name is almost certainly wrong."""
-_LENIENT: Final = frozenset({"ALIAS", "LABEL", "TARGET_ALIAS", "TYPED_STRING"})
+_ALIASES: Final = frozenset({"ALIAS", "LABEL", "TARGET_ALIAS"})
+_LENIENT: Final = _ALIASES | {"TYPED_STRING"}
 """An alias without AS, and a type before a string. Almost any word passes as one, so they make a repair less likely."""
 _OPTIONS: Final = frozenset({"OR", "NOT", "ALL", "ANY", "CASCADE", "PURGE", "REPLACE", "DROP", "DELETE", "ADMIN"})
 """The keywords that are never offered for an earlier word, because they make a write do more."""
@@ -297,6 +299,8 @@ def _is_misread(statement: str, tokens: list[Seen], at: int, new: str) -> bool:
         if token.term in KEYWORDS:
             continue
         if word == "WHERE" or (is_near and word in _STRUCTURAL) or (index == middle and new.isalpha()):
+            return True
+        if is_near and NAMES[token.term] in _ALIASES and word in KEYWORDS.values():  # as in FROM t FORMAT csv
             return True
         if is_near and NAMES[token.term] == "TYPED_STRING" and word in ("COMMENT", "KEY"):
             return True

@@ -111,3 +111,8 @@ def test_a_function_of_duckdb_is_not_taken_for_a_typo(duck):
     missing = {name.lower() for (name,) in names} - {*known, *SYNONYMS, *[call.split("(")[0] for call in REWRITES]}
     assert {name: hint for name in missing if (hint := hint_for(name, known))} == {}
     assert hint_for("lenght", known) == "did you mean length?"
+
+
+@pytest.mark.parametrize("rewrite", sorted(set(REWRITES.values())))
+def test_a_rewrite_stays_one_operand_inside_arithmetic(rewrite):
+    assert kvql.parse(f"SELECT 2 * {rewrite} * 100") == kvql.parse(f"SELECT 2 * ({rewrite}) * 100")

@@ -189,3 +189,18 @@ def test_an_unclosed_quote_is_reported_where_it_opens(text, opened):
 def test_a_closed_quote_is_not_blamed(text, piece):
     with pytest.raises(Error, match=f'at or near "{piece}"'):
         parse(text)
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "SELECT * FROM main WITH (fill = 1)",
+        "SELECT * FROM t USING (id = 1)",
+        "SELECT * FROM t FORMAT a = 1",
+        "SELECT * FROM t RETURNING a = 1",
+    ],
+)
+def test_a_repair_never_turns_a_keyword_into_a_name(text):
+    with pytest.raises(Error) as caught:
+        parse(text)
+    assert "add the missing" not in (caught.value.hint or "")

@@ -48,7 +48,16 @@ from kvql_server.sql.expressions import (
 from kvql_server.sql.expressions.constants import Constants, Known
 from kvql_server.sql.expressions.decoding import nodes_of
 from kvql_server.sql.expressions.fields import MISSING, Decoder, FieldPath, present
-from kvql_server.sql.expressions.items import AS_WRITTEN, CALLS_MAX, DISTINCT, FILTER, VIEW_RULES, Item, malformed
+from kvql_server.sql.expressions.items import (
+    AS_WRITTEN,
+    CALLS_MAX,
+    DISTINCT,
+    FILTER,
+    NEGATED,
+    VIEW_RULES,
+    Item,
+    malformed,
+)
 from kvql_server.sql.expressions.library import functions, glue, operators
 from kvql_server.sql.expressions.library.environment import OWN, Rules, rules_of
 from kvql_server.sql.expressions.library.operand_types import (
@@ -150,6 +159,8 @@ class Builder(CodeWriter):
         self.compared_fields: list[ComparedField] = []
         """The fields whose comparisons are checked for strings that spell numbers."""
         self.has_checked_division = False
+        self.roundings: set[int] = set()
+        """The positions of the divisions that round a number down, as in ``credit / 10 * 10``."""
         self.unquoted: dict[Type, str] = {}
         """For the types that an ordering skips although its constant spells one: a hint on how to write it."""
         self.reads_times = False
@@ -447,6 +458,7 @@ class Builder(CodeWriter):
             from kvql_server.sql.expressions.file_times import for_operator
 
             children = for_operator(self, node, children)
+        self._note_intent(node, children)
         if (node.name if op == pb.OP_CALL else op) in traps.SLIPPERY and self.reports_slips:
             children = traps.watched(self, node, children)
         if self.scope.has_collections:
@@ -474,6 +486,21 @@ class Builder(CodeWriter):
             children = calls.in_order(node.name, labelled, self.constant)
             self.needs_rows = True
         return self._by_rules(step, node.name, children, partial(self._call, node.name, step))
+
+    def _note_intent(self, node: Node, children: list[Item]) -> None:
+        """Record the signs that a missing field or a dropped remainder is intended, so that it gets no notice."""
+        optional: Sequence[Item] = ()
+        if node.op == pb.OP_IS_MISSING or (node.op == pb.OP_IS_NULL and not node.step.flags & NEGATED):
+            optional = children
+        elif node.op == pb.OP_CALL and node.name.lower() in ("coalesce", "ifnull"):
+            optional = children[:-1]
+        elif node.op == pb.OP_MULTIPLY and self.has_checked_division:
+            for quotient, factor in (node.children, node.children[::-1]):
+                if quotient.op == pb.OP_DIVIDE and _are_same(quotient.children[1], factor):
+                    self.roundings.add(quotient.at)
+        for item in optional:
+            if item.location in self.paths:
+                self.paths[item.location].is_optional = True
 
     def _by_rules(self, step: pb.Step, name: str, children: list[Item], plain: Callable[[list[Item]], Item]) -> Item:
         """Translate an operator. The types that KVQL has only from PostgreSQL always follow its rules."""
@@ -729,6 +756,12 @@ def _names_objects(type_name: str) -> bool:
 def _is_foreign(item: Item) -> bool:
     sql = item.type.declared
     return sql is not None and class_of(sql).is_foreign
+
+
+def _are_same(a: Node, b: Node) -> bool:
+    if a.op == b.op == pb.OP_CONSTANT:
+        return bool(a.value == b.value)
+    return a.identity == b.identity != 0
 
 
 def _results(root: Node) -> list[Node]:

@@ -376,12 +376,28 @@ def mismatch(builder: Builder, subject: Item, others: Sequence[Item]) -> Error |
         left, right = (other, subject) if subject.is_constant and not other.is_constant else (subject, other)
         name, kinds = name_of(left), _kinds(right)
         what = f"{name} cannot be {kinds}" if name else f"{_kinds(left)} cannot be compared with {kinds}"
-        hint = "convert one side with a cast, such as ::text"
+        hint = unit_hint(left, right) or "convert one side with a cast"
+        if {left.type.only, right.type.only} == {Type.BYTES, Type.TEXT}:
+            hint = "write bytes as x'00ff', or convert a string with ::bytea"
         if left.type.only is Type.TEXT and right.is_given and right.types <= NUMBERS:
             hint = "strings must be in single quotes"
         note(builder, f"this comparison can never match: {what}", hint)
         return errors.error(errors.UNKNOWN_FUNCTION, f"this comparison can never match: {what}", hint=hint)
     return None
+
+
+def unit_hint(subject: Item, other: Item) -> str | None:
+    """Return the hint for a duration or a time that is compared with a plain number, or None for other operands."""
+    if not other.is_constant or other.kind is not int:
+        return None
+    if subject.type.only is Type.TIMESTAMP:
+        return f"for seconds since 1970, use to_timestamp({other.value})"
+    if subject.type.only is not Type.INTERVAL:
+        return None
+    if other.value >= 0:
+        return f"a duration needs a unit, as in {other.value}s"
+    # Redis reports a TTL of -1 for such keys
+    return "for keys that never expire, use key.ttl IS NULL" if subject.column == "key.ttl" else None
 
 
 def can_be_equal(a: Item, b: Item) -> bool:

@@ -43,6 +43,7 @@ from kvql_server.sql.expressions.library.ordering import group_key
 from kvql_server.sql.expressions.library.pattern_rules import for_operator
 from kvql_server.sql.expressions.library.readings import Quoted, meanings
 from kvql_server.sql.expressions.runtime import compiled_like
+from kvql_server.sql.expressions.trees import walk
 
 if TYPE_CHECKING:
     from kvql_server.sql.expressions.builder import Builder
@@ -55,6 +56,12 @@ _MIRRORED: Final[dict[int, int]] = {
     pb.OP_EQ: pb.OP_EQ, pb.OP_NE: pb.OP_NE, pb.OP_LT: pb.OP_GT, pb.OP_LE: pb.OP_GE, pb.OP_GT: pb.OP_LT,
     pb.OP_GE: pb.OP_LE,
 }  # fmt: skip
+_CONJUNCTS_MAX: Final = 8
+"""The number of conditions up to which skipped rows are checked against the others. The code grows quadratically."""
+_CONNECTIVES: Final = frozenset({pb.OP_AND, pb.OP_OR, pb.OP_NOT})
+_PLAIN_TESTS: Final = frozenset(
+    {*_MIRRORED, pb.OP_IN, pb.OP_BETWEEN, pb.OP_LIKE, pb.OP_MATCH, pb.OP_STARTS_WITH, pb.OP_IS_NULL, pb.OP_IS_MISSING}
+)
 
 
 def logic(builder: Builder, step: pb.Step, items: list[Item]) -> Item:
@@ -73,7 +80,8 @@ def logic(builder: Builder, step: pb.Step, items: list[Item]) -> Item:
             path = builder.constants.derive(combine, path, item.path)
     wrong = [item.mismatch for item in items if item.mismatch is not None]
     never = wrong[0] if len(wrong) >= (len(items) if either else 1) else None
-    test = (" or " if either else " and ").join(f"({item.truth})" for item in items)
+    truths = [item.truth for item in items] if either else _conjuncts(builder, items)
+    test = (" or " if either else " and ").join(f"({truth})" for truth in truths)
     decisive, other = ("True", "False") if either else ("False", "True")
     names = [builder.name("t") for _ in items]
     tests = " or ".join(f"({n} := {i.logical}) is {decisive}" for n, i in zip(names, items, strict=True))
@@ -84,6 +92,42 @@ def logic(builder: Builder, step: pb.Step, items: list[Item]) -> Item:
     code = builder.function(f" if {tests}: return {decisive}\n return None if {unknown} else {other}")
     # WHERE only needs to know whether the condition is TRUE, so create a second, simpler function for it
     return Item(code, 1, TRUTH_TYPE, path, test=builder.function(f" return {test}"), mismatch=never)
+
+
+def _conjuncts(builder: Builder, items: list[Item]) -> list[str]:
+    """Return the code for the operands of AND, so that a skipped row only counts if it passes the later conditions.
+
+    In ``value > 5 AND key LIKE '%:a'``, a string under another key is no loss. The order of evaluation doesn't change:
+    the later conditions are only tried for a skipped row, and only if they can't fail or have an effect.
+    """
+    truths = [item.truth for item in items]
+    if len(items) > _CONJUNCTS_MAX or builder.scope.namespace is None or not builder.reports_slips:
+        return truths
+    for at, item in enumerate(items[:-1]):
+        if _may_skip(item) and (later := [one for one in items[at + 1 :] if _is_plain_test(one)]):
+            # a condition that skips the row too doesn't exclude it
+            passes = " and ".join(f"(({one.truth}) or skipped.row is e and skipped.discard())" for one in later)
+            truths[at] = f"({item.truth}) or skipped.row is e and skipped.retract() and {passes} and skipped.confirm(e)"
+    return truths
+
+
+def _may_skip(item: Item) -> bool:
+    """Return whether a condition passes the current row to a function that can count it as skipped."""
+    return "skipped, e" in item.truth
+
+
+def _is_plain_test(item: Item) -> bool:
+    """Return whether a condition only compares columns and fields with constants."""
+    if item.node is None:
+        return False
+    for node in walk([item.node], lambda one: one.op in _CONNECTIVES):
+        if node.op in _CONNECTIVES:
+            continue
+        if node.op not in _PLAIN_TESTS or node.children[0].op != pb.OP_COLUMN:
+            return False
+        if any(operand.op != pb.OP_CONSTANT for operand in node.children[1:]):
+            return False
+    return True
 
 
 def _comparison(op: int, operands: Sequence[Item], *, is_negated: bool = False) -> Comparison | None:

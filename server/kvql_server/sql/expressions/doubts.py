@@ -12,7 +12,7 @@ from kvql.language.dialects import Dialect
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
 from kvql_server.sql.expressions import untyped
-from kvql_server.sql.expressions.comparands import can_be_equal, name_of, path_to
+from kvql_server.sql.expressions.comparands import can_be_equal, name_of, path_to, unit_hint
 from kvql_server.sql.expressions.constants import Known
 from kvql_server.sql.expressions.items import PIECE, Item
 from kvql_server.sql.expressions.library.readings import NUMBERS, Quoted
@@ -112,6 +112,8 @@ def ordering(builder: Builder, op: int, operands: Sequence[Item], *, is_negated:
     for constant in _written_constants(others):
         if issubclass(constant.kind, str) and builder.constants.derive(_has_twins, constant).value:
             builder.unquoted |= dict.fromkeys(NUMBERS | _BOOLEAN, _UNQUOTED)
+    if hint := unit_hint(subject, others[-1]):
+        builder.unquoted[Type.INTERVAL] = hint
     if not reads_times(builder, subject, others, is_ordered=True):
         return "{0}"
     ends = [one.known if one.is_given and one.known is not None else Known("", None) for one in others]

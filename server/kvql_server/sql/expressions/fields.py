@@ -164,7 +164,19 @@ class FieldPath:
     """Reads one field, such as ``address.city``, from the JSON values of many rows. It remembers whether any row has
     this field. If no row has it, a notice suggests a similar name."""
 
-    __slots__ = ("asked", "decode", "deeper", "found", "in_items", "looks", "may_be_text", "name", "names", "steps")
+    __slots__ = (
+        "asked",
+        "decode",
+        "deeper",
+        "found",
+        "in_items",
+        "is_optional",
+        "looks",
+        "may_be_text",
+        "name",
+        "names",
+        "steps",
+    )
 
     def __init__(self, steps: tuple[str | int, ...], decode: Decoder, *, looks: bool) -> None:
         """Create an object that reads one field. ``steps`` is the path to the field: ``tags[0]`` is ``("tags", 0)``.
@@ -177,6 +189,8 @@ class FieldPath:
         """The name of the variable that holds this object in the generated Python code."""
         self.asked = False
         self.found = False
+        self.is_optional = False
+        """Whether the statement expects that the field may be missing, as with IS NULL or coalesce."""
         self.may_be_text = False
         """Whether the user may have meant a text, not a field, and forgotten the quotes. A notice then suggests
         quotes."""

@@ -8,7 +8,7 @@ from typing import Any, Final, TypeAlias
 
 from kvql.errors import Reason
 from kvql.language.full_names import own_name
-from kvql.language.names import RESERVED, VALUE, nearest, short
+from kvql.language.names import RESERVED, VALUE, is_slip, nearest, short
 from kvql.protocol import phrases
 from kvql.result import Notice, WarningNotice, metadata_meant
 from kvql.values import Type
@@ -87,34 +87,61 @@ def notices(builder: Builder) -> list[Notice]:
         ]
     if builder.skipped.surprises and builder.reports_slips:
         parameters = {at: known.peek() for at, known in enumerate(builder.constants.parameters)}
-        out += surprises.notices(builder.skipped, parameters)
+        out += surprises.notices(builder.skipped, parameters, builder.roundings)
     if not (builder.skipped.types or builder.paths or builder.slips):
         return out
-    name = next(iter(builder.compared)) if len(builder.compared) == 1 else "value"
     types = {kind: count for kind, count in builder.skipped.types.items() if isinstance(kind, Type)}
-    for kind, count in sorted(types.items()):
-        rows = "1 row" if count == 1 else f"{count:,} rows"
-        hint = _NO_TIME if builder.reads_times and kind is Type.TEXT else builder.unquoted.get(kind)
-        if hint is None and SKIPPED_NUMERIC_STRING in builder.skipped.surprises and kind in _CONFUSED:
-            operand = name if kind is Type.TEXT and len(builder.compared) == 1 else "…"
-            hint = f"to compare strings as numbers, use TRY_CAST({operand} AS numeric)"
-        out.append(WarningNotice(f"{rows} skipped: {name} is {kind.name}", hint))
-    if builder.searched and types.keys() - {Type.TEXT}:
-        pattern = "…" if builder.pattern is None else shorten(builder.pattern.peek())
-        out[-1] = out[-1]._replace(hint=f"to search values of any type as strings, use {builder.searched} {pattern}")
+    if types:
+        out.append(_skipped_rows(builder, types))
     declared = {(field.name,) for field in builder.scope.fields}
     asked = [path for path in dict.fromkeys(builder.paths.values()) if path.asked]
     missing = [path for path in asked if not path.found and path.steps not in declared]
     # OLD and NEW can lack the same field
-    out += dict.fromkeys([absent(path, builder.scope) for path in missing[:_ABSENT_TOLD_MAX]])
-    if len(missing) > _ABSENT_TOLD_MAX:
-        out.append(Notice(f"{len(missing) - _ABSENT_TOLD_MAX:,} more fields were not found in any row"))
+    reported = [path for path in missing if not path.is_optional or _may_be_mistaken(path, builder.scope)]
+    out += dict.fromkeys([absent(path, builder.scope) for path in reported[:_ABSENT_TOLD_MAX]])
+    if len(reported) > _ABSENT_TOLD_MAX:
+        out.append(Notice(f"{len(reported) - _ABSENT_TOLD_MAX:,} more fields were not found in any row"))
     has_slips = builder.slips or len(types) < len(builder.skipped.types)
     if has_slips or any(path.in_items or any(map(resembles_path, path.steps)) for path in missing):
         from kvql_server.sql.expressions.slips import reporting
 
         out += reporting.of_builder(builder, missing)
     return out
+
+
+def _skipped_rows(builder: Builder, types: dict[Type, int]) -> Notice:
+    """Return the warning about the rows that comparisons have skipped. ``types`` has their number for each type."""
+    name = next(iter(builder.compared)) if len(builder.compared) == 1 else "value"
+    kinds = sorted(types)
+    *others, last = [kind.name if len(kinds) == 1 else f"{kind.name} ({types[kind]:,})" for kind in kinds]
+    listed = f"{', '.join(others)} or {last}" if others else last
+    hints = [_NO_TIME if builder.reads_times and kind is Type.TEXT else builder.unquoted.get(kind) for kind in kinds]
+    hint = next(filter(None, hints), None)
+    if hint is None and SKIPPED_NUMERIC_STRING in builder.skipped.surprises and not types.keys().isdisjoint(_CONFUSED):
+        operand = name if Type.TEXT in types and len(builder.compared) == 1 else "…"
+        hint = f"to compare strings as numbers, use TRY_CAST({operand} AS numeric)"
+    if builder.searched and types.keys() - {Type.TEXT}:
+        pattern = "…" if builder.pattern is None else shorten(builder.pattern.peek())
+        hint = f"to search values of any type as strings, use {builder.searched} {pattern}"
+    total = sum(types.values())
+    return WarningNotice(f"{'1 row' if total == 1 else f'{total:,} rows'} skipped: {name} is {listed}", hint)
+
+
+def _may_be_mistaken(path: FieldPath, scope: Scope) -> bool:
+    """Return whether there is good evidence that a field which may be missing has the wrong name or path.
+
+    A name that is merely similar is not enough: ``deleted_at IS NULL`` doesn't mean ``key.updated_at``.
+    """
+    notice = absent(path, scope)
+    if notice.suggestion is None:
+        return notice.hint is not None
+    written = _letters(notice.subject or "")
+    meant = _letters(notice.suggestion.removeprefix("key."))
+    return written in meant or meant in written or is_slip(written, meant)
+
+
+def _letters(name: str) -> str:
+    return "".join(filter(str.isalnum, name.lower()))
 
 
 def absent(path: FieldPath, scope: Scope) -> Notice:

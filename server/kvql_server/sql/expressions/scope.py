@@ -19,7 +19,7 @@ from kvql.errors import Error
 from kvql.language import names
 from kvql.language.dialects import KVQL, Dialect
 from kvql.language.full_names import means, own_name, without_database
-from kvql.language.names import CLOCKS, RESERVED, listed, nearest, quoted, short, sql_name, sql_path
+from kvql.language.names import CLOCKS, RESERVED, is_slip, listed, nearest, quoted, short, sql_name, sql_path
 from kvql.protocol import phrases
 from kvql.support.records import NamedTuple
 from kvql.values import Type
@@ -89,7 +89,11 @@ def nearest_column(name: str, fields: Sequence[str], columns: Mapping[str, objec
         if len(name) + sum(map(len, fields)) < _KEPT
         else nearest(name, [*fields, *metadata])
     )
-    return near if near is None or near in fields else metadata[near]
+    if near is None or near in fields:
+        return near
+    # the common suffix makes any such name look like a misspelling of updated_at
+    is_other_event = name.endswith("_at") and near.endswith("_at") and name[0] != near[0] and not is_slip(name, near)
+    return None if is_other_event else metadata[near]
 
 
 def is_meant(parts: Sequence[str], path: Sequence[str]) -> bool:

@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import KW_ONLY, dataclass, field, replace
 from functools import partial
+from itertools import product
 from typing import TYPE_CHECKING, Any, ClassVar, Final, ParamSpec, Self, TypeVar
 
 from kvql.language.functions import Kind, Volatility
@@ -63,8 +64,12 @@ _MEANT: Final = {
     ("|", Type.BOOLEAN): "use OR to combine conditions",
     ("&", Type.BOOLEAN): "use AND to combine conditions",
     ("&&", Type.BOOLEAN): "use AND to combine conditions",
+    **dict.fromkeys(
+        product(("length", "octet_length"), (Type.INTEGER, Type.DECIMAL, Type.FLOAT, Type.BOOLEAN, Type.JSON)),
+        "for the size of a pair's value of any type, use key.size; to count characters, use CAST(… AS TEXT)",
+    ),
 }
-"""Hints for operators that mean something else in other languages."""
+"""Hints for operators that mean something else in other languages, and for calls that a cast may not repair."""
 _CHOSEN_MAX: Final = 256
 _CHOSEN_ARGUMENTS_MAX: Final = 16
 

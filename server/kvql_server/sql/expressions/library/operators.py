@@ -53,12 +53,16 @@ class Skipped:
     """Counts the rows that a query skipped because a comparison had operands of different types. Rows are counted
     separately for each type of the left operand."""
 
-    __slots__ = ("_row", "doubts", "refusal", "surprises", "types")
+    __slots__ = ("_type", "doubts", "refusal", "retracted", "row", "surprises", "types")
 
     def __init__(self) -> None:
         self.types: defaultdict[Hashable, int] = defaultdict(int)
         """The number of rows for each ``Type``, and for each ``slips.base.Slip``."""
-        self._row: object = object()
+        self.row: object = object()
+        """Identifies the last row that was counted."""
+        self._type: Hashable = None
+        self.retracted: Hashable = None
+        """The type of the last row that was retracted, or None if there has been none."""
         self.doubts: dict[Hashable, Notice | None] = {}
         """The notices about rows whose result may not be the intended one, by their cause."""
         self.surprises: dict[Hashable, Any] = {}
@@ -68,7 +72,7 @@ class Skipped:
 
     def clear(self) -> None:
         """Forget all rows, because the statement runs again."""
-        if self.types or self.doubts:
+        if self.types or self.doubts or self.retracted is not None:
             self.__init__()  # type: ignore[misc]  # the class has no subclass
         elif self.surprises:
             self.surprises.clear()
@@ -82,14 +86,36 @@ class Skipped:
 
     def next_row(self) -> None:
         """Count the next row that is skipped, even if it is identified by the same object as the last."""
-        self._row = object()
+        self.row = object()
 
     def note(self, value: Any, row: object) -> None:
         """Count a row that was skipped because of the type of ``value``. ``row`` is any object that identifies the row,
         so that the row is counted only once."""
-        if row is not self._row:
-            self._row = row
-            self.types[type_of(value)] += 1
+        if row is not self.row:
+            self.row = row
+            self._type = type_of(value)
+            self.types[self._type] += 1
+
+    def retract(self) -> bool:
+        """Stop counting the last row until ``confirm`` is called. Return True."""
+        self.retracted = self._type
+        return self.discard()
+
+    def discard(self) -> bool:
+        """Stop counting the last row. Return True."""
+        self.next_row()
+        self.types[self._type] -= 1
+        if self.types[self._type] <= 0:
+            del self.types[self._type]
+        return True
+
+    def confirm(self, row: object) -> bool:
+        """Count the retracted row again, because it passes the other conditions. Return False."""
+        if row is not self.row:
+            self.row = row
+            self._type = self.retracted
+            self.types[self._type] += 1
+        return False
 
 
 def _class(kind: type) -> type:

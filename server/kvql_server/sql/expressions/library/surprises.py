@@ -10,7 +10,7 @@ doesn't depend on the order in which a plan reads its rows.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Container, Iterable, Mapping, Sequence
 from decimal import Decimal
 from functools import lru_cache
 from typing import TYPE_CHECKING, Any, Final
@@ -142,8 +142,11 @@ def note_decimals(fields: Sequence[str], skipped: Skipped, values: Iterable[Any]
         skipped.surprises.update(dict.fromkeys(fields))
 
 
-def notices(skipped: Skipped, parameters: Mapping[int, Any]) -> list[Notice]:
-    """Return the notices for a statement that has read all its rows. See ``OperandPrinter`` for ``parameters``."""
+def notices(skipped: Skipped, parameters: Mapping[int, Any], roundings: Container[int]) -> list[Notice]:
+    """Return the notices for a statement that has read all its rows. See ``OperandPrinter`` for ``parameters``.
+
+    ``roundings`` has the positions of the divisions that are meant to drop their remainder.
+    """
     records = skipped.surprises
     division: Division | None = None
     comparison: Comparison | None = None
@@ -151,6 +154,8 @@ def notices(skipped: Skipped, parameters: Mapping[int, Any]) -> list[Notice]:
     for record in records:
         if type(record) is Division:
             is_mixed = record.left.field in records or record.right.field in records
+            if record.step in roundings and not is_mixed:
+                continue
             # Prefer a field with decimals, and then the first division in the statement.
             if division is None or (is_mixed, division.step) > (has_decimals, record.step):
                 division = record
