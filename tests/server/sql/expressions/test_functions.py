@@ -111,7 +111,7 @@ def test_refusals(name: str, arguments: tuple[Any, ...], code: str, message: str
 
 def test_hints_name_a_cast_that_helps() -> None:
     for name, arguments, hint in (
-        ("length", (5,), "TEXT"),
+        ("upper", (5,), "TEXT"),
         ("round", ("1.5", 1), "DECIMAL"),
         ("json_keys", ("",), "JSON"),
     ):
