@@ -41,7 +41,7 @@ def translate(text: str, namespace: str) -> Advice | None:
         if name not in _OPTIONS[verb] or value == "false":
             raise Untranslatable(f"the option -{name}")
         options[name] = value
-    if verb == "get" and words[1:] in (["-recurse"], ["-keys"], ["-detailed"]):
+    if len(words) == 2 and words[1] in ("-recurse", "-keys", "-detailed") and words[1][1:] in _OPTIONS[verb]:
         options[words.pop()[1:]] = ""
     if len(words) > (2 if verb == "put" else 1) or (found["file"] and verb != "export"):
         return None

@@ -26,8 +26,10 @@ _PHRASES: Final = {
 }
 _VERBS: Final = {"delete": "del", "rm": "del", "set": "put", "upsert": "put"}
 _VALUED: Final = {"rev", "limit", "order", "sort-by", "write-out", "ttl", "lease"}
+_UNSUPPORTED: Final = {"hex", "ignore-lease", "ignore-value", "min-mod-rev", "max-mod-rev", "recurse", "dry-run"}
+"""Options that have no translation, but must not be ignored in silence."""
 _COMMAND: Final = re.compile(rf"(?i)\s*(?:{'|'.join([*_OPTIONS, *_VERBS])}) (?!\s*FROM\s)")
-_OPTION: Final = re.compile(rf"--(?:{'|'.join(sorted(_VALUED.union(*_OPTIONS.values())))})(?![\w-])")
+_OPTION: Final = re.compile(rf"--(?:{'|'.join(sorted(_VALUED.union(_UNSUPPORTED, *_OPTIONS.values())))})(?![\w-])")
 _COLUMNS: Final = {"keys-only": "key", "print-value-only": "value", "count-only": "count(*)"}
 WITH_METADATA: Final = "key, value, key.revision, key.version, key.created_at, key.updated_at, key.ttl"
 _ORDERS: Final = {
@@ -51,7 +53,7 @@ def translate(text: str, namespace: str) -> Advice | None:
     command = re.sub(r"^\s*(?:ETCDCTL_API=3 +)?etcdctl +", "", text)
     if re.match(r"(?i)\s*lease\s", command):
         raise Untranslatable("a lease", _NO_LEASES)
-    command = re.sub(r" -w[ =](\w+)$", r" --write-out=\1", command)
+    command = re.sub(r""" -w[ =](\w+)(?= [^'"]*$|$)""", r" --write-out=\1", command)
     for phrase, advice in _PHRASES.items():
         if re.fullmatch(phrase, command.strip().lower()):
             return advice

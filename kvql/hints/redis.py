@@ -411,7 +411,7 @@ COMMANDS: Final[dict[tuple[str, str], _Template]] = {
     ("PING", ""): "SELECT 'PONG'",
     ("ECHO", "v"): "SELECT {0:text}",
     ("TIME", ""): "SELECT now()",
-    ("INFO", "…"): "SHOW NAMESPACES",
+    ("INFO", "…"): lambda words: "SHOW NAMESPACES" if "".join(words).lower() in ("", "keyspace") else "SHOW STATUS",
 }
 """The template for commands and an example of their arguments. The example gives their number; ``…`` allows more."""
 

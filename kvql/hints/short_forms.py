@@ -35,7 +35,7 @@ _PHRASES: Final = {
     r"(?:show|list) (?:collections|dbs|databases|buckets|keyspaces)": "SHOW NAMESPACES",
     r"list (?:tables|namespaces)|\.tables": "SHOW NAMESPACES",
     r"list(?: keys)?|ls|keys|scan|tree": "SHOW KEYS",
-    r"info (?:server|memory|stats|clients|persistence|all|everything)|memory stats": "SHOW STATUS",
+    r"memory stats": "SHOW STATUS",
     r"config get \*": "SHOW SETTINGS",
     r"client list": "SHOW SESSIONS",
     r"acl (?:list|users)": "SHOW USERS",

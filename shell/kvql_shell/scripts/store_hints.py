@@ -110,7 +110,8 @@ def fitted(
     if error.sqlstate == errors.KEY_EXISTS and isinstance(failed, ast.Put):
         return error.hint, unparse(_as_upsert(failed))
     if error.sqlstate == errors.KEY_EXISTS and isinstance(failed, ast.KeyTransfer):
-        return error.hint, unparse(changed(failed, on_conflict="UPDATE"))
+        text = unparse(changed(failed, on_conflict="UPDATE"))
+        return f"to overwrite the existing value, write {text}", text
     if error.reason == Reason.KEY_NOT_FOUND and proposed is None:
         return _namespace_of(client, error) or _as_prefix(client, failed)
     return None

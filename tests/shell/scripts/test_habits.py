@@ -53,6 +53,7 @@ READS = {
     "get config/app/ --prefix": "config/app/host db1 config/app/port 5432",
     "get --prefix --keys-only config/db": "config/db/user",
     "get config/apple --print-value-only": "1",
+    "get -w simple config/apple": "config/apple 1",
     "consul kv get config/app/host": "config/app/host db1",
     "kv get -keys config/": "config/app/ config/apple config/db/",
     "get -recurse config/db/": "config/db/user root",
@@ -84,6 +85,7 @@ WRITES = {
     "HSET big g w": ("HLEN big", "2"),
     "SPOP team": ("HAS team", "team false"),
     "del --prefix config/app/": ("ls config/", "config/apple config/db/user"),
+    "delete config/app/ -recurse": ("ls config/", "config/apple config/db/user"),
     "rm -r config/app": ("ls config/", "config/apple config/db/user"),
     "consul kv delete -recurse config/app": ("ls config/", "config/db/user"),
     "kv put config/app/port 1": ("GET config/app/port", "config/app/port 1"),
@@ -216,6 +218,10 @@ def test_files_get_the_error_and_saved_sessions_the_translation(filled: Prompt) 
     filled.run("KEYS user:*")
     filled.run("\\save session.kvql")
     assert "SELECT key WHERE key LIKE 'user:%';" in Path("session.kvql").read_text()
+
+
+def test_an_unsupported_option_gets_a_notice(filled: Prompt) -> None:
+    assert "--ignore-lease had no effect" in filled.run("put new 1 --ignore-lease")
 
 
 def test_storing_the_name_of_a_file_gets_a_notice(filled: Prompt) -> None:
