@@ -10,7 +10,7 @@ from typing import Any, Final
 
 ENVELOPE: Final = (
     "id lane deadline_ms idempotency_key on_error comment repeat_key repeat_sequence tell_changed standalone "
-    "application session_comment call_id needs_namespace has_parameters has_built_json"
+    "application session_comment call_id needs_namespace has_parameters has_built_json is_load"
 )
 """The fields of a request that the front end and the executor handle around its statement."""
 SETTINGS: Final = "namespace language tell_expiry postgres time_zone day_first iso_intervals escapes_bytes in_public"
