@@ -7,11 +7,13 @@ from collections.abc import Container, Iterable, Mapping, Sequence
 from decimal import Decimal
 from functools import lru_cache
 from json.encoder import encode_basestring
-from typing import Any
+from types import NoneType
+from typing import Any, Final
 
 from kvql import errors
 from kvql.errors import Error
 from kvql.language.names import listed, nearest
+from kvql.support.patterns import lazy_pattern
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json, Type, sql_types, type_of
 from kvql.values.json_text import is_read_as_json
@@ -23,6 +25,9 @@ from kvql_server.sql.expressions.library.assigning import assigned, assigned_all
 from kvql_server.sql.expressions.library.environment import OWN, Rules
 from kvql_server.sql.expressions.library.ordering import json_python
 from kvql_server.statements.constraints import defaults
+
+_CONSTANTS: Final = {True: "true", False: "false", None: "null"}
+_SURROGATE: Final = lazy_pattern("[\ud800-\udfff]")
 
 
 class Members(list[str]):
@@ -184,14 +189,22 @@ def build_all(
         else:
             column = assigned_all(field, column, rules)
         pieces[field.name] = column
-        kinds = set(map(type, column))
-        if kinds == {int}:  # the template spells them
-            columns.append(column)
-        elif kinds == {str} and all(map(str.isascii, column)):
-            columns.append(map(encode_basestring, column))
-        else:
-            columns.append(map(member_text, column))
+        columns.append(_spelt(column))
     return list(map(Json, map(f"{{{', '.join(names)}}}".__mod__, zip(*columns, strict=True)))), pieces
+
+
+def _spelt(column: list[Any]) -> Iterable[Any]:
+    """Return items that ``%s`` formats as ``member_text`` would."""
+    kinds = set(map(type, column))
+    has_nulls = NoneType in kinds
+    kinds.discard(NoneType)
+    if kinds == {bool}:
+        return map(_CONSTANTS.__getitem__, column)
+    if kinds == {int} or (kinds == {Decimal} and "E" not in "".join(map(str, column))):
+        return ["null" if one is None else one for one in column] if has_nulls else column
+    if kinds == {str} and ((text := "".join(filter(None, column))).isascii() or not _SURROGATE.search(text)):
+        return ["null" if one is None else encode_basestring(one) for one in column]
+    return map(member_text, column)
 
 
 def member_text(piece: Any) -> str:

@@ -1,6 +1,7 @@
 """Rows that arrive as JSON objects are converted a column at a time, with the same results as one by one."""
 
 import random
+from decimal import Decimal
 
 import pytest
 from kvql_server.statements.write import insert_rows
@@ -95,3 +96,24 @@ def test_plain_cells_of_declared_columns_need_no_conversion(tmp_path, monkeypatc
     fast = imported(tmp_path, table, "rows.csv")
     monkeypatch.setattr(survey, "_fits_as_spelt", lambda *_: False)
     assert fast == imported(tmp_path, table, "rows.csv")
+
+
+@pytest.mark.parametrize("kind", ["numeric(5, 2)", "numeric", "bigint", "text", "varchar(2)", "boolean", "float"])
+@pytest.mark.parametrize("rule", ["", " NOT NULL"])
+def test_columns_of_parameters_store_what_single_rows_do(monkeypatch, kind, rule):
+    decimals = ["1.50", "0.00", "-0.00", "1.5", "1.005", "1000.00", "1E+2", "0.0000001"]
+    values = [*map(Decimal, decimals), 7, True, "é", 'a"\n', None]
+    found = []
+    for many in (2, 10**9):
+        monkeypatch.setattr(insert_rows, "_MANY", many)
+        with kvql.connect(":memory:", autocommit=True) as con:
+            con.execute(f"CREATE TABLE t (a {kind}{rule})")
+            outcomes = []
+            for row in [(value, other) for value in values for other in (value, None)]:
+                try:
+                    outcomes.append(con.execute("INSERT INTO t VALUES (?), (?)", row).rowcount)
+                except kvql.Error as e:
+                    outcomes.append((e.sqlstate, e.message))
+            found.append((outcomes, con.execute("SELECT key, value::text FROM t").fetchall()))
+    assert found[0] == found[1]
+    assert found[0][1]

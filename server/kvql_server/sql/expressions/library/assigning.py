@@ -27,8 +27,8 @@ from kvql_server.sql.expressions.fields import kvql, plain
 from kvql_server.sql.expressions.library import arrays, casts, json_scalars, types
 from kvql_server.sql.expressions.library.environment import OWN, Rules
 from kvql_server.sql.expressions.library.readings import ANY, OF_FIELD
-from kvql_server.sql.expressions.library.types.base import Conversion
-from kvql_server.sql.expressions.library.types.numbers import Signed, is_stored_nan
+from kvql_server.sql.expressions.library.types.base import Conversion, all_match, encoded_lines
+from kvql_server.sql.expressions.library.types.numbers import Numeric, Signed, is_stored_nan
 
 _JSON: Final = ("json", "jsonb")
 _ONLY_NESTED: Final = "a column of this type can only store an object or an array"
@@ -108,17 +108,29 @@ def assigned(field: Field, value: Any, rules: Rules = OWN) -> Any:
 def assigned_all(field: Field, values: Sequence[Any], rules: Rules) -> list[Any]:
     """Do the same as ``assigned`` for a column of values. An error may be that of any wrong value."""
     kinds = set(map(type, values))
-    if field.type in _JSON or not kinds.isdisjoint((NoneType, float)):
+    if field.type in _JSON or float in kinds or (NoneType in kinds and field.not_null):
         return [assigned(field, value, rules) for value in values]
+    if NoneType in kinds:
+        members = iter(assigned_all(field, [value for value in values if value is not None], rules))
+        return [None if value is None else next(members) for value in values]
+    if kinds == {Decimal} and _are_stored_decimals(field, values, rules):
+        return list(values)
     store = storer(field.name, field.type, field.arguments, rules)
     if kinds == {int} and isinstance(types.of(named(field.type), rules), Signed):
         store(min(values))  # only the range can be wrong
         store(max(values))
         return list(values)
     if kinds == {str} and 2 * len(distinct := set(values)) < len(values):
-        members = {value: store(value) for value in distinct}
-        return list(map(members.__getitem__, values))
+        stored = {value: store(value) for value in distinct}
+        return list(map(stored.__getitem__, values))
     return list(map(store, values))
+
+
+def _are_stored_decimals(field: Field, values: Sequence[Decimal], rules: Rules) -> bool:
+    """Return whether a ``numeric`` column would neither round nor refuse any of these numbers."""
+    record = types.of(named(field.type, field.arguments), rules)
+    pattern = record.member_pattern if isinstance(record, Numeric) else None
+    return pattern is not None and all_match(pattern.encode(), encoded_lines(map(str, values)))
 
 
 @lru_cache(maxsize=4096)
