@@ -31,6 +31,7 @@ def spill_early(monkeypatch: pytest.MonkeyPatch, size: int) -> list[int]:
     monkeypatch.setattr(bulk_writes, "PAGE_WRITES", 30)
     monkeypatch.setattr(old_pairs, "PAGE_BYTES", 2000)
     monkeypatch.setattr(write_set, "SPILL_BYTES", size)
+    monkeypatch.setattr(write_set, "DIRECT_WRITES", 8)
     monkeypatch.setattr(write_set, "AHEAD_WRITES", 10)
     monkeypatch.setattr(guards, "DROPPED_READS", 10)
     monkeypatch.setattr(scratch, "SCRATCH_KEYS", 20)

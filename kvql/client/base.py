@@ -128,6 +128,12 @@ class BaseClient:
         finally:
             self._lane.call_id = outer
 
+    def may_load(self) -> bool:
+        """Return whether the store is a folder that this process has opened, and nobody else is using it right now."""
+        ask = getattr(self._transport, "may_load", None)
+        with self.shielded():
+            return ask is not None and bool(ask())
+
     def finish_load(self) -> None:
         """Tell a store in this process that a call with many writes has ended."""
         if (finish := getattr(self._transport, "finish_load", None)) is not None:

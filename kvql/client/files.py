@@ -84,6 +84,7 @@ class Call:
     def run(self, client: Client, is_cancelled: Callable[[], bool]) -> Result:
         host, self._is_local = self._host(client, is_cancelled), client.is_local
         if transfers(self._statement):
+            host.may_load = client.may_load
             with client._in_call(new_call_id()):
                 result = self._transfer(host)
             client.finish_load()

@@ -164,20 +164,29 @@ def _is_exact(number: object) -> bool:
 
 
 def compiled_pairs(
-    model: ast.Put | ast.Upsert | ast.Insert, keys: list[str], values: list[Any], *, has_built_json: bool = False
+    model: ast.Put | ast.Upsert | ast.Insert,
+    keys: list[str] | None,
+    values: list[Any],
+    *,
+    has_built_json: bool = False,
+    is_load: bool = False,
 ) -> ast.Statement:
     """Return one statement that writes many pairs, without a node of the syntax tree for each. ``model`` has its other
-    clauses; an INSERT must have the columns key and value. ``kvql.proto`` explains ``has_built_json``."""
+    clauses; an INSERT must have the columns key and value, or without ``keys`` only the value. ``kvql.proto``
+    explains ``has_built_json`` and ``is_load``."""
 
     def request() -> pb.Request:
         if not isinstance(model, ast.Insert):
+            assert keys is not None
             encodable("".join(keys), None)
             made = write_request(model, keys, values, Parameters())
         else:
             made = compile_statement(model)
             made.insert.values.Clear()
-            encode_constants([one for pair in zip(keys, values, strict=True) for one in pair], made.insert.values)
+            cells = values if keys is None else [one for pair in zip(keys, values, strict=True) for one in pair]
+            encode_constants(cells, made.insert.values)
         made.has_built_json = has_built_json
+        made.is_load = is_load
         return made
 
     return cast(ast.Statement, Prepared(request))

@@ -133,6 +133,8 @@ class Host:
     """Whether EXPORT to a closed pipe raises ``BrokenPipeError``, which ends a script. Otherwise it raises 58P01."""
     progress: Callable[[int, float], None] = _nothing
     """Takes the number of rows that were written since the last call, and the share of the work that is done."""
+    may_load: Callable[[], bool] = bool
+    """Returns whether IMPORT may make a large commit now (see ``loading``)."""
 
     def detach(self) -> None:
         """Stop reporting to the program. Call this when a file is open, and statements read it from now on."""

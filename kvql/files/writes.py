@@ -16,6 +16,7 @@ from typing import Any, Final, NamedTuple, cast
 from kvql import ast, errors
 from kvql.compiler.bulk import compiled_pairs
 from kvql.errors import Error, Reason
+from kvql.files import loading
 from kvql.files.host import Host
 from kvql.files.keys import Pairs
 from kvql.files.pages import ROWS_MAX, BuiltObjects, Origin, Reject
@@ -34,6 +35,11 @@ _SAVEPOINT: Final = ast.Name("imported rows")
 _CHARACTERS_MAX: Final = 1 << 19
 _OF_ROWS: Final = ("22", "23", "54", errors.TYPE_MISMATCH)
 """The beginnings of the codes of errors that concern a single row. All others end the import."""
+_OF_LOADS: Final = (
+    *_OF_ROWS, "21", "53", errors.CONFLICT, errors.NOT_SUPPORTED, errors.UNKNOWN_COLUMN, errors.OTHER_SYSTEM,
+)  # fmt: skip
+"""The same for the errors after which a load's batches are sent one by one, because some or all may succeed."""
+_REFUSED_LOADS_MAX: Final = 3
 
 
 class Statement(NamedTuple):
@@ -73,9 +79,51 @@ class Writer:
         last = self._last
         return 0 if last is None else (last.origin(-1) if isinstance(last, Pairs) else last.origin).line
 
-    def write(self, items: Iterator[Pairs | Statement]) -> None:
-        """Write all rows. An error of ``items`` is raised when the rows before it are written."""
+    def write(self, items: Iterator[Pairs | Statement], *, is_large: bool = False) -> None:
+        """Write all rows. An error of ``items`` is raised when the rows before it are written. If ``is_large``, the
+        items must be ``Pairs``, and many batches may be committed together."""
         batches = (batch for item in items for batch in self.batches_of(item))
+        conflict = self._statement.on_conflict
+        # DO UPDATE can read the rows of earlier batches
+        may_join = self._host.session.transaction_state == "none" and not (conflict and conflict.assignments)
+        if is_large and may_join and self._host.may_load():
+            self._write_loads(cast("Iterator[Pairs]", batches))
+        else:
+            self._write_batches(batches)
+
+    def _write_loads(self, batches: Iterator[Pairs]) -> None:
+        """Write all batches, in loads where possible. Stop trying after several loads in a row have been refused."""
+        refusals = 0
+        for group in loading.groups_of(batches):
+            may_try = refusals < _REFUSED_LOADS_MAX and self._host.may_load()
+            if may_try and self._load(group):
+                refusals = 0
+            else:
+                refusals += may_try
+                self._write_batches(iter(group))
+            group.clear()  # free these rows before the next ones are read
+
+    def _load(self, group: list[Pairs]) -> bool:
+        """Write some batches with one statement. Return false, and write nothing, if that isn't possible."""
+        self._host.check()
+        rows = loading.joined(group)
+        if rows is None:
+            return False
+        if not self._target.is_ready_for(rows.keys or ()):
+            self._target.prepare(rows.keys or ())
+        next_key = self._next
+        numbered = cast(Pairs, self._numbered(rows))
+        [(_, result)] = self._run([(self.statement_of(numbered, is_load=True), None)])
+        if isinstance(result, Error):
+            if not result.sqlstate.startswith(_OF_LOADS):
+                raise result
+            self._next = next_key
+            return False
+        self._done(numbered, result, is_generated=numbered is not rows)
+        self._last = group[-1]  # so that the other rows can be freed
+        return True
+
+    def _write_batches(self, batches: Iterator[Pairs | Statement]) -> None:
         waiting: deque[Pairs | Statement] = deque()
         window, mistake = 1, None
         while True:
@@ -199,21 +247,22 @@ class Writer:
             )
         return batch._replace(keys=list(map(f"%0{GENERATED_DIGITS}d".__mod__, range(first, self._next))))
 
-    def statement_of(self, batch: Pairs | Statement) -> ast.Statement:
+    def statement_of(self, batch: Pairs | Statement, *, is_load: bool = False) -> ast.Statement:
         if isinstance(batch, Statement):
             return batch.statement
         ttl, conflict, comment = self._statement.ttl, self._statement.on_conflict, self._statement.comment
         columns, is_put = self._target.found.pair, conflict is None and not self._target.is_table
+        compiled = partial(compiled_pairs, has_built_json=type(batch.values) is BuiltObjects, is_load=is_load)
         if batch.keys is None:
-            values = tuple([(ast.Literal(value),) for value in batch.values])
-            return ast.Insert(None, columns[1:], values, ttl, conflict, comment=comment)
+            first = ast.Insert(None, columns[1:], ((ast.Literal(batch.values[0]),),), ttl, conflict, comment=comment)
+            return compiled(first, None, batch.values) if len(batch.values) > 1 else first
         are_texts = set(map(type, batch.keys)) == {str}
         if are_texts and len(batch.values) > 1:
             empty = ast.Put((), ttl, comment)
             if not is_put:
                 row = (ast.Literal(""), ast.Literal(None))
                 empty = cast(Any, ast.Insert(None, columns, (row,), ttl, conflict, comment=comment))
-            return compiled_pairs(empty, batch.keys, batch.values, has_built_json=type(batch.values) is BuiltObjects)
+            return compiled(empty, batch.keys, batch.values)
         keys = [ast.Literal(key) if type(key) is str else key for key in batch.keys]
         rows = tuple(zip(keys, map(ast.Literal, batch.values), strict=True))
         if are_texts and is_put:

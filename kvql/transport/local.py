@@ -216,6 +216,11 @@ class LocalTransport:
     def progress(self, lane: int) -> tuple[int, int, int]:
         return getattr(self._lanes.get(lane), "progress", (0, 0, 0))
 
+    def may_load(self) -> bool:
+        process.notice()
+        ask = getattr(self._store, "may_load", None)
+        return not self._closed and ask is not None and bool(ask())
+
     def finish_load(self) -> None:
         process.notice()
         if not self._closed and (finish := getattr(self._store, "finish_load", None)) is not None:

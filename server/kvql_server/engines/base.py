@@ -200,6 +200,13 @@ class Put(msgspec.Struct, frozen=True, gc=False, array_like=True):
     the pair."""
 
 
+Origin: TypeAlias = tuple[str, ...] | None
+"""How a write relates to the transaction's snapshot. It is ``NEW_KEY``, or the names of the only members in which the
+new JSON object differs from the stored one, or None if this isn't known."""
+NEW_KEY: Final = ()
+"""The ``Origin`` of a write to a key that the snapshot doesn't have."""
+
+
 class Delete(msgspec.Struct, frozen=True, gc=False, array_like=True):
     """A write that removes a pair, if it exists."""
 

@@ -7,15 +7,15 @@ document and a DELETE have the ``types`` ``[Type.JSON, ABSENT]`` and the ``value
 from __future__ import annotations
 
 from collections.abc import Sequence
-from itertools import chain, compress, repeat
-from operator import itemgetter
+from itertools import chain, compress, islice, repeat
+from operator import itemgetter, lt
 from typing import Any, Final, Self
 
 import msgspec
 from msgspec.structs import astuple
 
 from kvql.values import Json, Type
-from kvql_server.engines.base import Delete, Put
+from kvql_server.engines.base import Delete, Origin, Put
 from kvql_server.engines.entries import plain_value, type_code, typed
 from kvql_server.engines.sizes import json_run_bytes, run_bytes
 
@@ -25,7 +25,7 @@ _JSON: Final = int(Type.JSON)
 
 
 class Columns(msgspec.Struct, gc=False):
-    """Lists with one item for each of some ascending keys. They may be shared, so never change them."""
+    """Lists with one item for each key. They may be shared, so never change them."""
 
     keys: list[str]
     types: list[int]
@@ -52,6 +52,14 @@ class Columns(msgspec.Struct, gc=False):
             return parts[0]
         return cls(*[list(chain.from_iterable(column)) for column in zip(*map(astuple, parts), strict=True)])
 
+    @property
+    def ascends(self) -> bool:
+        return all(map(lt, self.keys, islice(self.keys, 1, None)))
+
+    def in_order(self) -> Self:
+        """Return the rows sorted by their keys."""
+        return self if self.ascends else self.take(sorted(range(len(self)), key=self.keys.__getitem__))
+
     def absent_rows(self) -> list[int]:
         return [at for at, code in enumerate(self.types) if code == ABSENT] if ABSENT in self.types else []
 
@@ -75,7 +83,7 @@ class Columns(msgspec.Struct, gc=False):
         return json_run_bytes(self.keys, self.values) if self.are_json else run_bytes(self.keys, self.typed_values())
 
 
-def stored_form(values: list[Any]) -> tuple[list[int], list[Any]]:
+def stored_form(values: Sequence[Any]) -> tuple[list[int], list[Any]]:
     """Return the ``types`` and ``values`` for some values of the query language."""
     if set(map(type, values)) == {Json}:
         return [_JSON] * len(values), [value.text for value in values]
@@ -90,6 +98,8 @@ class WriteColumns(Columns, gc=False):
     facts: list[str]
     are_new: list[bool]
     """Whether each write makes a new pair, with version 1, even if its key exists."""
+    origins: list[Origin]
+    """These save work if the namespace hasn't changed by the time of the commit. Otherwise they are ignored."""
 
     @classmethod
     def of(cls, keys: list[str], writes: Sequence[Any]) -> Self:
@@ -104,12 +114,34 @@ class WriteColumns(Columns, gc=False):
         if not are_plain:
             types = [ABSENT if kind is Delete else code for kind, code in zip(kinds, types, strict=True)]
             are_new = [kind not in (Put, Delete) for kind in kinds]
-        return cls(keys, types, values, [put.expires_at for put in puts], [put.facts for put in puts], are_new)
+        ends = [put.expires_at for put in puts]
+        return cls(keys, types, values, ends, [put.facts for put in puts], are_new, [None] * len(keys))
+
+    @classmethod
+    def putting(
+        cls,
+        keys: Sequence[str],
+        values: Sequence[Any],
+        ends: Sequence[int | None],
+        facts: Sequence[str],
+        origin: Origin,
+    ) -> Self:
+        """Return plain puts. ``facts`` may be empty."""
+        count = len(keys)
+        described = list(facts) or [""] * count
+        return cls(list(keys), *stored_form(values), list(ends), described, [False] * count, [origin] * count)
 
     @classmethod
     def deleting(cls, keys: list[str]) -> Self:
         count = len(keys)
-        return cls(keys, [ABSENT] * count, [None] * count, [None] * count, [""] * count, [False] * count)
+        nothing: list[Any] = [None] * count
+        return cls(keys, [ABSENT] * count, nothing, nothing, [""] * count, [False] * count, nothing)
+
+    @property
+    def origin(self) -> Origin:
+        """The origin that all these writes share, or None."""
+        origins = self.origins
+        return origins[0] if origins and origins.count(origins[0]) == len(origins) else None
 
     def writes(self, namespace: str, new_put: type[Put]) -> list[Put | Delete]:
         """Undo ``of``. ``new_put`` is the class for the writes that make a new pair."""

@@ -194,6 +194,7 @@ class Call(Struct, eq=False):
             has_fewer = writes.writes_max < usual.transaction_writes_max
             writes.limits_spilled = has_fewer or writes.bytes_max < usual.transaction_bytes_max
         else:
+            writes.is_load = self.request.is_load and self.principal.local
             writes.limits_spilled = writes.bytes_max < usual.statement_bytes_max and not self.principal.local
 
     def commit_time(self) -> int:

@@ -63,14 +63,15 @@ class Batches:
         self._cache: dict[int, tuple[int, dict[str, Any]]] = {}
         """The last block that was read of some batches. So ascending look-ups read each block once."""
 
-    def pack(self, keys: list[str], values: list[Any]) -> Any:
-        return values
+    def pack(self, values: Any, start: int, end: int) -> Any:
+        """Return what a block stores for some of the values of a batch."""
+        return values[start:end]
 
     def unpack(self, keys: list[str], packed: Any) -> list[Any]:
         values: list[Any] = packed
         return values
 
-    def add(self, keys: list[str], values: list[Any]) -> Batch:
+    def add(self, keys: list[str], values: Any) -> Batch:
         """Write sorted keys with their values. Raise 53100 or 53400 if the file cannot grow."""
         firsts, blocks = zip(*self._encode(keys, values), strict=True)
         offsets = [self.file.reserve(sum(map(len, blocks)))]
@@ -88,10 +89,10 @@ class Batches:
         self.highest = max(self.highest, keys[-1])
         return batch
 
-    def _encode(self, keys: list[str], values: list[Any]) -> Iterator[tuple[str, bytes]]:
+    def _encode(self, keys: list[str], values: Any) -> Iterator[tuple[str, bytes]]:
         at = 0
         while some := keys[at : at + self._block_keys]:
-            block = pickle.dumps((some, self.pack(some, values[at : at + len(some)])), pickle.HIGHEST_PROTOCOL)
+            block = pickle.dumps((some, self.pack(values, at, at + len(some))), pickle.HIGHEST_PROTOCOL)
             self._block_keys = max(1, min(BLOCK_KEYS, len(some) * _BLOCK_BYTES // len(block)))
             if len(block) <= 2 * _BLOCK_BYTES or len(some) == 1:
                 yield some[0], block

@@ -350,7 +350,9 @@ class Reading:
             return True
         if not self.snapshots.current.lacks(storage, keys, remembers=not self.writes.is_spilled):
             return False
-        if self.guards.is_tracked:
+        if self.writes.is_load:  # it is the only writer, so it can't lose anything by a wider guard
+            self.guards.add_range(namespace)
+        elif self.guards.is_tracked:
             self.guards.reads.keys.update(dict.fromkeys(zip(repeat(storage), keys), 0))
         return True
 

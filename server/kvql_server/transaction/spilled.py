@@ -58,16 +58,20 @@ class SpilledDict(MutableMapping[str, V]):
             keys[at : at + BATCH_KEYS] = sorted(keys[at : at + BATCH_KEYS])
             yield
         keys.sort()
-        twin._ascends = self._ascends and (not keys or keys[0] > self.stored.highest)
         twin._near = {}
         for at in range(0, len(keys), BATCH_KEYS):
             some = keys[at : at + BATCH_KEYS]
-            batch = self.stored.add(some, list(map(self.recent.__getitem__, some)))
-            twin.batches[batch.number] = batch
-            twin.stored_keys += len(some)
-            twin.stored_bytes += batch.offsets[-1] - batch.offsets[0]
+            twin.add_batch(some, list(map(self.recent.__getitem__, some)))
             yield
         return twin
+
+    def add_batch(self, keys: list[str], values: Any) -> None:
+        """Write sorted keys to the file. Call this only on a new result of :meth:`flushing`, which nothing shares."""
+        self._ascends = self._ascends and keys[0] > self.stored.highest
+        batch = self.stored.add(keys, values)
+        self.batches[batch.number] = batch
+        self.stored_keys += len(keys)
+        self.stored_bytes += batch.offsets[-1] - batch.offsets[0]
 
     def get(self, key: str, default: Any = None) -> Any:
         if key in self.recent:
@@ -166,8 +170,11 @@ class _WriteBatches(Batches):
         super().__init__(file)
         self._namespace = namespace
 
-    def pack(self, keys: list[str], values: list[Any]) -> Any:
-        return astuple(WriteColumns.of(keys, values))[1:]
+    def add(self, keys: list[str], values: list[Any] | WriteColumns) -> Batch:
+        return super().add(keys, values if isinstance(values, WriteColumns) else WriteColumns.of(keys, values))
+
+    def pack(self, values: WriteColumns, start: int, end: int) -> Any:
+        return [column[start:end] for column in astuple(values)[1:]]
 
     def unpack(self, keys: list[str], packed: Any) -> list[Any]:
         return WriteColumns(keys, *packed).writes(self._namespace, PutNew)

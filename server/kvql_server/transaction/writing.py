@@ -11,12 +11,12 @@ from kvql import errors
 from kvql.changes import Changes
 from kvql.language.full_names import is_temporary
 from kvql.values import Json, encoded_size
-from kvql_server.engines.base import Delete, Put, members_storage
+from kvql_server.engines.base import NEW_KEY, SYSTEM_NAMESPACE, Delete, Origin, Put, members_storage
 from kvql_server.model.key_ranges import denied
 from kvql_server.transaction.interfaces import Work
 from kvql_server.transaction.reading import Reading
 from kvql_server.transaction.statement_writes import DELETED, INSERTED, UPDATED, StatementWrites
-from kvql_server.transaction.write_set import PutNew, has_none
+from kvql_server.transaction.write_set import NewBatch, PutNew, has_none
 
 if TYPE_CHECKING:
     from kvql_server.transaction.checks import Checks
@@ -101,7 +101,7 @@ class Writing:
         """Write many new pairs at once. Return False, and write none, unless this is clearly allowed."""
         if self.read_only or len(set(keys)) < len(keys) or not self._reading.lacks(namespace, keys):
             return False
-        self.put_many(namespace, keys, values, [expires_at] * len(keys), effect=INSERTED)
+        self.put_many(namespace, keys, values, [expires_at] * len(keys), effect=INSERTED, origin=NEW_KEY)
         return True
 
     def put_many(
@@ -113,21 +113,28 @@ class Writing:
         is_checked: bool = False,
         effect: int = UPDATED,
         facts: Sequence[str] = (),
+        origin: Origin = None,
     ) -> None:
-        """Do the same as ``put`` for a page of different keys, but faster. ``ends`` are the times of expiry."""
+        """Do the same as ``put`` for a page of different keys, but faster. ``ends`` are the times of expiry. Pass an
+        ``origin`` only if it is certain for all keys that the transaction hasn't written yet."""
         storage = self._names.storage(namespace)
         if not self._takes_page(storage, keys):
             for key, value, end, text in zip(keys, values, ends, facts or [""] * len(keys), strict=True):
                 self.put(namespace, key, value, end, is_checked, effect, text)
             return
         texts = [value.text for value in values] if set(map(type, values)) == {Json} else None
-        size = sum(map(len, map(str.encode, texts)) if texts else map(encoded_size, values))
-        before = self._writes.bytes
-        described: Iterable[str] = facts if facts and storage not in self._writes.cleared else repeat("")
-        self._writes.add_new(list(map(Put, repeat(storage), keys, values, ends, described)), keys, size)
-        if effect == INSERTED and self._is_block and self._writes.held is None:
-            # a program commits new pairs faster to the log, so they count a quarter
-            self._writes.weigh((before - self._writes.bytes) * 3 // 4)
+        size = len("".join(texts).encode()) if texts else sum(map(encoded_size, values))
+        facts = () if storage in self._writes.cleared else facts
+        if self._takes_batch(storage, keys):
+            from kvql_server.engines.write_columns import WriteColumns
+
+            self._spill(NewBatch(storage, WriteColumns.putting(keys, values, ends, facts, origin).in_order(), size))
+        else:
+            before = self._writes.bytes
+            self._writes.add_new(list(map(Put, repeat(storage), keys, values, ends, facts or repeat(""))), keys, size)
+            if effect == INSERTED and self._is_block and self._writes.held is None:
+                # a program commits new pairs faster to the log, so they count a quarter
+                self._writes.weigh((before - self._writes.bytes) * 3 // 4)
         self._note_page(namespace, keys, is_checked, effect)
 
     def delete_many(
@@ -139,8 +146,16 @@ class Writing:
             for key in keys:
                 self.delete(namespace, key, effect)
             return
-        self._writes.add_new(list(map(Delete, repeat(storage), keys)), keys, 0)
+        if self._takes_batch(storage, keys):
+            from kvql_server.engines.write_columns import WriteColumns
+
+            self._spill(NewBatch(storage, WriteColumns.deleting(sorted(keys)), 0))
+        else:
+            self._writes.add_new(list(map(Delete, repeat(storage), keys)), keys, 0)
         self._note_page(namespace, keys, is_checked, effect)
+
+    def _takes_batch(self, storage: str, keys: Sequence[str]) -> bool:
+        return storage != SYSTEM_NAMESPACE and self._writes.takes_batch(len(keys))
 
     def _takes_page(self, storage: str, keys: Sequence[str]) -> bool:
         """Return whether these are the first writes to several keys, and the user may make them all."""
@@ -282,15 +297,15 @@ class Writing:
             for _ in self._spilling():
                 await work.turn()
 
-    def _spill(self) -> None:
-        for _ in self._spilling():
+    def _spill(self, batch: NewBatch | None = None) -> None:
+        for _ in self._spilling(batch):
             pass
 
-    def _spilling(self) -> Generator[None, None, None]:
+    def _spilling(self, batch: NewBatch | None = None) -> Generator[None, None, None]:
         from kvql_server.transaction.scratch import lightening
 
-        yield from self._writes.spilling()
-        if not self._writes.is_spilled:
+        yield from self._writes.spilling(batch)
+        if not self._writes.is_spilled or self._writes.is_load:  # a load is small enough to keep the rest in memory
             return
         if self.statement_writes is not None:
             yield from self.statement_writes.lighten(partial(lightening, self._writes))

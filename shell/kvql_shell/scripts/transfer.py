@@ -36,7 +36,7 @@ def watched(client: Client, output: Output, interrupt: Interrupt) -> Iterator[Ho
         progress.step(rows) if rows else progress.read()
 
     try:
-        yield Host(client, check=interrupt.check, progress=step)
+        yield Host(client, check=interrupt.check, progress=step, may_load=client.may_load)
     finally:
         progress.clear()
 

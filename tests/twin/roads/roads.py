@@ -75,7 +75,10 @@ _NO_INDEXES: Changes = {
     index_choice: {"for_condition": _nothing, "for_order": _nothing},
     access: {"index_for": _nothing},
 }
-_SPILLED_WRITES: Changes = {write_set: {"SPILL_BYTES": 1, "AHEAD_WRITES": 2}, bulk_writes: {"SMALL_WRITES": 1}}
+_SPILLED_WRITES: Changes = {
+    write_set: {"SPILL_BYTES": 1, "AHEAD_WRITES": 2, "DIRECT_WRITES": 2},
+    bulk_writes: {"SMALL_WRITES": 1},
+}
 _SPILLED_ROWS: Changes = {
     memory: {"_ROOM_MIN": 200},
     memory.Memory: {"room": lambda _: 200},

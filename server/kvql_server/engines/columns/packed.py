@@ -139,14 +139,27 @@ def unpack(packed: Numbers, rows: int, kind: Any) -> Array:
     return np.frombuffer(data, f"<u{width}").astype(kind) + kind(low) if width else np.full(rows, low, kind)
 
 
+class JsonTexts(list[str]):
+    """Stands for a list of JSON values with these texts. It saves creating an object for each."""
+
+
+def narrow_column(lines: Lines) -> Packed | None:
+    """Return the column for some pieces, unless it is wide, or has objects whose members may need columns too."""
+    column = Packed.of(lines)
+    is_narrow = len(column.pieces.text) <= _NARROW_BYTES * len(lines)
+    return column if is_narrow and not (lines.classes == OBJECT).any() else None
+
+
 def texts_of(values: Sequence[Any]) -> list[str]:
     """Return the text of each JSON value, and what stands for an absent field for all others."""
+    if type(values) is JsonTexts:
+        return values
     return [value.text if type(value) is Json else "~" for value in values]
 
 
 def plain_pieces(values: Sequence[Any]) -> Sequence[bytes] | None:
     """Return the pieces for the values themselves, or None if pieces cannot show their types."""
-    kinds = set(map(type, values))
+    kinds = {Json} if type(values) is JsonTexts else set(map(type, values))
     if kinds == {Json}:
         return [ELSEWHERE] * len(values)
     if not kinds <= _PLAIN:

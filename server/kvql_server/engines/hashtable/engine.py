@@ -276,6 +276,10 @@ class HashTableEngine:
             return replace(commit, statements=without_facts(commit.statements))
         return commit
 
+    def is_used_alone(self) -> bool:
+        host: Host | None = self.runner.bulk_host()
+        return host is not None and host.is_alone(own_snapshots=0)
+
     async def commit_bulk(self, bulk: Bulk) -> CommitOutcome | None:
         from kvql_server.engines.hashtable.upkeep.bulk import commit
 

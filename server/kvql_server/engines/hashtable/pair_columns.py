@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from array import array
 from collections.abc import Iterator, Sequence
-from itertools import compress
+from itertools import compress, repeat
 from typing import Any, Final, Self
 
 from msgspec.structs import astuple
@@ -61,6 +61,16 @@ class PairColumns(Columns, gc=False):
                 yield ChangedEntry(value, revision, meta, version, created, end, None)
             else:
                 yield Entry(value, revision, meta)
+
+    def spread(self, keys: list[str]) -> Self:
+        """Return a row for each of these keys: the last one that has it, or an absent pair."""
+        if self.keys == keys:
+            return self
+        places = dict(zip(self.keys, range(len(self)), strict=True))
+        rows = list(map(places.get, keys, repeat(-1)))
+        found = (self.joined([self, self.absent([""])]) if -1 in rows else self).take(rows)
+        found.keys = keys
+        return found
 
     def after(self, writes: WriteColumns, revision: int, meta: Meta) -> PairColumns:
         """Return what these pairs become in a commit. ``writes`` must have the same keys."""

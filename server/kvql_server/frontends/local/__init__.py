@@ -222,6 +222,9 @@ class LocalStore:
         """Whether this process keeps other programs from writing."""
         return self._shared.sharing is not None and self._shared.sharing.holds
 
+    def may_load(self) -> bool:
+        return not self._closed and self._shared.may_load()
+
     def finish_load(self) -> None:
         """Do the upkeep that the requests of one call have put off."""
         if not self._closed:

@@ -24,6 +24,7 @@ from kvql_server.system.clock import SystemClock
 from kvql_server.system.settings import MEBIBYTE, Settings
 
 if TYPE_CHECKING:
+    from kvql_server.engines.bulk import BulkEngine
     from kvql_server.executor import Executor, Lane
     from kvql_server.executor.prepared.deferred_counters import Postponed
     from kvql_server.frontends.local.local_work import LocalWork
@@ -304,6 +305,18 @@ class Shared:
                 self._pacing.finish_truncation()
         finally:
             self.lock.release()
+
+    def may_load(self) -> bool:
+        """Return whether a bulk commit is possible, and would disturb nobody."""
+        if not self.engine.abilities.commits_bulk or self.is_inherited:
+            return False
+        if self.users > 1 or self.lock.has_threads:  # other connections and threads would wait for the whole load
+            return False
+        with self.lock:
+            try:
+                return cast("BulkEngine", self.engine).is_used_alone()
+            except base.EngineError as e:
+                raise engine_error(e) from e
 
     def finish_load(self) -> None:
         if self._pacing is not None and not self.is_inherited:

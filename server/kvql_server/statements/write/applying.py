@@ -15,7 +15,7 @@ from kvql.result import Result
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json
 from kvql_server.catalog.records import Namespace
-from kvql_server.engines.base import Entry, Put, WholeEntry
+from kvql_server.engines.base import NEW_KEY, Entry, Put, WholeEntry
 from kvql_server.engines.sizes import entries_bytes, run_bytes
 from kvql_server.request import lock_modes
 from kvql_server.request.context import Call
@@ -24,7 +24,7 @@ from kvql_server.request.work import PIECE_ROWS
 from kvql_server.sql.context import sql_context
 from kvql_server.sql.operators.batches import Batch
 from kvql_server.sql.planning.names import Pairs
-from kvql_server.statements.write.assignments import Assignments
+from kvql_server.statements.write.assignments import Assigned, Assignments
 from kvql_server.statements.write.conflicts import Conflicts
 from kvql_server.statements.write.generated_keys import keys_for
 from kvql_server.statements.write.insert_rows import Proposed
@@ -77,23 +77,24 @@ class Applier:
             page = rows.part(start, start + size)
             keys, olds = page[old.keys], page[old.entries]
             await make_room(self._transaction, self._call, page.size)
-            changed = await self._assigned(assignments, keys, olds, page[assignments.projection.added])
-            values, ends = zip(*changed, strict=True)
+            values, ends, origin = await self._assigned(assignments, keys, olds, page[assignments.projection.added])
+            if self._transaction.conversion(self._namespace) is not None:
+                origin = None  # the stored rows may have an earlier layout than those that were read
             facts = assignments.facts(page[assignments.projection.added])
-            self._transaction.writing.put_many(self._namespace, keys, values, ends, is_checked, facts=facts)
+            writing = self._transaction.writing
+            writing.put_many(self._namespace, keys, values, ends, is_checked, facts=facts, origin=origin)
             await self.written(keys, olds, page)
 
     async def _assigned(
         self, assignments: Assignments, keys: Sequence[str], olds: Sequence[Entry], rows: Sequence[Any]
-    ) -> list[tuple[Any, int | None]]:
-        """Return the new value and expiry time of each pair."""
+    ) -> Assigned:
         work = self._call.work
         old_bytes = run_bytes(keys, [old.value for old in olds]) if work.yields else 0
         is_long = old_bytes > 2 * _LONG_JSON
         if is_long:  # the new values may be short
             self._transaction.writes.weigh_removed(self._transaction.storage(self._namespace), old_bytes)
-        if not is_long and (changed := assignments.apply_all(olds, rows)):
-            return changed
+        if not is_long and (assigned := assignments.apply_all(olds, rows)):
+            return assigned
         changed = []
         for key, entry, values in zip(keys, olds, rows, strict=True):
             await work.turn()
@@ -102,7 +103,7 @@ class Applier:
                 changed.append(await work.aside(assignments.apply, key, entry, values))
             else:
                 changed.append(assignments.apply(key, entry, values))
-        return changed
+        return Assigned([value for value, _ in changed], [end for _, end in changed])
 
     async def delete(self, rows: Batch, target: Pairs) -> None:
         transaction = self._transaction
@@ -179,7 +180,8 @@ async def _write_rows(
             values = [row[1] for row in rows]
             is_checked = default is None and await _pass(transaction, call, namespace, values)
             facts = [] if conflicts.inserted is None else list(map(conflicts.inserted.text, values))
-            transaction.writing.put_many(namespace, some, values, [default] * len(some), is_checked, INSERTED, facts)
+            ends = [default] * len(some)
+            transaction.writing.put_many(namespace, some, values, ends, is_checked, INSERTED, facts, NEW_KEY)
             conflicts.seen.update(distinct)
             changes += zip(some, repeat(None))
             continue

@@ -8,8 +8,9 @@ from contextlib import suppress
 from datetime import datetime, timedelta
 from functools import partial
 from itertools import chain, compress
+from operator import is_not
 from types import NoneType
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from kvql import errors
 from kvql.errors import Error, Reason
@@ -19,7 +20,7 @@ from kvql.values import VALUE_BYTES_MAX, Json, Type, parse_interval, to_interval
 from kvql.values.json_text import STORED_NULL
 from kvql.values.sql_types import named
 from kvql_server.catalog.records import ALWAYS, Field, Namespace
-from kvql_server.engines.base import Entry
+from kvql_server.engines.base import Entry, Origin
 from kvql_server.engines.errors import Unusual
 from kvql_server.model import common_errors, rules
 from kvql_server.request.context import Call
@@ -28,7 +29,7 @@ from kvql_server.sql.expressions import Builder, Item, binder
 from kvql_server.sql.expressions.calls import call as function_call
 from kvql_server.sql.expressions.fields import kvql, plain, resembles_path, shown, with_member
 from kvql_server.sql.expressions.generated import cells
-from kvql_server.sql.expressions.library.assigning import assigned
+from kvql_server.sql.expressions.library.assigning import assigned, assigned_all
 from kvql_server.sql.expressions.library.glue import Glued, unglued
 from kvql_server.sql.expressions.library.ordering import json_python
 from kvql_server.sql.expressions.runtime import ttl_of
@@ -55,6 +56,14 @@ ONLY_DOCUMENTS = "to update only JSON values, add WHERE key.type = 'JSON'"
 _MANY = 32
 _SUBSCRIPT_ERROR = "2202E"
 _INDEX = re.compile(r"-?[0-9]{1,18}")
+
+
+class Assigned(NamedTuple):
+    """The new values and times of expiry of some pairs."""
+
+    values: Sequence[Any]
+    ends: Sequence[int | None]
+    origin: Origin = None
 
 
 class Assignments:
@@ -140,62 +149,64 @@ class Assignments:
         effects = self.effects
         return [effects.text(row[-1]) for row in rows] if effects.has_probes else [effects.text()] * len(rows)
 
-    def apply_all(self, entries: Sequence[Entry], rows: Sequence[Sequence[Any]]) -> list[tuple[Any, int | None]]:
-        """Return what ``apply`` returns for many pairs, five times as fast. Return nothing unless this only replaces or
+    def apply_all(self, entries: Sequence[Entry], rows: Sequence[Sequence[Any]]) -> Assigned | None:
+        """Return what ``apply`` returns for many pairs, five times as fast. Return None unless this only replaces or
         adds members of objects, and all is well."""
         targets, fields = self.targets, self._admission.fields
         if len(entries) < _MANY or not self.new_fields.has_compared or (fields and not self._sets_declared):
-            return []
+            return None
         if self._admission.has_collections and any(rules.is_head(entry.value) for entry in entries):
-            return []
+            return None
         if self.effects.has_probes:
             rows = [row[:-1] for row in rows]
         if self._editor is not None:
-            return self._edit_all(entries, rows) if self._editor.is_plain and not fields else []
+            return self._edit_all(entries, rows) if self._editor.is_plain and not fields else None
         if any(one.column or one.rest or int in map(type, one.path) for one in targets):
-            return []
+            return None
         try:
             columns = [
-                column if target.field is None else [assigned(target.field, one, self._rules) for one in column]
+                column if target.field is None else assigned_all(target.field, column, self._rules)
                 for target, column in zip(targets, zip(*rows, strict=True), strict=True)
                 if {Glued, type(defaults.DEFAULT)}.isdisjoint(map(type, column))
             ]
         except Error:
-            return []
+            return None
         if len(columns) < len(targets):
-            return []
+            return None
         from kvql_server.statements.write.members import with_members
 
         paths = [one.path for one in targets]
         order = [field.name for field in fields]
-        values, had = with_members([entry.value for entry in entries], paths, columns, order) or ([], [])
+        values, had, origin = with_members([entry.value for entry in entries], paths, columns, order) or ([], [], None)
         try:
             if (complete := self._admission.complete) is not None:
-                values = [complete(value, self._kept) for value in values]
+                completed = [complete(value, self._kept) for value in values]
+                if any(map(is_not, completed, values)):
+                    values, origin = completed, None
         except Error:
-            return []
+            return None
         if not values or not self._admission.admits_values(values, self._kept):
-            return []
+            return None
         if self._is_suspect or any(
             one.holds_json and NoneType in map(type, new) for one, new in zip(targets, columns, strict=True)
         ):
             self._count_slips(entries, rows)
         self._check_times(entries, rows, values)
         self.new_fields.found(list(compress(paths, had)))
-        return list(zip(values, [entry.expires_at for entry in entries], strict=True))
+        return Assigned(values, [entry.expires_at for entry in entries], origin)
 
-    def _edit_all(self, entries: Sequence[Entry], rows: Sequence[Sequence[Any]]) -> list[tuple[Any, int | None]]:
+    def _edit_all(self, entries: Sequence[Entry], rows: Sequence[Sequence[Any]]) -> Assigned | None:
         """Do the work of ``apply_all`` for a clause with FOR or REMOVE."""
         if self._admission.complete is not None or self.new_fields.notices():  # a later pair may have the field
-            return []
+            return None
         from kvql_server.statements.write.members import with_items
 
         values = with_items([entry.value for entry in entries], self.targets, rows)
         if not values or set(map(type, values)) != {Json} or not self._admission.admits_values(values):
-            return []
+            return None
         self._count_slips(entries, rows)
         self._check_times(entries, rows, values)
-        return list(zip(values, [entry.expires_at for entry in entries], strict=True))
+        return Assigned(values, [entry.expires_at for entry in entries])
 
     def apply(self, key: str, entry: Entry, values: Sequence[Any]) -> tuple[Any, int | None]:
         """Carry out the assignments for one pair. Return its new value, and its new expiry time in microseconds since

@@ -105,6 +105,11 @@ async def source_of(transaction: Transaction, call: Call, namespace: str, record
     return Values(transaction, call, namespace, record, values)
 
 
+def not_a_load(reason: str) -> Error:
+    """Return the error that makes IMPORT send the batches of a load one by one."""
+    return errors.error(errors.NOT_SUPPORTED, f"this table can only be imported in small batches, because {reason}")
+
+
 def constant_keys(command: pb.InsertCommand, record: Namespace) -> list[str] | None:
     """Return the keys that the rows of an INSERT contain as constants, or None if the server generates the keys."""
     if command.members:
@@ -254,6 +259,8 @@ class Converter:
             if field.name in self._early:
                 column[:] = self._early.pop(field.name)
             if missing in column:
+                if transaction.writes.is_load:
+                    raise not_a_load("an error would waste the numbers of a sequence")
                 await fill(transaction, call, field.sequence, column, missing)
                 for (at, whole), number in zip(wholes.items(), column, strict=False):
                     whole[field.name] = number

@@ -13,6 +13,7 @@ import msgspec
 
 from kvql.errors import Error
 from kvql.values import Json
+from kvql_server.engines.base import Origin
 from kvql_server.engines.errors import Unusual
 from kvql_server.sql.expressions.fields import plain
 from kvql_server.sql.expressions.library.glue import Glued
@@ -24,8 +25,14 @@ if TYPE_CHECKING:
 
 _SIMPLE: Final = frozenset({int, str, bool, type(None), Decimal})
 _REWRITTEN: Final = re.compile(rb"\\[u/]|\d[eE][-+]?\d+[],}]|-0[],}]|\.0{6}")
-_SUSPECT: Final = re.compile(rb"e(?<![us]e)[-0]*,")
-_ENDS: Final = bytes.maketrans(b"E]}", b"e,,")
+_ESCAPE: Final = re.compile(rb"\\[u/]")
+_SHAPES: Final = bytes.maketrans(b"123456789E]}", b"000000000e,,")
+_EXPONENT: Final = re.compile(rb"e0(?<=0e0)0*,")
+"""Finds an exponent in a text that was translated with ``_SHAPES``, and has no signs."""
+_ZEROS: Final = re.compile(rb"\.000000")
+_MINUS_ZERO: Final = re.compile(rb"-0[],}]")
+_SPLICED_MAX: Final = 2
+"""For more members, it is faster to build the objects again."""
 _LONG: Final = re.compile(rb"[0-9.]{200}|[0-9]E")
 _BETWEEN: Final[Any] = "\0"
 _SHOWN_BETWEEN: Final = ', "\\u0000", '
@@ -37,17 +44,19 @@ _encode: Final = msgspec.json.Encoder(decimal_format="number").encode
 
 def with_members(
     values: Sequence[Any], paths: Sequence[Path], columns: Sequence[Sequence[Any]], order: Sequence[str] = ()
-) -> tuple[list[Json], list[int]] | None:
-    """Return the objects with the values of each column at its path, and for each path how many had it before. Return
-    None if anything is unusual, such as a value that is no object. Rows with new members get this ``order``."""
+) -> tuple[list[Json], list[int], Origin] | None:
+    """Return the objects with the values of each column at its path, for each path how many had it before, and the
+    ``Origin`` of the objects. Return None if anything is unusual, such as a value that is no object. Rows with new
+    members get this ``order``."""
     if set(map(type, values)) != {Json}:
         return None
     text = "\n".join([value.text for value in values]).encode(errors="surrogatepass")
     if _is_rewritten(text):
         return None
     try:
-        if len(paths) == len(paths[0]) == 1 and (texts := _replaced(text, paths[0][0], _pieces(columns[0], 1))):
-            return list(map(Json, texts)), [len(texts)]
+        if (spliced := _spliced(text, paths, columns)) is not None:
+            names = tuple([str(name) for (name,) in paths])
+            return list(map(Json, spliced.decode().split("\n"))), [len(values)] * len(paths), names
         objects = _decode(text)
         counts = [_set(objects, path, _pieces(one, len(path))) for path, one in zip(paths, columns, strict=True)]
         if order and min(counts) < len(objects):
@@ -55,7 +64,7 @@ def with_members(
         texts = _formatted(objects).decode().split(_SHOWN_BETWEEN)
     except (msgspec.MsgspecError, UnicodeError, Error, RecursionError):
         return None
-    return (list(map(Json, texts)), counts) if len(texts) == len(values) else None
+    return (list(map(Json, texts)), counts, None) if len(texts) == len(values) else None
 
 
 def with_items(values: Sequence[Any], targets: Sequence[Target], rows: Sequence[Sequence[Any]]) -> list[Json] | None:
@@ -138,7 +147,18 @@ def _member_reader(name: str) -> Callable[[bytes], list[Any]]:
     return msgspec.json.Decoder(msgspec.defstruct("Member", fields, gc=False)).decode_lines
 
 
-def _replaced(lines: bytes, name: str | int, column: Sequence[Any]) -> list[str] | None:
+def _spliced(lines: bytes, paths: Sequence[Path], columns: Sequence[Sequence[Any]]) -> bytes | None:
+    """Replace a few top-level members in the text of each object, and leave the rest of the text as it is."""
+    if len(paths) > _SPLICED_MAX or any(len(path) != 1 for path in paths):
+        return None
+    for (name,), column in zip(paths, columns, strict=True):
+        if (replaced := _replaced(lines, name, _pieces(column, 1))) is None:
+            return None
+        lines = replaced
+    return lines
+
+
+def _replaced(lines: bytes, name: str | int, column: Sequence[Any]) -> bytes | None:
     """Replace one member in the text of each object, which takes half as long as building the objects again. Return
     None unless each object has the member, and its name occurs nowhere else."""
     if not (isinstance(name, str) and name.isascii() and name.isidentifier()):
@@ -153,14 +173,15 @@ def _replaced(lines: bytes, name: str | int, column: Sequence[Any]) -> list[str]
     except msgspec.ValidationError:
         return None
     rests = [piece + rest[len(old.piece) :] for piece, rest, old in zip(new, rests, olds, strict=True)]
-    return label.join([first, *rests]).decode().split("\n")
+    return label.join([first, *rests])
 
 
 def _is_rewritten(text: bytes) -> bool:
     """Return whether an escape or a number would get another form if the whole value were decoded."""
-    short = text.translate(_ENDS, b"123456789+")  # 1e5 now ends as true and false do, or with a zero or a minus
-    may_be = _SUSPECT.search(short) or b"\\" in text or b".000000" in text or b"-0," in short
-    return bool(may_be and _REWRITTEN.search(text))
+    # the search for each alternative of the pattern is many times as fast as that for the whole pattern
+    shapes = text.translate(_SHAPES, b"+-")
+    may_be = (b"\\" in text and _ESCAPE.search(text)) or _EXPONENT.search(shapes) or _ZEROS.search(text)
+    return bool((may_be or _MINUS_ZERO.search(text)) and _REWRITTEN.search(text))
 
 
 def _pieces(column: Sequence[Any], depth: int) -> Sequence[Any]:

@@ -12,7 +12,7 @@ from contextlib import ExitStack, contextmanager
 
 import pytest
 from kvql_server.engines.disk.os_files import OsReader
-from kvql_server.engines.hashtable.layers import writer
+from kvql_server.engines.hashtable.layers import columns, stack, writer
 from kvql_server.statements.write import assignments, insert_rows
 from kvql_server.tools.examine import examine
 
@@ -55,6 +55,7 @@ UPDATE lines SET paid = NOT paid
 UPDATE lines SET label = NULL, at = '2024-01-0{d}' WHERE id % 3 > 0
 UPDATE lines SET n = 5 WHERE id = {k}
 UPDATE docs SET n = n + 1
+UPDATE docs SET n = n + 2, t = t || 'z'
 UPDATE docs SET t = 'y{n}' WHERE key >= 'k1'
 UPDATE docs SET "in" = {n}
 UPDATE docs SET "in" = json_build_object('p', n, 'q', {n})
@@ -113,22 +114,23 @@ for line in sys.stdin:
 class Twins:
     """A store for each way to commit, and another process that writes to both."""
 
-    def __init__(self, stack, folder):
+    def __init__(self, opened, folder):
         self.commits = []
         self.folders = {is_bulk: folder / f"bulk-{is_bulk}" for is_bulk in (True, False)}
         self._connections = {
-            is_bulk: stack.enter_context(kvql.connect(path, autocommit=True, files=folder))
+            is_bulk: opened.enter_context(kvql.connect(path, autocommit=True, files=folder))
             for is_bulk, path in self.folders.items()
         }
         command = [sys.executable, "-W", "ignore", "-c", OTHER_PROGRAM]
         pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "text": True}
-        self._other = stack.enter_context(subprocess.Popen(command, **pipes))
+        self._other = opened.enter_context(subprocess.Popen(command, **pipes))
 
     @contextmanager
     def _settings(self, is_bulk):
         with pytest.MonkeyPatch.context() as patch:
             patch.setattr(assignments, "_MANY", 8 if is_bulk else 10**9)
             patch.setattr(insert_rows, "_MANY", 8 if is_bulk else 10**9)
+            patch.setattr(stack, "PAGE_MAX", 40)  # so that an UPDATE spills before its last page
             commits = spill_early(patch, 3000) if is_bulk else []
             for name, size in {"BLOCK_BYTES": 700, "PART_PAIRS": 70, "COLUMN_PAIRS": 8}.items() if is_bulk else ():
                 patch.setattr(writer, name, size)
@@ -202,9 +204,16 @@ def play(twins, choices, rounds):
 @pytest.mark.long
 @pytest.mark.filterwarnings("ignore")
 @pytest.mark.parametrize("seed", range(enough(2, soak=12)))
-def test_bulk_commits_store_what_small_ones_do(tmp_path, seed):
-    with ExitStack() as stack:
-        twins = Twins(stack, tmp_path)
+def test_bulk_commits_store_what_small_ones_do(tmp_path, monkeypatch, seed):
+    def noted(*arguments, rewrite=columns.rewrite):
+        copies.append(rewrite(*arguments))
+        return copies[-1]
+
+    copies = []
+    monkeypatch.setattr(columns, "rewrite", noted)
+    with ExitStack() as opened:
+        twins = Twins(opened, tmp_path)
         play(twins, random.Random(seed), 25)
     assert len(twins.commits) > 10
+    assert any(copies), "no UPDATE has copied the columns of a part"
     assert not examine(OsReader(), str(twins.folders[True])).findings

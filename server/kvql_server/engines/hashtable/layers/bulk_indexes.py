@@ -106,6 +106,11 @@ class IndexChanges:
         self._now = now
         self._removed = removed
 
+    def ignores(self, members: Sequence[str]) -> bool:
+        """Return whether no entry changes if these members of stored objects get other values."""
+        own = self.index.definition.members
+        return bool(own) and not (self.is_whole or self.index.conversion) and set(own).isdisjoint(members)
+
     def add(self, olds: Indexed, news: Indexed) -> None:
         """Record changes of pairs."""
         keys = news.pairs.keys

@@ -15,7 +15,15 @@ import numpy as np
 
 from kvql_server.engines.columns.frame import NEVER
 from kvql_server.engines.columns.growing import Array
-from kvql_server.engines.columns.packed import Packed, Steps, columns_of, plain_pieces, texts_of
+from kvql_server.engines.columns.packed import (
+    JsonTexts,
+    Packed,
+    Steps,
+    columns_of,
+    narrow_column,
+    plain_pieces,
+    texts_of,
+)
 from kvql_server.engines.columns.pieces import NO_PIECE, Lines, inside, members
 from kvql_server.engines.columns.segments import Cache, joined_keys, key_array, split_keys
 from kvql_server.engines.columns.stored_frame import StoredFrame
@@ -72,6 +80,36 @@ def write(
     complete: list[Steps] = []
     columns = [(steps, add_piece(one.encode()) if one else 0) for steps, one in columns_of(values, complete)]
     return add_piece(_encode(Listing(add_piece(joined_keys(keys)), counts, _bits(gone, len(keys)), columns, complete)))
+
+
+def rewrite(
+    add_piece: Callable[[bytes], int],
+    old: Slice,
+    assigned: tuple[str, ...],
+    keys: Sequence[str],
+    texts: JsonTexts,
+    counts: bytes,
+) -> int:
+    """Do the same as ``write`` for objects that differ from those of an old part only in the ``assigned`` members, by
+    copying its other columns. Return 0, and append nothing, if that isn't possible."""
+    layer = old.layer
+    joined = joined_keys(keys)
+    try:
+        listing = layer.decoded(old.part.columns, _decode_listing)
+        if listing.gone or bytes(layer.piece(listing.keys)) != joined:
+            return 0
+        kept = [(steps, at) for steps, at in listing.columns if not steps or steps[0] not in assigned]
+        encoded = {steps: bytes(layer.piece(at)) if at else b"" for steps, at in kept}
+    except Damaged:
+        return 0
+    paths = [(name,) for name in assigned]
+    for steps, pieces in zip(paths, inside(texts, paths), strict=True):
+        if (column := narrow_column(Lines.of(pieces))) is None:
+            return 0
+        encoded[steps] = column.encode()
+    columns = [(steps, add_piece(data) if data else 0) for steps, data in encoded.items()]
+    complete = [steps for steps in listing.complete if not steps or steps[0] not in assigned]
+    return add_piece(_encode(Listing(add_piece(joined), counts, b"", columns, complete)))
 
 
 def _bits(rows: Sequence[int], size: int) -> bytes:

@@ -5,8 +5,7 @@ from __future__ import annotations
 from bisect import bisect_left
 from collections.abc import Iterator
 from functools import partial
-from itertools import count, repeat
-from operator import attrgetter
+from operator import attrgetter, itemgetter
 from typing import NamedTuple
 
 from kvql_server.engines.entries import Entry, Meta
@@ -52,6 +51,20 @@ def old_pairs(levels: Levels, keys: list[str]) -> Iterator[PairColumns]:
     yield PairColumns.absent(keys)
 
 
+def whole_parts(levels: Levels, keys: list[str]) -> list[tuple[int, Slice]]:
+    """Find the parts with columns that begin with one of some sorted keys, and whose rows are all current. Return the
+    index of that key for each."""
+    found = []
+    for depth, level in enumerate(levels):
+        for number in level.within(keys[0], keys[-1] + "\0"):
+            one = level.slices[number]
+            at = bisect_left(keys, one.first)
+            is_whole = one.part.columns and one.keys == one.part.keys and keys[at : at + 1] == [one.first]
+            if is_whole and not any(above.within(one.first, one.end) for above in levels[:depth]):
+                found.append((at, one))
+    return sorted(found, key=itemgetter(0))
+
+
 def _blocks_for(levels: Levels, keys: list[str]) -> Iterator[_Block]:
     for depth, level in enumerate(levels):
         for first, one, offset, length in level.blocks_for(keys):
@@ -87,16 +100,7 @@ def _read(blocks: list[_Block], keys: list[str]) -> PairColumns:
     rows = _Reader()
     for block in sorted(blocks, key=attrgetter("depth"), reverse=True):  # newer rows come later, and so they win
         rows.read(block, keys[0], keys[-1] + "\0")
-    found = rows.columns
-    if found.keys == keys:
-        return found
-    places = dict(zip(found.keys, count()))
-    chosen = list(map(places.get, keys, repeat(-1)))
-    if -1 in chosen:
-        found = PairColumns.joined([found, PairColumns.absent([""])])
-    found = found.take(chosen)
-    found.keys = keys
-    return found
+    return rows.columns.spread(keys)
 
 
 class _Reader:

@@ -22,6 +22,7 @@ from kvql_server.engines.hashtable.layers.stack import BEFORE_ALL, Stack
 from kvql_server.engines.hashtable.layers.writer import UNLIMITED, Writer
 
 if TYPE_CHECKING:
+    from kvql_server.engines.hashtable.layers.levels import Slice
     from kvql_server.engines.hashtable.pair_columns import PairColumns
     from kvql_server.engines.row_layouts import Scrub
 
@@ -90,15 +91,23 @@ class Output:
                 self.end_file()
         return done
 
-    def add_columns(self, section: Section, pairs: PairColumns) -> None:
-        """Do the same as :meth:`add_pairs` for a bulk commit, which has neither ``scrubs`` nor a ``limit``."""
+    def add_columns(self, section: Section, pairs: PairColumns, assigned: tuple[str, ...] = ()) -> None:
+        """Do the same as :meth:`add_pairs` for a bulk commit, which has neither ``scrubs`` nor a ``limit``. If the
+        pairs differ from the stored ones only in some members, pass their names as ``assigned``."""
         done = 0
         while done < len(pairs):
             writer, own, ends_at = self._open_for(section)
-            done = writer.add_columns(own, pairs, done, ends_at)
-            if writer.offset >= ends_at:
+            done = writer.add_columns(own, pairs, done, ends_at, assigned)
+            if writer.offset >= ends_at and not writer.replaces_part:
                 self.end_part(section)
                 self.end_file()
+
+    def replace_part(self, section: Section, old: Slice, assigned: tuple[str, ...]) -> None:
+        """Begin a part that may get the same keys as an old one, with new values for the ``assigned`` members."""
+        self.end_part(section)
+        if self._writer is not None and self._writer.offset >= self._file_bytes():
+            self.end_file()
+        self._open_for(section)[0].replace_part(old, assigned)
 
     def _open_for(self, section: Section) -> tuple[Writer, Section, int]:
         """Return the layer for the next pairs of a section, its own copy of the section, and where it should end."""

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import os
 from array import array
-from bisect import bisect_left
+from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Sequence
-from itertools import pairwise
+from itertools import chain, pairwise
 from typing import TYPE_CHECKING, Any, Final, Self
 from zlib import crc32
 
@@ -34,6 +34,7 @@ from kvql_server.engines.hashtable.layers.file import (
 from kvql_server.engines.threads import pace
 
 if TYPE_CHECKING:
+    from kvql_server.engines.hashtable.layers.levels import Slice
     from kvql_server.engines.hashtable.pair_columns import PairColumns
 
 BLOCK_BYTES = 6 << 10
@@ -148,13 +149,31 @@ class Writer:
                 self.end_part(section)
         return at
 
-    def add_columns(self, section: Section, pairs: PairColumns, start: int, ends_at: int) -> int:
+    def replace_part(self, old: Slice, assigned: tuple[str, ...]) -> None:
+        """See ``Output.replace_part``. Call :meth:`end_part` first."""
+        self._part.replaced = old
+        self._part.assigned = assigned
+
+    @property
+    def replaces_part(self) -> bool:
+        """Whether the open part should go on until it has all keys of an old one."""
+        return self._part.replaced is not None
+
+    def add_columns(
+        self, section: Section, pairs: PairColumns, start: int, ends_at: int, assigned: tuple[str, ...]
+    ) -> int:
         """Do the same as :meth:`add_pairs` for the rows from ``start`` on, but also stop at the end of a part. Return
-        the index of the first row that is left."""
+        the index of the first row that is left. ``Output.add_columns`` explains ``assigned``."""
         part = self._part
+        if assigned != part.assigned:
+            part.replaced = None
+        stop = len(pairs)
+        if part.replaced is not None:
+            stop = max(start + 1, bisect_right(pairs.keys, part.replaced.last))
+            ends_at = UNLIMITED
         at = start
         while True:
-            end = min(at + self._block_pairs, len(pairs))
+            end = min(at + self._block_pairs, stop)
             if self._measures_values:
                 end = at + _fitting(pairs.values[at:end])
             keys, gone, *_ = block = pairs.block(at, end)
@@ -163,7 +182,7 @@ class Writer:
                 continue
             part.add_block(self.add_piece(payload), keys, gone)
             at = end
-            if at == len(pairs) or self.offset >= ends_at or self._is_part_full:
+            if at == stop or self.offset >= ends_at or self._is_part_full:
                 break
         part.add_columns(pairs.part(start, at))
         if self._is_part_full:
@@ -179,7 +198,12 @@ class Writer:
 
     @property
     def _is_part_full(self) -> bool:
-        return len(self._part.slots) >= PART_PAIRS or self.offset - self._part.offsets[0] >= PART_BYTES
+        part = self._part
+        size = self.offset - part.offsets[0]
+        if part.replaced is not None:  # the rows may have grown, so allow for some more bytes
+            is_too_large = 2 * size >= 3 * PART_BYTES or len(part.slots) >= PART_PAIRS + BLOCK_PAIRS
+            return is_too_large or part.keys[-1] >= part.replaced.last
+        return len(part.slots) >= PART_PAIRS or size >= PART_BYTES
 
     def end_part(self, section: Section) -> None:
         """Append the hash table and the lists for the blocks since the last part."""
@@ -194,7 +218,7 @@ class Writer:
         lists = [part.expiring[at : at + EXPIRY_PAIRS] for at in range(0, len(part.expiring), EXPIRY_PAIRS)]
         expiry = tuple(ExpiryBlock(self.add_piece(encode(some)), some[0], some[-1]) for some in lists)
         place = part.offsets[0], buckets_at, len(buckets), len(buckets[0]) // 8
-        is_large = self.is_large or section.parts or buckets_at - part.offsets[0] >= PART_BYTES
+        is_large = self.is_large or section.parts or part.replaced or buckets_at - part.offsets[0] >= PART_BYTES
         least = COLUMN_PAIRS // (32 if is_large else 1)
         has_columns = (
             len(part.keys) >= least and INDEX not in section.namespace and section.namespace != SYSTEM_NAMESPACE
@@ -204,11 +228,18 @@ class Writer:
 
     def _add_columns(self, part: _OpenPart) -> int:
         try:
+            from kvql_server.engines.columns.packed import JsonTexts
             from kvql_server.engines.hashtable.layers import columns
         except ImportError:  # queries need numpy too
             return 0
-        values = part.values or [value for page in part.pages for value in page.typed_values()]
-        return columns.write(self.add_piece, part.keys, values, bytes(part.counts), part.gone)
+        counts = bytes(part.counts)
+        if not part.pages or not all(page.are_json for page in part.pages):
+            values = part.values or [value for page in part.pages for value in page.typed_values()]
+            return columns.write(self.add_piece, part.keys, values, counts, part.gone)
+        texts = JsonTexts(chain.from_iterable([page.values for page in part.pages]))
+        old = part.replaced
+        copied = old and columns.rewrite(self.add_piece, old, part.assigned, part.keys, texts, counts)
+        return copied or columns.write(self.add_piece, part.keys, texts, counts, ())
 
 
 def _fitting(values: Sequence[Any]) -> int:
@@ -245,6 +276,9 @@ class _OpenPart:
         self.values: list[Any] = []
         self.pages: list[PairColumns] = []
         """In a bulk commit, these have the values instead."""
+        self.replaced: Slice | None = None
+        """An old part, if the pairs so far differ from its own only in the ``assigned`` members."""
+        self.assigned: tuple[str, ...] = ()
         self.counts: list[int] = []
         self.gone: list[int] = []
         self.newest = 0

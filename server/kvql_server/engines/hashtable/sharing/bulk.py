@@ -46,9 +46,19 @@ class ProgramHost:
         self._sharing.hold()
         if self._access.has_older_programs:
             raise GivenUp
+        self._check_alone(bulk)
         if not bulk.transaction.time:
             self._expire_all(self.saver.wal.clock.now())
         yield
+
+    def is_alone(self, own_snapshots: int) -> bool:
+        if self._access.has_older_programs or len(self.saver.store.readers) > own_snapshots:
+            return False
+        return self._following.lock.is_only_writer()
+
+    def _check_alone(self, bulk: Bulk) -> None:
+        if bulk.must_be_alone and not self.is_alone(own_snapshots=1):
+            raise GivenUp
 
     def _expire_all(self, now: int) -> None:
         with self.saver.store.mutex:
@@ -80,6 +90,7 @@ class ProgramHost:
 
     def switch(self, layer: BulkLayer, late: Sequence[SortedWrites]) -> None:
         """Commit the layers, and read the store again, as all other programs will."""
+        self._check_alone(layer.bulk)  # another program may have opened the store meanwhile
         saver = self.saver
         new = layer.finish()
         found = saver.folder.manifest

@@ -30,6 +30,9 @@ class Host(Protocol):
     @property
     def saver(self) -> LayerSaver: ...
 
+    def is_alone(self, own_snapshots: int) -> bool:
+        """See ``BulkEngine.is_used_alone``. The caller itself has so many snapshots open."""
+
     def turn(self, bulk: Bulk) -> AbstractAsyncContextManager[None]:
         """Return a context in which no other bulk commit runs. Expired pairs are removed before it begins."""
 

@@ -54,6 +54,9 @@ class ServerHost:
                 await bulk.pause()
             yield
 
+    def is_alone(self, own_snapshots: int) -> bool:
+        return False
+
     def early(self, bulk: Bulk) -> list[SortedWrites]:
         return [one for one in bulk.namespaces if not one.is_small]
 
