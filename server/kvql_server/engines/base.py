@@ -489,9 +489,12 @@ class Snapshot(Protocol):
         """Return a revision after which ``commits`` finds none. This reads no file."""
         return self.revision
 
-    async def statements_until(self, namespace: str, after: int, is_sought: Callable[[str], bool]) -> int:
+    async def statements_until(
+        self, namespace: str, after: int, is_sought: Callable[[str], bool], pause: Pause | None = None
+    ) -> int:
         """Return a revision, at least ``after``, after which no commit but an expiry has sought statements. This is
-        far faster than ``commits``. Another thread may call ``is_sought``."""
+        far faster than ``commits``. Another thread may call ``is_sought``. Without ``pause``, the search gives up on
+        a large number of recent commits."""
         return self.revision
 
     def changes(self, namespace: str, after: int, until: int) -> AsyncIterator[list[Change]]:

@@ -114,12 +114,17 @@ async def commits(store: Store, namespace: str, after: int, until: int) -> Async
 
 
 async def statements_until(
-    store: Store, namespace: str, after: int, until: int, is_sought: Callable[[str], bool]
+    store: Store, namespace: str, after: int, until: int, is_sought: Callable[[str], bool], pause: base.Pause | None
 ) -> int:
     journal = store.history_of(namespace)
     await store.settled(namespace)
     known = max(after, journal.archived)
-    if max(journal.implied_until, journal.whole_after) > known or not journal.has_few(known, _SEARCHED_MAX):
+
+    def can_search() -> bool:
+        is_complete = max(journal.archived, journal.implied_until, journal.whole_after) <= known
+        return is_complete and journal.has_few(known, _SEARCHED_MAX if pause is None else REVISION_MAX)
+
+    if not can_search():
         return until
     while until > known and (records := journal.last_records(known, until, PAGE_CHANGES)):
         written = [one for one in records if not (type(one) is Step and one.expired)]
@@ -127,6 +132,10 @@ async def statements_until(
             return until
         first = records[0]
         until = (first.first if type(first) is Puts else first.revision) - 1
+        if pause is not None and until > known:
+            await pause()
+            if store.history_of(namespace) is not journal or not can_search():  # its records may have left the memory
+                return until
     if known == after:
         return after
 

@@ -284,10 +284,12 @@ class Snapshot(base.Snapshot):
         async for page in history.facts(self._store, namespace, after, min(until, self.revision), start, end):
             yield page
 
-    async def statements_until(self, namespace: str, after: int, is_sought: Callable[[str], bool]) -> int:
+    async def statements_until(
+        self, namespace: str, after: int, is_sought: Callable[[str], bool], pause: base.Pause | None = None
+    ) -> int:
         from kvql_server.engines.hashtable import history
 
-        return await history.statements_until(self._store, namespace, after, self.revision, is_sought)
+        return await history.statements_until(self._store, namespace, after, self.revision, is_sought, pause)
 
     def commits_until(self, namespace: str) -> int:
         journal, archive = self._store.history_of(namespace), self._store.archive

@@ -152,8 +152,7 @@ class Scenario:
         self._clause = self._random.choice(CLAUSES)
         if self._random.random() < 0.3:
             self._clause = f"{subject.counters} {self._clause}"
-        self._written: dict[int, set[Place]] = {}
-        """The pairs that each commit of the mistake has changed."""
+        self._mistakes: list[int] = []
         self._undone: set[int] = set()
         self._left_at_once = ""
 
@@ -165,7 +164,7 @@ class Scenario:
         self._make_mistakes()
         if (reports := self._undo_in_steps()) is None:
             return Verdict.REFUSED
-        everything = f"WHERE revision IN ({_listed(self._written)})"
+        everything = f"WHERE revision IN ({_listed(self._mistakes)})"
         self._story.append("on the copy:")
         if (at_once := self._undo(self._copy, everything)) is None:
             return Verdict.REFUSED
@@ -175,7 +174,7 @@ class Scenario:
         self._story.append("repeated:")
         if (report := self._undo(self._store, everything)) is None:
             return Verdict.REPORTED
-        reports.append((sorted(self._written.keys() - self._undone), report))
+        reports.append((sorted({*self._mistakes} - self._undone), report))
         return Verdict.REPAIRED if self._has_same_data(reports) else Verdict.REPORTED
 
     def _undo_in_steps(self) -> list[Report] | None:
@@ -215,13 +214,26 @@ class Scenario:
             return True
         undone = self._undone = {row[0] for row in self._store("SHOW HISTORY WHERE undone()")}
         self._story += [f"in steps: {pairs}, undone: {undone}", f"at once: {expected}"]
+        written = {revision: self._written_by(revision) for revision in self._mistakes}
         for place in different:
-            own = {revision for revision, places in self._written.items() if place in places}
+            own = {revision for revision, places in written.items() if place in places}
             is_named = [_names(report, place) for group, report in reports if own.intersection(group)]
             is_pending = not own <= undone and any(_names(report, place) for _, report in reports)
             is_left = _names(self._left_at_once, place) and any(_not_undone(report) for _, report in reports)
             assert any(is_named[-1:]) or is_pending or is_left, self._failure(f"{place} differs without a report")
         return False
+
+    def _written_by(self, revision: int) -> set[Place]:
+        """Return the pairs that a commit has written, even with the values that they had."""
+        return _different(self._revisions(revision - 1), self._revisions(revision))
+
+    def _revisions(self, as_of: int) -> dict[Place, int]:
+        found = {}
+        for table in self._subject.tables:
+            column, name = ("key", "key {}") if table == "main" else ("id", "(id)=({})")
+            rows = self._copy(f"SELECT {column}, key.revision FROM {table} AS OF REVISION ?", [as_of])
+            found |= {(table, name.format(key)): revision for key, revision in rows}
+        return found
 
     def _failure(self, message: str) -> str:
         return "\n".join([message, *self._story])
@@ -230,14 +242,14 @@ class Scenario:
         random = self._random
         wanted = random.randint(2, 5)
         good_share = random.choice([0, 0.3])
-        pairs = self._pairs(self._store, with_revisions=True)
-        while len(self._written) < wanted:
-            if not self._run(random.choice(self._subject.work)):
+        while len(self._mistakes) < wanted:
+            statement = random.choice(self._subject.work)
+            if not self._run(statement):
                 continue
-            earlier = pairs
-            pairs = self._pairs(self._store, with_revisions=True)
-            if (changed := _different(earlier, pairs)) and random.random() >= good_share:
-                self._written[self._store.revision] = changed
+            # emptying an empty table makes a commit that can't be undone
+            is_empty = statement.startswith("TRUNCATE") and not self._written_by(self._store.revision)
+            if not is_empty and random.random() >= good_share:
+                self._mistakes.append(self._store.revision)
                 self._story[-1] += "  -- a mistake"
 
     def _run(self, template: str) -> bool:
@@ -245,19 +257,20 @@ class Scenario:
         random = self._random
         statement = re.sub("[@#]", lambda sign: str(random.randint(*((1, 3) if sign[0] == "@" else (0, 1)))), template)
         before = self._store.revision
-        for store in (self._store, self._copy):
-            store.clock.advance(1)
-            with suppress(Error):  # the key may be in use, or have another type
-                store(statement)
+        self._store.clock.advance(1)
+        self._copy.clock.advance(1)
+        with suppress(Error):  # the key may be in use, or have another type
+            self._store(statement)
         if self._store.revision == before:
             return False
+        self._copy(statement)
         self._story.append(f"{self._store.revision}: {statement}")
         return True
 
     def _groups(self) -> list[list[int]]:
         """Split the mistakes into at least two groups, in the order in which they will be undone."""
         random = self._random
-        revisions = list(self._written)
+        revisions = list(self._mistakes)
         if random.random() < 0.5:
             random.shuffle(revisions)
         cuts = sorted(random.sample(range(1, len(revisions)), random.randint(1, len(revisions) - 1)))
@@ -286,18 +299,17 @@ class Scenario:
         self._story += [f"{store.revision}: {statement}", report]
         return report
 
-    def _pairs(self, store: Store, *, with_revisions: bool = False) -> dict[Place, Any]:
+    def _pairs(self, store: Store) -> dict[Place, Any]:
         found: dict[Place, Any] = {}
-        revision = "key.revision" if with_revisions else "0"
         for table in self._subject.tables:
             if table != "main":
-                found |= {(table, f"(id)=({row[1]})"): row for row in store(f"SELECT {revision}, * FROM {table}")}
+                found |= {(table, f"(id)=({row[0]})"): row for row in store(f"SELECT * FROM {table}")}
                 continue
-            for key, kind, value, *rest in store(f"SELECT key, key.type, value, key.expires_at, {revision} FROM main"):
+            for key, kind, value, expires_at in store("SELECT key, key.type, value, key.expires_at FROM main"):
                 content = value.load() if isinstance(value, Json) else value
                 if kind in ("LIST", "SET", "ZSET"):
                     content = store("SELECT value, score FROM MEMBERS OF main WHERE key = ?", [key])
-                found[table, f"key {key}"] = content, *rest
+                found[table, f"key {key}"] = content, expires_at
         return found
 
 

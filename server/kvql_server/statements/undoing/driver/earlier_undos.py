@@ -108,7 +108,7 @@ class EarlierUndos:
         for storage in self._changed_storages(snapshot, after):
             await self._work.turn()
             # the engine answers with a later revision if it can't show all statements quickly
-            until = await snapshot.statements_until(storage, after, collect)
+            until = await snapshot.statements_until(storage, after, collect, self._work.turn)
             if until > after:
                 async for page in snapshot.commits(storage, after, until):
                     await self._work.turn()
@@ -127,7 +127,7 @@ class EarlierUndos:
         self._add(self.uncommitted, self._own_lines)
         for storage in self._changed_storages(snapshot, self.since):
             await self._work.turn()
-            last_undo = await snapshot.statements_until(storage, self.since, _has_record)
+            last_undo = await snapshot.statements_until(storage, self.since, _has_record, self._work.turn)
             async for page in snapshot.commits(storage, self.since, max([last_undo, *self.skipped])):
                 await self._work.turn()
                 for commit in page:
@@ -142,10 +142,13 @@ class EarlierUndos:
                 for one in piece:
                     self.standing.setdefault(one, []).append(undo)
 
-    @property
-    def has_combined(self) -> bool:
-        """Whether the statement has reopened a row for a commit that no undo had selected yet."""
-        return any(self.reopened.values()) and any(revision not in self.standing for revision in self._chosen)
+    async def is_repetition(self) -> bool:
+        """Return whether undos that still count have selected all the chosen commits."""
+        if not self.oldest:
+            return False
+        await self.read_selected()
+        await self.read()
+        return all(revision in self.standing for revision in self._chosen)
 
     def _add(self, revision: int, lines: str) -> None:
         if revision in self.by_revision or (record := undo_records.of_commit(lines)) is None:

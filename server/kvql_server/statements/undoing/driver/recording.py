@@ -52,6 +52,8 @@ class Unreverted:
         self._commits: dict[str, set[int]] = {}
         self._reopened: dict[tuple[str, str], _Reopened] = {}
         self._revived: dict[tuple[str, str], Remainders] = {}
+        self.has_silent_merge = False
+        """Whether a deletion was merged with a later write without changing the row, so that no notice mentions it."""
         self.dropped: dict[str, set[int]] = {}
         """As in ``UndoRecord``."""
 
@@ -77,6 +79,7 @@ class Unreverted:
     def absorb(self, older: Unreverted) -> None:
         self._reopened |= older._reopened
         self._revived |= older._revived
+        self.has_silent_merge |= older.has_silent_merge
         for storage, rows in older._rows.items():
             for key, spans in rows.items():
                 self._rows.setdefault(storage, {}).setdefault(key, []).extend(spans)
@@ -96,7 +99,7 @@ class Unreverted:
                 await self._work.turn()
                 changes: Collection[int] = chosen
                 revisions = []
-                if len(together) > 1:
+                if len(together) > 1 or self._reopened:
                     revisions = [one.revision for one in await trails.of(key)]
                     changes = [one for one in revisions if one in chosen and trails.reverts(key, one)]
                 write = writes.write(storage, key)

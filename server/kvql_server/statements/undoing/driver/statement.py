@@ -169,12 +169,18 @@ class Undo:
             self._transaction.writes.record(undo_records.UndoRecord(set(), {}, {}).line)
             return
         record = await report.unreverted.record(self._newest.commits)
-        is_news = self.commits.earlier.has_combined or self._selection.is_worth_recording(record)
-        if is_news and not self._transaction.writes:
+        if not self._transaction.writes and await self._needs_commit(report, record):
             self._transaction.put(SYSTEM_NAMESPACE, UNDO_KEY, None, None)
         chosen = self._selection.chosen
         if self._command.whole_history:
             self._transaction.writes.record(actions.undo_line(self._command, min(chosen), max(chosen)))
+
+    async def _needs_commit(self, report: Report, record: undo_records.UndoRecord) -> bool:
+        """Return whether an undo that has written nothing must still commit its record."""
+        earlier = self.commits.earlier
+        if (report.unreverted.has_silent_merge or any(earlier.reopened.values())) and not await earlier.is_repetition():
+            return True
+        return self._selection.is_worth_recording(record)
 
     async def _run_parts(self) -> Report:
         """Undo the parts from the newest one on, each on top of the writes of those before."""

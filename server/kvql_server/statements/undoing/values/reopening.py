@@ -18,13 +18,14 @@ changed. The statement then reverts only the selected changes, and reports any c
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import AsyncIterator, Collection, Iterable, Sequence
 from itertools import groupby
 from typing import Final, NamedTuple
 
 from kvql_server.collections import layout
 from kvql_server.collections.heads import Head
 from kvql_server.engines.base import Entry, Put, WholeEntry, members_storage
+from kvql_server.model import facts
 from kvql_server.model.facts import ALL_FIELDS, Remainders
 from kvql_server.model.rules import is_head
 from kvql_server.model.sameness import is_same_value
@@ -61,7 +62,7 @@ class _Survey(NamedTuple):
     oldest: int = 0
     newest: int = 0
     has_deletion: bool = False
-    """Whether one of them has deleted a row that a chosen commit may have inserted again."""
+    """Whether a row was deleted since the oldest one, which a chosen commit may have inserted again."""
 
 
 class _Trail(NamedTuple):
@@ -75,7 +76,10 @@ async def first_revision(commits: Commits, table: Relation) -> int:
     if not commits.earlier.oldest:
         return commits.before
     starts = [commits.earlier.since, table.record.since]
-    for storage in (table.storage, members_storage(table.storage))[: 1 + table.record.has_collections]:
+    storages = [table.storage]
+    if table.record.has_collections:
+        storages.append(members_storage(table.storage))
+    for storage in storages:
         oldest, _ = await commits.call.engine.find_oldest(storage)
         starts.append(oldest)
     return min(max(starts), commits.before)
@@ -119,16 +123,50 @@ class Reopener:
         await self._earlier.read_selected()
         selected = self._earlier.selected
         after = max(self._trails.since, min(selected) - 1)
-        survey = _Survey()
+        oldest = 0
+        newest = 0
         async for page in self._commits.transaction.snapshot.commits(self._storage, after, max(after, *selected)):
             await self._work.turn()
             for commit in page:
                 if commit.revision in selected:
-                    is_deletion = bool(commit.deleted) and commit.revision < self._commits.last
-                    survey = _Survey(
-                        commit.revision, survey.newest or commit.revision, survey.has_deletion or is_deletion
-                    )
-        return survey
+                    oldest = commit.revision
+                    newest = max(newest, commit.revision)
+        return _Survey(oldest, newest, 0 < oldest < self._commits.last and await self._has_deletion(oldest - 1))
+
+    async def _has_deletion(self, after: int) -> bool:
+        async for page in self._commits.transaction.snapshot.commits(self._storage, after, self._commits.last - 1):
+            await self._work.turn()
+            if any(commit.deleted for commit in page):
+                return True
+        return False
+
+    async def transient_keys(self) -> AsyncIterator[str]:
+        """Yield the rows that the chosen commits have inserted and deleted again, if an undo may have skipped them.
+
+        The commits have made no net change to these rows, so nothing else looks at them.
+        """
+        commits = self._commits
+        if not self._earlier.oldest or commits.last == commits.before + 1:
+            return
+        await self._earlier.read_selected()
+        skipped = {revision for revision in self._earlier.skipped if not commits.is_chosen(revision)}
+        if not (skipped and await self._inserts_and_deletes()):
+            return
+        trails = Trails(commits, self._storage, self._trails.since)
+        async for key, steps in trails.of_range("", None):
+            if any(step.revision in skipped for step in steps) and trails.cancel_out(key, steps):
+                yield key
+
+    async def _inserts_and_deletes(self) -> bool:
+        commits = self._commits
+        inserts = False
+        deletes = False
+        async for page in commits.transaction.snapshot.commits(self._storage, commits.before, commits.last):
+            await self._work.turn()
+            chosen = [commit for commit in page if commits.is_chosen(commit.revision)]
+            inserts |= any(commit.inserted for commit in chosen)
+            deletes |= any(commit.deleted for commit in chosen)
+        return inserts and deletes
 
     async def plan(self, key: str) -> Reopening:
         """Reopen a row if that is needed and safe, and note the consequences for the record."""
@@ -186,18 +224,16 @@ class Reopener:
         first = min(revisions)
         found = [self._trail(self._storage, key, steps, first)]
         steps = [step for step in steps if step.revision >= first]
-        sizes = [
-            Head.of(one.value).size for step in steps for one in (step.before, step.after) if one and _is_head(one)
-        ]
+        states = [steps[0].before, *[step.after for step in steps]]
+        sizes = [Head.of(state.value).size for state in states if state and _is_head(state)]
         if not sizes:
             return found
         storage = members_storage(self._storage)
         start, end = layout.key_range(key)
         members = Trails(self._commits, storage, first - 1)
         is_large = max(sizes) > _MEMBERS_PER_COMMIT * len(steps)
-        async for member, changes in (
-            members.of_commits(steps, start, end) if is_large else members.of_range(start, end)
-        ):
+        trails = members.of_commits(steps, start, end) if is_large else members.of_range(start, end)
+        async for member, changes in trails:
             if any(step.revision in revisions for step in changes):
                 self._work.take(_ROW_BYTES + len(member) + _STEP_BYTES * len(changes))
                 found.append(self._trail(storage, member, changes, first))
@@ -229,7 +265,7 @@ class Reopener:
         for trail in trails:
             await self._work.turn()
             if self._meets_other_work(trail, own, revisions):
-                return self._resolves_alike(steps) and (len(trails) > 1 or self._shares_fields(trail, own))
+                return self._resolves_alike(steps, revisions) and (len(trails) > 1 or self._shares_fields(trail, own))
         return True
 
     async def _has_plain_history(self, steps: list[Step], own: set[int], revisions: set[int]) -> bool:
@@ -280,13 +316,16 @@ class Reopener:
                 merged |= self._changed(trail, steps[0].before, steps[-1].after)
         return False
 
-    def _resolves_alike(self, steps: list[Step]) -> bool:
-        """Return whether the statement keeps other work, and in the same way as the undos that wrote the row."""
-        undos = self._earlier.by_revision
-        writers = [undos[step.revision] for step in steps if step.revision in undos]
+    def _resolves_alike(self, steps: list[Step], revisions: set[int]) -> bool:
+        """Return whether the statement treats the row's other work as the earlier undos have treated it."""
+        undos = self._undos_of([step.revision for step in steps])
         # an undo and its redo cancel each other, whatever their clauses
-        writers = [one for one in writers if one.revision not in self._earlier.standing and one.oldest not in undos]
-        return self._report.keeps and all(undo.record.clauses == {self._commits.clauses} for undo in writers)
+        undos = [undo for undo in undos if undo.oldest not in self._earlier.by_revision]
+        if self._report.keeps:
+            undos = [undo for undo in undos if undo.revision in revisions]
+        elif any(step.revision > undo.revision for undo in undos for step in steps if step.revision not in revisions):
+            return False  # work that has followed a finished undo must not be overwritten, or cause a conflict
+        return all(undo.record.clauses == {self._commits.clauses} for undo in undos)
 
     def _shares_fields(self, trail: _Trail, own: set[int]) -> bool:
         undone = [step for step in trail.steps if step.revision in self._earlier.standing and step.revision not in own]
@@ -311,23 +350,27 @@ class Reopener:
                 self._report.unreverted.add_revived(trail.storage, trail.key, revived)
                 revisions.update(revived)
             if skipped := self._skipped_in_transaction(trail, others):
-                self._report.unreverted.add_revived(trail.storage, trail.key, dict.fromkeys(skipped, ALL_FIELDS))
+                self._report.unreverted.add_revived(trail.storage, trail.key, skipped)
         if not revisions:
             return None
         if len(trails) > 1:  # the next undo finds a member through its head
             self._report.unreverted.add_revived(head.storage, head.key, dict.fromkeys(revisions, ALL_FIELDS))
         return findings.in_effect_again(sorted(revisions))
 
-    def _skipped_in_transaction(self, trail: _Trail, others: set[int]) -> list[int]:
+    def _skipped_in_transaction(self, trail: _Trail, others: set[int]) -> Remainders:
         """Return the changes of a row that an undo in the same transaction has skipped.
 
         Both undos share a commit, so a write to the row would otherwise mark these changes as reverted.
         """
         undo = self._earlier.by_revision.get(self._earlier.uncommitted)
-        if undo is None or trail.steps[-1].revision == undo.revision:
-            return []
+        if undo is None:
+            return {}
+        if (write := self._commits.transaction.writes.write(trail.storage, trail.key)) is not None:
+            left = facts.remainders(write.facts) if isinstance(write, Put) else {}
+            return {revision: fields for revision, fields in left.items() if revision in others}
         changes = [step.revision for step in trail.steps if step.revision in others & undo.record.commits]
-        return changes if undo.record.skipped.get(trail.storage, set()).issuperset(changes) else []
+        is_skipped = undo.record.skipped.get(trail.storage, set()).issuperset(changes)
+        return dict.fromkeys(changes, ALL_FIELDS) if is_skipped else {}
 
     def _uncovered(self, trail: _Trail, own: set[int], others: set[int]) -> Remainders:
         """Return the changes that an undo has left unwritten in a field that one of the ``own`` has changed again."""

@@ -186,6 +186,8 @@ class PairUndo:
         writes = self._transaction.writes
         self._is_unwritten = not writes.of(self.id[0]) and self.id[0] not in writes.cleared
         await (self._run_mixed(epochs) if self._commits.is_mixed else self._run_whole())
+        if not self.is_held:
+            await self._reopen_transient_rows()
         if self._collections is not None:
             await self._collections.finish()
             self.removes |= self._collections.removes
@@ -261,6 +263,15 @@ class PairUndo:
             for key in self._end_page():
                 if not self.identities.knows(key):  # a reopened row has other episodes
                     self.identities.note(key, found[key])
+
+    async def _reopen_transient_rows(self) -> None:
+        commits = self._commits
+        nothing = Episode(None, None, commits.before, commits.last, commits.began_at)
+        async for key in self._reopener.transient_keys():
+            [now] = await self._present([key])
+            await self._undo(key, [(nothing, self.values)], now, may_reopen=True)
+            await self._count_jobs()
+            self._end_page()
 
     async def _count_jobs(self) -> None:
         if self._jobs.is_queue:
@@ -348,12 +359,12 @@ class PairUndo:
             return False
         reopening = await self._reopener.plan(key) if may_reopen else _NOT_REOPENED
         if reopening.episodes is not None:
-            if not reopening.episodes:
-                return False
             episodes = list(reopening.episodes)
             merges = [(episode, merges[-1][1]) for episode in episodes]
             self.identities.note(key, episodes)
             self._absent.discard(key)
+        if not any(episode.before or episode.after for episode in episodes):
+            return False
         if self._collections is not None and meets_head(episodes, now):
             if not await self._collections.undo(key, episodes, now, reopening):
                 self._note_skip(key, episodes)
@@ -396,6 +407,8 @@ class PairUndo:
             self._report_findings(key, outcome, episodes, now, later)
         if later.findings and not is_written:
             report.show("SKIP", self.name, key, current, current, remark)
+        if not is_written and now is not None and any(episode.after is None for episode in episodes):
+            report.unreverted.has_silent_merge = True
         return True
 
     def _remark(self, found: Findings) -> str | None:

@@ -194,7 +194,7 @@ class Trails:
             self._known = {key: self._steps(states)}
         return self._known[key]
 
-    async def of_range(self, start: str, end: str) -> AsyncIterator[tuple[str, list[Step]]]:
+    async def of_range(self, start: str, end: str | None) -> AsyncIterator[tuple[str, list[Step]]]:
         """Yield the keys of a range in their order, each with its trail."""
         async for groups in self._groups(start, end):
             for key, states in groups:
@@ -307,6 +307,12 @@ class Trails:
                 found.append(Episode(step.before, step.after, step.revision - 1, step.revision, step.time, fields))
                 goes_on = True
         return [one for one in found if one.before is not None or one.after is not None]
+
+    def cancel_out(self, key: str, steps: list[Step]) -> bool:
+        """Return whether the part has changed a pair, but only by inserting and then removing it."""
+        commits = self._commits
+        own = [step for step in steps if commits.before < step.revision <= commits.last]
+        return any(self.reverts(key, step.revision) for step in own) and not self._episodes(key, own, ())
 
     async def is_transient(self, key: str, episode: Episode) -> bool:
         """Return whether an episode lies between a chosen insertion and a chosen deletion, with no other change in
