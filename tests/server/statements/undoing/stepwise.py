@@ -343,7 +343,9 @@ def main(seed: int, count: int, subjects: list[str]) -> int:
         except AssertionError as e:
             failures += 1
             print(e, end="\n\n")
-    print(f"seed {seed}: {failures:,} of {count:,} scenarios failed")
+        except KeyboardInterrupt:
+            break
+    print(f"seed {seed}: {failures:,} of {failures + verdicts.total():,} scenarios failed")
     for verdict in Verdict:
         print(f"{verdicts[verdict]:>7,} {verdict.value}")
     return 1 if failures else 0

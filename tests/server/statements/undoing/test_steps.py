@@ -172,6 +172,12 @@ def test_the_last_copy_of_a_moved_row_stays(store: Store) -> None:
     assert store("SELECT id, n FROM t ORDER BY id") == [(1, 0), (2, 0), (3, 0)]
 
 
+def test_a_single_undo_also_restores_a_collection_that_the_last_commit_replaced(store: Store) -> None:
+    first, _, second = commit(store, f"{REMOVE} AND member = 'bob'", ADD.replace("ann", "eve"), "UPSERT s 7")
+    undo(store, first, second)
+    assert store("SELECT member FROM MEMBERS OF main ORDER BY member") == [("ann",), ("bob",), ("eve",)]
+
+
 def test_a_large_collection_is_reopened_without_a_scan(store: Store, monkeypatch: pytest.MonkeyPatch) -> None:
     store("INSERT INTO MEMBERS OF main (key, member) SELECT 's', 'm' || n FROM generate_series(1, 500) AS n")
     before = data(store)

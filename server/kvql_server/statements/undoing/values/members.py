@@ -103,15 +103,18 @@ class CollectionUndo:
         if kind == heads.HASH and has_ended and now is not None and _is_small_hash(now.value):
             present = await self._as_collection(key, now.value, now.expires_at)
         elif not kind or (now is not None and _kind_of(now) != kind):
-            if not self._may_replace(key, episodes, now):
+            if not self._may_replace(key, kind, episodes, now):
                 await self.leave(key, episodes)
                 return False
             self._transaction.delete(self._name, key, effect=None)
             self.removes = True
             present = None
-            if is_same(episodes[-1].after, now) and any(not step.is_expiry for step in life.changes):
+            is_intact = is_same(episodes[-1].after, now)
+            until = episodes[-1].until if is_intact else 0  # the changes after this end with the present value
+            if is_intact and any(step.revision > until and not step.is_expiry for step in life.changes):
                 found.add(findings.written_later())
-            life = life._replace(changes=(), removed_at=0)
+            changes = [step for step in life.changes if step.revision <= until]
+            life = life._replace(changes=changes, removed_at=life.removed_at if life.removed_at <= until else 0)
         is_changed = present is not now
         if kind:
             collection = CLASSES[kind](self._transaction, self._commits.call, self._name, key, self._record, present)
@@ -166,12 +169,13 @@ class CollectionUndo:
         await made.expire_at(expires_at)
         return await self._transaction.get(self._name, key)
 
-    def _may_replace(self, key: str, episodes: Sequence[Episode], now: Entry | None) -> bool:
+    def _may_replace(self, key: str, kind: str, episodes: Sequence[Episode], now: Entry | None) -> bool:
         """Decide about a key whose type changes. Nothing of its present value can stay."""
         after = episodes[-1].after
         # equal heads can have different members; the revision 0 is that of a newer part of this undo
         has_other_members = now is not None and is_head(now.value) and now.revision > episodes[-1].until
-        if len(episodes) == 1 and is_same(after, now) and not has_other_members:
+        is_last_replacement = len(episodes) == 1 or (bool(kind) and _kind_of(episodes[-1].before) == kind)
+        if is_last_replacement and is_same(after, now) and not has_other_members:
             return True
         revisions = [] if now is None else [now.revision]
         conflict = Conflict(self._name, "it was written later, and its type has changed", key, revisions=revisions)
