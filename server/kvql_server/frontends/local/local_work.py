@@ -11,6 +11,7 @@ These points are also where a long statement runs the signal handlers that were 
 
 from __future__ import annotations
 
+import threading
 import time
 from collections.abc import Callable
 from functools import partial
@@ -80,7 +81,23 @@ class LocalWork(Work):
 
     def _run_handlers(self) -> None:
         if self.is_interruptible and signals.is_overdue():
-            self._without_lock(signals.run_postponed)  # a handler may wait for a thread that uses the store
+            self._admit_handlers(signals.run_postponed)
+
+    def _admit_handlers(self, function: Callable[[], None]) -> None:
+        """Call a function that runs signal handlers, and make sure that ``nesting`` sees this statement.
+
+        A group of writes takes the lock only once, so the lock only knows the first of them.
+        """
+        thread = threading.get_ident()
+        callers = self.lock.callers.get(thread, ())
+        is_unknown = bool(callers) and self not in callers
+        try:
+            if is_unknown:
+                self.lock.callers[thread] = *callers, self
+            self._without_lock(function)  # a handler may wait for a thread that uses the store
+        finally:
+            if is_unknown:
+                self.lock.callers[thread] = callers
 
     async def pause(self) -> None:
         if self.keep_turn is not None:
@@ -112,7 +129,10 @@ class LocalWork(Work):
             return function(*arguments)
 
     def sleep(self, seconds: float) -> None:
-        self._without_lock(partial(signals.sleep if self.is_interruptible else time.sleep, seconds))
+        if self.is_interruptible:
+            self._admit_handlers(partial(signals.sleep, seconds))
+        else:
+            self._without_lock(partial(time.sleep, seconds))
 
     def _without_lock(self, function: Callable[[], T]) -> T:
         if self._is_aside or not self.may_pause:

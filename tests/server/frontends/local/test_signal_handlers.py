@@ -415,6 +415,14 @@ def test_a_handler_saves_a_checkpoint_and_ends_a_long_write(con, half_way, order
     assert (total(con), con.get("checkpoint")) == (0, 1)
 
 
+def test_a_handler_writes_during_each_write_of_a_group(on_disk, half_way, monkeypatch):
+    monkeypatch.setattr("kvql_server.frontends.local.session.GROUP_S", WAIT_S)
+    half_way(times=3)
+    with handling(lambda: checkpoint(on_disk)) as results:
+        on_disk.executemany("UPDATE t SET n = n + ?", [[1], [2], [3]])
+    assert (results, total(on_disk), on_disk.get("checkpoint")) == ([1, 2, 3], 1800, 3)
+
+
 def test_a_long_write_is_repeated_after_a_conflict_but_not_forever(con, half_way):
     half_way(times=100)
     with handling(lambda: con.execute("UPDATE t SET n = n + 1 WHERE id = 1").rowcount) as results:
