@@ -309,7 +309,8 @@ class AsyncConnection:
             with self._client.shielded():
                 if has_begun := self._client.transaction_state == "none":
                     await self._client.run(begin, None, timeout)
-                    self._is_in_block |= is_block
+                    if is_block:
+                        self._is_in_block = True
         return has_begun
 
     async def _run_after_block(

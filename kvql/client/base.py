@@ -26,6 +26,7 @@ from kvql.v1 import kvql_pb2 as pb
 if TYPE_CHECKING:
     from kvql.compiler.single_keys import SingleKeyStatement
     from kvql.hosts.signals import Shield
+    from kvql.transport.local import LocalTransport
     from kvql.transport.prepared import PreparedStatements
 
 
@@ -282,6 +283,24 @@ class BaseClient:
             if isinstance(e, Error) and text != GET_TEXT:
                 raise self.explained(e, text) from None
             raise
+
+    def _control(self, statement: ast.Statement, source: str | None) -> Result | None:
+        """Execute a plain BEGIN, COMMIT or ROLLBACK in embedded mode, or do nothing and return None."""
+        lane = self._lane
+        shield = self._shield
+        action = lane.plain_action(statement)
+        if action is None or (shield is not None and (shield.cancelled or shield.pending is not None)):
+            return None
+        if lane.transaction == "none":
+            lane.may_hold_locks = False
+        try:
+            transport: LocalTransport = self._transport  # type: ignore[assignment]  # ``cast`` would cost a call
+            result = transport.control(lane.number, action, lane.claims, shield is not None)
+        except Error as e:
+            raise self._failed(statement, e, source) from None
+        if result is not None:
+            lane.done(statement, result)
+        return result
 
     def _request(
         self,

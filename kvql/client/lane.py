@@ -118,6 +118,18 @@ class Lane:
         if timeout is not None:
             request.deadline_ms = deadline_ms(timeout)
 
+    def plain_action(self, statement: object) -> pb.TransactionCommand.Action.ValueType | None:
+        """Return the action of a BEGIN, COMMIT or ROLLBACK if its request would need nothing else but the claims."""
+        if self.lost or self.unsent or self.call_id or self.exports:
+            return None
+        if type(statement) is ast.Begin:
+            has_options = statement.read_only or statement.isolation or statement.immediate or self.reads_committed
+            return None if has_options else pb.TransactionCommand.BEGIN
+        if type(statement) is ast.Commit:
+            return pb.TransactionCommand.COMMIT
+        is_rollback = type(statement) is ast.Rollback and statement.savepoint is None
+        return pb.TransactionCommand.ROLLBACK if is_rollback else None
+
     def statement_key(self, template: Hashable) -> Hashable:
         """Identify a prepared statement by its template, and by the settings that ``prepare`` adds to its request."""
         return template, self.namespace, self.claims, self.tells_expiry, self.tells_changed, self.needs_namespace
@@ -145,9 +157,9 @@ class Lane:
         kind = type(statement)
         if kind in _PASSIVE:
             return
-        if isinstance(statement, ast.Use):
+        if type(statement) is ast.Use:
             self.namespace = result.namespace or statement.namespace.text
-        elif ends_transaction(statement):
+        elif kind is ast.Commit or (kind is ast.Rollback and ends_transaction(statement)):
             self.transaction, self.unsent = "none", False
         elif kind is ast.Begin or kind is ast.Rollback:
             self.transaction, self.unsent = "open", False

@@ -139,8 +139,11 @@ class Client(BaseClient):
         if timeout is None and key is None:
             if not self.is_local:
                 done = self._call_directly(statement, parameters, text)
-            else:
-                done = None if text is None else self.repeat(text, parameters)
+            elif (done := None if text is None else self.repeat(text, parameters)) is None and not parameters:
+                parsed: Any = self._texts.known(statement) if type(statement) is str else statement
+                if type(parsed) in CONTROL:
+                    with self.shield:
+                        done = self._control(parsed, text)
             if done is not None:
                 return done
         if self._set_busy is None or self._lane.transaction != "open":

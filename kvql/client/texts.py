@@ -98,6 +98,10 @@ class Texts:
                 template.is_lenient, self.templates[text] = statement is GET, template
         return request
 
+    def known(self, text: str) -> ast.Statement | None:
+        """Return the statement of a text that has been parsed recently."""
+        return self._known.get(text)
+
     def one(self, text: str) -> ast.Statement:
         """Parse a text that contains exactly one statement.
 

@@ -130,11 +130,6 @@ class Binder:
             raise errors.error(errors.INVALID, "the placeholders don't match the statement")
         return binder
 
-    @property
-    def has_numbers(self) -> bool:
-        """Whether a parameter is a number such as LIMIT, whose range only ``fill`` checks."""
-        return any(kind is int for _, kind in self._typed)
-
     def add(self, place: Place, values: list[Any], chosen: list[int]) -> None:
         """Add the next place of the request, with its values and the indexes of those that parameters replace."""
         for at in chosen:

@@ -121,6 +121,9 @@ class _Session:
     def repeat(self, *arguments: Any) -> Result | None:
         return self._session.repeat(*arguments) if self._is_real else None
 
+    def control(self, *arguments: Any) -> Result | None:
+        return self._session.control(*arguments) if self._is_real else None
+
     def execute_group(self, requests: Sequence[pb.Request], *, waits: bool) -> list[Result | errors.Error]:
         return self._session.execute_group(requests, waits=True) if self._is_real else []
 

@@ -9,9 +9,12 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from kvql_server.engines import opening
 from kvql_server.engines.entries import visible
 from kvql_server.engines.hashtable import snapshots, table
 from kvql_server.engines.hashtable.guards import Guards
+from kvql_server.executor.prepared.in_transaction import InTransaction
+from kvql_server.system.clock import SystemClock
 
 import kvql
 from tests.isolation.append_clients import History, IndexedClient, Lane, in_turns, over_killed_server, over_network
@@ -20,6 +23,7 @@ from tests.isolation.stores import ENGINES, killed_often, open_store
 from tests.repetitions import enough
 from tests.server.engines import oracle_states
 from tests.server.engines.oracle import Oracle
+from tests.server.here import serving
 from tests.servers import ADMIN, PASSWORD, Server
 
 SEED = 20_000
@@ -85,6 +89,26 @@ def test_concurrent_clients_over_tls(engine: str, server_of: Callable[[str], Ser
     anomalies = check(history.transactions)
     assert not anomalies, shown(anomalies)
     assert sum(t.outcome == "committed" for t in history.transactions) > 80 * scale
+
+
+@pytest.mark.long
+async def test_transactions_through_the_gate(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The server runs in this process, which shows that these clients take the fast path inside their transactions."""
+    kept = []
+    keep_and_lock = InTransaction._keep_and_lock
+    monkeypatch.setattr(InTransaction, "_keep_and_lock", lambda *given: kept.append(keep_and_lock(*given)) or kept[-1])
+    history = History()
+    async with serving(ADMIN, engine=opening.in_memory(SystemClock())) as here:
+        url = f"kvql://{ADMIN}@127.0.0.1:{here.port}/t"
+        async with await kvql.aio.connect(url, password="word", insecure=True) as connection:
+
+            async def lane() -> Lane:
+                return Lane(connection)
+
+            await over_network(lane, history, 400, SEED, tasks=4)
+    anomalies = check(history.transactions)
+    assert not anomalies, shown(anomalies)
+    assert kept.count(True) > 50 and False in kept
 
 
 @pytest.mark.long

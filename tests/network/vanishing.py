@@ -78,11 +78,14 @@ def redis_whose_requests_are_not_read(site, place, user):
 def grpc_with_lock(site, place, user):
     site.ask(f"PUT {user}_lock 0")
     connection = connect(place, user)
+    for _ in range(5):  # so that the last write takes the fast path
+        connection.execute("UPDATE ? ?", [f"{user}_lock", 0])
     connection.execute("BEGIN")
     connection.execute(f"SELECT value WHERE key = '{user}_lock' FOR UPDATE").fetchall()
     yield
     yield
-    connection.execute(f"UPDATE {user}_lock 1")
+    connection.execute("SELECT 1")  # after an explicit lock, the next statement takes the general path
+    connection.execute("UPDATE ? ?", [f"{user}_lock", 1])
     connection.commit()
 
 

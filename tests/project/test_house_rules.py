@@ -189,6 +189,22 @@ def test_the_commits_of_the_executor_are_found(module: str) -> None:
     assert _COMMIT.search((_SERVER / "executor" / f"{module}.py").read_text("utf-8"))
 
 
+_RUNS_A_FUNCTION = re.compile(r"\b(?:statement|inside)\.run\((?!\))|\bprepared\.function\(|\bInTransaction(?:\.of)?\(")
+_MAY_RUN_FUNCTIONS = {
+    "statements/prepared/plan_cache.py": 1,
+    "executor/prepared/fast_path.py": 4,  # the gate
+    "executor/prepared/in_transaction.py": 2,  # its part for transactions
+    "executor/prepared/cache_lookup.py": 2,  # the general path, where the executor makes the checks
+    "frontends/local/session.py": 1,  # the dict's direct read, which is twice as fast as the gate
+}
+
+
+def test_prepared_functions_run_only_behind_the_gate() -> None:
+    """A new entrance must call ``FastPath.attempt``. It may bypass that only if it saves at least 15 %."""
+    counts = {path: len(_RUNS_A_FUNCTION.findall(path.read_text("utf-8"))) for path in _SERVER.rglob("*.py")}
+    assert {path.relative_to(_SERVER).as_posix(): n for path, n in counts.items() if n} == _MAY_RUN_FUNCTIONS
+
+
 def _imports(node: ast.AST) -> Iterator[ast.Import | ast.ImportFrom]:
     """Yield the imports that can run, also those inside functions."""
     for child in ast.iter_child_nodes(node):

@@ -37,20 +37,22 @@ BUDGET = {
     "Redis ZADD": (207, 1),
     "Redis push and pop": (364, 2),
     "gRPC UPSERT": (181, 1),
-    "gRPC GET": (61, 0),
-    "gRPC SELECT": (85, 0),
+    "gRPC GET": (68, 0),
+    "gRPC SELECT": (78, 0),
     "gRPC UPDATE": (235, 1),
     "gRPC INSERT": (232, 1),
     "gRPC PUSH and POP": (496, 2),
-    "folder UPSERT": (124, 1),
+    "folder UPSERT": (135, 1),
     "folder GET": (20, 0),
     "folder SELECT": (31, 0),
-    "folder UPDATE": (162, 1),
-    "folder INSERT": (171, 1),
-    "folder PUSH and POP": (380, 2),
-    "numeric plus a parameter": (190, 1),
-    "numeric plus a column": (200, 1),
-    "dict assignment": (129, 1),
+    "folder UPDATE": (172, 1),
+    "folder INSERT": (182, 1),
+    "folder PUSH and POP": (403, 2),
+    "numeric plus a parameter": (197, 1),
+    "numeric plus a column": (207, 1),
+    "transaction SELECT": (158, 0),
+    "transaction UPDATE": (452, 1),
+    "dict assignment": (140, 1),
     "dict read": (17, 0),
 }
 DOCUMENT = {f"field{n}": "x" * 100 for n in range(10)}
@@ -192,6 +194,15 @@ def test_a_folder(tmp_path):
         operations = statements(con)
         with in_this_thread() as calls:
             check("folder", operations, calls)
+
+
+def test_a_short_transaction(tmp_path):
+    with kvql.connect(tmp_path / "data") as con:
+        single = statements(con)
+        con.commit()
+        operations = {name: lambda n, name=name: (single[name](n), con.commit()) for name in ("SELECT", "UPDATE")}
+        with in_this_thread() as calls:
+            check("transaction", operations, calls)
 
 
 def test_adding_to_a_numeric_column(tmp_path):

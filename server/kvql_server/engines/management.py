@@ -6,7 +6,7 @@ from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Sequenc
 from contextlib import AbstractContextManager
 from typing import TYPE_CHECKING, Any, Protocol, cast
 
-from kvql_server.engines.base import Commit, CommitOutcome, Engine, Page, Pause, Snapshot, Transaction, Write
+from kvql_server.engines.base import Commit, Engine, Page, Pause, Snapshot, Write
 from kvql_server.engines.interests import Interest
 from kvql_server.engines.row_layouts import Scrub
 
@@ -220,10 +220,6 @@ class Renewing(Protocol):
     def renew(self, direct: Direct, now_s: float) -> bool:
         """Move ``direct`` to the newest revision, at the monotonic time ``now_s``. Return False if a snapshot must be
         taken instead."""
-
-    def commit_one(self, transaction: Transaction) -> CommitOutcome:
-        """Commit a transaction that has no guards, and sync it in the caller's thread. In a shared folder, the caller
-        must hold the write lock."""
 
 
 def renewing(engine: Engine) -> Renewing | None:

@@ -165,6 +165,7 @@ class Executor:
         lane.origin.follow(call.request)
         if transaction is not None:
             transaction.last_used_s = time.monotonic()
+            lane.open_block.forget_reader()
         if command == "transaction":
             return await on_demand.control.carry_out(call, self.hold)
         if command is not None and COMMANDS[command].as_of and on_demand.as_of.is_asked(call.request, command):

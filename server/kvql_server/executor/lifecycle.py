@@ -91,12 +91,12 @@ async def finish_write(transaction: Transaction, call: Call, result: Result, *, 
     effect outside the transaction. It may find no writes, because reads inside BEGIN also get here. Statements that
     share a request and a transaction, as in MULTI, get here once.
 
-    The fast paths do not get here. Each must decline a namespace that needs a new step, in the place where it looks at
-    constraints today:
+    The gate calls this for every write in a server's transaction. The other fast paths do not get here, so each must
+    decline a namespace that needs a new step, in the place where it looks at constraints today:
 
     - Runs decline it in ``statements.write.own_commits``, by raising ``Constrained``.
-    - The fast path declines it in ``FastPath.finish``, and for Redis commands in ``ShortCommands._open``.
-    - In a program's transaction, ``InTransaction.keep`` calls this only for writes that may break a constraint.
+    - The fast path declines it in ``Statement.needs_transaction``, and for Redis in ``ShortCommands._open``.
+    - In an embedded transaction, ``InTransaction.write_alone`` calls this only for writes that may break a constraint.
 
     For collections, they decline only a write that meets a head: see ``collections.agreement``.
     """

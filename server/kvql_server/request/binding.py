@@ -19,8 +19,6 @@ class StatementMemo:
     """The estimated bytes that the definition adds to each call. Parameters are counted with their message."""
     fingerprints: dict[bytes, tuple[bytes, bool]] = field(default_factory=dict)
     """For the types of the parameters: the fingerprint in the plan cache, and whether the command is on one pair."""
-    was_short_read: bool = False
-    """Whether the last execution was a read of at most one row on the fast path."""
     header: pb.RowsHeader | None = None
     """The header that ``Response.same_header`` refers to."""
     columns: tuple[ResultColumn, ...] | None = None

@@ -130,6 +130,10 @@ class Transaction:
         return self._indexes
 
     @property
+    def has_built_indexes(self) -> bool:
+        return self._indexes is not None and bool(self._indexes.built)
+
+    @property
     def store_time(self) -> int:
         """Use this instead of ``time`` to decide about erasure (see ``system.clock``)."""
         return self.snapshots.store_time

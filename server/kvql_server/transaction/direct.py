@@ -47,6 +47,11 @@ def state_of(entry: Entry | None) -> tuple[int, Any] | None:
     return None if entry is None else (entry.revision, entry.value)
 
 
+def _length(value: Any) -> int:
+    kind = type(value)
+    return len(value.text) if kind is Json else len(value) if kind is str or kind is bytes else 0
+
+
 def _converting(
     get: Callable[[str, str], Entry | None], conversions: Mapping[str, Conversion | None], storage: str, key: str
 ) -> Entry | None:
@@ -92,8 +97,15 @@ class Reader:
         return True
 
     def sees(self, relied: Relied, get: Callable[[str, str], Entry | None]) -> bool:
-        left, self.left = self.left, 1 << 60  # the catalog does not count as pairs
-        is_same, self.left = all(state_of(get(SYSTEM_NAMESPACE, key)) == state for key, state in relied.items()), left
+        left = self.left
+        self.left = 1 << 60  # the catalog does not count as pairs
+        is_same = True
+        for key, state in relied.items():  # every transaction gets here, so this avoids a generator and ``state_of``
+            entry = get(SYSTEM_NAMESPACE, key)
+            if (None if entry is None else (entry.revision, entry.value)) != state:
+                is_same = False
+                break
+        self.left = left
         return is_same
 
     def start(self) -> int:
@@ -215,7 +227,8 @@ class TransactionReader(Reader):
         super().__init__(direct, transaction.user, clock)
         self._transaction, self._weighs, self.is_block = transaction, weighs, transaction.is_block
         self.digest = transaction.digest
-        self.get, self.look_up = [partial(transaction.reading.get_directly, direct, guards) for guards in (True, False)]
+        self.get = partial(transaction.reading.get_directly, direct, True)
+        self.look_up = partial(transaction.reading.get_directly, direct, False)
         if weighs:
             weighed = partial(TransactionReader._weighed, proxy(self))  # no cycle may keep the transaction
             self.get, self.look_up = partial(weighed, self.get), partial(weighed, self.look_up)
@@ -228,14 +241,14 @@ class TransactionReader(Reader):
 
     def _weighed(self, get: Callable[[str, str], Entry | None], storage: str, key: str) -> Entry | None:
         if (entry := get(storage, key)) is not None:
-            self._charge((entry,))
+            self.left -= 1 + _length(entry.value) // CHARACTERS
+            if self.left < 0:
+                raise TooMany
         return entry
 
     def _charge(self, entries: Sequence[Entry]) -> None:
         if self._weighs:
-            values: list[Any] = [entry.value for entry in entries]
-            sized = [one.text if type(one) is Json else one for one in values if type(one) in (Json, str, bytes)]
-            self.left -= sum(map(len, sized)) // CHARACTERS
+            self.left -= sum([_length(entry.value) for entry in entries]) // CHARACTERS
         super()._charge(entries)
 
     def range(self, storage: str, start: str, end: str | None, order: Order, first: int = _FIRST_PAIRS) -> Pairs:

@@ -154,6 +154,8 @@ class _Session:
     def repeat(self, *arguments: Any) -> Result | None:
         """Decline, because each request must pass ``execute``."""
 
+    control = repeat
+
     def execute_group(self, requests: Sequence[pb.Request], *, waits: bool) -> list[Result | Error]:
         has_queries = any(request.WhichOneof("command") in _WITH_QUERIES for request in requests)
         is_plain = self._store.rows is None and not has_queries

@@ -9,6 +9,7 @@ from contextlib import AsyncExitStack
 import pytest
 from kvql_server.engines import opening
 from kvql_server.executor.prepared import fast_requests
+from kvql_server.executor.prepared.fast_path import FastPath
 from kvql_server.frontends.grpc.session import Session
 from kvql_server.system.clock import SystemClock
 
@@ -269,7 +270,7 @@ def test_a_call_follows_the_namespace_in_use(con):
 
 
 @pytest.mark.parametrize("read", ["GET ?", "SELECT key, value FROM main WHERE key = ?"])
-def test_a_read_without_a_request_obeys_privileges(con, connect, monkeypatch, read):
+def test_a_repeated_read_obeys_privileges(con, connect, monkeypatch, read):
     con.execute("PUT b 'secret'")
     con.execute("GRANT READ ON NAMESPACE main TO bob")
 
@@ -280,7 +281,7 @@ def test_a_read_without_a_request_obeys_privileges(con, connect, monkeypatch, re
             return e.sqlstate
 
     with connect("bob") as bob:
-        results = count(monkeypatch, fast_requests, "repeat_read")
+        results = count(monkeypatch, FastPath, "attempt")
         for _ in range(2 * WARM):
             assert outcome(bob, read, "b") == [("b", "secret")]
         assert results[-1] is not None
@@ -291,7 +292,7 @@ def test_a_read_without_a_request_obeys_privileges(con, connect, monkeypatch, re
             assert outcome(bob, read, "a") == [("a", "first")]
 
 
-def test_reads_without_a_request_are_counted(con):
+def test_repeated_reads_are_counted(con):
     def calls():
         return con.execute("SELECT sum(calls) FROM pg_stat_statements WHERE query LIKE 'GET%'").fetchone()[0]
 

@@ -44,8 +44,6 @@ def restless(engine: Any) -> Any:
     async def commit_and_save(commit: Any, *arguments: Any) -> Any:
         return save_after(await commit(*arguments))
 
-    commit_one = engine.commit_one
-    engine.commit_one = lambda transaction: save_after(commit_one(transaction))
     engine.commit_many = partial(commit_and_save, engine.commit_many)
     engine.commit_puts = partial(commit_and_save, engine.commit_puts)
     return engine
@@ -97,9 +95,3 @@ class Busy(Interleaved):
         if self._log._group is None:
             self.advance(30)
         return outcomes
-
-    def commit_one(self, transaction: Any) -> Any:
-        outcome = super().commit_one(transaction)
-        if self._log._group is None:
-            self.advance(30)
-        return outcome

@@ -75,10 +75,6 @@ class Mutant(NamedTuple):
 MUTANTS: Final = (
     # ── the log ───────────────────────────────────────────────────────────────────────────────────────────────────
     Mutant("the log is not synced", "disk.log", "Log._sync", "segment.file.sync()", "pass"),
-    Mutant("a single commit is not synced", "disk.log", "Log.write_through", "segment.file.sync()", "pass"),
-    Mutant("a single commit overtakes the queue", "disk.log", "Log.write_through", " or self._queue", ""),
-    Mutant("a single commit breaks the chain of checksums", "hashtable.wal", "WriteAheadLog.commit_one",
-           "log.crc = crc", "pass"),
     Mutant(
         "the old segment is not synced before the new one is written", "disk.log", "Log._write",
         "                self._sync()", "                pass",

@@ -23,7 +23,7 @@ from kvql_server.engines.disk.log import SyncMode
 from kvql_server.engines.hashtable import HashTableEngine
 
 from kvql.values import Json
-from tests.folders import Opener, add_layer, as_program, with_checkpoints
+from tests.folders import Opener, add_layer, with_checkpoints
 from tests.hash_tables import abandon, step
 from tests.machine import DAY_S, SECOND, YEAR_S, Machine
 from tests.server.engines.fake_disk import MUTATING, Disk
@@ -281,7 +281,7 @@ class Workload:
                 self._transactions()
                 self._run_of_puts()
         else:
-            self._transactions(may_sync=self.open_folder is as_program)
+            self._transactions()
         if self.mode != "always":
             self.given_out = self.revision
         assert self.engine.status()["revision"] == self.revision
@@ -331,7 +331,7 @@ class Workload:
             patch.setattr(log, "WRITE_BYTES", 40)
             self.engine._log.flush(sync=self.mode != "checkpoint")
 
-    def _transactions(self, *, may_sync: bool = False) -> None:
+    def _transactions(self) -> None:
         transactions = [self._transaction() for _ in range(self.rng.choice((1, 1, 1, 4)))]
         expected: list[bool] = []
         for t in transactions:
@@ -340,10 +340,7 @@ class Workload:
             expected.append(holds)
             if holds:
                 self._became(applied(state, list(t.writes), self.revision + 1, self.now, t.user, t.comment))
-        if may_sync and len(transactions) == 1 and not transactions[0].guards:
-            outcomes = [self.engine.commit_one(transactions[0])]
-        else:
-            outcomes = step(self.engine.commit_many(transactions))
+        outcomes = step(self.engine.commit_many(transactions))
         assert [not isinstance(outcome, Conflict) for outcome in outcomes] == expected
 
     @staticmethod

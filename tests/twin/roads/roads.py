@@ -8,15 +8,7 @@ from typing import Any
 
 from kvql_server.engines.hashtable.frame_cache import Frames
 from kvql_server.engines.hashtable.layers import bulk_indexes, outlines
-from kvql_server.engines.hashtable.wal import WriteAheadLog
-from kvql_server.executor.prepared import (
-    bound_statements,
-    cache_lookup,
-    embedded,
-    fast_path,
-    fast_requests,
-    in_transaction,
-)
+from kvql_server.executor.prepared import bound_statements, cache_lookup, fast_path, fast_requests, in_transaction
 from kvql_server.executor.transactions import groups
 from kvql_server.frontends.grpc.prepared import SessionStatements
 from kvql_server.frontends.local.session import LocalSession
@@ -88,7 +80,9 @@ _SPILLED_ROWS: Changes = {
 
 _OVER_GRPC = (SessionStatements, "bind"), (direct_calls.DirectCalls, "_result")
 _SHORT_COMMIT = (fast_path.FastPath, "commit")
-_SINGLE_COMMIT = (WriteAheadLog, "commit_one")
+_EMBEDDED = (LocalSession, "_run_as_request")
+_QUICK = (LocalSession, "_write_at_once"), (LocalSession, "_control_at_once")
+_ON_SERVER = (in_transaction.InTransaction, "run_on_server"), (in_transaction.InTransaction, "_keep_and_lock")
 _RUN = (run_parts, "write_run")
 _IN_TRANSACTION = (cache_lookup, "_call")
 _KEPT_WRITES = (in_transaction.InTransaction, "keep")
@@ -136,20 +130,10 @@ class Road:
 
 
 SENDING = (
-    Road(
-        "prepared",
-        (
-            (embedded.InProcess, "run"),
-            (embedded.InProcess, "run_at_once"),
-            _SINGLE_COMMIT,
-            _IN_TRANSACTION,
-            _KEPT_WRITES,
-        ),
-        changes=_PREPARED,
-    ),
+    Road("prepared", (_EMBEDDED, *_QUICK, _SHORT_COMMIT, _IN_TRANSACTION, _KEPT_WRITES), changes=_PREPARED),
     Road(
         "prepared, server",
-        ((templates.Template, "bind"), *_OVER_GRPC, _IN_TRANSACTION, _KEPT_WRITES, _SHORT_COMMIT),
+        ((templates.Template, "bind"), *_OVER_GRPC, _IN_TRANSACTION, *_ON_SERVER, _SHORT_COMMIT),
         doors.Remote,
         changes=_PREPARED,
     ),
@@ -167,13 +151,11 @@ SENDING = (
     Road("script, asyncio", (_IN_TRANSACTION,), doors.RemoteAsyncio, sending.as_script, _PREPARED),
     Road("pipeline", (_RUN,), send=sending.in_pipeline, changes=_PREPARED),
     Road("pipeline, MongoDB", (_RUN, (groups._Group, "outcomes")), doors.OnMongo, sending.in_pipeline, _PREPARED),
-    Road(
-        "asyncio", ((embedded.InProcess, "run"), _SINGLE_COMMIT), doors.LocalAsyncio, changes=_PREPARED, in_folder=True
-    ),
+    Road("asyncio", (_EMBEDDED, _SHORT_COMMIT), doors.LocalAsyncio, changes=_PREPARED, in_folder=True),
     Road("tasks, server", (_RUN, (single_keys, "_request")), doors.RemoteAsyncio, sending.in_tasks, _PREPARED),
     Road(
         "prepared, port",
-        (_IN_TRANSACTION, (cache_lookup, "repeat"), (bound_statements.Repeated, "run"), _SHORT_COMMIT),
+        (_IN_TRANSACTION, (cache_lookup, "repeat"), (bound_statements.Repeated, "run"), *_ON_SERVER, _SHORT_COMMIT),
         doors.Port,
         changes=_PREPARED,
     ),
@@ -207,7 +189,7 @@ _FIRST_AND_HOT = (
     ),
     Road(
         "prepared, specialised",
-        ((plan_cache.Statement, "adopt"), (codegen, "with_defaults"), (embedded.InProcess, "run_at_once")),
+        ((plan_cache.Statement, "adopt"), (codegen, "with_defaults"), (fast_path.FastPath, "attempt")),
         changes=_PREPARED | {policy: _PREPARED[policy] | {"CREDIT_MAX": 1}},
         adds_indexes=True,
         reads_others=True,
@@ -297,12 +279,6 @@ ROADS = (
     *_WITH_INDEXES,
     *_STOPPING_EARLY,
     *[replace(road, name=f"{road.name}, port", door=doors.Port) for road in _STORING],
-    Road("single commits, restarted", (_SINGLE_COMMIT,), changes=_PREPARED, in_folder=True, restarts=True),
-    Road(
-        "repeated reads, server",
-        ((fast_requests, "repeat_read"),),
-        doors.Remote,
-        sending.with_repeated_reads,
-        _PREPARED,
-    ),
+    Road("single commits, restarted", (_SHORT_COMMIT,), changes=_PREPARED, in_folder=True, restarts=True),
+    Road("repeated reads, server", ((fast_requests, "run"),), doors.Remote, sending.with_repeated_reads, _PREPARED),
 )

@@ -244,9 +244,10 @@ class Log:
 
     def sync(self, revision: int) -> None:
         """Make all commits up to ``revision`` durable: write and sync the queue in the caller's thread."""
-        self.check()
         if self.mode == "always" and revision > self.synced_revision:
             self.flush()
+        else:
+            self.check()
 
     def poke(self) -> None:
         """Wake the log's thread, so that it writes the queue to the disk."""
@@ -263,30 +264,6 @@ class Log:
             raise base.OutcomeUnknown(self.failed)
 
     # ── the writing side ──────────────────────────────────────────────────────────────────────────────────────
-
-    def write_through(self, data: bytes, revision: int) -> None:
-        """Do the same as :meth:`append` and :meth:`sync`, but bypass the queue if no other record is waiting."""
-        if self.mode != "always" or self._queue or self._unsynced or self._group is not None:
-            self.append(data, revision)
-            self.sync(revision)
-            return
-        segment = self.segment
-        lock = self._lock
-        with self._io_lock:
-            self.check()  # the log's thread may have emptied the queue, and then failed to write it
-            try:
-                lock.check()
-                if lock.is_advisory:
-                    _check_end(segment, segment.end, data)
-                if (written := segment.file.write_at(data, segment.end)) != len(data):
-                    raise _short_write(written, data)
-                segment.file.sync()
-                lock.check()  # a process that has opened the store meanwhile may have missed this record
-            except BaseException as e:  # noqa: BLE001 - it is raised again
-                self._abort(e)
-            segment.end += written
-            self.synced_revision = self._written_revision = revision
-        self._on_synced(revision)
 
     def flush(self, *, sync: bool = True) -> None:
         """Write the queue to the disk, and sync it unless ``sync`` is false.

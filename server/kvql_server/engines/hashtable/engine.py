@@ -239,13 +239,6 @@ class HashTableEngine:
         transactions = self.runner.before_commit(transactions)
         return self._wal.commit_many(transactions, relied)
 
-    def commit_one(self, transaction: base.Transaction) -> CommitOutcome:
-        """See ``management.Renewing``."""
-        if self.sharing is not None and self._folder.manifest.format < manifest.READS:
-            transaction = self._in_folder_format(transaction)
-        (transaction,) = self.runner.before_commit((transaction,))
-        return self._wal.commit_one(transaction)
-
     def _in_folder_format(self, transaction: base.Transaction) -> base.Transaction:
         """Adapt a commit and its writes to a folder that older releases may be using."""
         if self._folder.manifest.format < manifest.FACTS:

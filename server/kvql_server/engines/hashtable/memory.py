@@ -33,8 +33,6 @@ class _NoLog(Log):
         self.synced_revision = revision
         self._on_synced(revision)
 
-    write_through = append
-
     def reserve(self, size: int, limit: Callable[[], int] | None = None) -> None: ...
 
     def flush(self, *, sync: bool = True) -> None: ...

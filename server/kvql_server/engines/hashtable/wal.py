@@ -11,9 +11,6 @@ Suppose that the store is at revision 7, and a commit puts ``a``:
    ``Log.flush`` then writes the queue and calls ``fdatasync``, once for all commits that wait. **When that call
    returns, the commit is durable.**
 
-In embedded mode, a single write has no other commits to share a sync with. :meth:`WriteAheadLog.commit_one` takes all
-four steps at once, without the queue.
-
 After a crash, ``recovery`` applies the records again. ``saving`` keeps the log short. Only a bulk commit has no record:
 see ``upkeep.bulk``.
 """
@@ -117,31 +114,6 @@ class WriteAheadLog:
 
     # ── committing ────────────────────────────────────────────────────────────────────────────────────────────
 
-    def commit_one(self, commit: base.Transaction) -> CommitOutcome:
-        """Commit a transaction that has no guards, and make it as durable as the sync mode requires."""
-        self.check()
-        store = self.store
-        log = self.log
-        with store.mutex:
-            now = self.clock.now()
-            (commit,), (payload,), time = self._prepare((commit,), now)
-            if store.indexes.enforced and (duplicate := store.indexes.duplicate(commit.writes, now)) is not None:
-                return duplicate
-            revision = store.revision + 1
-            meta = Meta(time, commit.user, commit.comment, commit.statements, commit.origin)
-            data, crc = record.frame(record.COMMIT, log.epoch, log.crc, revision, log.synced_revision, time, payload)
-            try:
-                # The tables come first: if a record that can't be applied were in the log, recovery would fail too.
-                store.apply(commit.writes, meta, revision)
-                log.crc = crc
-                log.write_through(data, revision)
-            except BaseException as e:
-                self.stop(type(e))
-                raise
-            self._after_append()
-            store.readers.trim(TRIM_STEP)
-        return revision
-
     def commit_many(
         self, transactions: Sequence[base.Transaction], relied: Sequence[base.Guard]
     ) -> list[CommitOutcome]:
@@ -153,8 +125,10 @@ class WriteAheadLog:
             now = self.clock.now()
             transactions, payloads, time = self._prepare(transactions, now)
             try:
-                with self.fail_stop:
-                    return self._commit(transactions, payloads, now, time)
+                return self._commit(transactions, payloads, now, time)
+            except BaseException as e:  # as ``fail_stop`` does, which would cost two calls
+                self.stop(type(e))
+                raise
             finally:
                 store.readers.trim(TRIM_STEP)
 
@@ -208,7 +182,7 @@ class WriteAheadLog:
         indexes = store.indexes
         parts: list[bytes] = []
         outcomes: list[CommitOutcome] = []
-        meta = Meta(time, "", "")
+        meta: Meta | None = None
         for transaction, payload in zip(transactions, payloads, strict=True):
             guards = transaction.guards
             if guards:
@@ -220,7 +194,8 @@ class WriteAheadLog:
                 outcomes.append(duplicate)
                 continue
             if (
-                transaction.user != meta.user
+                meta is None
+                or transaction.user != meta.user
                 or transaction.comment != meta.comment
                 or transaction.statements != meta.statements
                 or transaction.origin != meta.origin
@@ -386,7 +361,7 @@ class WriteAheadLog:
     def has_unrecorded_period(self) -> bool:
         """Whether a jump of the clock has turned out to be wrong since the last commit."""
         lead = self.store.lead
-        return lead.checked(self.store.commit_time, self.clock) is not lead
+        return bool(lead.jumped_at) and lead.checked(self.store.commit_time, self.clock) is not lead
 
     # ── disk space and revisions ──────────────────────────────────────────────────────────────────────────────
 

@@ -17,7 +17,7 @@ run again. The fast paths never wait for these. They get ``NotAdmitted``, and fa
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Iterator, Sequence
-from contextlib import asynccontextmanager
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, nullcontext
 from typing import Any
 
 from kvql.errors import Error
@@ -58,15 +58,22 @@ class Admission:
             return False
         return not self._space.is_limited or self._space.fits(writes)
 
-    @asynccontextmanager
-    async def admitted(
+    def admitted(
         self, call: Call, writes: Sequence[Write] | PutRun | WriteSet, *, has_locks: bool = True
-    ) -> AsyncIterator[Permit]:
+    ) -> AbstractAsyncContextManager[Permit]:
         """Check some writes. Commit them inside the ``with`` block, and let no other request run before that.
 
         Pass a large transaction as its ``WriteSet``. With ``has_locks``, raise 53400 if there is no space. A fast path
         has no locks, and gets ``NotAdmitted`` instead of any wait or refusal.
         """
+        if has_locks and type(writes) is list and not self._space.is_limited and self.is_clear(call.lane, writes):
+            return nullcontext(self._permit)
+        return self._checked(call, writes, has_locks)
+
+    @asynccontextmanager
+    async def _checked(
+        self, call: Call, writes: Sequence[Write] | PutRun | WriteSet, has_locks: bool
+    ) -> AsyncIterator[Permit]:
         account = call.lane.account
         permit = self._permit
         place = None

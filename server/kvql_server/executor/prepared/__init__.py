@@ -7,6 +7,6 @@
 - ``bound_statements``, for a statement that a PostgreSQL client binds again;
 - ``embedded``, for a text that a program repeats on its own store.
 
-The function then runs on the ``fast_path``, which needs no transaction, or through ``in_transaction``.
+The last three give it to the gate in ``fast_path``. Inside a transaction, it runs through ``in_transaction``.
 ``autocommit_writes`` chooses how PUT, UPDATE and UPSERT commit, and ``deferred_counters`` saves syncs for new ids.
 """

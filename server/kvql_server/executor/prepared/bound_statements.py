@@ -6,7 +6,6 @@ execution passes its values straight to the function in the plan cache (ADR 31).
 
 from __future__ import annotations
 
-import math
 from time import monotonic
 from typing import Any
 
@@ -23,7 +22,6 @@ from kvql_server.request.work import Work
 from kvql_server.sql import resolving
 from kvql_server.statements.prepared.plan_cache import fingerprint_of
 from kvql_server.transaction import Transaction
-from kvql_server.transaction.direct import Reader
 
 
 class Repeated:
@@ -36,17 +34,15 @@ class Repeated:
         self._fingerprint, self._holes = fingerprint_of(request, lane.namespace)
         self._is_handled = fast_requests.HANDLED.covers(request)
 
-    async def run(self, lane: Lane, principal: Principal, values: list[Any]) -> Result | None:
-        """Carry the statement out on the fast path. If this returns None, give ``steps`` to the executor."""
-        executor = self._executor
-        io = executor.fast_path.enter(lane, principal.name, monotonic()) if self._is_handled else None
-        if io is None or not self._is_resolved(io):
+    async def run(self, lane: Lane, principal: Principal, values: list[Any], limit_s: float) -> Result | None:
+        """Run the statement on the fast path, within a time limit. After None, give ``steps`` to the executor."""
+        if not (self._is_handled and self._is_resolved()):
             return None
-        call = executor.call(self._request, lane, principal, Work(math.inf))
-        command = self._template.command
-        return await fast_requests.run(executor, call, io, command, self._fingerprint, self._filled(values))
+        executor = self._executor
+        call = executor.call(self._request, lane, principal, Work(limit_s))
+        return await fast_requests.run(executor, call, self._template.command, self._fingerprint, self._filled(values))
 
-    def _is_resolved(self, io: Reader) -> bool:
+    def _is_resolved(self) -> bool:
         return True
 
     def steps(self, values: list[Any]) -> Steps:
@@ -91,8 +87,7 @@ class OnPath(Repeated):
 
     def steps(self, values: list[Any]) -> Steps:
         usual = super().steps(values)
-        io = self._executor.fast_path.reader(monotonic()) if self._lane.transaction is None else None
-        state = None if io is None else self._state(io)
+        state = self._state()
 
         async def statement(transaction: Transaction, call: Call) -> Result:
             self._fingerprint, _ = fingerprint_of(call.request, call.lane.namespace)
@@ -106,8 +101,10 @@ class OnPath(Repeated):
         await super()._bind(transaction, call, values)
         await resolving.resolve(transaction, call)
 
-    def _is_resolved(self, io: Reader) -> bool:
-        return self._state(io) == self._resolved_for
+    def _is_resolved(self) -> bool:
+        return self._resolved_for is not None and self._state() == self._resolved_for
 
-    def _state(self, io: Reader) -> object:
-        return io.epoch, self._lane.path.schemas
+    def _state(self) -> object:
+        """Return what the meaning of the names depends on, or None in a transaction, which has its own catalog."""
+        io = self._executor.fast_path.reader(monotonic()) if self._lane.transaction is None else None
+        return None if io is None else (io.epoch, self._lane.path.schemas)

@@ -240,7 +240,7 @@ async def _call(
     if not COMMANDS[command].writes:
         return result if last.described is None else on_demand.describing.DescribedResult.of(result, last.described)
     call.work.check_reply(list(result.rows))
-    return result if inside.keep(statement, result) else None
+    return result if inside.keep(statement, result, last.unchecked(io)) else None
 
 
 def _reader(transaction: Transaction, call: Call, *, weighs: bool) -> TransactionReader | None:

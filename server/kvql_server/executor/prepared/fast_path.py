@@ -1,29 +1,34 @@
-"""The fast path: run a statement or a Redis command without a transaction (ADR 31).
+"""The fast path: run a prepared statement or a Redis command without going through the executor (ADR 31).
 
 A statement that touches few pairs and needn't wait can read the newest pairs, collect its writes, and commit once. It
 needs no snapshot and no guards, because nothing else runs in between: the event loop ensures this on a server, and the
-store's lock in embedded mode. Privileges and rules are cached until the catalog changes. **Anything unusual takes the
-general path, before it has had any effect.** So errors, notices, cascades and lock waits have one source.
+store's lock in embedded mode. In a transaction, it uses that transaction's snapshot and guards (``in_transaction``).
+Privileges and rules are cached until the catalog changes. **Anything unusual takes the general path, before it has had
+any effect.** So errors, notices and lock waits have one source.
 
-    entrance                   for                                          runs
-    ``fast_requests``          requests over gRPC and HTTP                  a prepared function
-    ``bound_statements``       prepared statements on the PostgreSQL port   a prepared function
-    ``embedded``               a program with its own store                 a prepared function
-    ``frontends.redis.short``  Redis commands, alone or in a pipeline       the command, on a ``ShortTransaction``
+**Every prepared statement passes through one gate, ``FastPath.attempt``.** An entrance only finds the statement and its
+values, and waits until ``Work.revision`` is durable before it answers:
 
-Before an entrance answers, it must wait until the revision that it has read or created is durable.
+    ``fast_requests``      requests over gRPC and HTTP
+    ``bound_statements``   prepared statements on the PostgreSQL port
+    ``embedded``           a program with its own store
+
+Redis commands have no prepared functions, so ``frontends.redis.short`` only uses ``enter`` and ``commit``.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Collection, Coroutine, Sequence
 from contextlib import closing, nullcontext
 from typing import TYPE_CHECKING, Any, Final
 
+from kvql.errors import Error
+from kvql.protocol.commands import COMMANDS
 from kvql.result import Result
 from kvql_server.catalog.auth import LOCAL
 from kvql_server.engines import base, management
 from kvql_server.engines.base import SYSTEM_NAMESPACE
+from kvql_server.engines.errors import Unusual
 from kvql_server.executor import on_demand
 from kvql_server.model.statement_lines import with_call
 from kvql_server.request.context import Call
@@ -33,22 +38,32 @@ from kvql_server.transaction.write_set import for_writes
 
 if TYPE_CHECKING:
     from kvql_server.executor.executor import Executor
+    from kvql_server.executor.prepared.deferred_counters import Postponed
+    from kvql_server.executor.transactions.blocks import Block
     from kvql_server.request.idempotency import Key
     from kvql_server.request.work import Freshness
     from kvql_server.statements.prepared.plan_cache import Statement
     from kvql_server.transaction.direct import Reader
 
+Committing = Coroutine[Any, Any, Result | None]
+"""The commit of a write that has run. The caller must await it before anything else uses the store."""
+
+_WRITES: Final = frozenset(name for name, command in COMMANDS.items() if command.writes)
 NO_SHIELD: Final = nullcontext()
 _WRITTEN_BYTES_MAX: Final = 32 << 20
 """No short statement writes more. A server with a lower ``statement_bytes_max`` must count in a transaction."""
 
 
 class FastPath:
-    """The fast path to an engine that has its pairs in this process. All sessions of a server share one."""
+    """The fast path to an engine that has its pairs in this process. All sessions of a server share one, while each
+    embedded session has its own."""
 
     def __init__(self, executor: Executor, kind: type[Reader] | None = None) -> None:
         self._executor = executor
+        self._meter = executor.meter
         self._kind = kind
+        self.postponed: Postponed | None = None
+        """In a folder, takes the place of the commits of counters. Set it only while holding the write lock."""
         renewing = management.renewing(executor.engine)
         self._renew: Callable[[Any, float], bool] = renewing.renew if renewing else lambda direct, now_s: False
         self.exists = renewing is not None
@@ -57,6 +72,148 @@ class FastPath:
         self._checked_at = -1
         self.catalog_revision = -1
         """The revision of the last change of the system namespace that the reader shows."""
+
+    # ── the gate ──────────────────────────────────────────────────────────────────────────────────────────────
+
+    def attempt(
+        self,
+        call: Call,
+        command: str,
+        statement: Statement,
+        values: Sequence[Any],
+        begun_s: float,
+        shield: Any = None,
+        has_caught_up: bool = True,
+    ) -> Result | Committing | None:
+        """Check the lane, run a statement's function, and count it. Return None if it must take the general path.
+
+        A write outside a transaction returns its commit, which may have to wait for a file. Only that can raise an
+        error. The function itself checks that the privileges and definitions from which it was made still hold.
+
+        In embedded mode, ``shield`` protects the steps that a signal handler must not interrupt, and ``has_caught_up``
+        says whether the caller has applied the commits of other processes.
+        """
+        lane = call.lane
+        is_served = lane.account is not None
+        writes = command in _WRITES
+        try:
+            if lane.transaction is not None:
+                result = self._run_in_transaction(call, statement, values, begun_s, shield or NO_SHIELD, writes)
+            else:
+                if is_served:
+                    io = self.enter(lane, call.principal.name, begun_s) or self._enter_lagging(call)
+                else:
+                    io = self.reader(begun_s, (shield or NO_SHIELD) if has_caught_up else None)
+                if io is None:
+                    return None
+                if writes:
+                    return self._write(call, command, statement, values, begun_s, io)
+                result = statement.run(io, values)
+                if is_served and command == "get" and result is not None:
+                    _lower_revision(call, io, statement, values[0], result)
+        except (Unusual, Error, base.EngineError):
+            return None
+        if result is not None:
+            work = call.work
+            if result.revision > work.revision:
+                work.revision = result.revision
+            self._meter.succeeded(command, begun_s, call, result, work.fingerprint)
+        return result
+
+    def _run_in_transaction(
+        self, call: Call, statement: Statement, values: Sequence[Any], begun_s: float, shield: Any, writes: bool
+    ) -> Result | None:
+        lane = call.lane
+        block: Block | None = lane.block  # type: ignore[assignment]  # the lane knows it only by its protocol
+        if block is None or not self.exists:  # a signal handler may just have ended the transaction
+            return None
+        transaction = block.transaction
+        if transaction.failed or transaction.writes.cleared or block.should_move:
+            return None
+        if writes and transaction.writing.read_only:
+            return None
+        newest = None
+        if lane.account is not None:
+            newest = self.reader(begun_s)
+            if newest is None or lane.account.pace is not None or not block.try_refresh(newest.direct.revision):
+                return None
+        elif block.reads_committed or (writes and not block.is_alone):
+            return None  # without locks, only the executor can find out whether the rows have changed
+        inside = block.inside
+        if inside is None or inside.io.direct.revision != transaction.snapshots.revision:
+            inside = block.inside = on_demand.in_transaction.InTransaction.of(transaction, call, shield)
+        if newest is not None:
+            has_new_catalog = self.catalog_revision > transaction.revision
+            return inside.run_on_server(call, block, statement, values, begun_s, newest, writes, has_new_catalog)
+        if writes:
+            return inside.write_alone(call, statement, values, shield, self.postponed)
+        return inside.run(statement, values)
+
+    def _write(
+        self, call: Call, command: str, statement: Statement, values: Sequence[Any], begun_s: float, io: Reader
+    ) -> Committing | None:
+        """Run a write outside a transaction, and return its commit."""
+        lane = call.lane
+        key = None
+        if lane.account is not None:
+            if self._executor.locks.lockers:
+                return None  # it may also have to wait for rows that it only reads, such as parents
+            call.work.is_done = False
+            lane.origin.follow(call.request)
+            key = on_demand.idempotency.Key.of(call)
+            if key is not None and not key.is_new(io.direct.get(SYSTEM_NAMESPACE, key.name)):
+                return None  # the client has sent this write before
+        io.comment = lane.origin.comment
+        result = statement.run(io, values)
+        if result is None or statement.needs_transaction(io):
+            return None
+        if result.columns is not None:
+            call.work.check_reply(list(result.rows))
+        return self._finish(call, command, statement, result, begun_s, io, key)
+
+    async def _finish(
+        self,
+        call: Call,
+        command: str,
+        statement: Statement,
+        result: Result,
+        begun_s: float,
+        io: Reader,
+        key: Key | None,
+    ) -> Result | None:
+        """Commit the writes that a function has just made, together with its result if there is a ``key``."""
+        work = call.work
+        own = io.writes
+        taken = io.taken
+        io.writes = ()
+        now = io.direct.time
+        read_at = result.revision
+        try:
+            work.check()
+            writes = own if key is None else [*own, key.put(result, now)]
+            if writes:
+                origin = call.lane.origin
+                line = statement.line if len(writes) == 1 else for_writes(statement.line, writes)
+                if call.request.call_id:
+                    line = with_call(line, call.call_line)
+                commit = base.Transaction((), writes, io.user, origin.comment, b"", now, line, origin.text, began=now)
+                result.revision = await self.commit(call, io, (commit,), writes)
+                if not result.revision:
+                    return None
+        except Error as e:
+            self._meter.ended(command, begun_s, call, e, work.fingerprint)
+            raise
+        if own:
+            result.committed = result.revision
+        if key is not None:
+            key.committed()
+            self._pass_outcome(own, read_at, result.revision)
+        if taken:
+            call.lane.taken |= taken
+        work.revision = result.revision
+        work.is_done = result.columns is not None
+        self._meter.succeeded(command, begun_s, call, result, work.fingerprint)
+        return result
 
     # ── reading ───────────────────────────────────────────────────────────────────────────────────────────────
 
@@ -117,39 +274,14 @@ class FastPath:
         io.user = user
         return io
 
-    # ── writing ───────────────────────────────────────────────────────────────────────────────────────────────
+    def _enter_lagging(self, call: Call) -> Reader | None:
+        freshness = call.work.freshness
+        if freshness is None or not self._executor.catalog.read_lags:
+            return None
+        namespaces = on_demand.read_lag.namespaces_of(call.request, call.lane)
+        return self.enter_lagging(call.lane, call.principal.name, namespaces, freshness)
 
-    async def finish(
-        self, call: Call, io: Reader, statement: Statement, result: Result, key: Key | None = None
-    ) -> bool:
-        """Commit the writes that a prepared function has just made, and complete its result, which is stored under
-        ``key``. Return False if the statement must take the general path."""
-        if statement.needs_transaction(io):
-            return False
-        call.work.check()
-        own = io.writes
-        taken = io.taken
-        io.writes = ()
-        now = io.direct.time
-        writes = own if key is None else [*own, key.put(result, now)]
-        if writes:
-            origin = call.lane.origin
-            line = statement.line if len(writes) == 1 else for_writes(statement.line, writes)
-            if call.request.call_id:
-                line = with_call(line, call.call_line)
-            commit = base.Transaction((), writes, io.user, origin.comment, b"", now, line, origin.text, began=now)
-            read_at = result.revision
-            result.revision = await self.commit(call, io, (commit,), writes)
-            if not result.revision:
-                return False
-            if own:
-                result.committed = result.revision
-            if key is not None:
-                key.committed()
-                self._pass_outcome(own, read_at, result.revision)
-        call.work.revision = result.revision
-        call.lane.taken |= taken
-        return True
+    # ── writing ───────────────────────────────────────────────────────────────────────────────────────────────
 
     def _pass_outcome(self, writes: Sequence[base.Write], read_at: int, revision: int) -> None:
         """Keep rights and rules after a commit whose only write to the system namespace is a stored result."""
@@ -182,3 +314,12 @@ class FastPath:
             raise engine_error(e) from e
         revision = outcomes[-1]
         return revision if type(revision) is int else 0
+
+
+def _lower_revision(call: Call, io: Reader, statement: Statement, key: str, result: Result) -> None:
+    """As in ``statements.keys``, the answer to a GET need not wait for the commits of other pairs."""
+    assert statement.last is not None
+    _, storage, _, _ = statement.last.opened[0]
+    entry = io.direct.get(storage, key)
+    if entry is not None and not call.principal.local:
+        result.revision = min(result.revision, max(entry.revision, call.access.catalog.newest))

@@ -1,4 +1,4 @@
-"""The fast path's entrance for gRPC and HTTP: find a request's prepared function, and run it without a transaction.
+"""The fast path's entrance for gRPC and HTTP: find a request's prepared function, and give it to the gate.
 
 Commands on keys, such as GET, are also prepared here. An SQL statement that has no function yet takes the general path,
 where ``cache_lookup`` prepares it.
@@ -12,32 +12,27 @@ from typing import Any, Final
 
 from kvql.errors import Error
 from kvql.protocol.codec import decode_values
-from kvql.protocol.commands import COMMANDS
 from kvql.protocol.handled import SETTINGS, Handled
 from kvql.result import Result
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import NAMESPACE_LENGTH_MAX
 from kvql_server.catalog.auth import Principal
-from kvql_server.engines.base import SYSTEM_NAMESPACE, EngineError
-from kvql_server.engines.errors import Unusual
-from kvql_server.executor import on_demand
 from kvql_server.executor.executor import LANGUAGE, Executor
 from kvql_server.request.context import Call
-from kvql_server.request.idempotency import Key
 from kvql_server.request.lane import Lane
 from kvql_server.request.scheduler import TURN_S
 from kvql_server.request.work import Work
 from kvql_server.statements.prepared import policy
 from kvql_server.statements.prepared.plan_cache import BYTES_MAX, Statement, essence, fingerprint_of
 from kvql_server.statements.write.runs import is_run
-from kvql_server.transaction.direct import Reader
 
 _AROUND: Final = (
     "id lane deadline_ms on_error application session_comment call_id repeat_key repeat_sequence needs_namespace "
     "has_parameters"
 )
 _BY_KEYS: Final = frozenset({"get", "write", "delete", "expire", "push", "pop"})
-"""The fast path prepares these commands itself. In a transaction, most of them need no function."""
+"""The fast path prepares these commands itself, because the general path needs no function for most of them."""
+_NEVER_IN_TRANSACTION: Final = ("push", "pop")
 _COMMANDS: Final = _BY_KEYS | {"select", "insert", "update_rows", "delete_rows"}
 HANDLED: Final = Handled(Request=f"{_AROUND} {SETTINGS} queries {' '.join(_COMMANDS)}")
 _ONE_PAIR: Final = Handled(
@@ -73,29 +68,27 @@ async def carry_out(
         return None
     if command == "pop" and request.pop.HasField("wait_ms"):
         return None  # it may have to replace an earlier copy that still waits (``popping``)
-    io = executor.fast_path.enter(lane, principal.name, work.begun_s)
-    if io is None and executor.catalog.read_lags and work.freshness is not None:
-        namespaces = on_demand.read_lag.namespaces_of(request, lane)
-        io = executor.fast_path.enter_lagging(lane, principal.name, namespaces, work.freshness)
-    if io is None:
+    if not (executor.fast_path.exists or executor.catalog.read_lags):
+        return None
+    if lane.transaction is not None and (command in _NEVER_IN_TRANSACTION or request.write.tell_revisions):
         return None
     call = executor.call(request, lane, principal, work)
     binding = work.binding
     if binding is not None and binding.values is not None and binding.types in binding.memo.fingerprints:
         fingerprint, is_one_pair = binding.memo.fingerprints[binding.types]
         if is_one_pair:
-            return await run(executor, call, io, command, fingerprint, binding.values)
-        return await _by_fingerprint(executor, call, io, command, backoff or Backoff(), (fingerprint, binding.values))
+            return await run(executor, call, command, fingerprint, binding.values)
+        return await _by_fingerprint(executor, call, command, backoff or Backoff(), (fingerprint, binding.values))
     try:
         found = _of_one_pair(call, command) if command in ("get", "write", "push", "pop") else None
     except Error:
         return None
     if found is None:
-        return await _by_fingerprint(executor, call, io, command, backoff or Backoff())
+        return await _by_fingerprint(executor, call, command, backoff or Backoff())
     fingerprint, values = found
     if binding is not None and binding.values == list(values):
         binding.remember(fingerprint, is_one_pair=True)
-    return await run(executor, call, io, command, fingerprint, values)
+    return await run(executor, call, command, fingerprint, values)
 
 
 def spare_bytes(request: pb.Request) -> int:
@@ -128,12 +121,7 @@ def _of_one_pair(call: Call, command: str) -> tuple[bytes, Sequence[Any]] | None
 
 
 async def _by_fingerprint(
-    executor: Executor,
-    call: Call,
-    io: Reader,
-    command: str,
-    backoff: Backoff,
-    known: tuple[bytes, list[Any]] | None = None,
+    executor: Executor, call: Call, command: str, backoff: Backoff, known: tuple[bytes, list[Any]] | None = None
 ) -> Result | None:
     """Run any other request. ``known`` is the result of ``fingerprint_of``, if a prepared statement has it."""
     request = call.request
@@ -151,7 +139,7 @@ async def _by_fingerprint(
         return None
     if known is None and call.work.binding is not None:
         call.work.binding.remember(fingerprint, is_one_pair=False)
-    result = await run(executor, call, io, command, fingerprint, values)
+    result = await run(executor, call, command, fingerprint, values)
     if result is None:
         backoff.skips = backoff.next_skips
         backoff.next_skips = policy.skips_after_miss(backoff.next_skips)
@@ -165,114 +153,39 @@ async def _by_fingerprint(
     return result
 
 
-async def run(
-    executor: Executor, call: Call, io: Reader, command: str, fingerprint: bytes, values: Sequence[Any]
-) -> Result | None:
-    """Run the function for a fingerprint with these values, and commit its writes."""
+async def run(executor: Executor, call: Call, command: str, fingerprint: bytes, values: Sequence[Any]) -> Result | None:
+    """Find the function for a fingerprint, and let the gate run it with these values."""
     begun_s = monotonic()
-    writes = COMMANDS[command].writes
-    if writes and executor.locks.lockers:
-        return None  # it may also have to wait for rows that it only reads, such as parents
+    attempt = executor.fast_path.attempt
     statement = executor.plan_cache.statement(call.principal, fingerprint)
-    try:
-        key = _begin_write(call, io) if writes else None
-        if command in _BY_KEYS:
-            result = statement.run(io, values) or _prepare(executor, call, io, statement, values)
-        else:
-            result = _run_timed(io, statement, values, begun_s)
-        if result is None:
-            return None
-        if command == "get":
-            _lower_revision(call, io, statement, values[0], result)
-        elif writes and result.columns is not None:
-            call.work.check_reply(list(result.rows))
-    except (Unusual, Error, EngineError):
-        return None
-    if writes:
-        try:
-            if not await executor.fast_path.finish(call, io, statement, result, key):
-                return None
-        except Error as e:
-            executor.meter.ended(command, begun_s, call, e, fingerprint)
-            raise
-        call.work.is_done = result.columns is not None
-        if call.request.write.tell_revisions:
-            result.revisions = (result.revision,)
-    call.work.saw(result.revision)
-    executor.meter.succeeded(command, begun_s, call, result, fingerprint)
-    return result
-
-
-def repeat_read(
-    executor: Executor, call: Call, command: str, fingerprint: bytes, values: Sequence[Any]
-) -> Result | None:
-    """Run a GET or SELECT whose function already exists. Return None unless it finds at most one row.
-
-    Only the shape of ``call.request`` is used, so all executions of a client's prepared statement can share ``call``.
-    """
-    begun_s = monotonic()
-    lane = call.lane
-    io = None if lane.path.is_active else executor.fast_path.enter(lane, call.principal.name, begun_s)
-    if io is None:
-        return None
-    statement = executor.plan_cache.statement(call.principal, fingerprint)
-    computed_s = thread_time()
-    try:
-        result = statement.run(io, values) if statement.variants else None
-        if result is None or type(result.rows) is not list or len(result.rows) > 1:
-            return None
-        if command == "get":
-            _lower_revision(call, io, statement, values[0], result)
-    except (Unusual, Error, EngineError):
-        return None
-    if monotonic() - begun_s > TURN_S and thread_time() - computed_s > TURN_S:
-        return None  # ``carry_out`` decides whether the function is too slow for the fast path
-    executor.meter.succeeded(command, begun_s, call, result, fingerprint)
-    return result
-
-
-def _begin_write(call: Call, io: Reader) -> Key | None:
-    """Return the key under which the result must be stored. A request that has come before is unusual."""
-    call.work.is_done = False
-    origin = call.lane.origin
-    origin.follow(call.request)
-    io.comment = origin.comment
-    key = Key.of(call)
-    if key is not None and not key.is_new(io.direct.get(SYSTEM_NAMESPACE, key.name)):
-        raise Unusual
-    return key
-
-
-def _run_timed(io: Reader, statement: Statement, values: Sequence[Any], begun_s: float) -> Result | None:
-    if not statement.variants:
+    call.work.fingerprint = fingerprint
+    if command in _BY_KEYS:
+        outcome = attempt(call, command, statement, values, begun_s)
+        if outcome is None and statement.is_due and _prepare(executor, call, statement, len(values)):
+            outcome = attempt(call, command, statement, values, begun_s)
+    elif statement.variants:
+        computed_s = thread_time()
+        outcome = attempt(call, command, statement, values, begun_s)
+        if monotonic() - begun_s > TURN_S and policy.is_wasteful(thread_time() - computed_s):
+            statement.wasted()
+    else:
         return None  # the general path prepares it, and counts this execution
-    computed_s = thread_time()
-    result = statement.run(io, values)
-    cpu_s = thread_time() - computed_s if monotonic() - begun_s > TURN_S else 0.0
-    if cpu_s and policy.is_wasteful(cpu_s):
-        statement.wasted()
+    if outcome is None or isinstance(outcome, Result):
+        return outcome
+    result = await outcome
+    if result is not None and call.request.write.tell_revisions:
+        result.revisions = (result.revision,)
     return result
 
 
-def _prepare(executor: Executor, call: Call, io: Reader, statement: Statement, values: Sequence[Any]) -> Result | None:
-    """Make and run a function, if that is due."""
-    if not statement.is_due:
-        return None
+def _prepare(executor: Executor, call: Call, statement: Statement, holes: int) -> bool:
+    """Make a function for a command on keys, and return whether that is possible."""
     request = essence(call.request, call.lane.namespace)
     if request.HasField("write"):
         request.write.each = False  # it is one statement
         request.write.tell_revisions = False
     asked = executor.call(request, call.lane, call.principal, call.work)
-    if not statement.prepare(asked, range(len(values)), is_shared=True):
-        return None
+    if not statement.prepare(asked, range(holes), is_shared=True):
+        return False
     executor.plan_cache.trim(call.principal.name)
-    return statement.run(io, values)
-
-
-def _lower_revision(call: Call, io: Reader, statement: Statement, key: str, result: Result) -> None:
-    """As in ``statements.keys``, the answer to a GET need not wait for the commits of other pairs."""
-    assert statement.last is not None
-    _, storage, _, _ = statement.last.opened[0]
-    entry = io.direct.get(storage, key)
-    if entry is not None and not call.principal.local:
-        result.revision = min(result.revision, max(entry.revision, call.access.catalog.newest))
+    return True

@@ -36,7 +36,7 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Collection
-from typing import Any, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from msgspec.structs import replace
 
@@ -46,6 +46,7 @@ from kvql.result import Notice, Result
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog.records import NAMESPACE
 from kvql_server.engines.base import SYSTEM_NAMESPACE, IndexUnchanged, NoDuplicates, RangeUnchanged, Unchanged
+from kvql_server.engines.errors import Unusual
 from kvql_server.executor import lifecycle, on_demand, retry_policy
 from kvql_server.executor.handlers import handler_of
 from kvql_server.executor.lifecycle import Repeat
@@ -68,6 +69,9 @@ from kvql_server.transaction.conflicts import changed_error
 from kvql_server.transaction.guards import Parent, Reads
 from kvql_server.transaction.interfaces import SharedSnapshot
 from kvql_server.transaction.write_set import PAGE_WRITES, Mark
+
+if TYPE_CHECKING:
+    from kvql_server.executor.prepared.in_transaction import InTransaction
 
 
 class Attempts(lifecycle.Scope):
@@ -203,6 +207,8 @@ class Block(ABC):
     """Whether the next statement should see the newest commits, because the transaction has got an explicit lock."""
     notice: Notice | None = None
     """A notice for the first statement. Drivers send BEGIN themselves, and drop its result."""
+    inside: InTransaction | None = None
+    """Runs the prepared statements that come through the gate. It is kept, so that they check the catalog only once."""
 
     def __init__(self, transaction: Transaction, locker: Locker | None) -> None:
         self.transaction = transaction
@@ -223,6 +229,18 @@ class Block(ABC):
         """Carry out a statement that writes or locks. The steps of a COMMIT pass ``is_checked=False``."""
 
     @abstractmethod
+    def try_refresh(self, newest: int) -> bool:
+        """Do the same as ``refresh`` if that needs no checks, or return False. ``newest`` is the store's revision."""
+
+    @abstractmethod
+    async def finish_at_once(
+        self, call: Call, result: Result, mark: Mark, storages: Collection[str], earlier: Reads
+    ) -> None:
+        """Do the rest of ``write`` for a prepared function that has run since ``mark``, with nothing else in between.
+        Raise ``Unusual`` if it needs another attempt. The earlier statements have written ``storages``, and
+        ``earlier`` has the guards that the caller has set aside."""
+
+    @abstractmethod
     async def before_commit(self, call: Call) -> None:
         """Give the transaction the guards for its commit."""
 
@@ -241,6 +259,10 @@ class Block(ABC):
     @abstractmethod
     async def catch_up(self, attempts: Attempts, work: Work) -> None:
         """Choose the snapshot for a statement that has stopped to wait."""
+
+    def forget_reader(self) -> None:
+        """Make the gate check the catalog again. Call this before any other statement, which may drop its guards."""
+        self.inside = None
 
     @property
     def waits(self) -> int:
@@ -315,6 +337,7 @@ class Block(ABC):
 
     def end(self) -> None:
         self.transaction.on_abandon = None
+        self.forget_reader()
         if self.locker is not None:
             self.locker.release()
             self.locker.deadlock_code = errors.DEADLOCK
@@ -335,6 +358,9 @@ class Serializable(Block):
             self.should_move = False
             if (left := await self._move(work)) is not None:
                 left.release()
+
+    def try_refresh(self, newest: int) -> bool:
+        return not self.should_move
 
     async def _move(self, work: Work) -> SharedSnapshot | None:
         """Move to the newest commits if the reads hold there. Return the snapshot that was left."""
@@ -373,6 +399,22 @@ class Serializable(Block):
             self._kept = Reads()
             self.should_move |= call.request.locks_rows
 
+    async def finish_at_once(
+        self, call: Call, result: Result, mark: Mark, storages: Collection[str], earlier: Reads
+    ) -> None:
+        transaction = self.transaction
+        await lifecycle.finish_write(transaction, call, result, checks_unique=True)
+        written = transaction.writes.keys_since(mark)
+        await self._take_locks(call, written, self._scanned(written))
+        if transaction.writes and not await transaction.guards.hold(call.work.turn):
+            raise Unusual
+        earlier.add(transaction.guards.reads)
+
+    def _scanned(self, written: Written) -> list[str]:
+        """Return the tables that the statement has scanned. Any other write to them would fail this transaction."""
+        ranges = self.transaction.guards.reads.ranges
+        return [one for one in written if (one, "", None) in ranges] if ranges else []
+
     async def choose_guards(self, call: Call, attempts: Attempts) -> None:
         if call.lane.asked_rows is not None:
             await self._guard_asked(call.lane.asked_rows, attempts, call.work)
@@ -380,9 +422,8 @@ class Serializable(Block):
     async def lock(self, call: Call, attempts: Attempts) -> None:
         transaction = self.transaction
         written = transaction.writes.keys_since(attempts.mark)
-        ranges = transaction.guards.reads.ranges
-        try:  # any other write to a table that the statement has scanned would fail this transaction
-            locking = await self._take_locks(call, written, [one for one in written if (one, "", None) in ranges])
+        try:
+            locking = await self._take_locks(call, written, self._scanned(written))
         except _Taken:
             attempts.vain = 0
             if not call.engine.abilities.is_only_server:  # each row that is locked in vain costs a commit
@@ -526,6 +567,16 @@ class ReadCommitted(Block):
             raise
         transaction.snapshots.move(newer).release()
 
+    def try_refresh(self, newest: int) -> bool:
+        snapshots = self.transaction.snapshots
+        if newest == snapshots.current_at:
+            return True
+        if self._kept.ranges:
+            return False
+        if (newer := snapshots.newer()) is not None:
+            snapshots.move(newer).release()
+        return True
+
     async def write(self, call: Call, statement: Statement, *, is_checked: bool = True) -> Result:
         transaction = self.transaction
         transaction.guards.exchange(Reads())
@@ -535,6 +586,24 @@ class ReadCommitted(Block):
         result = await lifecycle.run(Attempts(self, call, statement, is_checked=is_checked))
         if self.waits != waits:
             await self._release_vanished(locks, call.work)
+        await self._keep_reads(written)
+        return result
+
+    async def finish_at_once(
+        self, call: Call, result: Result, mark: Mark, storages: Collection[str], earlier: Reads
+    ) -> None:
+        self._forget(SYSTEM_NAMESPACE.__eq__)
+        await lifecycle.finish_write(self.transaction, call, result, checks_unique=True)
+        written = self.transaction.writes.keys_since(mark)
+        await self._take_locks(call, written)
+        await self._guard(written, None, call.work)  # the snapshot is the newest, so these guards hold
+        await self._keep_reads(storages)
+        if self.locker is not None:
+            self.locker.tentative.clear()
+
+    async def _keep_reads(self, written: Collection[str]) -> None:
+        """Add the guards of a statement to those for the commit. The earlier statements have ``written`` storages."""
+        transaction = self.transaction
         reads = transaction.guards.exchange(Reads())
         for (storage, key), revision in reads.keys.items():
             if storage == SYSTEM_NAMESPACE and self._kept.keys.get((storage, key)) != revision:
@@ -544,7 +613,6 @@ class ReadCommitted(Block):
         if reads.indexes and self._anchor is None:
             self._anchor = transaction.share()
         self._kept.add(reads)
-        return result
 
     async def _release_vanished(self, kept: int, work: Work) -> None:
         """Release the locks on rows that were deleted while the statement waited. Others may insert their keys."""

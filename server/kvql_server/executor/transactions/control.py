@@ -20,6 +20,7 @@ from kvql_server.request import time_slices
 from kvql_server.request.context import Call
 from kvql_server.request.errors import about
 from kvql_server.request.idempotency import Key, fence, refused_inside
+from kvql_server.request.lane import Lane
 from kvql_server.sql.history import digests, retention
 from kvql_server.system.accounts import Held
 from kvql_server.transaction import Transaction
@@ -104,7 +105,10 @@ async def _begin(call: Call, command: pb.TransactionCommand) -> Result:
     try:
         if command.immediate and locker is not None and not command.read_only:
             notices = await on_demand.table_locks.lock_writable(call, locker)
-        transaction = await _open(call, command.read_only)
+        if not command.read_only:
+            # Remove expired pairs first. If they were removed while the transaction is open, it couldn't commit.
+            await time_slices.expiry(call)
+        transaction = _open(call, command.read_only, call.request.export)
     except BaseException:
         if locker is not None:
             locker.release()
@@ -116,10 +120,14 @@ async def _begin(call: Call, command: pb.TransactionCommand) -> Result:
     return Result(revision=transaction.revision, notices=notices)
 
 
-async def _open(call: Call, read_only: bool) -> Transaction:
-    if not read_only:
-        # remove expired pairs before the transaction begins; if they were removed while it is open, it could not commit
-        await time_slices.expiry(call)
+def begin_plainly(call: Call) -> Result:
+    """Carry out a BEGIN without options in embedded mode. The caller must have removed the expired pairs."""
+    transaction = _open(call, False, False)
+    call.lane.block = Serializable(transaction, None)
+    return Result(revision=transaction.snapshots.revision)
+
+
+def _open(call: Call, read_only: bool, is_export: bool) -> Transaction:
     held = None if call.lane.account is None else Held(call.lane.account)
     if held is not None:
         held.take(TRANSACTION_BYTES)
@@ -131,7 +139,7 @@ async def _open(call: Call, read_only: bool) -> Transaction:
     transaction.writes.bytes_max = call.settings.transaction_bytes_max
     transaction.writes.savepoints_max = call.settings.savepoints_max
     transaction.last_used_s = time.monotonic()
-    if call.request.export:
+    if is_export:
         transaction.use_store_time()
         transaction.reading.expired = Expired(call.clock.now)
     else:
@@ -175,6 +183,16 @@ async def _savepoint(call: Call, action: int, name: str) -> Result:
     return Result(revision=transaction.revision)
 
 
+def end_without_writes(lane: Lane) -> Result | None:
+    """End the open transaction if COMMIT has nothing to write or check. Otherwise do nothing, and return None."""
+    block = lane.open_block
+    transaction = block.transaction
+    if transaction.failed or transaction.is_preview or block.must_fail or transaction.writes or transaction.has_checks:
+        return None
+    lane.rollback()
+    return Result(revision=transaction.revision)
+
+
 async def _commit(call: Call) -> Result:
     transaction = call.lane.transaction
     key = Key.of(call)
@@ -186,6 +204,9 @@ async def _commit(call: Call) -> Result:
         # Clients know that this error leaves the transaction open. Otherwise, their next statement would commit.
         raise errors.error(errors.TRANSACTION_ABORTED, "a preview cannot be committed", hint="end it with ROLLBACK")
     call.work.check()
+    if (result := end_without_writes(call.lane)) is not None:
+        call.work.saw(result.revision)
+        return result
     # remove expired pairs in small steps now; otherwise, the commit would remove all of them at once
     if transaction.guards.has_ranges:
         await time_slices.expiry(call)
@@ -206,7 +227,7 @@ async def _commit(call: Call) -> Result:
             await on_demand.checking.check_deferred(transaction, call.work.turn)
         if transaction.jumps and has_writes:
             await on_demand.sequences.settle_jumps(transaction, call)
-        if catalog or transaction.indexes.built:
+        if catalog or transaction.has_built_indexes:
             puts = [write for write in catalog if isinstance(write, Put) and write.key.startswith(NAMESPACE)]
             records = {put.key.removeprefix(NAMESPACE): decode(put.value, Namespace) for put in puts}
             transaction.indexes.keep({record.storage_of(name): record.indexes for name, record in records.items()})
@@ -238,7 +259,7 @@ async def _commit(call: Call) -> Result:
     call.work.saw(outcome)
     if transaction.jumps and has_writes:
         await on_demand.sequences.save_jumps(transaction, call)
-    has_purged = retention.follow(call, catalog)
+    has_purged = bool(catalog) and retention.follow(call, catalog)
     if transaction.created_indexes:
         await transaction.indexes.save_created(transaction.created_indexes)
     if has_purged:

@@ -2,9 +2,6 @@
 
 The executor sees the same request as if the client had sent it in full. So it checks privileges and definitions each
 time, logs the same things, and recognises a retried write in either form.
-
-A read of one row needs no request once its function exists, because the function checks privileges and definitions
-itself. Such a call goes straight to ``fast_requests.repeat_read``.
 """
 
 from __future__ import annotations
@@ -17,15 +14,11 @@ from kvql.protocol import holes
 from kvql.protocol.codec import JSON, decode_values
 from kvql.protocol.handled import Handled
 from kvql.protocol.holes import PARAMETER_BYTES_MAX, PREPARED_BYTES_MAX, PREPARED_MAX
-from kvql.result import Result
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json
-from kvql_server.catalog.auth import Principal
-from kvql_server.executor import Executor, Lane
 from kvql_server.executor.prepared import fast_requests
 from kvql_server.frontends.grpc.messages import Budget
 from kvql_server.request.binding import Binding, StatementMemo
-from kvql_server.request.context import Call
 
 USER_BYTES_MAX: Final = 64 * 1024 * 1024
 """The estimated memory for the prepared statements of all sessions of one user."""
@@ -36,7 +29,6 @@ _PER_CALL: Final[tuple[Any, ...]] = (
     "id", "lane", "deadline_ms", "on_error", "repeat_key", "repeat_sequence", "may_hand_over", "prepared", "parameters",
 )  # fmt: skip
 _CALL: Final = Handled(Request=" ".join(_PER_CALL))
-_PLAIN_CALL: Final = Handled(Request="id lane prepared parameters")
 
 
 class PreparedStatement:
@@ -53,29 +45,6 @@ class PreparedStatement:
         # without a namespace, the fingerprint depends on the lane
         self._room = fast_requests.spare_bytes(request) if request.namespace else -1
         self.memo = StatementMemo(request_memory=PARSED_FACTOR * request.ByteSize())
-        self._command = request.WhichOneof("command") or ""
-        self.is_read = self._command in ("get", "select") and not self._binder.has_numbers
-        self._shared_call: Call | None = None
-
-    def repeat_read(self, call: pb.Request, executor: Executor, lane: Lane, principal: Principal) -> Result | None:
-        """Execute a read without building its request. Return None if the call must go through ``bind`` instead."""
-        parameters = call.parameters
-        types = parameters.types
-        known = self.memo.fingerprints.get(types)
-        if known is None or JSON in types or not _PLAIN_CALL.covers(call):
-            return None
-        if parameters.ByteSize() > min(self._room, PARAMETER_BYTES_MAX):
-            return None
-        try:
-            values = self._binder.all_values(decode_values(parameters, intervals=True, trusted=True))
-        except Error:
-            return None
-        if values is None:
-            return None
-        shared = self._shared_call
-        if shared is None or shared.lane is not lane or shared.principal is not principal:
-            shared = self._shared_call = executor.call(self._request, lane, principal, executor.work())
-        return fast_requests.repeat_read(executor, shared, self._command, known[0], values)
 
     def bind(self, call: pb.Request) -> Binding:
         parameters = call.parameters
@@ -138,11 +107,6 @@ class SessionStatements:
         if not _CALL.covers(call):
             raise errors.error(errors.INVALID, f"a call of a prepared statement can only set {', '.join(_PER_CALL)}")
         return statement.bind(call)
-
-    def short_read(self, number: int) -> PreparedStatement | None:
-        """Return a statement if it is worth trying its ``repeat_read``."""
-        statement = self._statements.get(number)
-        return statement if statement is not None and statement.memo.was_short_read and statement.is_read else None
 
     def deallocate(self, number: int) -> None:
         if (statement := self._statements.pop(number, None)) is not None:

@@ -47,7 +47,7 @@ from kvql_server.frontends.grpc.lanes import (
 )
 from kvql_server.frontends.grpc.large_messages import AT_ONCE_BYTES, batches
 from kvql_server.frontends.grpc.messages import Unfinished
-from kvql_server.frontends.grpc.prepared import PreparedStatement, SessionStatements
+from kvql_server.frontends.grpc.prepared import SessionStatements
 from kvql_server.frontends.shared import text
 from kvql_server.frontends.shared.answers import (
     ANSWER_BYTES,
@@ -270,9 +270,7 @@ class Session(OpenSession):
                 self._wake_writer.set()
                 await self._scheduler.wait(first=False)
                 turn_ends_s = time.monotonic() + TURN_S
-            read = self._statements.short_read(request.prepared)
-            if read is None or not self._repeat_read(read, request):
-                await self._accept(request, batch.waited_ms, is_large=in_pieces and len(batch.requests) == 1)
+            await self._accept(request, batch.waited_ms, is_large=in_pieces and len(batch.requests) == 1)
             if not self._room.is_set():
                 self._wake_writer.set()
                 await self._room.wait()
@@ -306,24 +304,6 @@ class Session(OpenSession):
         if claims.user != self.claims.user:
             raise errors.error(errors.TOKEN_INVALID, "the new access token belongs to a different user")
         self.claims, self.principal = claims, claims.principal
-
-    def _repeat_read(self, statement: PreparedStatement, call: pb.Request) -> bool:
-        """Try to answer the call of a prepared read without building its request, and return whether that worked."""
-        state = self._lanes.get(call.lane)
-        if state is None or state.task is not None or state.stopped:
-            return False
-        if self._service.stopping or not self._room.is_set():
-            return False
-        try:
-            result = statement.repeat_read(call, self._executor, state.lane, self.principal)
-            if result is None:
-                statement.memo.was_short_read = False
-                return False
-            self._revision = max(self._revision, result.revision)
-            self._answer_whole(state, call, statement.memo, result, result.rows, 0, True)
-        except Exception as e:  # noqa: BLE001 - the exception is logged, and the client gets the id of the log entry
-            self._refuse(call, e if isinstance(e, Error) else unforeseen("a request"))
-        return True
 
     async def _accept(self, request: pb.Request, waited_ms: int, *, is_large: bool) -> None:
         invalid: Error | None = None
@@ -496,8 +476,6 @@ class Session(OpenSession):
                 return False
             if not request.HasField("get"):
                 self._service.note(self.principal.name, self.peer, request, result, state.lane)
-            if work.binding is not None and not self._backoff.skips:
-                work.binding.memo.was_short_read = type(result.rows) is list and len(result.rows) <= 1
             await self._answer(state, request, work, result, 0, True)
         except Exception as e:  # noqa: BLE001 - the exception is logged, and the client gets the id of the log entry
             error = e if isinstance(e, Error) else unforeseen("a request")

@@ -8,6 +8,7 @@ Results are returned only when all commits that they show are durable.
 from __future__ import annotations
 
 import gc
+import math
 import threading
 import time
 from collections.abc import Callable, Iterator, Sequence
@@ -30,9 +31,9 @@ from kvql_server.catalog.auth import LOCAL
 from kvql_server.catalog.records import NAMESPACE
 from kvql_server.engines import base
 from kvql_server.engines.management import Sharing
-from kvql_server.executor import Lane, Pages, Work, engine_error, step
+from kvql_server.executor import Lane, Pages, Work, engine_error, on_demand, step
 from kvql_server.executor.handlers import handler_of
-from kvql_server.executor.prepared.embedded import InProcess
+from kvql_server.executor.prepared import embedded
 from kvql_server.executor.prepared.fast_path import NO_SHIELD, FastPath
 from kvql_server.frontends.local.local_work import LocalWork
 from kvql_server.frontends.local.shared import START_NAMESPACE, Shared
@@ -71,6 +72,8 @@ _QUERIES: Final = frozenset(name for name, command in COMMANDS.items() if comman
 _LONG_QUERIES: Final = frozenset(name for name in _QUERIES if COMMANDS[name].long)
 _WRITE_NOTHING: Final = (pb.MODE_EXPLAIN, pb.MODE_DRY_RUN)
 _ENDS: Final = (pb.TransactionCommand.COMMIT, pb.TransactionCommand.ROLLBACK)
+_BEGIN: Final = pb.TransactionCommand.BEGIN
+_ROLLBACK: Final = pb.TransactionCommand.ROLLBACK
 
 
 def _advised(raised: errors.Error | MemoryError) -> errors.Error:
@@ -129,7 +132,11 @@ class LocalSession:
             self._executor.settings = settings
         self._lane = Lane(START_NAMESPACE, origin=Origin(session=session, is_local=True))
         self._lane.path = SearchPath()
-        self._prepared = InProcess(self._executor, self._lane, shared.sharing, lambda: shared.counters)
+        self._fast_path = FastPath(self._executor)
+        self._short_call = self._executor.call(pb.Request(), self._lane, LOCAL, Work(math.inf))
+        """Stands for every statement that is too short to be cancelled, which saves making a call for each."""
+        self._call = self._short_call.nested(pb.Request())
+        """The same for the other prepared statements, each of which puts its own work into it."""
         self._tick_at_s = 0.0
         self._alone_until_s = 0.0
         self._principal = LOCAL
@@ -337,6 +344,61 @@ class LocalSession:
         if self._shared.has_turn and not self._shared.is_inherited:
             self._shared.turn.set_busy(self._lane, is_busy)
 
+    def control(self, action: pb.TransactionCommand.Action.ValueType, claims: Claims, waits: bool) -> Result | None:
+        """Carry out a plain BEGIN, COMMIT or ROLLBACK without a compiled request, or do nothing and return None.
+
+        The caller must postpone signal handlers. Without ``waits``, this leaves anything that may wait to ``attempt``.
+        """
+        shared = self._shared
+        if shared.foreign is not None or shared.is_inherited or self._lane.path.temporary:
+            return None
+        if self._lane in shared.lanes and (result := self._control_at_once(action)) is not None:
+            return result
+        if not waits:
+            return None
+        request = pb.Request()
+        request.transaction.action = action
+        claims.put_into(request)
+        return self.execute(request)[0]
+
+    def _control_at_once(self, action: int) -> Result | None:
+        """Begin a transaction, or end one that has only read. Neither needs the write turn."""
+        shared = self._shared
+        lane = self._lane
+        lock = shared.lock
+        begun_s = time.monotonic()
+        if lock.callers or lock.is_owned() or not shared.statements % TICK_STATEMENTS:
+            return None  # another statement is running, or maintenance is due
+        if shared.has_turn and (lane is shared.turn.lane or lane is shared.repeating):
+            return None
+        lock.short_reads += 1
+        try:
+            with lock.plain:
+                if action == _BEGIN:
+                    result = self._begin_at_once()
+                else:
+                    result = None if lane.transaction is None else on_demand.control.end_without_writes(lane)
+                if result is None:
+                    return None
+                shared.statements += 1
+                self._executor.meter.repeated("transaction", begun_s)
+        finally:
+            lock.short_reads -= 1
+        return Result() if action == _ROLLBACK else result  # a ROLLBACK reports no revision
+
+    def _begin_at_once(self) -> Result | None:
+        if self._lane.transaction is not None or IS_REPEAT.get() or TAKES_TURN.get():
+            return None
+        sharing = self._shared.sharing
+        try:
+            if sharing is not None and not sharing.holds:
+                sharing.follow()
+            if self._shared.engine.expire_due() or self._lane.transaction is not None:  # a handler may have begun one
+                return None
+            return on_demand.control.begin_plainly(self._short_call)
+        except base.EngineError:
+            return None  # ``execute`` meets the same error, and reports it
+
     def repeat(
         self, namespace: str, template: Template, values: list[Any], shield: Any, claims: Claims
     ) -> Result | None:
@@ -344,97 +406,147 @@ class LocalSession:
         of signal handlers. It is None in an event loop, where the statement must not wait either."""
         shared = self._shared
         lock = shared.lock
-        transaction = self._lane.transaction
+        lane = self._lane
+        transaction = lane.transaction
+        writes = template.writes
         begun_s = time.monotonic()
-        if shared.is_inherited or self._lane.path.temporary:
+        if shared.is_inherited or lane.path.temporary:
             return None
         if (lock.callers and threading.get_ident() in lock.callers) or lock.is_owned():
             return None  # only ``execute`` can nest a statement in another one
-        if template.writes:
-            self._lane.origin.claim(claims)
+        if writes:
+            lane.origin.claim(claims)
+        # A statement is quick if it needs no maintenance, and needn't wait for the write lock or the write turn.
         if transaction is None:
-            is_quick = begun_s < self._tick_at_s and not template.writes
-        elif (
-            (block := self._lane.block) is None  # a signal handler has just ended the transaction
-            or transaction.failed
-            or transaction.writes.cleared
-            or (template.writes and transaction.read_only)
-            or transaction.reads_committed
-            or block.should_move
-        ):
+            is_quick = begun_s < self._tick_at_s and not writes
+        elif transaction.guards.reads_committed:
             return None
-        elif begun_s < self._alone_until_s and shared.turn.lane is self._lane:
+        elif begun_s < self._alone_until_s and shared.turn.lane is lane:
             is_quick = True
         else:
-            is_alone = shared.turn.renew(self._lane) and block.is_alone
+            block = lane.block  # a signal handler may just have ended it
+            is_alone = block is not None and shared.turn.renew(lane) and block.is_alone
             self._alone_until_s = begun_s + _RENEW_S if is_alone else 0.0
-            is_quick = is_alone or not template.writes
-        if is_quick and not lock.takers and self._lane not in lock.paused:
-            if template.writes:
-                result = signals.postponing(self._run_at_once, namespace, template, values, shield, begun_s)
+            is_quick = is_alone or not writes
+        statement: Any = template.prepared.get(namespace)
+        has_function = statement is not None and statement.variants
+        result: Any = None
+        if has_function and is_quick and not (lock.takers or statement.counts or lane in lock.paused):
+            if writes:
+                result = signals.postponing(self._write_at_once, template, statement, values, shield, transaction)
             else:
-                result = self._run_at_once(namespace, template, values, shield, begun_s)
-            if result is not None:
-                return result
-        if transaction is None:
-            statement = self._prepared.to_run(namespace, template)
-        else:
-            try:
-                self.set_busy(True)  # the first call loads modules
-                statement = self._prepared.to_run(namespace, template)
-            finally:
-                self.set_busy(False)
-        if statement is None or shared.foreign is not None:
+                # Postponing signal handlers would cost a read too much, so it is discarded if one has used the store.
+                lock.short_reads += 1  # a long query may still get the lock first, and must know that this read waits
+                try:
+                    with lock.plain:
+                        requests = lock.requests
+                        call = self._short_call
+                        call.request = template.request
+                        result = self._fast_path.attempt(
+                            call, template.command, statement, values, begun_s, shield, False
+                        )
+                        if lock.requests != requests:
+                            return None
+                finally:
+                    lock.short_reads -= 1
+            # It deserves another attempt only if this process has first to catch up with the others.
+            if result is None and not (statement.is_due or self._is_behind(begun_s)):
+                return None
+        elif not has_function and (statement := self._due_statement(namespace, template)) is None:
             return None
-        with shield or NO_SHIELD:
-            if self._lane.transaction is not transaction:
-                return None  # a signal handler has begun or ended one
-            if template.writes and transaction is None:
-                return self._commit_alone(namespace, template, statement, values, shield)
-            return self._repeat_as_request(namespace, template, statement, values, shield)
+        if result is None:
+            with shield or NO_SHIELD:
+                if lane.transaction is not transaction:
+                    return None  # a signal handler has begun or ended one
+                result = self._run_as_request(namespace, template, statement, values, shield)
+        if statement.may_have_intervals and result is not None:
+            result.rows = with_plain_intervals(result.rows)
+        return result  # type: ignore[no-any-return]
 
-    def _run_at_once(
-        self, namespace: str, template: Template, values: list[Any], shield: Any, begun_s: float
-    ) -> Result | None:
-        """Run a prepared function with nothing but the lock.
+    def _is_behind(self, now_s: float) -> bool:
+        """Return whether a read outside a transaction needs a new reader."""
+        with self._shared.lock.plain:
+            return self._lane.transaction is None and self._fast_path.reader(now_s, None) is None
 
-        Postponing signal handlers would cost a read too much, so its result is discarded if one has used the store.
-        """
+    def _due_statement(self, namespace: str, template: Template) -> Statement | None:
+        if not self._fast_path.exists:
+            return None
+        try:
+            self.set_busy(True)  # the first call loads modules
+            return embedded.due_statement(namespace, template)
+        finally:
+            self.set_busy(False)
+
+    def _write_at_once(
+        self, template: Template, statement: Statement, values: list[Any], shield: Any, transaction: Transaction | None
+    ) -> object:
+        """Run a write inside a transaction that has the write turn, with nothing but the store's lock."""
         lock = self._shared.lock
-        lock.short_reads += 1  # a long query may still get the lock first, and must know that this read waits
+        call = self._short_call
+        lock.short_reads += 1
         try:
             with lock.plain:
-                requests = lock.requests
-                result = self._prepared.run_at_once(namespace, template, values, shield, begun_s)
-                return result if template.writes or lock.requests == requests else None
+                if self._lane.transaction is not transaction:
+                    return None  # a signal handler has ended it
+                call.request = template.request
+                return self._fast_path.attempt(call, template.command, statement, values, time.monotonic(), shield)
         finally:
             lock.short_reads -= 1
 
-    def _commit_alone(
+    def _run_as_request(
         self, namespace: str, template: Template, statement: Statement, values: list[Any], shield: Any
     ) -> Result | None:
-        """Commit a prepared write outside a transaction: lock, catch up, run, commit, and publish."""
+        """Take the same steps around a prepared function as ``execute`` takes around a request."""
         shared = self._shared
-        waits = shield is not None
+        lane = self._lane
+        fast_path = self._fast_path
         work = self._work = self.work(template.request)
-        shared.lock.take(work, self._lane)
+        shared.lock.take(work, lane)
         try:
+            self._enter_prepared(template, work, waits=shield is not None)
+            call = self._call
+            call.request = template.request
+            call.work = work
+            if statement.is_due:
+                embedded.prepare(self._executor, call, namespace, template, values)
+            if shield is not None and (shield.cancelled or shield.pending is not None):
+                work.cancel()
+            if statement.counts and lane.transaction is not None and shared.sharing is not None:
+                fast_path.postponed = shared.counters if shared.sharing.try_hold() else None
+            outcome = fast_path.attempt(call, template.command, statement, values, work.begun_s, shield)
+            result = outcome if outcome is None or isinstance(outcome, Result) else step(outcome)
+            if work.revision:
+                shared.sync(work.revision)
+            return result
+        except Later:
+            return None
+        except base.EngineError as e:
+            if lane.transaction is not None:
+                return None  # the executor meets the same error, and ends the transaction
+            raise _engine_error(e) from e
+        finally:
+            fast_path.postponed = None
+            if lane.transaction is None:
+                shared.unlock()  # this publishes the commit
+            else:
+                self._leave()
+
+    def _enter_prepared(self, template: Template, work: Work, *, waits: bool) -> None:
+        """Do the same as ``_enter``, in fewer steps for a write outside a transaction."""
+        shared = self._shared
+        is_block = self._lane.transaction is not None
+        if template.writes and not is_block:
             pause = partial(self._pause if waits else _give_way, work)
-            # Both branches take the write lock, and apply the commits of other processes.
             if shared.has_turn and shared.statements % TICK_STATEMENTS and shared.turn.pass_if_unused(pause):
                 shared.statements += 1
                 if template.command == "update_rows" and template.request.update_rows.lease_ms:
                     self._yield_to_renewals(template.request, work, waits)
-            else:  # maintenance is due, or a transaction is writing
-                shared.release()
-                self._enter(template.request, template.command, work, waits)
-            return self._prepared.commit(namespace, template, statement, values, shield, work)
-        except Later:
-            return None
-        except base.EngineError as e:
-            raise _engine_error(e) from e
-        finally:
-            shared.unlock()  # this publishes the commit
+                return
+            shared.release()  # maintenance is due, or a transaction is writing
+        elif work.begun_s >= self._tick_at_s and not template.writes:
+            self._tick_at_s = work.begun_s + TICK_S
+            shared.statements = 0  # this lets the maintenance run
+        self._enter(template.request, template.command, work, waits, postpones=is_block)
 
     def key_reader(
         self, namespace: str, template: Template, shield: Any
@@ -476,30 +588,6 @@ class LocalSession:
                 lock.short_reads -= 1
 
         return read
-
-    def _repeat_as_request(
-        self, namespace: str, template: Template, statement: Statement, values: list[Any], shield: Any
-    ) -> Result | None:
-        """Take the same steps around a prepared function as ``execute`` takes around a request."""
-        shared = self._shared
-        work = self._work = self.work(template.request)
-        shared.lock.take(work, self._lane)
-        try:
-            if work.begun_s >= self._tick_at_s and not template.writes:
-                self._tick_at_s = work.begun_s + TICK_S
-                shared.statements = 0  # this lets the maintenance run
-            is_block = self._lane.transaction is not None
-            self._enter(template.request, template.command, work, shield is not None, postpones=is_block)
-            if template.writes and not self._lane.open_block.is_alone:
-                return None  # the executor finds out whether its rows have changed
-            result = self._prepared.run(namespace, template, statement, values, shield, work)
-            if work.revision:
-                shared.sync(work.revision)
-            return result
-        except (Later, base.EngineError):
-            return None
-        finally:
-            self._leave()
 
     def execute_group(self, requests: Sequence[pb.Request], *, waits: bool) -> list[Result | errors.Error]:
         """Carry out the first of some writes outside a transaction, make them durable together, and return their

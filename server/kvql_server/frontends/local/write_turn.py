@@ -18,7 +18,6 @@ from kvql_server.engines.management import Sharing
 from kvql_server.engines.store_lock import HAS_LOCK, PROCESS_BITS, new_program_id
 
 if TYPE_CHECKING:
-    from kvql_server.engines.management import Words
     from kvql_server.request.lane import Lane
     from kvql_server.request.work import Work
 
@@ -38,10 +37,17 @@ _SALT: Final = int.from_bytes(os.urandom(8))
 """Two containers can have the same ids for a process and its thread."""
 
 
+class _OwnPage:
+    """Takes the place of the shared page in a store that no other process can use."""
+
+    def __init__(self) -> None:
+        self.words = [0] * (BUSY + 1)
+
+
 class WriteTurn:
     def __init__(self, sharing: Sharing | None) -> None:
         self._sharing = sharing
-        self._own_words = [0] * (BUSY + 1)
+        self._page: Sharing | _OwnPage = _OwnPage() if sharing is None else sharing
         self._process = _SALT ^ os.getpid()
         self._program = new_program_id() if sharing is None else sharing.program
         self.lane: Lane | None = None
@@ -52,33 +58,30 @@ class WriteTurn:
         without a time limit, as they do for the store's lock."""
 
     @property
-    def _words(self) -> Words | list[int]:
-        return self._own_words if self._sharing is None else self._sharing.words
-
-    @property
     def has_postponed(self) -> bool:
         """Whether the page has counters that are not committed: see ``counters``."""
-        return self._words[POSTPONED] > 0
+        return self._page.words[POSTPONED] > 0
 
     @property
     def is_held_by_this_thread(self) -> bool:
-        return bool(self._words[HOLDER]) and self._words[LAST] == self._process ^ threading.get_ident()
+        return bool(self._page.words[HOLDER]) and self._page.words[LAST] == self._process ^ threading.get_ident()
 
     def renew(self, lane: Lane) -> bool:
         """Return whether a lane has the turn. If so, it does not count as idle."""
-        if lane is not self.lane or (words := self._words)[HOLDER] != self._program:
+        if lane is not self.lane or (words := self._page.words)[HOLDER] != self._program:
             return False
         words[HELD_UNTIL] = monotonic_ns() + IDLE_NS
         return True
 
     def set_busy(self, lane: Lane, is_busy: bool) -> None:
         """Say whether the holder is inside a statement, where imports or the disk can keep it from renewing."""
-        if self.renew(lane):
-            self._words[BUSY] = self._program if is_busy else 0
+        if lane is self.lane and (words := self._page.words)[HOLDER] == self._program:
+            words[HELD_UNTIL] = monotonic_ns() + IDLE_NS
+            words[BUSY] = self._program if is_busy else 0
 
     def is_free(self, work: Work, *, blocks_thread: bool) -> bool:
         """Return whether a request without the turn may write now."""
-        words = self._words
+        words = self._page.words
         holder = words[HOLDER]
         if self.is_firm or (self.suspended_by and self.suspended_by != threading.get_ident()):
             return False
@@ -93,10 +96,10 @@ class WriteTurn:
         return not self._has_earlier(work)
 
     def _is_active(self, holder: int) -> bool:
-        if self._words[BUSY] == holder and (holder & HAS_LOCK or holder == self._program):
+        if self._page.words[BUSY] == holder and (holder & HAS_LOCK or holder == self._program):
             return True
         # read the clock last, or a renewal in between would seem to lie too far ahead
-        return 0 < self._words[HELD_UNTIL] - monotonic_ns() <= IDLE_NS
+        return 0 < self._page.words[HELD_UNTIL] - monotonic_ns() <= IDLE_NS
 
     def _has_ended(self, holder: int) -> bool:
         # the turn of a holder without a lock ends only with its lease
@@ -117,7 +120,7 @@ class WriteTurn:
         return self.refusal(f"could not obtain the write lock within {WAIT_S:g} seconds")
 
     def _has_earlier(self, work: Work) -> bool:
-        words = self._words
+        words = self._page.words
         now = monotonic_ns()
         return 0 < words[NEXT] < int(work.begun_s * 1e9) and now < words[NEXT_UNTIL] <= now + _NEXT_NS
 
@@ -126,12 +129,12 @@ class WriteTurn:
         waited_s = monotonic() - work.begun_s
         is_next = waited_s > _PATIENT_S and not self._has_earlier(work)
         if is_next:
-            self._words[NEXT_UNTIL] = monotonic_ns() + _NEXT_NS
-            self._words[NEXT] = int(work.begun_s * 1e9)
+            self._page.words[NEXT_UNTIL] = monotonic_ns() + _NEXT_NS
+            self._page.words[NEXT] = int(work.begun_s * 1e9)
         pause(_POLL_S / 8 if is_next else _POLL_S)
 
     def refusal(self, message: str) -> errors.Error:
-        holder = self._words[HOLDER]
+        holder = self._page.words[HOLDER]
         who = f"process {holder & PROCESS_BITS}" if holder else "another process"
         if holder == self._program:
             who = "another connection in this process"
@@ -145,7 +148,7 @@ class WriteTurn:
         """Give the turn to a lane, or to nobody for a single commit. The caller needs WRITE, which makes this atomic.
 
         Return whether another thread or program has written last, and has ended its transaction."""
-        words = self._words
+        words = self._page.words
         if lane is not None and self._sharing is not None and not self._sharing.show_presence():
             self._program &= ~HAS_LOCK
         writer = self._process ^ threading.get_ident()
@@ -163,7 +166,7 @@ class WriteTurn:
         """Do the same as ``take`` for a single commit, if nobody has the turn, awaits it, or has left counters.
         This waits for WRITE with ``pause``, and may keep it also if it returns False."""
         sharing = self._sharing
-        words: Words | list[int] = self._own_words if sharing is None else sharing.words
+        words = self._page.words
         if sharing is not None:
             if self.lane is not None or words[HOLDER] or words[NEXT] or sharing.read_only:
                 return False
@@ -178,5 +181,5 @@ class WriteTurn:
         if self.lane is not None and self.lane.transaction is None:
             self.lane = None
             self.is_firm = False
-            if self._words[HOLDER] == self._program:
-                self._words[HOLDER] = 0
+            if self._page.words[HOLDER] == self._program:
+                self._page.words[HOLDER] = 0

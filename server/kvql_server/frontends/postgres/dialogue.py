@@ -161,7 +161,7 @@ class Dialogue:
     async def _at_once(self, statement: Prepared, arguments: list[Any], formats: tuple[int, ...]) -> bool:
         """If a repeated statement is executed alone and its result is short, answer without a portal."""
         session, following = self.session, self._connection.messages.data
-        if session.block:
+        if session.block and not statement.is_query:
             if not (following.startswith(_ALONE) and self._is_plain_write(statement)):
                 return False
             describes = following[:1] == b"D"
@@ -203,7 +203,9 @@ class Dialogue:
         session.last = statement
         self._fresh = None
         self._connection.out += head
-        result = await session.run(repeated.first, await session.short_work(), repeated.steps(values))
+        result = await repeated.run(session, values) or await session.run(
+            repeated.first, await session.short_work(), repeated.steps(values)
+        )
         for notice in result.notices:
             session.tell(notice)
         self._connection.out += wire.complete(statement.tag.format(result.row_count))

@@ -24,6 +24,7 @@ from kvql.values.sql_types import BY_OID, SqlType, named
 from kvql_server.catalog import schemas
 from kvql_server.catalog.records import Namespace
 from kvql_server.engines.base import SYSTEM_NAMESPACE
+from kvql_server.engines.errors import Unusual
 from kvql_server.engines.management import ManagedEngine
 from kvql_server.executor import Work
 from kvql_server.frontends.postgres import integer_lists, long_names, values, wire
@@ -221,14 +222,19 @@ class Prepared:
         if self._relied is None or self._place != _place(session):
             return False
         if self._relied and ((epoch := _epoch(session)) is None or epoch is not self._epoch):
-            async with looking(session, await session.short_work(), self.namespaces) as transaction:
-                for key, state in self._relied.items():
-                    if state_of(await transaction.get(SYSTEM_NAMESPACE, key)) != state:
-                        return False
+            if not ((epoch is not None and _is_newest(session, self._relied)) or await self._sees_relied(session)):
+                return False
             self._epoch = epoch
         for types in self._seen:
             async with looking(session, work := await session.new_work(), self.namespaces) as transaction:
                 if not await types.holds(transaction, session.call(work)):
+                    return False
+        return True
+
+    async def _sees_relied(self, session: Session) -> bool:
+        async with looking(session, await session.short_work(), self.namespaces) as transaction:
+            for key, state in (self._relied or {}).items():
+                if state_of(await transaction.get(SYSTEM_NAMESPACE, key)) != state:
                     return False
         return True
 
@@ -428,6 +434,15 @@ def _epoch(session: Session) -> object:
     ):
         return None
     return io.epoch
+
+
+def _is_newest(session: Session, relied: Relied) -> bool:
+    """Return True if the newest catalog has these records, and they are in memory."""
+    io = session.executor.fast_path.reader(monotonic())
+    try:
+        return io is not None and io.sees(relied, io.direct.get)
+    except Unusual:
+        return False
 
 
 async def _relied(transaction: Transaction) -> Relied | None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any
 
@@ -46,17 +47,20 @@ class Repeated:
         return cls(session, template, one) if template.stands_for(request, arguments) else None
 
     async def run(self, session: Session, values: list[Any]) -> Result | None:
-        """Return the result of a short statement outside a transaction, or None if it needs ``steps``."""
+        """Return the result of a short statement, or None if it needs ``steps``."""
         writes = self.template.writes
-        if session.block or (writes and session.is_read_only):
+        if not session.executor.fast_path.exists or session.is_cancelled or (writes and session.is_read_only):
             return None
+        if session.block:
+            await session.enter()
+        limit_s = session.limit_s if writes else math.inf
         try:
-            result = await self._requests.run(session.lane, session.principal, values)
+            result = await self._requests.run(session.lane, session.principal, values, limit_s)
         except Error as e:
             session.note(self.first.request, e)
             raise
         if result is not None:
-            session.revision = result.revision
+            session.revision = max(session.revision, result.revision)
             if writes:
                 session.note(self.first.request, result)
         return result

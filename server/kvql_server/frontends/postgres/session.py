@@ -113,7 +113,7 @@ class Session(LaneSession):
         self.is_ready = False
         """Whether the client has sent no whole message since ReadyForQuery."""
         self.revision = self._durable = 0
-        self._has_failed = self._is_cancelled = False
+        self._has_failed = self.is_cancelled = False
         self._marks = [self._mark("")]
         self._reported: Mapping[str, str] = {}
 
@@ -143,7 +143,7 @@ class Session(LaneSession):
 
     def cancel(self) -> None:
         """Cancel the running statement, if there is one."""
-        self._is_cancelled = self.busy and not self.is_ready
+        self.is_cancelled = self.busy and not self.is_ready
         if self.work is not None:
             self.work.cancel()
 
@@ -259,7 +259,7 @@ class Session(LaneSession):
             if last.held is not None and last.held.bytes and last not in self.works:
                 last.free()
         self.finish_stop()
-        if work is not None and self._is_cancelled:
+        if work is not None and self.is_cancelled:
             work.cancel()
 
     async def durable(self) -> None:
@@ -289,11 +289,12 @@ class Session(LaneSession):
             message = "SET TRANSACTION ISOLATION LEVEL must be called before any query"
             raise errors.error(errors.ACTIVE_TRANSACTION, message)
 
-    async def enter(self, work: Work, *, immediate: bool = False) -> None:
+    async def enter(self, work: Work | None = None, *, immediate: bool = False) -> None:
         """Begin the executor's transaction, if the next statement needs one."""
         if self.block or self.is_read_only:
             if self.lane.transaction is None:
                 self.block = self.block or "implicit"
+                work = work or await self.short_work()
                 begun = await self._act(work, _ACTIONS.BEGIN, read_committed=self.reads_committed, immediate=immediate)
                 for notice in begun.notices:
                     self.tell(notice)
@@ -387,7 +388,7 @@ class Session(LaneSession):
                 if setting.reported and values[key] != self._reported.get(key):
                     connection.out += wire.message(b"S", wire.texts(setting.name, values[key]))
             self._reported = values
-        self.is_ready, connection.must_send, self._is_cancelled = True, True, False
+        self.is_ready, connection.must_send, self.is_cancelled = True, True, False
         if self.channels.waiting:
             self.channels.hand_over()
         connection.out += wire.IDLE if not self.block else wire.FAILED if self._has_failed else wire.IN_TRANSACTION
@@ -416,7 +417,7 @@ class Session(LaneSession):
         return await self.run(text.TextStatement(None, request, None), work, lane=self.lane)
 
     def fail(self) -> None:
-        self._has_failed, self._is_cancelled = True, False
+        self._has_failed, self.is_cancelled = True, False
         self.locks.wanted.clear()
         if self.lane.transaction is not None:
             self.lane.transaction.failed = True

@@ -219,7 +219,8 @@ class Statement:
         try:
             for prepared in self.variants:
                 if prepared.epoch is not io.epoch:
-                    if not (io.sees(prepared.related, io.look_up) and io.enter(prepared.relied, prepared.opened)):
+                    is_related_same = not prepared.related or io.sees(prepared.related, io.look_up)
+                    if not (is_related_same and io.enter(prepared.relied, prepared.opened)):
                         if not io.is_block:  # a transaction may just be too old, or have changed the catalog itself
                             self.variants = []
                             self._wait = self._pause = policy.AFTER

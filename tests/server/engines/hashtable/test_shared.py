@@ -117,10 +117,7 @@ class Programs:
         try:
             assert self.shown <= keys(engine), "a write from a stale state"
             commits = [Transaction((), [Put("a", key, "x" * self.rng.randrange(700))]) for key in new]
-            if len(commits) == 1:
-                engine.commit_one(commits[0])
-            else:
-                step(engine.commit_many(commits))
+            step(engine.commit_many(commits))
         finally:
             engine.sharing.release()
         self.shown |= {*new}

@@ -1,4 +1,4 @@
-"""A repeated write outside a transaction is committed without the log's queue, but with all of its checks."""
+"""A repeated write outside a transaction is committed on the fast path, with all the checks of the log."""
 
 import errno
 import os
@@ -7,9 +7,8 @@ import sys
 from contextlib import contextmanager
 
 import pytest
-from kvql_server.engines.disk.log import Log
 from kvql_server.engines.disk.os_files import OsFile
-from kvql_server.engines.hashtable.wal import WriteAheadLog
+from kvql_server.executor.prepared.fast_path import FastPath
 
 import kvql
 from tests.server.engines.hashtable.layers.small_disk import SmallDisk
@@ -21,10 +20,13 @@ posix_only = pytest.mark.skipif(sys.platform == "win32", reason="Windows can't r
 def commits(monkeypatch):
     """Record the log of each attempt at a single commit."""
     logs = []
-    commit_one = WriteAheadLog.commit_one
-    monkeypatch.setattr(
-        WriteAheadLog, "commit_one", lambda wal, commit: logs.append(wal.log) or commit_one(wal, commit)
-    )
+    commit = FastPath.commit
+
+    def recording(fast_path, call, *more):
+        logs.append(call.engine._log)
+        return commit(fast_path, call, *more)
+
+    monkeypatch.setattr(FastPath, "commit", recording)
     return logs
 
 
@@ -54,7 +56,7 @@ def before_next_sync(monkeypatch, action):
     monkeypatch.setattr(OsFile, "sync", once)
 
 
-def test_the_dict_and_its_jobs_bypass_the_queue(store, commits, monkeypatch):
+def test_the_dict_and_its_jobs_take_the_fast_path(store, commits):
     queue = store.queue("jobs")
 
     def write_seven_times():
@@ -68,9 +70,7 @@ def test_the_dict_and_its_jobs_bypass_the_queue(store, commits, monkeypatch):
     for _ in range(10):
         write_seven_times()
     commits.clear()
-    with monkeypatch.context() as patch:
-        patch.delattr(Log, "append")
-        write_seven_times()
+    write_seven_times()
     assert len(commits) == 7
 
 
@@ -103,14 +103,6 @@ def test_nothing_is_written_after_a_failure_in_the_thread_of_the_log(store, comm
         store["k"] = "after a gap"
     assert len(commits) == 2
     assert store["k"] == "old"
-
-
-def test_a_record_does_not_overtake_an_open_group(store, commits):
-    log = commits[0]
-    log.begin_group()
-    log.append(b"first", log.synced_revision + 1)
-    log.write_through(b"second", log.synced_revision + 2)
-    assert log.end_group() == [b"first", b"second"]
 
 
 def test_a_short_write_is_not_confirmed(store, commits, monkeypatch):

@@ -110,7 +110,6 @@ def recorded_commits(engine):
     """Return a list that gets all commits of users. History and events are made of these."""
     commits = []
     commit_many = engine.commit_many
-    commit_one = engine.commit_one
 
     def note(one, outcome):
         if type(outcome) is int:
@@ -125,7 +124,6 @@ def recorded_commits(engine):
         return outcomes
 
     engine.commit_many = record
-    engine.commit_one = lambda one: note(one, commit_one(one))
     return commits
 
 

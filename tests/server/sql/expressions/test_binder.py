@@ -60,6 +60,8 @@ def test_a_comparison_has_its_constants_after_all_casts():
         ("lower(v)", "lower(v::text)", True),
         ("v = 1::text", "v = 1.0::text", False),
         ("v::int", "TRY_CAST(v AS int)", False),
+        ("v::varchar(2)::text", "v::varchar(5)::text", False),
+        ("n::numeric(5, 1)", "n::numeric(5, 2)", False),
         ("i / 2", "i / 2.0", False),
         ("i / 2", "i::numeric / 2", False),
         ("v = c", "v::text = c", False),

@@ -1,0 +1,434 @@
+"""Every path gives the same guarantees as the general path. The long cases run the same tests with the gate closed."""
+
+from __future__ import annotations
+
+import logging
+import threading
+import time
+from concurrent.futures import ThreadPoolExecutor, wait
+from contextlib import ExitStack, suppress
+
+import pytest
+from kvql_server.engines.disk.os_files import OsFile
+from kvql_server.engines.hashtable.store import Store
+from kvql_server.statements.prepared.plan_cache import Statement
+from kvql_server.system.accounts import Pace
+
+import kvql
+from kvql.compiler import compile_statement
+from kvql.protocol.codec import encode_values
+from kvql.transport.prepared import PreparedStatements
+from kvql.v1 import kvql_pb2 as pb
+from tests.server.executor.gate.paths import (
+    PATHS,
+    WARM,
+    ByKeys,
+    Client,
+    Dict,
+    Embedded,
+    Gate,
+    Path,
+    Redis,
+    Refused,
+    Served,
+)
+from tests.server.here import metadata_of
+from tests.servers import WAIT_S
+from tests.twin.roads.doors import in_loop
+
+SETUP = "CREATE TABLE t (id text PRIMARY KEY, v text); INSERT INTO t VALUES ('a', 'old'); PUT a 'old'"
+GRANTS = "GRANT WRITE ON NAMESPACE t TO ann; GRANT WRITE ON NAMESPACE main TO ann"
+SET_BY_ADMIN = {"t": "UPDATE t SET v = 'new'", "main": "UPSERT a 'new'"}
+SHORT_S = 0.15
+"""How long a test waits for an answer that must not come."""
+
+
+def on(condition=lambda path: True):
+    return pytest.mark.parametrize("path", [path for path in PATHS if condition(path)], ids=str)
+
+
+on_every_path = on()
+on_servers = on(lambda path: path.store is Served)
+in_transactions = on(lambda path: path.isolation)
+
+
+@pytest.fixture(params=["open", pytest.param("closed", marks=pytest.mark.long)])
+def gate(request, monkeypatch):
+    made = Gate(monkeypatch)
+    made.is_open = request.param == "open"
+    return made
+
+
+@pytest.fixture
+def start(path, gate, tmp_path):
+    """Return a function that opens a store, and a client whose statements take ``path``."""
+
+    def start(**options):
+        store = path.store(stack, tmp_path / "store", **options)
+        store.admin.executescript(f"{SETUP}; {GRANTS}" if path.store is Served else SETUP)
+        client = path.client(store, path.isolation)
+        stack.callback(client.close)
+        warm_up(client)
+        return store, client
+
+    def warm_up(client):
+        for _ in range(WARM):
+            client.set("old")
+            client.get()
+        for _ in range(40 if path.client is Dict else 0):  # after these, it reads without the gate
+            client.get()
+        gate.accepted.clear()
+        client.set("old")
+        client.get()
+        expected = client.kinds[1:] if path.client is Dict else client.kinds
+        assert all(gate.accepted[kind] == gate.is_open for kind in expected), gate.accepted
+
+    with ExitStack() as stack:
+        yield start
+
+
+def refusal(function, *arguments) -> str:
+    with pytest.raises(Refused) as raised:
+        function(*arguments)
+    return raised.value.args[0]
+
+
+class SlowDisk:
+    """Holds back every sync until the ``with`` block ends."""
+
+    def __init__(self, monkeypatch) -> None:
+        self.is_syncing = threading.Event()
+        self._may_sync = threading.Event()
+        self.threads = ThreadPoolExecutor()
+        sync = OsFile.sync
+
+        def slow_sync(file):
+            self.is_syncing.set()
+            self._may_sync.wait(WAIT_S)
+            sync(file)
+
+        monkeypatch.setattr(OsFile, "sync", slow_sync)
+
+    def __enter__(self):
+        return self
+
+    def __exit__(self, *_) -> None:
+        self._may_sync.set()
+        self.threads.shutdown()
+
+
+# ── durability ────────────────────────────────────────────────────────────────────────────────────────────────────
+
+
+@on_every_path
+def test_a_write_is_confirmed_only_after_its_sync(start, monkeypatch):
+    _, client = start()
+    with SlowDisk(monkeypatch) as disk:
+        write = disk.threads.submit(client.set, "new")
+        assert disk.is_syncing.wait(WAIT_S)
+        assert not wait([write], SHORT_S).done
+    write.result()
+    assert client.get() == "new"
+
+
+@on_every_path
+def test_a_read_shows_nothing_before_its_sync(start, path, monkeypatch):
+    store, client = start()
+    is_open = path.isolation == "READ COMMITTED"
+    if is_open:  # otherwise BEGIN would do the waiting
+        client.begin()
+        client.read()
+
+    def read_once():
+        if not is_open:
+            client.begin()
+        return client.read()
+
+    with SlowDisk(monkeypatch) as disk:
+        write = disk.threads.submit(store.admin.execute, SET_BY_ADMIN[client.namespace])
+        assert disk.is_syncing.wait(WAIT_S)
+        read = disk.threads.submit(read_once)
+        assert not wait([read], SHORT_S).done
+    write.result()
+    assert read.result() == "new"
+
+
+@on_every_path
+def test_a_failed_commit_is_invisible(start, path, monkeypatch):
+    store, client = start()
+    put = Store.put
+
+    def put_and_fail(*arguments, **options):
+        monkeypatch.setattr(Store, "put", put)
+        put(*arguments, **options)
+        raise MemoryError
+
+    monkeypatch.setattr(Store, "put", put_and_fail)
+    with pytest.raises((Refused, MemoryError)):
+        client.set("new")
+    if path.store is Served:  # it stops, while an embedded store reopens its files
+        assert store.engine.failed
+        with suppress(Refused, IndexError):
+            assert client.get() != "new"
+    else:
+        assert [client.get() for _ in range(3)] == ["old"] * 3
+
+
+@on_every_path
+@pytest.mark.parametrize("sync", ["always", "interval"])
+def test_a_watch_gets_every_commit(start, sync):
+    store, client = start(sync=sync)
+    with store.admin.watch(f"WATCH {client.namespace}", timeout=WAIT_S) as watch:
+        for value in ("first", "second"):
+            client.set(value)
+            # with "interval", the next sync would also deliver it, but only after a second
+            assert store.engine._store.watchers.revision == store.engine._store.revision
+            assert value in str(next(iter(watch)).value)
+
+
+# ── errors ────────────────────────────────────────────────────────────────────────────────────────────────────────
+
+
+@in_transactions
+def test_a_failed_transaction_stays_failed(start):
+    _, client = start()
+    client.begin()
+    client.write("new")
+    assert refusal(client.execute, "SELECT 1 / 0") == "22012"
+    assert refusal(client.read) == refusal(client.write, "newer") == "25P02"
+    client.end("ROLLBACK")
+    assert client.get() == "old"
+
+
+@in_transactions
+def test_a_read_only_transaction_cannot_write(start):
+    _, client = start()
+    client.begin(" READ ONLY")
+    assert client.read() == "old"
+    assert refusal(client.write, "new") == "25006"
+
+
+@in_transactions
+def test_a_savepoint_undoes_a_write(start):
+    _, client = start()
+    with client.unit():
+        client.write("kept")
+        client.execute("SAVEPOINT s")
+        client.write("undone")
+        assert client.read() == "undone"
+        client.execute("ROLLBACK TO s")
+        assert client.read() == "kept"
+    assert client.get() == "kept"
+
+
+@in_transactions
+def test_a_transaction_has_its_isolation(start, path):
+    store, client = start()
+    client.begin()
+    assert client.read() == "old"
+    store.admin.execute(SET_BY_ADMIN[client.namespace])
+    if path.isolation == "READ COMMITTED":
+        assert client.read() == "new"
+        client.write("newer")
+        client.end()
+    else:
+        assert client.read() == "old"
+        assert refusal(lambda: (client.write("lost"), client.end())) == "40001"
+
+
+@pytest.mark.parametrize("path", [Path(Served, Client), Path(Served, ByKeys)], ids=str)
+def test_a_stopped_lane_stays_stopped(start, monkeypatch):
+    definitions = []
+    send_changes = PreparedStatements.send_changes
+
+    def record(statements, batch):
+        send_changes(statements, batch)
+        definitions.extend(batch.prepare)
+
+    monkeypatch.setattr(PreparedStatements, "send_changes", record)
+    store, _ = start()
+    failing = compile_statement(kvql.parse_statement("PUT a 2"))
+    failing.MergeFrom(pb.Request(lane=1, namespace="main", on_error=pb.ON_ERROR_STOP))
+
+    async def outcomes():
+        stream = store.here.stub.Session(metadata=await metadata_of(store.here.stub, "ann"))
+        await stream.write(pb.ClientBatch(prepare=definitions))
+        await stream.read()
+
+        async def ask(request):
+            await stream.write(pb.ClientBatch(requests=[request]))
+            return (await stream.read()).responses[-1].error.sqlstate
+
+        calls = [pb.Request(lane=1, prepared=one.prepared) for one in definitions]
+        for call in calls:
+            encode_values(["a"], call.parameters)
+        codes = [await ask(request) for request in (*calls * WARM, failing, *calls)]
+        stream.cancel()
+        return codes
+
+    skipped = kvql.errors.skipped().sqlstate
+    assert in_loop(outcomes()) == ["", ""] * WARM + ["23505", skipped, skipped]
+
+
+@pytest.mark.parametrize("path", [Path(Embedded, Client), Path(Embedded, ByKeys)], ids=str)
+def test_a_stopped_embedded_lane_stays_stopped(start):
+    _, client = start()
+    failing = compile_statement(kvql.parse_statement("PUT a 2"))
+    failing.MergeFrom(pb.Request(lane=1, namespace="main", on_error=pb.ON_ERROR_STOP))
+    low_level = client.connection._client
+    low_level._transport.submit(failing)
+    assert low_level.repeat(client.READ, ["a"]) is None
+    assert low_level.repeat(client.WRITE, ["new"]) is None
+
+
+# ── privileges ────────────────────────────────────────────────────────────────────────────────────────────────────
+
+
+@on_servers
+@pytest.mark.parametrize("operation", ["read", "write"])
+def test_revoke_applies_at_once(start, path, operation):
+    store, client = start()
+    client.begin()
+    client.read()
+    store.admin.execute(f"REVOKE READ, WRITE ON NAMESPACE {client.namespace} FROM ann")
+    if operation == "write":
+        refusal(client.write, "new")
+    elif path.client is Redis:
+        assert client.read() == ""  # the key no longer exists for this user
+    else:
+        refusal(client.read)
+
+
+@on_servers
+@pytest.mark.parametrize("operation", ["read", "write"])
+def test_nologin_applies_at_once(start, operation):
+    store, client = start()
+    client.begin()
+    client.read()
+    store.admin.execute("ALTER USER ann NOLOGIN")
+    refusal(client.read) if operation == "read" else refusal(client.write, "new")
+
+
+@on(lambda path: path.store is Served and path.client is not Redis)
+def test_nologin_ends_a_session_that_has_changed_its_password(start):
+    store, client = start()
+    client.execute("ALTER USER ann PASSWORD 'another long password'")
+    for _ in range(WARM):
+        client.set("old")
+    store.admin.execute("ALTER USER ann NOLOGIN")
+    refusal(client.set, "new")
+
+
+# ── limits and deadlines ──────────────────────────────────────────────────────────────────────────────────────────
+
+
+@on_every_path
+def test_a_quota_applies(start, path):
+    store, client = start()
+    store.admin.execute(f"ALTER NAMESPACE {client.namespace} SET (max_bytes = 2000)")
+    for _ in range(WARM):
+        client.set("old")
+    code = refusal(client.set, "x" * 3000)
+    assert code == "53400" or path.client is Redis
+    assert client.get() == "old"
+
+
+@on_servers
+def test_a_rate_limit_counts_every_statement(start, monkeypatch):
+    store, client = start()
+    store.admin.execute("ALTER USER ann SET (statements_per_second = 100000)")
+    for _ in range(WARM):
+        client.set("old")
+        client.get()
+    delays = []
+    monkeypatch.setattr(Pace, "delay", lambda *_: delays.append(0.0) or 0.0)
+    with client.unit():
+        client.read()
+        delays.clear()
+        client.read()
+        client.write("new")
+        assert len(delays) == 2
+
+
+@on(lambda path: path.store is Served and path.isolation)
+def test_the_size_of_a_transaction_is_limited(start):
+    store, client = start()
+    store.configure(transaction_writes_max=2)
+    client.begin()
+    client.write("first")
+    client.write("second")
+    assert refusal(client.write, "third") == "53400"
+
+
+@on(lambda path: path.client is not Redis and (path.store is Served or not path.isolation))
+def test_a_write_that_misses_its_deadline_is_not_kept(start, gate, path, monkeypatch):
+    if path.client in (ByKeys, Dict) and not gate.is_open:
+        pytest.skip("on the general path, it has no function that could be slowed down")
+    store, client = start(**({} if path.store is Served else {"limits": {"statement_timeout_s": 2 * SHORT_S}}))
+    if path.store is Served:
+        store.configure(statement_timeout_s=2 * SHORT_S)
+    run = Statement.run
+    with monkeypatch.context() as patch:
+        patch.setattr(Statement, "run", lambda *arguments: time.sleep(2 * SHORT_S) or run(*arguments))
+        assert refusal(client.set, "new") == "57014"
+    assert client.get() == "old"
+
+
+@on(lambda path: path.store is Served and path.isolation)
+def test_a_transaction_that_runs_statements_is_not_idle(start):
+    store, client = start()
+    client.begin()
+    client.write("new")
+    [lane] = [lane for session in store.executor.sessions._open for lane in session.lanes if lane.transaction]
+    for statement in (client.read, lambda: client.write("newer")):
+        before_s = time.monotonic()
+        statement()
+        assert before_s <= lane.transaction.last_used_s <= lane.locker.idle_since_s <= time.monotonic()
+
+
+# ── metrics, the audit log and the history ────────────────────────────────────────────────────────────────────────
+
+
+@on_every_path
+def test_each_statement_is_counted_once(start, path):
+    store, client = start()
+    timers = store.executor.sessions.figures.statements
+    kinds = (*client.kinds, "transaction")
+    before = [timers[kind].succeeded for kind in kinds]
+    for _ in range(3):
+        client.set("new")
+    for _ in range(2):
+        client.get()
+    counts = [timers[kind].succeeded - count for kind, count in zip(kinds, before, strict=True)]
+    assert counts == [2, 3, 10 if path.isolation else 0]
+
+
+@on(lambda path: path.store is Served and path.client.namespace == "t")
+def test_a_write_to_all_rows_is_audited(start, gate, path, caplog):
+    _, client = start()
+    for _ in range(WARM):
+        with client.unit():
+            client.execute("UPDATE t SET v = ?", "old")
+    gate.accepted.clear()
+    with caplog.at_level(logging.INFO, "kvql.audit"), client.unit():
+        caplog.clear()
+        client.execute("UPDATE t SET v = ?", "new")
+    assert gate.accepted["update_rows"] == gate.is_open
+    events = [(one.message, one.fields["actor"], "revision" in one.fields) for one in caplog.records]
+    in_transaction = [("update_rows", "ann", False), ("commit", "ann", True)]
+    assert events == (in_transaction if path.isolation else [("update_rows", "ann", True)])
+
+
+@on_every_path
+def test_the_history_describes_a_commit_as_the_general_path_does(start, gate):
+    store, client = start()
+
+    def last_commit(value):
+        client.set(value)
+        cursor = store.admin.execute(f"SHOW HISTORY VERBOSE OF {client.namespace} LIMIT 1")
+        row = dict(zip([column.name for column in cursor.columns], cursor.fetchone(), strict=True))
+        return {name: shown for name, shown in row.items() if name not in ("revision", "time")}
+
+    first = last_commit("one")
+    gate.is_open = False
+    assert first == last_commit("two")
