@@ -15,6 +15,7 @@ from sqlalchemy.engine import URL, default
 from sqlalchemy.sql.compiler import InsertmanyvaluesSentinelOpts
 
 import kvql
+from kvql.sqlalchemy_dialect import row_locks
 from kvql.sqlalchemy_dialect.column_types import IMPLEMENTATIONS, TypeNames
 from kvql.sqlalchemy_dialect.reflecting import Reflecting
 from kvql.sqlalchemy_dialect.statements import Definitions, Names, Statements
@@ -65,6 +66,24 @@ class KvqlDialect(Reflecting):
     preexecute_autoincrement_sequences = True
     supports_empty_insert = postfetch_lastrowid = False
 
+    _json_serializer: Callable[[Any], Any] | None = None
+    _json_deserializer: Callable[[str], Any] | None = None
+    always_lock = False
+
+    def __init__(
+        self,
+        paramstyle: Any = None,
+        json_serializer: Callable[[Any], Any] | None = None,
+        json_deserializer: Callable[[str], Any] | None = None,
+        always_lock: bool = False,
+        **kw: Any,
+    ) -> None:
+        """``create_engine`` passes these options on. ``always_lock`` also locks rows at the serializable level."""
+        super().__init__(paramstyle, **kw)
+        self._json_serializer = json_serializer
+        self._json_deserializer = json_deserializer
+        self.always_lock = always_lock
+
     @classmethod
     def import_dbapi(cls) -> Any:
         return kvql
@@ -83,6 +102,8 @@ class KvqlDialect(Reflecting):
     def do_execute(self, cursor: Any, statement: str, parameters: Any, context: Any = None) -> None:
         if context is not None and context.isddl:
             cursor.executescript(statement)
+        elif isinstance(compiled := getattr(context, "compiled", None), Statements) and compiled.locks:
+            row_locks.execute(cursor, statement, parameters, compiled.locks, always_lock=self.always_lock)
         else:
             cursor.execute(statement, parameters)
 

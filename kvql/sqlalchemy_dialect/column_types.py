@@ -1,6 +1,7 @@
 """Map SQLAlchemy's types to KVQL's, and back.
 
-``Uuid`` is stored as 32 digits and ``Interval`` as a timestamp, because existing tables have them in these forms.
+``Uuid`` is stored as 32 digits and ``Interval`` as a timestamp (see ``intervals``), because existing tables have them
+in these forms.
 """
 
 from __future__ import annotations
@@ -8,7 +9,7 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Callable
-from datetime import datetime, time
+from datetime import datetime, time, timedelta
 from decimal import Decimal
 from typing import Any, Final
 from uuid import UUID
@@ -17,6 +18,7 @@ from sqlalchemy import types
 from sqlalchemy.dialects import postgresql
 from sqlalchemy.sql import compiler
 
+from kvql.values import Json, from_python
 from kvql.values.sql_types import SqlType, named
 from kvql.values.times import timestamp_or_infinity
 
@@ -50,16 +52,35 @@ class _Time(types.Time):
         return _unless_null(time.fromisoformat)
 
 
+class _Interval(types.Interval):
+    def result_processor(self, dialect: Any, coltype: Any) -> Any:
+        def read(value: Any) -> timedelta:
+            return value if isinstance(value, timedelta) else _time_of(value).replace(tzinfo=None) - self.epoch
+
+        return _unless_null(read)
+
+
 class _Json(types.JSON):
     def bind_processor(self, dialect: Any) -> Any:
+        serialize = dialect._json_serializer
+
         def bind(value: Any) -> Any:
+            if serialize is not None and value is not None and value is not self.NULL:
+                text = serialize(value)
+                text = text.decode() if isinstance(text, bytes) else text  # as orjson returns it
+                return Json.parse(text) if text.lstrip().startswith(("{", "[")) else bind_plain(json.loads(text))
+            return bind_plain(value)
+
+        def bind_plain(value: Any) -> Any:
             # a field of the type JSON would read a str as JSON text, and store another value
             return None if value is self.NULL else json.dumps(value) if isinstance(value, str) else value
 
         return bind
 
-    def result_processor(self, dialect: Any, coltype: Any) -> None:
-        return None
+    def result_processor(self, dialect: Any, coltype: Any) -> Any:
+        if (deserialize := dialect._json_deserializer) is None:
+            return None
+        return _unless_null(lambda value: deserialize(from_python([value]).text[1:-1]))
 
 
 class _Uuid(types.UUID[Any]):
@@ -92,7 +113,7 @@ class _Array(postgresql.ARRAY[Any]):
 
 IMPLEMENTATIONS: Final[dict[Any, Any]] = {
     types.DateTime: _DateTime, types.Date: _Date, types.Time: _Time, types.JSON: _Json, types.UUID: _Uuid,
-    types.ARRAY: _Array,
+    types.ARRAY: _Array, types.Interval: _Interval,
 }  # fmt: skip
 
 

@@ -12,7 +12,7 @@ from sqlalchemy.ext.compiler import compiles
 from kvql.language.names import KEY
 from kvql.sqlalchemy_dialect.column_types import parsed, reflected
 from kvql.sqlalchemy_dialect.reflecting import DECLARED
-from kvql.sqlalchemy_dialect.statements import ORDINARY_KEY, has_pair_key
+from kvql.sqlalchemy_dialect.statements import ORDINARY_KEY, may_have_pair_key
 
 
 def _is_of_pair(column: Any) -> bool:
@@ -76,7 +76,7 @@ class Migrations(DefaultImpl):
         metadata_unique_constraints -= {
             one
             for one in metadata_unique_constraints
-            if KEY in one.columns and has_pair_key(one.table) and not conn_uniques
+            if KEY in one.columns and may_have_pair_key(one.table) and not conn_uniques
         }
 
     def _primary_key(self, table: str) -> list[str]:

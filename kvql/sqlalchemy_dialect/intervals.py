@@ -1,0 +1,206 @@
+"""Convert between the two forms of a duration.
+
+SQLAlchemy's ``Interval`` is stored as a timestamp, so seven days are 1970-01-08. Its parameters have that *stored* form
+too. Arithmetic needs and returns real intervals, the *native* form, so the compiler converts where the two meet::
+
+    at + :week           →  at + (? - TIMESTAMP '1970-01-01')
+    until - at > :week   →  (TIMESTAMP '1970-01-01' + (until - at)) > ?
+
+An expression that uses only one form is left alone, and so are its indexes.
+"""
+
+# mypy: allow-untyped-calls
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import Any, Final
+
+from sqlalchemy import types
+from sqlalchemy.dialects import postgresql
+from sqlalchemy.sql import compiler, elements, functions, operators, selectable
+
+ARITHMETIC: Final = frozenset({operators.add, operators.sub, operators.mul, operators.truediv})
+CHOOSING: Final = frozenset(
+    {"coalesce", "nullif", "greatest", "least", "min", "max", "lag", "lead", "first_value", "last_value", "nth_value"}
+)
+"""The functions that return one of their arguments, and so keep its form."""
+_NEEDING_INTERVALS: Final = frozenset(
+    {"sum", "avg", "date_bin", "time_bucket", "generate_series", "justify_days", "justify_hours", "justify_interval"}
+)
+_EPOCH: Final = "TIMESTAMP '1970-01-01'"
+_RETURNING_INTERVALS: Final = frozenset({"age", "make_interval", "justify_days", "justify_hours", "justify_interval"})
+
+
+class Converted(elements.ColumnElement[Any]):
+    """A duration in its other form. It exists only while a statement is being compiled."""
+
+    __visit_name__ = "converted_interval"
+    inherit_cache = False
+
+    def __init__(self, element: Any, *, is_native: bool) -> None:
+        self.element = element
+        self.is_native = is_native
+        self.type = postgresql.INTERVAL() if is_native else types.Interval()
+
+    @property
+    def _from_objects(self) -> Any:
+        return self.element._from_objects
+
+
+def has_stored_type(element: Any) -> bool:
+    kind = getattr(element, "type", None)
+    while isinstance(kind, types.TypeDecorator) and not isinstance(kind, types.Interval):
+        kind = kind.impl_instance
+    return isinstance(kind, types.Interval)
+
+
+def is_native(element: Any) -> bool:
+    """Return whether an expression is known to give a real interval."""
+    if isinstance(getattr(element, "type", None), postgresql.INTERVAL):
+        return True
+    match element:
+        case elements.BinaryExpression() if element.operator in ARITHMETIC:
+            return has_stored_type(element) or (isinstance(element.type, types.NullType) and _has_duration(element))
+        case elements.ExpressionClauseList() if element.operator in ARITHMETIC:
+            return has_stored_type(element)
+        case elements.UnaryExpression() if element.operator is operators.neg:
+            return is_duration(element.element)
+        case functions.Function() if element.name.lower() in ("sum", "avg"):
+            return any(map(is_duration, element.clauses))
+        case functions.Function() if element.name.lower() in _RETURNING_INTERVALS:
+            return True
+    sources = _sources(element)
+    return any(map(is_native, sources)) and not any(map(is_stored, sources))
+
+
+def is_stored(element: Any) -> bool:
+    """Return whether an expression is known to give a duration as a timestamp."""
+    if isinstance(element, elements.Cast) or not (sources := _sources(element)):
+        return has_stored_type(element) and not is_native(element)
+    return any(map(is_stored, sources)) or (has_stored_type(element) and not any(map(is_native, sources)))
+
+
+def is_duration(element: Any) -> bool:
+    return is_stored(element) or is_native(element)
+
+
+def _has_duration(binary: Any) -> bool:
+    """Return whether untyped arithmetic scales a duration, or combines two."""
+    durations = [is_duration(binary.left), is_duration(binary.right)]
+    return all(durations) or (any(durations) and binary.operator in (operators.mul, operators.truediv))
+
+
+def _sources(element: Any) -> Sequence[Any]:
+    """Return the expressions whose values this one passes on."""
+    match element:
+        case elements.TypeCoerce():
+            return [element.typed_expression]
+        case selectable.ScalarSelect():
+            return list(getattr(element.element, "selected_columns", ()))[:1]
+        case elements.Label() | elements.Grouping() | elements.Over():
+            return [element.element]
+        case elements.UnaryExpression() if element.operator is operators.distinct_op:
+            return [element.element]
+        case elements.FunctionFilter():
+            return [element.func]
+        case elements.Case():
+            return [*(result for _, result in element.whens), *([] if element.else_ is None else [element.else_])]
+        case functions.Function() if element.name.lower() in CHOOSING:
+            return list(element.clauses)
+        case elements.ExpressionClauseList() if element.operator is operators.and_:  # the bounds of BETWEEN
+            return element.clauses
+        case elements.ColumnClause():  # a column of a subquery
+            return [one for one in element.base_columns if one is not element and one._deannotate() is not element]
+    return ()
+
+
+def native(element: Any) -> Any:
+    return Converted(element, is_native=True) if is_stored(element) else element
+
+
+def stored(element: Any) -> Any:
+    return Converted(element, is_native=False) if is_native(element) else element
+
+
+def in_one_form(operands: Sequence[Any]) -> list[Any]:
+    """Return operands that can be compared with each other. If any has the stored form, the others get it too."""
+    return list(map(stored, operands) if any(map(is_stored, operands)) else operands)
+
+
+def _copy(element: Any, /, **parts: Any) -> Any:
+    """Return a shallow copy of a node with other parts. It keeps the parameters, by which a cached statement is run."""
+    made = element._clone()
+    vars(made).update(parts)
+    return made
+
+
+class IntervalCompiler(compiler.SQLCompiler):
+    """The part of the statement compiler that converts durations."""
+
+    _assigned: frozenset[int] = frozenset()
+    """The ids of the native values that an INSERT or UPDATE assigns to an ``Interval`` column."""
+
+    def visit_converted_interval(self, converted: Converted, **kw: Any) -> str:
+        text = converted.element._compiler_dispatch(self, **kw)
+        return f"(({text}) - {_EPOCH})" if converted.is_native else f"({_EPOCH} + ({text}))"
+
+    def visit_binary(self, binary: Any, *arguments: Any, **kw: Any) -> Any:
+        left, right = binary.left, binary.right
+        if binary.operator in ARITHMETIC:
+            left, right = native(left), native(right)
+        elif operators.is_comparison(binary.operator):
+            left, right = in_one_form([left, right])
+        if left is not binary.left or right is not binary.right:
+            binary = _copy(binary, left=left, right=right)
+        return super().visit_binary(binary, *arguments, **kw)
+
+    def visit_expression_clauselist(self, clauselist: Any, **kw: Any) -> Any:
+        """Compile a chain such as ``a + b + c``, or the bounds of BETWEEN."""
+        if any(map(is_stored, clauselist.clauses)):
+            convert = native if clauselist.operator in ARITHMETIC else stored
+            clauselist = _copy(clauselist, clauses=tuple(map(convert, clauselist.clauses)))
+        return super().visit_expression_clauselist(clauselist, **kw)
+
+    def visit_neg_unary_operator(self, unary: Any, operator: Any, **kw: Any) -> Any:
+        if is_stored(unary.element):
+            unary = _copy(unary, element=native(unary.element))
+        return self._generate_generic_unary_operator(unary, "-", **kw)
+
+    def visit_extract(self, extract: Any, **kw: Any) -> Any:
+        return super().visit_extract(_copy(extract, expr=native(extract.expr)), **kw)
+
+    def visit_case(self, clause: Any, **kw: Any) -> Any:
+        if is_stored(clause):
+            whens = [(condition, stored(result)) for condition, result in clause.whens]
+            clause = _copy(clause, whens=whens, else_=stored(clause.else_))
+        return super().visit_case(clause, **kw)
+
+    def function_argspec(self, func: Any, **kw: Any) -> Any:
+        name = func.name.lower()
+        if name in _NEEDING_INTERVALS or name in CHOOSING:
+            arguments = list(func.clauses)
+            if any(map(is_stored, arguments)):
+                converted = map(stored if name in CHOOSING else native, arguments)
+                return f"({', '.join(self.process(one, **kw) for one in converted)})"
+        return super().function_argspec(func, **kw)
+
+    def visit_insert(self, insert_stmt: Any, *arguments: Any, **kw: Any) -> Any:
+        self._note_assigned(insert_stmt.table, insert_stmt._values or {})
+        return super().visit_insert(insert_stmt, *arguments, **kw)
+
+    def visit_update(self, update_stmt: Any, *arguments: Any, **kw: Any) -> Any:
+        ordered = dict(getattr(update_stmt, "_ordered_values", None) or ())
+        self._note_assigned(update_stmt.table, update_stmt._values or ordered)
+        return super().visit_update(update_stmt, *arguments, **kw)
+
+    def _note_assigned(self, table: Any, values: Mapping[Any, Any]) -> None:
+        for target, value in values.items():
+            column = table.c.get(target) if isinstance(target, str) else target
+            if has_stored_type(column) and is_native(value):
+                self._assigned |= {id(value)}
+
+    def process(self, obj: Any, **kw: Any) -> str:
+        if self._assigned and id(obj.element if isinstance(obj, elements.Grouping) else obj) in self._assigned:
+            obj = stored(obj)
+        return super().process(obj, **kw)

@@ -1,0 +1,110 @@
+"""Where the dialect falls back to a simpler statement, or differs from PostgreSQL on purpose."""
+
+import json
+from decimal import Decimal
+from functools import partial
+
+import pytest
+import sqlalchemy as sa
+from alembic.autogenerate import compare_metadata
+from alembic.migration import MigrationContext
+from sqlalchemy.dialects.postgresql import insert
+
+import kvql
+
+ITEMS = sa.Table("items", sa.MetaData(), sa.Column("id", sa.Integer, primary_key=True), sa.Column("data", sa.JSON))
+NUMBER = ITEMS.c.data["n"].as_integer()
+
+
+@pytest.fixture
+def connect(tmp_path):
+    engines = []
+
+    def make(**options):
+        engines.append(sa.create_engine(f"kvql:///{tmp_path}/shop", **options))
+        ITEMS.create(engines[-1], checkfirst=True)
+        return engines[-1].connect()
+
+    yield make
+    for engine in engines:
+        engine.dispose()
+
+
+def settings(*constraints, name="settings"):
+    columns = [sa.Column("owner", sa.Integer), sa.Column("key", sa.Text), sa.Column("text", sa.Text)]
+    return sa.Table(name, sa.MetaData(), *columns, *constraints)
+
+
+@pytest.mark.parametrize(
+    ("options", "locks"), [({}, False), ({"always_lock": True}, True), ({"isolation_level": "READ COMMITTED"}, True)]
+)
+def test_rows_are_locked_at_read_committed_or_on_request(connect, options, locks):
+    with connect(**options) as holder, connect(always_lock=True) as other:
+        holder.execute(ITEMS.insert(), {"id": 1})
+        holder.commit()
+        holder.execute(sa.select(1))
+        holder.execute(ITEMS.select().with_for_update())
+        try:
+            is_free = bool(other.execute(ITEMS.select().with_for_update(nowait=True)).all())
+        except sa.exc.OperationalError:
+            is_free = False
+        assert is_free != locks
+
+
+@pytest.mark.parametrize("is_first", [True, False])
+def test_a_query_that_cannot_lock_keeps_working(connect, is_first):
+    with connect(isolation_level="READ COMMITTED") as con:
+        con.exec_driver_sql("CREATE MATERIALIZED VIEW totals AS SELECT 7 AS n")
+        con.commit()
+        if not is_first:
+            con.execute(ITEMS.insert(), {"id": 1})
+        with pytest.warns(kvql.DoubtWarning, match="locked no rows"):
+            assert con.scalar(sa.select(sa.table("totals", sa.column("n"))).with_for_update()) == 7
+        con.commit()
+        assert len(con.execute(ITEMS.select()).all()) == (not is_first)
+
+
+def test_a_field_that_cannot_be_converted_is_null(connect):
+    with connect() as con:
+        values = ["10", 9, 2**40, "many", [1], {"a": 1}, None]
+        con.execute(ITEMS.insert(), [{"data": {"n": value}} for value in values])
+        assert con.scalars(sa.select(NUMBER).order_by(ITEMS.c.id)).all() == [10, 9, 2**40, None, None, None, None]
+
+
+def test_on_conflict_still_finds_an_index_without_the_conversion(connect):
+    target = ITEMS.c.data[sa.literal_column("'n'")].as_integer()
+    with connect() as con:
+        con.exec_driver_sql("CREATE UNIQUE INDEX ON items ((data -> 'n'))")
+        for _ in range(2):
+            con.execute(insert(ITEMS).on_conflict_do_nothing(index_elements=[target]), {"data": {"n": 1}})
+        assert len(con.execute(ITEMS.select()).all()) == 1
+
+
+def test_the_json_serializer_and_deserializer(connect):
+    options = {"json_serializer": partial(json.dumps, default=sorted)}
+    with connect(**options, json_deserializer=partial(json.loads, parse_float=Decimal)) as con:
+        con.execute(ITEMS.insert(), [{"data": {"tags": {"b", "a"}, "price": 0.1}}, {"data": None}])
+        assert con.scalars(sa.select(ITEMS.c.data)).all() == [{"tags": ["a", "b"], "price": Decimal("0.1")}, None]
+        assert con.scalar(sa.select(ITEMS.c.data["tags"][0])) == "a"
+
+
+@pytest.mark.parametrize("kind", [sa.PrimaryKeyConstraint, sa.UniqueConstraint])
+def test_a_key_in_a_composite_constraint_is_an_ordinary_column(connect, kind):
+    table = settings(kind("owner", "key"))
+    with connect() as con:
+        table.create(con)
+        con.execute(table.insert(), [{"owner": 1, "key": "theme"}, {"owner": 2, "key": "theme"}])
+        with pytest.raises(sa.exc.IntegrityError):
+            con.execute(table.insert(), {"owner": 2, "key": "theme"})
+
+
+@pytest.mark.parametrize("is_old", [True, False])
+def test_alembic_sees_no_difference_in_such_a_table(connect, is_old):
+    table = settings(sa.UniqueConstraint("owner", "key"))
+    with connect() as con:
+        ITEMS.drop(con)
+        if is_old:
+            con.exec_driver_sql("CREATE TABLE settings (owner integer, text text) WITH (keys = 'text')")
+        table.create(con, checkfirst=True)
+        context = MigrationContext.configure(con, opts={"target_metadata": table.metadata})
+        assert compare_metadata(context, table.metadata) == []
