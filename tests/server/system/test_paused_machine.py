@@ -455,7 +455,7 @@ def test_a_delayed_deletion_knows_the_values_of_other_processes_while_commit_tim
         other.update(page="old", lock="old")
     if outage != "network":
         getattr(server, outage)()
-    time.sleep(0.1)  # a value from the last round trip before a failure may survive
+    time.sleep(0.1)  # the pause itself is under test: it is all that separates the old values from the failure
     stale = StaleKeys()
     stale.add(["page", "lock"])
     if outage != "network":
