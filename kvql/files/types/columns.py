@@ -248,6 +248,8 @@ class TablePage:
         written = [self._columns[name].written(self._block) for name in names]
         wrong: dict[int, Any] = {}
         for at in [at for at, name in enumerate(names) if self._columns[name].can_fail]:
+            if set(map(type, written[at].texts)) == {str}:
+                continue
             wrong |= _errors(written[at])
             written[at] = Written("", [text if type(text) is str else NULL for text in written[at].texts])
         values: list[Any] = objects(names, written, len(self))

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from itertools import repeat
+from operator import itemgetter
 from typing import Any, Final
 
 from kvql import errors
@@ -161,6 +162,9 @@ async def _write_rows(
     rule = rule_of(transaction, namespace, conflicts.record)
     changes: list[tuple[str, Entry | None]] = []
     size = PIECE_ROWS if call.work.yields else 4096
+    # one sorted batch needs no merge at the commit, but with ON CONFLICT, one existing key would slow down all its rows
+    if transaction.writes.is_load and not conflicts.ignores:
+        size = max(size, len(keys))
     for at in range(0, len(keys), size):
         await call.work.turn()
         some, rows = keys[at : at + size], proposed[at : at + size]
@@ -170,7 +174,7 @@ async def _write_rows(
         conflicts.seen = {} if conflicts.updates is None else scratch.lightened(transaction.writes, conflicts.seen)
         distinct = dict.fromkeys(some)
         is_plain = len(some) == len(distinct) > 1 and not conflicts.indexes and has_none(conflicts.seen, some)
-        is_plain = is_plain and not any(row[3] for row in rows)
+        is_plain = is_plain and not any(map(itemgetter(3), rows))
         before = (
             []
             if is_plain and transaction.reading.lacks(namespace, some)

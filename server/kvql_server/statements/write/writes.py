@@ -93,8 +93,11 @@ async def _write_statement(
 ) -> None:
     expires_at = call.expires_at(run.ttl_ms)
     first = start
+    size = AT_ONCE_MAX if call.work.yields else _PAGE
+    if transaction.writes.is_load:  # one sorted batch needs no merge at the commit
+        size = end - start
     while run.mode != UPDATE and end - first >= _MANY:
-        last = min(end, first + (AT_ONCE_MAX if call.work.yields else _PAGE))
+        last = min(end, first + size)
         await transaction.writing.spill_ahead(last - first, call.work)
         keys = run.keys[first:last]
         values = run.values[first:last]
