@@ -228,9 +228,10 @@ class Block(ABC):
     async def write(self, call: Call, statement: Statement, *, is_checked: bool = True) -> Result:
         """Carry out a statement that writes or locks. The steps of a COMMIT pass ``is_checked=False``."""
 
-    @abstractmethod
     def try_refresh(self, newest: int) -> bool:
-        """Do the same as ``refresh`` if that needs no checks, or return False. ``newest`` is the store's revision."""
+        """Choose the snapshot for a statement of the gate, or return False if only ``refresh`` can. ``newest`` is the
+        store's revision. The gate itself declines if the transaction ``should_move``."""
+        return True
 
     @abstractmethod
     async def finish_at_once(
@@ -358,9 +359,6 @@ class Serializable(Block):
             self.should_move = False
             if (left := await self._move(work)) is not None:
                 left.release()
-
-    def try_refresh(self, newest: int) -> bool:
-        return not self.should_move
 
     async def _move(self, work: Work) -> SharedSnapshot | None:
         """Move to the newest commits if the reads hold there. Return the snapshot that was left."""

@@ -221,6 +221,22 @@ def test_a_savepoint_undoes_a_write(start):
     assert client.get() == "kept"
 
 
+@on(lambda path: path.isolation and path.client.namespace == "t")
+def test_a_savepoint_brings_back_a_replaced_table(start, path):
+    store, client = start()
+    if path.store is Served:
+        store.admin.execute("GRANT ADMIN ON NAMESPACE * TO ann")
+        for _ in range(WARM):
+            client.set("old")
+    with client.unit():
+        client.write("first")
+        for text in ("SAVEPOINT s", "DROP TABLE t", *SETUP.split(";")[:2], "ROLLBACK TO s"):
+            client.execute(text)
+        client.write("second")
+        assert client.read() == "second"
+    assert client.get() == "second"
+
+
 @in_transactions
 def test_a_transaction_has_its_isolation(start, path):
     store, client = start()
@@ -361,9 +377,8 @@ def test_the_size_of_a_transaction_is_limited(start):
 
 
 @on(lambda path: path.client is not Redis and (path.store is Served or not path.isolation))
-def test_a_write_that_misses_its_deadline_is_not_kept(start, gate, path, monkeypatch):
-    if path.client in (ByKeys, Dict) and not gate.is_open:
-        pytest.skip("on the general path, it has no function that could be slowed down")
+@pytest.mark.parametrize("gate", ["open"], indirect=True)  # otherwise a write by key has no function to slow down
+def test_a_write_that_misses_its_deadline_is_not_kept(start, path, monkeypatch):
     store, client = start(**({} if path.store is Served else {"limits": {"statement_timeout_s": 2 * SHORT_S}}))
     if path.store is Served:
         store.configure(statement_timeout_s=2 * SHORT_S)
@@ -371,6 +386,8 @@ def test_a_write_that_misses_its_deadline_is_not_kept(start, gate, path, monkeyp
     with monkeypatch.context() as patch:
         patch.setattr(Statement, "run", lambda *arguments: time.sleep(2 * SHORT_S) or run(*arguments))
         assert refusal(client.set, "new") == "57014"
+    if not path.isolation:  # there it goes on to the general path, which doesn't count a request that arrives too late
+        assert store.executor.sessions.figures.failures[client.kinds[1], "57014"] == 1
     assert client.get() == "old"
 
 

@@ -218,3 +218,37 @@ def test_each_statement_has_its_own_time(store, client):
         client.execute(NOTE, "first")
         client.execute(NOTE, "second")
     assert store.admin.execute("SELECT count(DISTINCT at) FROM notes").fetchall() == [(2,)]
+
+
+def test_a_child_outside_a_transaction_waits_for_the_lock_on_its_parent(store, client):
+    for _ in range(WARM):
+        store.admin.execute(ADOPT, [1])
+    client.begin()
+    client.execute("DELETE FROM parents WHERE id = 1")
+    with ThreadPoolExecutor() as threads:
+        insert = threads.submit(store.admin.execute, ADOPT, [1])
+        wait_until(lambda: store.executor.locks.queues or insert.done())
+        client.end()
+        assert insert.exception(WAIT_S).sqlstate == "23503"
+
+
+def test_currval_follows_an_insert(client):
+    insert = (f"{ADOPT} RETURNING id", 1)
+    warm_up(client, insert)
+    client.begin()
+    assert client.execute(*insert) == client.execute("SELECT currval('children_id_seq')")
+
+
+@pytest.mark.parametrize("level", LEVELS)
+def test_a_query_fails_if_its_session_accepts_no_hidden_rows(store, gate, level):
+    query = ("SELECT key FROM main WHERE key = ?", "a")
+    store.admin.executescript(
+        "PUT a 1; REVOKE READ, WRITE ON NAMESPACE * FROM ann; GRANT READ ON NAMESPACE main WHERE key LIKE 'a%' TO ann"
+    )
+    with closing(Postgres(store, level)) as client:
+        warm_up(client, query)
+        assert gate.accepted["select"]
+        client.begin()
+        client.execute("SET row_security = off")
+        with pytest.raises(Refused, match="42501"):
+            client.execute(*query)

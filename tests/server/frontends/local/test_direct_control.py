@@ -11,6 +11,7 @@ from kvql_server.frontends.local.shared import Shared
 
 import kvql
 import kvql.aio
+from kvql.v1 import kvql_pb2 as pb
 
 READ = "SELECT n FROM t WHERE id = ?"
 ADD = "UPDATE t SET n = n + 1 WHERE id = ?"
@@ -104,3 +105,11 @@ def test_control_statements_out_of_place_keep_their_messages(con):
         with pytest.raises(kvql.Error, match="25001"):
             con.execute("BEGIN")
         con.execute("ROLLBACK")
+
+
+def test_a_preview_cannot_commit_even_without_writes(con):
+    con.execute(READ, [1])
+    con._client._transport.direct(pb.Request(transaction=pb.TransactionCommand(action=pb.TransactionCommand.PREVIEW)))
+    with pytest.raises(kvql.Error, match="a preview cannot be committed"):
+        con.commit()
+    con.rollback()
