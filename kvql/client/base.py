@@ -294,7 +294,7 @@ class BaseClient:
         if lane.transaction == "none":
             lane.may_hold_locks = False
         try:
-            transport: LocalTransport = self._transport  # type: ignore[assignment]  # ``cast`` would cost a call
+            transport: LocalTransport = self._transport  # type: ignore[assignment]  # a cast would cost a call
             result = transport.control(lane.number, action, lane.claims, shield is not None)
         except Error as e:
             raise self._failed(statement, e, source) from None

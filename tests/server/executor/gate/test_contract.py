@@ -33,7 +33,7 @@ from tests.server.executor.gate.paths import (
     Served,
 )
 from tests.server.here import metadata_of
-from tests.servers import WAIT_S
+from tests.servers import WAIT_S, wait_until
 from tests.twin.roads.doors import in_loop
 
 SETUP = "CREATE TABLE t (id text PRIMARY KEY, v text); INSERT INTO t VALUES ('a', 'old'); PUT a 'old'"
@@ -383,8 +383,14 @@ def test_a_write_that_misses_its_deadline_is_not_kept(start, path, monkeypatch):
     if path.store is Served:
         store.configure(statement_timeout_s=2 * SHORT_S)
     run = Statement.run
+
+    def run_until_overdue(*arguments):
+        deadline_s = time.monotonic() + 2 * SHORT_S
+        wait_until(lambda: time.monotonic() > deadline_s)
+        return run(*arguments)
+
     with monkeypatch.context() as patch:
-        patch.setattr(Statement, "run", lambda *arguments: time.sleep(2 * SHORT_S) or run(*arguments))
+        patch.setattr(Statement, "run", run_until_overdue)
         assert refusal(client.set, "new") == "57014"
     if not path.isolation:  # there it goes on to the general path, which doesn't count a request that arrives too late
         assert store.executor.sessions.figures.failures[client.kinds[1], "57014"] == 1

@@ -265,6 +265,7 @@ async def test_statements_on_one_key_queue_up_after_a_conflict(door, monkeypatch
         await until(lambda: len(attempts) >= len(wires))
         await asyncio.sleep(0.01)
 
+    monkeypatch.setattr(executor.admission, "is_clear", lambda *_: False)
     monkeypatch.setattr(executor.admission, "_fetch", wait_for_a_file)
     await asyncio.gather(*[wire("KVQL", "UPDATE main SET value = value + 1 WHERE key = 'n'") for wire in wires])
     assert await wires[0]("GET n") == b"8"
