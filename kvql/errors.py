@@ -186,8 +186,11 @@ class SentFacts(TypedDict, total=False):
 
 
 class Facts(SentFacts, total=False):
-    """The facts of an error that code must not read from its wording. Only the inherited ones are sent over gRPC."""
+    """The facts of an error that code must not read from its wording. Only ``committed`` and the inherited ones are
+    sent over gRPC."""
 
+    committed: int
+    """If a batch of writes has failed partway, the revision of the last commit that it made."""
     cause: str
     """The part of the message that says what went wrong, for use in another message."""
     file_line: int

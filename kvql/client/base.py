@@ -165,6 +165,15 @@ class BaseClient:
         return self._lane.last_commit.revision
 
     @property
+    def reports_partial_batches(self) -> bool:
+        """Whether ``last_revision`` includes the commits of a batch that fails partway. Older servers omit them."""
+        try:
+            self._transport.check_known(pb.Request(language=9))
+        except Error:
+            return False
+        return True
+
+    @property
     def server_version(self) -> str:
         return self._transport.server_version
 

@@ -171,6 +171,8 @@ class Lane:
 
     def failed(self, statement: ast.Statement, error: Error) -> None:
         """Update the transaction state after a statement has failed with ``error``."""
+        # the earlier statements of a batch stay committed
+        self.last_commit.revision = max(self.last_commit.revision, error.facts.get("committed", 0))
         if self.transaction == "none" or error.sqlstate == errors.CALL_IN_PROGRESS:  # such a statement has no effect
             return
         if ends_transaction(statement) and (error.rolled_back or error.sqlstate not in _GOES_ON):

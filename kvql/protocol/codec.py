@@ -354,6 +354,7 @@ def encode_error(error: Error, into: pb.Error | None = None) -> pb.Error:
     out.reason = error.facts.get("reason") or ""
     out.subject = error.facts.get("subject") or ""
     out.suggestion = error.facts.get("suggestion") or ""
+    out.committed = error.facts.get("committed", 0)
     return out
 
 
@@ -371,6 +372,8 @@ def decode_error(message: pb.Error) -> Error:
     made.item, made.part = message.item, message.part
     made.skipped = message.skipped
     made.statement = message.statement
+    if message.committed:
+        made.about(committed=message.committed)
     return made.about(**_decode_facts(message))
 
 

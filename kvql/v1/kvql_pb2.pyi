@@ -5378,6 +5378,7 @@ class Error(_message.Message):
     REASON_FIELD_NUMBER: _builtins.int
     SUBJECT_FIELD_NUMBER: _builtins.int
     SUGGESTION_FIELD_NUMBER: _builtins.int
+    COMMITTED_FIELD_NUMBER: _builtins.int
     sqlstate: _builtins.str
     message: _builtins.str
     hint: _builtins.str
@@ -5407,6 +5408,10 @@ class Error(_message.Message):
     """The key, field or namespace that the error is about. May be empty."""
     suggestion: _builtins.str
     """The name or statement that the hint suggests instead. May be empty."""
+    committed: _builtins.int
+    """For a run: the revision of the last commit that its earlier statements made, or 0. Servers without language_9
+    don't set this field.
+    """
     def __init__(
         self,
         *,
@@ -5422,10 +5427,11 @@ class Error(_message.Message):
         reason: _builtins.str | None = ...,
         subject: _builtins.str = ...,
         suggestion: _builtins.str = ...,
+        committed: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_reason", b"_reason", "reason", b"reason"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_reason", b"_reason", "hint", b"hint", "item", b"item", "message", b"message", "part", b"part", "reason", b"reason", "skipped", b"skipped", "span_end", b"span_end", "span_start", b"span_start", "sqlstate", b"sqlstate", "statement", b"statement", "subject", b"subject", "suggestion", b"suggestion"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_reason", b"_reason", "committed", b"committed", "hint", b"hint", "item", b"item", "message", b"message", "part", b"part", "reason", b"reason", "skipped", b"skipped", "span_end", b"span_end", "span_start", b"span_start", "sqlstate", b"sqlstate", "statement", b"statement", "subject", b"subject", "suggestion", b"suggestion"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__reason: _TypeAlias = _typing.Literal["reason"]  # noqa: Y015
     _WhichOneofArgType__reason: _TypeAlias = _typing.Literal["_reason", b"_reason"]  # noqa: Y015

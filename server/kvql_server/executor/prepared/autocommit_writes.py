@@ -114,6 +114,7 @@ async def _one_of_run(
     except Error as e:
         e.statement = index
         if run.stop or run.count == 1:
+            e.about(committed=total.committed)
             raise
         total.failed += 1
         if len(total.errors) < keys.ERRORS_MAX:
@@ -130,7 +131,7 @@ async def _one_of_run(
                 total.notices.append(notice)
     total.changes = summed(total.changes, result.changes)
     total.revision = result.revision
-    total.committed = result.committed
+    total.committed = result.committed or total.committed
     return result.revision
 
 

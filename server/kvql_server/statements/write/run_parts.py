@@ -58,8 +58,9 @@ async def write_run(call: Call, key: Key | None) -> Result:
                 rest = run.count - done.next
                 _add(done.result, Result(failed=rest, errors=_copies(error, rest)), done.next)
                 return done.result
+            newest = done
         if error is not None:
-            raise error
+            raise error.about(committed=newest.result.committed)
         done = newest
     return done.result
 
