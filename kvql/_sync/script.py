@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import os
+from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
 from functools import partial
@@ -19,7 +20,7 @@ from kvql.language.dialects import KVQL
 from kvql.result import Notice, Result
 from kvql.scripts import programs
 from kvql.scripts.in_flight import Flight
-from kvql.scripts.pipelining import Pipelined, ProgramFlight, pipelined
+from kvql.scripts.pipelining import Pipelined, ProgramFlight, may_pipeline, pipelined
 from kvql.scripts.runner import Runner
 
 if TYPE_CHECKING:
@@ -32,6 +33,9 @@ _BATCH_LENGTH: Final = 1 << 19
 """The number of characters of the script that are read before their statements are sent."""
 _SHORT_LENGTH: Final = 500
 _SEEN_MAX: Final = 256
+_RESULTS_MAX: Final = 64
+"""The number of statements that run alone before the runner takes their results."""
+_UNCHANGED: Final = nullcontext()
 _TREE_LENGTH: Final = 32
 """The minimum length that is counted for a statement, because a syntax tree has no text."""
 
@@ -45,25 +49,29 @@ def execute(
 ) -> None:
     variables = programs.variables_of(parameters)
     # An application may run a short script many times. In embedded mode, its statements are then prepared instead.
-    is_short = isinstance(script, str) and len(script) < _SHORT_LENGTH and cursor.connection._client.is_local
-    allowed = Pipelined.NOTHING if is_short else pipelined(timeout)
+    client = cursor.connection._client
+    is_short = isinstance(script, str) and len(script) < _SHORT_LENGTH and client.is_local
+    allowed = Pipelined.NOTHING if is_short or not client.reports_partial_batches else pipelined(timeout)
     checked = programs.Checked(script, cursor.connection.namespace, columnar=allowed is Pipelined.WRITES)
     with cursor.connection._for_script() as connection:
         worker = call
-        runner = _Runner(_Session(connection, cursor, timeout, worker), checked, variables, allowed)
+        runner = _Runner(_Session(connection, cursor, timeout, allowed, worker), checked, variables)
         runner.run()
 
 
 class _Session:
     """The connection as the runner needs it, with calls that block."""
 
-    def __init__(self, connection: Connection, cursor: Cursor, timeout: float | None, wait: _Wait) -> None:
+    def __init__(
+        self, connection: Connection, cursor: Cursor, timeout: float | None, allowed: Pipelined, wait: _Wait
+    ) -> None:
         self.files = connection._client.files
         self.dialect = KVQL
         self._wait = wait
         self._connection = connection
         self._cursor = cursor
         self._timeout = timeout
+        self._allowed = allowed
         self._seen: set[str] = set()
         """The texts of the first statements, to recognise those that the script repeats."""
 
@@ -72,11 +80,16 @@ class _Session:
         state = self._connection.transaction_state
         return "open" if state == "none" and not self._connection.autocommit else state
 
-    def is_faster_alone(self, source: str) -> bool:
-        """Return whether a statement is repeated in embedded mode, where preparing it beats pipelining it."""
-        is_repeated = source in self._seen
-        self._remember(source)
-        return is_repeated and self._connection._client.is_local
+    def _must_run_alone(self, pending: deque[Any]) -> bool:
+        """Return whether the first of the ``pending`` statements must finish before the next one is sent."""
+        if not isinstance(pending[0], tuple):
+            return False
+        statement, source = pending[0]
+        # The last one may end the script, and the cursor then needs its complete result.
+        if len(pending) == 1 or not may_pipeline(statement, self._allowed, self.transaction_state):
+            return True
+        # In embedded mode, preparing a repeated statement is faster than pipelining it.
+        return source in self._seen and self._connection._client.is_local
 
     def _remember(self, source: str | None) -> None:
         if source and self.dialect is KVQL and len(self._seen) < _SEEN_MAX:
@@ -122,6 +135,37 @@ class _Session:
                 if isinstance(outcome, Error):
                     return
                 index += 1
+
+    def run_script(self, flight: Flight, parameters: Given) -> Iterator[tuple[int, Result | Error]]:
+        """Like ``run_many``, but only pipeline the statements for which that is safe."""
+        index = 0
+        for pending in map(deque, _batches(flight, _BATCH_LENGTH)):
+            while pending:
+                for outcome in self._wait(partial(self._send_next, pending, parameters)):
+                    yield index, outcome
+                    if isinstance(outcome, Error):
+                        return
+                    index += 1
+
+    def _send_next(self, pending: deque[Any], parameters: Given) -> list[Result | Error]:
+        """Remove some statements from ``pending`` and run them. With time, each call costs two thread switches."""
+        batch = []
+        while pending and not self._must_run_alone(pending):
+            batch.append(item := pending.popleft())
+            self._remember(item[1] if isinstance(item, tuple) else None)
+        if batch:
+            return self._send_many(batch, parameters)
+        outcomes: list[Result | Error] = []
+        while True:
+            statement, source = pending.popleft()
+            try:
+                result = self._execute(statement, parameters, source)
+            except Error as e:
+                return [*outcomes, e]
+            outcomes.append(result)
+            needs_cursor = result.notices or isinstance(result.rows, Rows)
+            if needs_cursor or not pending or len(outcomes) == _RESULTS_MAX or not self._must_run_alone(pending):
+                return outcomes
 
     def _send_many(self, batch: list[Any], parameters: Given) -> list[Result | Error]:
         self._cursor._begin()
@@ -174,8 +218,11 @@ class _Session:
         except Error as e:
             raise located(e, source or None) from None
 
+    def _using_dialect(self) -> AbstractContextManager[None]:
+        return _UNCHANGED if self._connection._client.dialect is self.dialect else self._switching_dialect()
+
     @contextmanager
-    def _using_dialect(self) -> Iterator[None]:
+    def _switching_dialect(self) -> Iterator[None]:
         client = self._connection._client
         before = client.dialect
         client.dialect = self.dialect
@@ -210,11 +257,8 @@ class _Runner(Runner):
 
     client: _Session
 
-    def __init__(
-        self, session: _Session, checked: programs.Checked, variables: dict[str, Any], allowed: Pipelined
-    ) -> None:
+    def __init__(self, session: _Session, checked: programs.Checked, variables: dict[str, Any]) -> None:
         super().__init__(session, variables)
-        self._allowed = allowed
         self._outer_flight: Flight | None = None
         """The statements of the caller's script, rather than those of a SOURCE."""
         self._pending: Result | None = None
@@ -233,9 +277,12 @@ class _Runner(Runner):
             self._show(self._pending)
 
     def flight(self) -> Flight:
-        flight = ProgramFlight(self, self._allowed, self.client.is_faster_alone, columnar=self._checked.columnar)
+        flight = ProgramFlight(self, columnar=self._checked.columnar)
         self._outer_flight = self._outer_flight or flight
         return flight
+
+    def results(self, flight: Flight) -> Iterator[tuple[int, Result | Error]]:
+        return self.client.run_script(flight, self.parameters or None)
 
     def execute(self, statement: ast.Statement, start: int, source: str) -> None:
         if len(self.texts) == 1:

@@ -7,7 +7,7 @@ happen, the statement runs alone. So does the last statement, because the cursor
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from enum import Enum, auto
 from typing import TYPE_CHECKING
 
@@ -42,6 +42,17 @@ def pipelined(timeout: float | None) -> Pipelined:
     return Pipelined.WRITES
 
 
+def may_pipeline(statement: ast.Statement, allowed: Pipelined, transaction_state: str) -> bool:
+    """Return whether later statements can be sent before the result of this one has arrived."""
+    if allowed is Pipelined.NOTHING:
+        return False
+    if allowed is Pipelined.WRITES:
+        return isinstance(statement, ast.ShortWrite | ast.RowWrite)
+    # In a transaction, UPSERT may warn that it has read a pair that has expired in the meantime.
+    kinds = (ast.Put, ast.Upsert) if transaction_state == "none" else (ast.Put,)
+    return isinstance(statement, kinds) and all(map(_is_constant, statement.pairs))
+
+
 def _is_constant(pair: ast.Pair) -> bool:
     """Return whether a pair has no expression, and no string such as ``+1``, about which UPSERT warns."""
     if type(pair.key) is not ast.Literal or type(pair.value) is not ast.Literal:
@@ -50,26 +61,15 @@ def _is_constant(pair: ast.Pair) -> bool:
 
 
 class ProgramFlight(Flight):
-    """Iterates over the runner's current text, and stops at each statement that must run alone."""
+    """Iterates over the runner's current text. The last statement is never part of a series of PUTs."""
 
-    def __init__(
-        self, runner: Runner, allowed: Pipelined, is_faster_alone: Callable[[str], bool], *, columnar: bool
-    ) -> None:
+    def __init__(self, runner: Runner, *, columnar: bool) -> None:
         super().__init__(runner.text, runner.interrupt, runner.refusal, carry_on=False, columnar=columnar)
-        self._session = runner.client
-        self._allowed = allowed
-        self._is_faster_alone = is_faster_alone
-        self._is_at_last = False
         self._items = self._looking_ahead(self._items)
 
     def _must_run_alone(self, statement: ast.Statement, source: str) -> bool:
-        if self._is_at_last or self._allowed is Pipelined.NOTHING:
-            return True
-        if self._allowed is Pipelined.WRITES:
-            return not isinstance(statement, ast.ShortWrite | ast.RowWrite) or self._is_faster_alone(source)
-        # In a transaction, UPSERT may warn that it has read a pair that has expired in the meantime.
-        kinds = (ast.Put, ast.Upsert) if self._session.transaction_state == "none" else (ast.Put,)
-        return not (isinstance(statement, kinds) and all(map(_is_constant, statement.pairs)))
+        # Such a statement may get advice about its text, which could be raised as an exception.
+        return " --" in getattr(source, "with_options", source) or " VALUE " in source
 
     def _looking_ahead(self, items: Iterator[Parsed | Columns]) -> Iterator[Parsed | Columns]:
         """Yield the items, with the last statement as an item of its own."""
@@ -85,5 +85,4 @@ class ProgramFlight(Flight):
                 yield last.without_last()
             span, source = last.statement(len(last) - 1)
             last = Parsed(parse(source)[0], None, span, source)
-        self._is_at_last = True
         yield last

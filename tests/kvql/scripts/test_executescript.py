@@ -15,6 +15,7 @@ import pytest
 import kvql
 import kvql.aio
 from kvql.client.lane import Lane
+from kvql.client.worker import Worker
 from tests.golden.harness import in_process
 from tests.servers import Server
 
@@ -252,6 +253,31 @@ def test_a_parameter_inside_a_word_is_reported_in_a_batch(con: kvql.Connection, 
 
 @pytest.mark.long
 @pytest.mark.usefixtures("lenient")
+def check_last_revision_after_a_failure(con: kvql.Connection, value: str, position: int) -> None:
+    con.execute(f"PUT k{position} {value}")
+    with pytest.raises(kvql.IntegrityError):
+        con.executescript(LONG + "".join(f"PUT k{n} {value};" for n in range(position + 9)))
+    last_written = f"k{position - 1 if position else 0}"
+    assert con.execute("SELECT key.revision WHERE key = ?", [last_written]).fetchone() == (con.last_revision,)
+
+
+@pytest.mark.usefixtures("lenient")
+@pytest.mark.parametrize("position", [0, 1, 5, 2005])
+@pytest.mark.parametrize("has_constraint", [False, True])
+def test_last_revision_includes_a_batch_that_fails(con: kvql.Connection, has_constraint: bool, position: int) -> None:
+    if has_constraint:  # each statement then needs a transaction of its own
+        con.executescript("CREATE NAMESPACE checked (n int CHECK (n > 0)); USE checked")
+    check_last_revision_after_a_failure(con, '{"n": 1}' if has_constraint else "1", position)
+
+
+@pytest.mark.usefixtures("lenient")
+@pytest.mark.parametrize("value", ["1", "1 TTL 1h"])
+def test_last_revision_includes_a_batch_that_fails_on_a_server(server: Server, value: str) -> None:
+    with server.connect("main") as con:
+        con.execute("USE partial" + value[-1])
+        check_last_revision_after_a_failure(con, value, 5)
+
+
 def test_batches_on_a_server(server: Server) -> None:
     with server.connect("main") as con:
         con.execute("PUT k2500 old")
@@ -308,3 +334,16 @@ def test_the_shell_reads_further_folders(tmp_path: Path) -> None:
     assert "HINT: to write to another folder, run the statement with kvql -c\n" in printed
     assert not (tmp_path / "data" / "out.csv").exists()
     assert "is not a folder" in in_process([*arguments, "--files", str(script)], "")
+
+
+async def test_statements_that_run_alone_share_a_thread_switch(monkeypatch) -> None:
+    switches = []
+    wait = Worker.__call__
+    monkeypatch.setattr(Worker, "__call__", lambda worker, work: switches.append(work) or wait(worker, work))
+    async with kvql.aio.connect(":memory:", autocommit=True) as con:
+        cursor = await con.executescript("PUT a 0;" + "UPDATE a (value + 1); GET a;" * 100)
+        assert await cursor.fetchall() == [("a", 100)]
+        assert len(switches) < 10
+        with pytest.raises(kvql.Error) as caught:
+            await con.executescript("UPDATE a (value + 1); GET a;" * 50 + "GET absent; UPSERT a 0")
+        assert (caught.value.statement, await con.get("a")) == (100, 150)

@@ -98,3 +98,13 @@ def test_the_hint_names_the_release_that_has_the_statement(faulty: FaultyServer)
         with pytest.raises(kvql.NotSupportedError, match=TOO_OLD) as caught:
             con.execute("SHOW DIFF TRANSACTION")
         assert caught.value.hint == "upgrade the server to 0.8.0 or later"
+
+
+def test_executescript_sends_no_batches(faulty: FaultyServer) -> None:
+    with kvql.connect(faulty.url, password="secret", insecure=True, autocommit=True) as con:
+        con.execute("PUT c 1")
+        sent = faulty.service.requests
+        with pytest.raises(kvql.IntegrityError):
+            con.executescript("PUT a 1; PUT b 1; PUT c 1; PUT d 1; PUT e 1")
+        # the error of a batch wouldn't say what has been committed, so each statement is sent separately
+        assert faulty.service.requests == sent + 3
