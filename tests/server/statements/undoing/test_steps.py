@@ -86,6 +86,13 @@ def test_steps_end_like_a_single_undo(subject: str, count: int) -> None:
     assert verdicts[Verdict.SAME] + verdicts[Verdict.REPAIRED] >= 0.6 * count
 
 
+@pytest.mark.parametrize(
+    ("subject", "seed", "number"), [("pairs", 23, 60), ("pairs", 23, 132), ("pairs", 201, 340), ("documents", 205, 531)]
+)
+def test_a_skipped_row_is_not_forgotten_by_a_later_step(subject: str, seed: int, number: int) -> None:
+    assert play(subject, seed, number) is Verdict.REPAIRED
+
+
 @with_cancelling_changes
 @pytest.mark.parametrize(
     "script",
@@ -176,6 +183,30 @@ def test_a_single_undo_also_restores_a_collection_that_the_last_commit_replaced(
     first, _, second = commit(store, f"{REMOVE} AND member = 'bob'", ADD.replace("ann", "eve"), "UPSERT s 7")
     undo(store, first, second)
     assert store("SELECT member FROM MEMBERS OF main ORDER BY member") == [("ann",), ("bob",), ("eve",)]
+
+
+@pytest.mark.parametrize(
+    ("mistake", "cover"),
+    [("DELETE FROM t", "INSERT INTO t VALUES (1, 'new', 0)"), (HOLD, "UPDATE t SET state = 'new' WHERE id = 1")],
+)
+def test_a_reopened_row_must_satisfy_a_newer_constraint(store: Store, mistake: str, cover: str) -> None:
+    first, _, second = commit(store, mistake, "ALTER TABLE t ADD CHECK (id > 1 OR state <> 'open')", cover)
+    undo(store, first)
+    assert "conflict skipped: t (id)=(1)" in doubts(undo(store, second))
+    assert store("SELECT state FROM t WHERE id = 1") == [("new",)]
+
+
+def test_half_of_a_skipped_move_is_not_restored(store: Store) -> None:
+    move, _, insert, delete = commit(
+        store,
+        "UPDATE t SET id = CASE id WHEN 1 THEN 9 ELSE id END, n = 7",
+        "DELETE FROM t WHERE id = 9",
+        "INSERT INTO t VALUES (1, 'test', 0)",
+        "DELETE FROM t WHERE id = 1",
+    )
+    undo(store, move)
+    undo(store, insert, delete)
+    assert store("SELECT id FROM t ORDER BY id") == [(2,), (3,)]
 
 
 def test_a_large_collection_is_reopened_without_a_scan(store: Store, monkeypatch: pytest.MonkeyPatch) -> None:

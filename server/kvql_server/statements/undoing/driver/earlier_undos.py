@@ -14,7 +14,7 @@ from typing import Final, NamedTuple
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Snapshot, Summary
 from kvql_server.model import statement_lines
 from kvql_server.request.work import Work
-from kvql_server.sql.history import undo_records
+from kvql_server.sql.history import row_facts, undo_records
 from kvql_server.sql.history.recorded import statements_of
 from kvql_server.sql.history.undo_records import UndoRecord
 from kvql_server.transaction import Transaction
@@ -56,11 +56,13 @@ class EarlierUndos:
         self.in_transaction: set[int] = set()
         """Those that the open transaction has selected. Its undos will share one record with this statement."""
         self.by_revision: dict[int, EarlierUndo] = {}
-        """All undos after ``since``. This and the next two are empty until ``read`` is called."""
+        """All undos after ``since``. This and the next three are empty until ``read`` is called."""
         self.standing: dict[int, list[EarlierUndo]] = {}
         """For each commit, the undos that have selected it and that still count, the newest first."""
         self.movers: set[int] = set()
         """The ``skipped`` commits that have deleted or copied rows."""
+        self.key_changes: set[int] = set()
+        """Those of them that have changed the keys of rows."""
         self.reopened: dict[str, dict[str, Collection[int]]] = {}
         """For each storage and key that is reopened, all the revisions that the statement reverts in that row."""
 
@@ -135,6 +137,8 @@ class EarlierUndos:
                         self._add(commit.revision, commit.meta.statements)
                     if commit.revision in self.skipped and _may_move_rows(commit):
                         self.movers.add(commit.revision)
+                        if await self._changes_keys(storage, commit):
+                            self.key_changes.add(commit.revision)
         for revision, undo in sorted(self.by_revision.items(), reverse=True):
             if revision in self.standing or revision in self._chosen:
                 continue
@@ -149,6 +153,14 @@ class EarlierUndos:
         await self.read_selected()
         await self.read()
         return all(revision in self.standing for revision in self._chosen)
+
+    async def _changes_keys(self, storage: str, commit: Summary) -> bool:
+        if any(write.moves for write in statements_of(commit.meta.statements)):
+            return True
+        if storage == SYSTEM_NAMESPACE or not (commit.inserted and commit.deleted):
+            return False
+        moves = row_facts.moves(self._transaction.snapshot, storage, commit.revision - 1, commit.revision, self._work)
+        return await anext(moves, None) is not None
 
     def _add(self, revision: int, lines: str) -> None:
         if revision in self.by_revision or (record := undo_records.of_commit(lines)) is None:

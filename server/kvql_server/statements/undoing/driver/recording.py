@@ -52,6 +52,7 @@ class Unreverted:
         self._commits: dict[str, set[int]] = {}
         self._reopened: dict[tuple[str, str], _Reopened] = {}
         self._revived: dict[tuple[str, str], Remainders] = {}
+        self._pending: dict[tuple[str, str], list[int]] = {}
         self.has_silent_merge = False
         """Whether a deletion was merged with a later write without changing the row, so that no notice mentions it."""
         self.dropped: dict[str, set[int]] = {}
@@ -76,9 +77,18 @@ class Unreverted:
         self._work.take(_SPAN_BYTES + len(key))
         self._revived.setdefault((storage, key), {}).update(changes)
 
+    def add_pending(self, storage: str, key: str, changes: list[int]) -> None:
+        """Note changes that must count as skipped in a row that can't be reopened, unless this undo puts a value there.
+
+        Any other row has no facts, so the record would otherwise suggest that its changes cancel each other.
+        """
+        self._work.take(_SPAN_BYTES + len(key))
+        self._pending[storage, key] = changes
+
     def absorb(self, older: Unreverted) -> None:
         self._reopened |= older._reopened
         self._revived |= older._revived
+        self._pending |= older._pending
         self.has_silent_merge |= older.has_silent_merge
         for storage, rows in older._rows.items():
             for key, spans in rows.items():
@@ -109,16 +119,18 @@ class Unreverted:
                 elif isinstance(write, Put):
                     remainders = _remainders(changes, rows[key])
                     self.add_commits(storage, remainders)
-                    _set_remainders(writes, write, remainders)
+                    # an earlier undo in the transaction may have left other changes
+                    others = {one: left for one, left in facts.remainders(write.facts).items() if one not in chosen}
+                    _set_remainders(writes, write, others | remainders)
                 elif commits.follows_writes:  # the deletion may be that of an earlier statement
                     self.add_revived(storage, key, _remainders(changes, rows[key]))
         skipped = {storage: revisions & together for storage, revisions in self._commits.items()}
         record = UndoRecord(chosen, skipped, self.dropped, clauses={commits.clauses})
-        await self._record_reopened(writes, record)
+        await self._record_reopened(writes, record, together)
         writes.record(record.line)
         return record
 
-    async def _record_reopened(self, writes: WriteSet, record: UndoRecord) -> None:
+    async def _record_reopened(self, writes: WriteSet, record: UndoRecord, together: set[int]) -> None:
         """Record the new state of the changes that earlier undos had selected, wherever it may differ from the old."""
         for row in [*self._reopened, *self._revived]:
             await self._work.turn()
@@ -134,6 +146,11 @@ class Unreverted:
                 record.skipped.setdefault(storage, set()).update(self._revived[row])
             elif row in self._reopened and (write is not None or not spans):
                 record.reopened.update(self._reopened[row].skipped)
+        for (storage, key), changes in self._pending.items():
+            await self._work.turn()
+            if not isinstance(writes.write(storage, key), Put):
+                mentioned = [one for one in changes if one in record.reopened or one in together]
+                record.skipped.setdefault(storage, set()).update(mentioned)
 
 
 def overlap(first: Collection[str], second: Collection[str]) -> bool:

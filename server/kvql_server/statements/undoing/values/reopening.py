@@ -196,6 +196,9 @@ class Reopener:
         (_, episodes), *members = found
         return Reopening(episodes, [one for one in members if one[1]])
 
+    def is_reopened(self, key: str) -> bool:
+        return key in self._reopened
+
     async def _is_entangled(self, steps: list[Step], own: set[int]) -> bool:
         """Return whether an undo has dealt with another change of the row while one of the ``own`` was in effect."""
         earlier = self._earlier
@@ -258,7 +261,7 @@ class Reopener:
 
     async def _is_safe(self, trails: list[_Trail], own: set[int], revisions: set[int]) -> bool:
         steps = trails[0].steps
-        if not await self._has_plain_history(steps, own, revisions) or self._may_be_last_copy(steps, own):
+        if not await self._has_plain_history(steps, own, revisions) or self._may_be_moved(steps, own):
             return False
         if all(step.revision in revisions for step in steps):
             return True
@@ -291,12 +294,15 @@ class Reopener:
                 return False
         return True
 
-    def _may_be_last_copy(self, steps: list[Step], own: set[int]) -> bool:
-        """Return whether an undo may have kept the row because it couldn't restore the one from which it was moved.
+    def _may_be_moved(self, steps: list[Step], own: set[int]) -> bool:
+        """Return whether an undo may have skipped the row together with one to or from which it was moved.
 
-        Only an undo that selects both ends of the move can tell whether it is safe to remove the row now.
+        Only an undo that selects both ends of the move can tell whether it is safe to remove or restore the row now.
         """
         earlier = self._earlier
+        ends = {step.revision for step in steps if step.creates or step.after is None} - own
+        if not earlier.key_changes.isdisjoint(ends):
+            return True
         if steps[-1].after is None or not earlier.movers:
             return False
         inserts = {step.revision for step in steps if step.creates} - own
@@ -351,6 +357,9 @@ class Reopener:
                 revisions.update(revived)
             if skipped := self._skipped_in_transaction(trail, others):
                 self._report.unreverted.add_revived(trail.storage, trail.key, skipped)
+            pending = own | others if skipped else others & self._earlier.skipped
+            if changes := [step.revision for step in trail.steps if step.revision in pending]:
+                self._report.unreverted.add_pending(trail.storage, trail.key, changes)
         if not revisions:
             return None
         if len(trails) > 1:  # the next undo finds a member through its head

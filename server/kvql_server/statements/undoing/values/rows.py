@@ -377,7 +377,8 @@ class PairUndo:
         later.findings.add(reopening.finding)
         current = None if now is None else now.value
         try:
-            if (outcome := await self._merge.outcome(key, merges, now, later)) is None:
+            outcome = self._plain_outcome(reopening, now) or await self._merge.outcome(key, merges, now, later)
+            if outcome is None:
                 if later.findings:
                     self._report_findings(key, Outcome(current), episodes, now, later)
                     report.show("SKIP", self.name, key, current, current, later.findings.remark())
@@ -410,6 +411,15 @@ class PairUndo:
         if not is_written and now is not None and any(episode.after is None for episode in episodes):
             report.unreverted.has_silent_merge = True
         return True
+
+    def _plain_outcome(self, reopening: Reopening, now: Entry | None) -> Outcome | None:
+        """Return the earlier value of a reopened row that needs no merge, because no other work has written it."""
+        if not (self._is_verbatim and reopening.episodes and now is not None):
+            return None
+        before, after, *_ = first = reopening.episodes[0]
+        if before is None or after is None or after.revision != now.revision or not first.is_update:
+            return None
+        return None if before.expires_at or now.expires_at else Outcome(self.values.earlier(before))
 
     def _remark(self, found: Findings) -> str | None:
         return found.remark() if found and self._report.lists else None
@@ -533,7 +543,7 @@ class PairUndo:
         return Conflict(self.name, reason, key, self.values.title(now, earlier))
 
     def _admitted(self, key: str, outcome: Outcome, now: Entry | None) -> Outcome:
-        if self._commits.is_mixed:
+        if self._commits.is_mixed or self._reopener.is_reopened(key):  # the value may be older than a constraint
             outcome = outcome._replace(value=self.values.checked(outcome.value, now))
         self._admit(key, outcome.value, is_new=now is None)
         self._check_expiry(outcome)
