@@ -348,7 +348,8 @@ class Reading:
             return False
         if storage in self.writes.cleared:
             return True
-        if not self.snapshots.current.lacks(storage, keys, remembers=not self.writes.is_spilled):
+        uses_log = not (self.writes.is_spilled or self.writes.is_load)  # only such a commit looks the keys up again
+        if not self.snapshots.current.lacks(storage, keys, remembers=uses_log):
             return False
         if self.writes.is_load:  # it is the only writer, so it can't lose anything by a wider guard
             self.guards.add_range(namespace)

@@ -451,6 +451,9 @@ class LayerPairs:
         old, self.cache, self.older, self.cache_bytes = [self.cache, self.older], {}, {}, 0
         return old
 
+    def forget_hashes(self) -> None:
+        self._hashes = None
+
     def lacks(self, keys: Sequence[str], *, remembers: bool = False) -> bool:
         """Return whether none of these keys exists. If it ``remembers``, the cache knows this afterwards."""
         self.check_whole()

@@ -238,6 +238,9 @@ class Following:
     def close_retired(self) -> None:
         """Close the layers of earlier stores after their last snapshot. The garbage collector would do it too late."""
         for store, layers in self.retired:
+            for table in store.tables.values():  # the garbage collector would let these add up during a long import
+                if table.in_layers is not None:
+                    table.in_layers.forget_hashes()
             # a watcher may still read the pairs of a TRUNCATE
             if not store.readers and not any(journal.sweeps for journal in store.journals.values()):
                 for layer in layers:
