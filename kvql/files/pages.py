@@ -114,7 +114,8 @@ class Rows(Protocol):
     """The reader of one file. Call only one of its methods, and only once."""
 
     def __iter__(self) -> Iterator[Page]:
-        """Yield small pages, of which all columns will be read."""
+        """Yield small pages, of which all columns will be read. Once the next page has been requested, a page may only
+        be asked for the ``origin`` of its rows."""
 
     def first_names(self) -> list[str]:
         """Return the names of the columns that the start of the file shows."""

@@ -164,6 +164,7 @@ class JsonRows:
             total += len(page)
             unwrapped += page.unwrapped
             key_name = key_name or page.key_name
+            page.rows = []  # IMPORT keeps many pages, but only to report the origins of rejected rows
         if 0 < unwrapped < total:
             message = f'in {unwrapped:,} of {total:,} rows, "value" is the only field, so it becomes the whole value'
             findings.note(message, self._how_to_keep_objects(key_name))
