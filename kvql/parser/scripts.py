@@ -273,7 +273,7 @@ def statements(text: str, check: Check | None = None, *, postgres: bool = False)
     while at < len(text):
         try:
             node, first, end, at_next, tokens = shapes.run(text, at, False, places, check, postgres)
-            _check(node, text, first, end, tokens, check)
+            node = _check(node, text, first, end, tokens, check)
         except Refused:
             from kvql.parser.explain import explain
 
@@ -314,14 +314,17 @@ def preamble_end(text: str) -> int:
 
 def _check(
     node: Any, text: str, start: int, end: int, tokens: int, check: Check | None = None, most: int = STATEMENT_MAX
-) -> None:
-    """Raise an error if a statement is too long or nested too deeply, or has a subquery in a wrong place."""
+) -> Any:
+    """Return a statement's final tree. Raise an error if it is too long or too deep, or has a misplaced subquery."""
     if end - start > most // 4 and len(text[start:end].encode(errors="replace")) > most:
         raise too_long(start, most)
     if tokens > 100:
         checks.nesting(node, text, start, end, check)
     if checks.SUBQUERY(text, start, end):
         checks.subqueries(node)
+        if checks.PREFIXES(text, start, end):
+            return checks.with_aliased_show(node, text)
+    return node
 
 
 def too_long(start: int, most: int = STATEMENT_MAX) -> Error:
@@ -431,7 +434,7 @@ class Reader:
                     if following >= len(text) and not _closed(text, end):
                         break
                     if tokens > 20 or end - start > 100 or text.find("(", start, end) >= 0:
-                        _check(node, text[start:end], 0, end - start, tokens, None, self._most)
+                        node = _check(node, text[start:end], 0, end - start, tokens, None, self._most)
                 except (Refused, Error):
                     break
                 span = tuple.__new__(Span, (start + self.offset, end + self.offset))
@@ -544,7 +547,7 @@ def parse_one(text: str, where: Span, *, postgres: bool = False, most: int = STA
         return Parsed(None, too_long(0, most).at(None, text[:_HEAD]), where, text)
     try:
         node, start, end, following, tokens = shapes.run(text, 0, False, 0, None, postgres)
-        _check(node, text, start, end, tokens, None, most)
+        node = _check(node, text, start, end, tokens, None, most)
         if following < len(text):
             # the parser found an earlier `;` than the function ``extent``; this means that a quote in the statement is
             # wrong

@@ -11,6 +11,7 @@ import pytest
 
 import kvql
 from kvql import ast
+from kvql.parser.scripts import parse_script
 
 
 @pytest.fixture
@@ -143,3 +144,28 @@ def test_every_execution_that_ignores_a_parameter_warns(connection: Any) -> None
     assert [doubts_of(connection.execute, "UPSERT user::id :v", {"v": 5, "id": 7}) for _ in range(5)] == [1] * 5
     assert doubts_of(connection.executemany, "UPSERT user::id :v", [{"v": 5, "id": 7}]) == 1
     assert connection.execute("SHOW KEYS").fetchall() == [("user::id",)]
+
+
+@pytest.mark.parametrize("words", ["show prefixes", "Show Prefixes", "SHOW PREFIXES", "show /* all */ prefixes"])
+def test_show_prefixes_after_from_ignores_case(words: str) -> None:
+    with kvql.connect(":memory:", autocommit=True) as con:
+        con.execute("PUT a:1 1, a:2 2")
+        assert con.execute(f"select prefix, keys from ({words})").fetchall() == [("a:", 2)]
+        assert con.execute(f"select prefixes.keys from ({words}) as prefixes").fetchall() == [(2,)]
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "SELECT prefixes.title FROM {}",
+        "SELECT prefixes.* FROM {}",
+        "SELECT * FROM (SELECT 1 FROM {} WHERE prefixes.title > 'a') AS q",
+        "DELETE FROM t USING {} WHERE t.a = prefixes.a",
+    ],
+)
+@pytest.mark.parametrize("words", ["show prefixes", "SHOW PREFIXES"])
+def test_show_stays_a_table_if_its_alias_is_used(text: str, words: str) -> None:
+    script = f"COUNT; {text.format(f'({words})')};"
+    expected = kvql.parse(script.replace(f"({words})", words))
+    assert kvql.parse(script) == expected
+    assert [item.statement for item in parse_script(script)] == list(expected)

@@ -493,7 +493,7 @@ _COLUMNS_MIN: Final = 2_500
 _HASH_LOOKS: Final = 32
 _REPORT_HINTS: Final = {
     "history": "to query the commits, add a clause: FROM (SHOW HISTORY VERBOSE) or FROM (SHOW HISTORY WHERE TRUE)",
-    "prefixes": "to query the prefixes, use upper case or add a clause: FROM (SHOW PREFIXES)",
+    "prefixes": "to query the prefixes under this name, add an alias: FROM (SHOW PREFIXES) AS prefixes",
     "diff": "specify which changes to query, as in FROM (SHOW DIFF TRANSACTION) or FROM (SHOW DIFF REVISION 8)",
 }
 _USUAL_SIZE: Final = 1_000
