@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+import base64
 import re
+from collections.abc import Callable
+from contextlib import suppress
 from typing import Final
 
 from kvql.hints.etcdctl import WITH_METADATA
@@ -13,7 +16,7 @@ from kvql.values import quote
 FROM_FILE: Final = "to store a file, run this outside the shell: kvql TARGET upsert KEY < FILE"
 _OPTIONS: Final = {
     "get": {"recurse", "keys", "detailed", "separator"},
-    "put": {"cas", "modify-index"},
+    "put": {"cas", "modify-index", "base64"},
     "delete": {"recurse", "cas", "modify-index"},
     "export": set(),
     "import": set(),
@@ -25,7 +28,8 @@ _OPTION: Final = re.compile(rf" -(?:{'|'.join(sorted(set().union(*_OPTIONS.value
 _WATCH: Final = re.compile(r"(?:consul +)?watch +-type[ =](?:key +-key|keyprefix +-(prefix))[ =]([^\s'\"]+)")
 
 
-def translate(text: str, namespace: str) -> Advice | None:
+def translate(text: str, namespace: str, is_encoded: Callable[[str], bool] | None = None) -> Advice | None:
+    """Translate a command. ``is_encoded`` says whether a file is in Consul's export format, which is the default."""
     text = text.strip()
     if watch := _WATCH.fullmatch(text):
         return Advice(f"WATCH {namespace}{where(_under(watch[2]) if watch[1] else [has_key(watch[2])])}")
@@ -60,10 +64,30 @@ def translate(text: str, namespace: str) -> Advice | None:
         case "export":
             return Advice(f"SELECT * FROM {namespace}{where(_under(key))}")
         case "import" if key.startswith("@"):
-            remark = "Consul's own exports have base64 values, which are not decoded; for a file from EXPORT,"
-            overwrite = "ON CONFLICT DO UPDATE SET value = excluded.value"
-            return Advice(f"IMPORT FROM {quote(key[1:])} INTO {namespace} {overwrite}", remark)
+            return _import(namespace, key[1:], is_encoded)
     return None
+
+
+def _import(namespace: str, path: str, is_encoded: Callable[[str], bool] | None) -> Advice:
+    if is_encoded is not None and not is_encoded(path):
+        overwrite = "ON CONFLICT DO UPDATE SET value = excluded.value"
+        return Advice(f"IMPORT FROM {quote(path)} INTO {namespace} {overwrite}")
+    value = "convert_from(decode(coalesce(value, ''), 'base64'), 'UTF8')"
+    # Only Consul's format has flags, so the condition makes the statement fail on any other file.
+    rows = f"SELECT key, {value} FROM {quote(path)} WHERE flags >= 0"
+    return Advice(f"INSERT OR REPLACE INTO {namespace} {rows}", "to decode the base64 values of a Consul export,")
+
+
+def _decoded(word: str) -> str:
+    """Return the constant for a value in base64."""
+    try:
+        data = base64.b64decode(word, validate=True)
+    except ValueError:
+        raise Untranslatable("a value that is not valid base64", "to store it as it is, omit -base64") from None
+    with suppress(UnicodeDecodeError):
+        if b"\0" not in data:
+            return constant(typed(data.decode()))
+    return f"x'{data.hex()}'"
 
 
 def _under(prefix: str) -> list[str]:
@@ -100,9 +124,10 @@ def _put(namespace: str, key: str, word: str, options: dict[str, str]) -> str:
         raise Untranslatable(f"the value {word}", FROM_FILE)
     if not key:
         raise Untranslatable
-    value = constant(typed(word))
+    value = _decoded(word) if "base64" in options else constant(typed(word))
     if options.get("modify-index") == "0":
-        return f"PUT {key_word(key)} {value}"
+        # Not PUT, which the prompt would turn into UPSERT if the key exists.
+        return f"INSERT VALUES ({quote(key)}, {value})"
     if conditions := _unchanged(options):
         return f"UPDATE {namespace} SET value = {value}{where([has_key(key), *conditions])}"
     return f"UPSERT {key_word(key)} {value}"

@@ -12,8 +12,8 @@ from kvql.values import quote
 _RANGE: Final = {"prefix", "from-key"}
 _OPTIONS: Final = {
     "get": {*_RANGE, "rev", "limit", "keys-only", "print-value-only", "count-only", "order", "sort-by", "write-out"},
-    "del": {*_RANGE, "prev-kv", "recursive"},
-    "put": {"ttl", "prev-kv"},
+    "del": {*_RANGE, "prev-kv", "recursive", "dry-run"},
+    "put": {"ttl", "prev-kv", "dry-run"},
     "watch": {*_RANGE, "rev", "prev-kv"},
 }
 _PHRASES: Final = {
@@ -26,7 +26,7 @@ _PHRASES: Final = {
 }
 _VERBS: Final = {"delete": "del", "rm": "del", "set": "put", "upsert": "put"}
 _VALUED: Final = {"rev", "limit", "order", "sort-by", "write-out", "ttl", "lease"}
-_UNSUPPORTED: Final = {"hex", "ignore-lease", "ignore-value", "min-mod-rev", "max-mod-rev", "recurse", "dry-run"}
+_UNSUPPORTED: Final = {"hex", "ignore-lease", "ignore-value", "min-mod-rev", "max-mod-rev", "recurse"}
 """Options that have no translation, but must not be ignored in silence."""
 _COMMAND: Final = re.compile(rf"(?i)\s*(?:{'|'.join([*_OPTIONS, *_VERBS])}) (?!\s*FROM\s)")
 _OPTION: Final = re.compile(rf"--(?:{'|'.join(sorted(_VALUED.union(_UNSUPPORTED, *_OPTIONS.values())))})(?![\w-])")
@@ -68,16 +68,17 @@ def translate(text: str, namespace: str) -> Advice | None:
     operands, options = _split(words)
     for name in sorted(options.keys() - _OPTIONS[verb]):
         raise Untranslatable(f"the option --{name}", _NO_LEASES if name == "lease" else "")
+    preview = "DRY RUN " if "dry-run" in options else ""
     if verb == "put":
-        return Advice(_put(operands, options))
+        return Advice(preview + _put(operands, options))
     if "recursive" in options:  # the version 2 API has directories
-        return Advice(delete_tree(namespace, *operands)) if len(operands) == 1 else None
+        return Advice(preview + delete_tree(namespace, *operands)) if len(operands) == 1 else None
     conditions = _range(operands, options) if operands or verb == "del" or "prefix" not in options else []
     if verb == "get":
         return Advice(_get(namespace, conditions, options))
     if verb == "del":
         returning = " RETURNING *" if "prev-kv" in options else ""
-        return Advice(f"DELETE FROM {namespace}{where(conditions)}{returning}")
+        return Advice(f"{preview}DELETE FROM {namespace}{where(conditions)}{returning}")
     start = f" FROM REVISION {integer(options['rev'])}" if "rev" in options else ""
     return Advice(f"WATCH {namespace}{where(conditions)}{start}")
 

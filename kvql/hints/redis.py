@@ -313,7 +313,7 @@ COMMANDS: Final[dict[tuple[str, str], _Template]] = {
     ("GETDEL", "k"): "DELETE {0:key}",
     ("GETEX", "k PERSIST …"): _getex,
     ("MSET", "k v …"): lambda words: "UPSERT " + _pairs(words, 0, "{A:key} {B:value}"),
-    ("MSETNX", "new v …"): lambda words: "PUT " + _pairs(words, 0, "{A:key} {B:value}"),
+    ("MSETNX", "new v …"): lambda words: "INSERT VALUES " + _pairs(words, 0, "({A:text}, {B:value})"),
     ("APPEND", "k v"): _create_or_set("{1:text}", "value = value || {1:text}"),
     ("INCR", "n"): _count("1"),
     ("DECR", "n"): _count("-1"),

@@ -134,6 +134,8 @@ def translate(text: str, namespace: str) -> Advice | None:
     match verb, words:
         case "RENAME" | "MOVE", [old, "TO" | "to", new] if old.upper() not in ("KEY", "PREFIX"):
             return transfer("RENAME", old, new)
+        case "RENAME" | "COPY", [kind, old, "TO" | "to", new] if kind.upper() == "PREFIX" and old.endswith("*"):
+            return transfer(verb, old, new)._replace(remark="a prefix has no wildcards;")
         case "COPY", [old, "TO" | "to", new] if re.search("[:/]", old):  # otherwise it is rather a table
             return transfer("COPY", old, new)
         case _ if any(word.upper() in _KEYWORDS for word in words):

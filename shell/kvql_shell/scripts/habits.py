@@ -27,6 +27,7 @@ _PREVIEW: Final = "DRY RUN "
 _READS: Final = (
     ast.Query | ast.ShowHistory | ast.ShowStatus | ast.ShowSettings | ast.ShowSessions | ast.ShowUsers | ast.ShowRoles
 )
+_TAKE_OPTIONS: Final = ast.Get | ast.Put | ast.Upsert | ast.DeleteKeys | ast.Watch
 _QUOTED: Final = r""""(?:[^"\\\n]|\\.)*"|'[^'\n]*'"""
 _REDIRECTED: Final = re.compile(rf"""((?:{_QUOTED}|[^'"\n])+?) +(\\\||\\(?:watch|gx|G)\b|\|(?!\|)|>>?(?!=))(.*)""")
 """Matches a line up to its first pipe, redirection or backslash command."""
@@ -75,6 +76,17 @@ class Habits:
         statement = self._exact_read(client, getattr(item.text, "with_options", item.text))
         return parse_one(statement, item.span) if statement else None
 
+    def refusal(self, item: Parsed) -> Error | None:
+        """Return the error for a command such as ``delete a --dry-run``, whose option would be read as a comment."""
+        if not isinstance(item.text, WithOptions) or not isinstance(item.statement, _TAKE_OPTIONS):
+            return None
+        from kvql.hints.etcdctl import ignored_option
+
+        if option := ignored_option(item.text.with_options):
+            message = f"the statement was not run, because -- begins a comment and {option} would have no effect"
+            return errors.error(errors.SYNTAX, message, hint="if you meant a comment, put a space after --")
+        return None
+
     def _exact_read(self, client: Client, text: str) -> str | None:
         from kvql.hints.translation import of_command
 
@@ -91,9 +103,13 @@ class Habits:
         is_statement = error.sqlstate == errors.SYNTAX or error.reason == Reason.UNDO_CONFLICT
         proposed = error.facts.get("suggestion") if is_statement or error.facts.get("is_translated") else None
         is_translated = bool(proposed and error.facts.get("is_translated"))
-        if error.sqlstate == errors.SYNTAX and not is_translated and (piped := self._with_pipe(client, source)):
+        typed = getattr(source, "with_options", source)
+        if error.sqlstate == errors.SYNTAX and not is_translated and (piped := self._with_pipe(client, typed)):
             error.hint = f"to send the result to a program or a file, write {piped}"
             proposed = piped
+        elif is_translated and (load := store_hints.consul_import(client, source)):
+            error.hint = str(load)
+            proposed = load.statement
         else:
             with suppress(Error):  # the user still sees the original error
                 if better := store_hints.fitted(client, error, _statement(source), _statement(proposed or "")):
@@ -105,7 +121,7 @@ class Habits:
         line = _REDIRECTED.fullmatch(source) if hints.can_translate(source) else None
         if line is None or line[2].startswith("\\") or not line[3].strip():
             return None
-        is_short = isinstance(_statement(line[1]), ast.ShortQuery)
+        is_short = isinstance(_statement(line[1]), ast.ShortQuery) and " --" not in line[1]
         query = line[1] if is_short else self._exact_read(client, line[1])
         program = line[3].strip() if line[2] == "|" else f"cat {line[2]} {line[3].strip()}"
         return query and f"{query} \\| {program}"

@@ -175,6 +175,8 @@ class Runner(runner.Runner):
         translated = None if habits is None else habits.translation(self.client, item)
         if translated is not None:
             self.output.info(translated.text)
+        elif habits is not None and (refusal := habits.refusal(item)) is not None:
+            raise refusal
         try:
             super().step(translated or item, rest)
         except Error as e:

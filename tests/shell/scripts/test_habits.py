@@ -90,6 +90,13 @@ WRITES = {
     "consul kv delete -recurse config/app": ("ls config/", "config/db/user"),
     "kv put config/app/port 1": ("GET config/app/port", "config/app/port 1"),
     "kv put -cas -modify-index=1 visits 0": ("GET visits", "visits 7"),
+    "kv put -cas -modify-index=0 new 1": ("GET new", "new 1"),
+    "kv put -base64 new aGVsbG8=": ("GET new", "new hello"),
+    "kv put -base64 new /wA=": ("SELECT key.type, key.size WHERE key = 'new'", "BYTES 2"),
+    "put new 1 --ttl 60": ("SELECT key WHERE key.ttl <= 60s", "new"),
+    "delete greeting --dry-run": ("HAS greeting", "greeting true"),
+    "delete config/apple --from-key": ("SHOW KEYS", "big board config/app/host config/app/port"),
+    "RENAME PREFIX config/app/* TO web/*": ("ls web/", "web/host web/port"),
     "RENAME config/app/* web/*": ("ls web/", "web/host web/port"),
     "RENAME session:* old:*": ("SELECT key WHERE key.ttl IS NOT NULL", "old:1 old:2"),
     "RENAME KEY config/app TO web": ("ls web/", "web/host web/port"),
@@ -168,6 +175,9 @@ def test_deleting_a_pattern_is_previewed_first(filled: Prompt, command: str) -> 
         ("SELCT 1", "SELECT 1"),
         ("SHOW GRANTS TO ann", "SHOW GRANTS FOR ann"),
         ("KEYS * | wc -l", "SHOW KEYS \\| wc -l"),
+        ("get user: --prefix | wc -l", "SELECT * FROM main WHERE key ^= 'user:' \\| wc -l"),
+        ("watch --prefix user:", "WATCH main WHERE key ^= 'user:'"),
+        ("kv put -base64 new hello", ""),
         ("GET logo > logo.png", "GET logo \\| cat > logo.png"),
         ("put a 1 --ttl 60", "UPSERT a 1 TTL 60s"),
         ("DBSIZE; SELECT 2", "USE db2"),
@@ -220,8 +230,47 @@ def test_files_get_the_error_and_saved_sessions_the_translation(filled: Prompt) 
     assert "SELECT key WHERE key LIKE 'user:%';" in Path("session.kvql").read_text()
 
 
-def test_an_unsupported_option_gets_a_notice(filled: Prompt) -> None:
-    assert "--ignore-lease had no effect" in filled.run("put new 1 --ignore-lease")
+@pytest.mark.parametrize("option", ["--ignore-lease", "--lease=1234abcd"])
+def test_an_unsupported_option_is_refused(filled: Prompt, option: str) -> None:
+    assert "has no exact equivalent" in filled.run(f"put new 1 {option}")
+    assert cells(filled, "HAS new") == "new false"
+    filled.run(f"put new 1 -- {option[2:]}")
+    assert cells(filled, "HAS new") == "new true"
+
+
+def test_a_script_still_reads_an_option_as_a_comment(filled: Prompt) -> None:
+    Path("put.kvql").write_text("put new 1 --ignore-lease")
+    assert "--ignore-lease had no effect" in filled.run("\\i put.kvql")
+    assert cells(filled, "HAS new") == "new true"
+
+
+@pytest.mark.parametrize("command", ["kv put -cas -modify-index=0 greeting hi", "MSETNX new 1 greeting hi"])
+def test_a_command_that_only_creates_never_overwrites(filled: Prompt, command: str) -> None:
+    before = contents(filled)
+    filled.run(command)
+    assert "key already exists" in filled.run(filled.shell.offer())
+    assert contents(filled) == before
+
+
+def test_prev_kv_shows_the_previous_value(filled: Prompt) -> None:
+    filled.run("put greeting hi --prev-kv")
+    assert "hello" in filled.run(filled.shell.offer())
+    assert cells(filled, "GET greeting") == "greeting hi"
+
+
+@pytest.mark.parametrize(
+    ("records", "expected"),
+    [
+        ('[\n\t{\n\t\t"key": "visits",\n\t\t"flags": 0,\n\t\t"value": "aGk="\n\t}\n]', "hi"),
+        ('[{"key": "visits", "value": "aGk="}]', "aGk="),
+        ('[{"key": "visits", "value": {"flags": 1}}]', '{"flags": 1}'),
+    ],
+)
+def test_only_the_exports_of_consul_are_decoded(filled: Prompt, records: str, expected: str) -> None:
+    Path("dump.json").write_text(records)
+    filled.run("consul kv import @dump.json")
+    assert "ERROR" not in filled.run(filled.shell.offer())
+    assert cells(filled, "GET visits") == f"visits {expected}"
 
 
 def test_storing_the_name_of_a_file_gets_a_notice(filled: Prompt) -> None:
