@@ -162,6 +162,43 @@ def test_a_row_that_cannot_be_reopened_is_reported_and_retried(store: Store, cha
     assert undone(store) == [first, second]
 
 
+def test_an_undo_in_another_table_does_not_keep_a_row_from_being_reopened(store: Store) -> None:
+    before = data(store)
+    old, unrelated, newer = commit(store, HOLD, "UPSERT other 1", "UPDATE t SET n = 1")
+    undo(store, old, newer)
+    first, second = commit(store, "DELETE FROM t", RELOAD)
+    undo(store, unrelated)
+    undo(store, first)
+    assert not doubts(undo(store, second))
+    assert data(store) == before
+
+
+@with_cancelling_changes
+def test_a_mistake_that_was_made_between_the_steps(store: Store, changes: tuple[str, str]) -> None:
+    before = data(store)
+    first, second = commit(store, *changes)
+    undo(store, first)
+    [third] = commit(store, f"BEGIN; UPDATE t SET n = n + 5; {ADD.replace('ann', 'eve')}; COMMIT")
+    undo(store, second)
+    undo(store, third)
+    assert data(store) == before
+    assert undone(store) == [first, second, third]
+
+
+@pytest.mark.parametrize("is_older", [True, False])
+def test_the_undo_of_another_change_does_not_hide_a_revived_deletion(store: Store, is_older: bool) -> None:
+    changes = ["DELETE FROM t", RELOAD]
+    changes.insert(0 if is_older else 2, "UPDATE t SET n = 1")
+    revisions = commit(store, *changes)
+    update = revisions.pop(0 if is_older else 2)
+    first, second = revisions
+    undo(store, update)
+    undo(store, first)
+    store("ALTER TABLE t RENAME n TO number")
+    assert "t (id)=(1)" in doubts(undo(store, second))
+    assert first not in undone(store)
+
+
 def test_another_clause_does_not_take_back_an_earlier_repair(store: Store) -> None:
     first, _, second = commit(store, "UPDATE t SET n = 100", "UPDATE t SET n = 101", "UPDATE t SET n = n + 10")
     undo(store, first, clause="COUNTERS (t.n)")

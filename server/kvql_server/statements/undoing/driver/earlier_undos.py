@@ -69,7 +69,10 @@ class EarlierUndos:
     async def find(
         self, storages: Iterable[str], chosen: Collection[int], known: Collection[UndoRecord] | None
     ) -> None:
-        """Look for undos after the oldest ``chosen`` commit, unless their records are ``known`` already."""
+        """Look for undos after the oldest ``chosen`` commit, unless their records are ``known`` already.
+
+        Such an undo may have reopened rows because of an even earlier one, so the search continues backward.
+        """
         self._storages = [SYSTEM_NAMESPACE, *storages]
         self._chosen = chosen
         self._own_lines = self._transaction.writes.statements
@@ -83,7 +86,11 @@ class EarlierUndos:
             await self._add_selected(known)
             starts = [min(self.selected, default=0)]
         self.oldest = min(filter(None, starts), default=0)
-        self.since = min(after, self.oldest - 1) if self.oldest else after
+        while 0 < self.oldest <= after:
+            after = self.oldest - 1
+            self._waiting = await self._lines_of_undos(after)
+            self.oldest = min(filter(None, [self.oldest, *map(_oldest_in, self._waiting)]))
+        self.since = after
 
     async def read_selected(self) -> None:
         """Fill in ``selected`` and ``skipped``."""

@@ -68,7 +68,7 @@ class _Survey(NamedTuple):
 class _Trail(NamedTuple):
     storage: str
     key: str
-    steps: list[Step]
+    history: list[Step]
 
 
 async def first_revision(commits: Commits, table: Relation) -> int:
@@ -176,6 +176,8 @@ class Reopener:
         if not await self._is_entangled(steps, own):
             return Reopening()
         earlier = self._earlier
+        first = self._first_involved(steps, own)
+        steps = [step for step in steps if step.revision >= first]
         undone = {step.revision for step in steps if step.revision in earlier.standing}
         rewound = {step.revision for step in steps if self._can_rewind(step.revision)}
         if self._commits.transaction.writes.write(self._storage, key) and self._can_rewind(earlier.uncommitted):
@@ -187,12 +189,12 @@ class Reopener:
             return Reopening(finding=await self._revive(trails, own, others))
         self._work.take(_ROW_BYTES + len(key))
         self._reopened[key] = revisions
-        may_conflict = any(step.revision not in revisions for step in trails[0].steps)
+        may_conflict = any(step.revision not in revisions for step in trails[0].history)
         found = []
         for trail in trails:
             await self._work.turn()
             self._note_reopened(trail, others, may_conflict=may_conflict)
-            found.append((trail.key, _episodes(trail.steps, revisions)))
+            found.append((trail.key, _episodes(trail.history, revisions)))
         (_, episodes), *members = found
         return Reopening(episodes, [one for one in members if one[1]])
 
@@ -212,6 +214,15 @@ class Reopener:
         pending = [one for one in own if one not in earlier.standing or one in earlier.skipped]
         undos = self._undos_of(related)
         return any(one < undo.revision and one not in undo.record.commits for undo in undos for one in pending)
+
+    def _first_involved(self, steps: list[Step], own: set[int]) -> int:
+        """Return the oldest change to merge again. Changes that were undone before it was made are settled."""
+        first = min(own)
+        for step in reversed(steps):
+            undos = self._earlier.standing.get(step.revision)
+            if undos and step.revision < first < undos[0].revision:
+                first = step.revision
+        return first
 
     def _undos_of(self, revisions: Iterable[int]) -> list[EarlierUndo]:
         standing = self._earlier.standing
@@ -260,7 +271,7 @@ class Reopener:
     # ── whether a row can be reopened ─────────────────────────────────────────────────────────────────────────
 
     async def _is_safe(self, trails: list[_Trail], own: set[int], revisions: set[int]) -> bool:
-        steps = trails[0].steps
+        steps = trails[0].history
         if not await self._has_plain_history(steps, own, revisions) or self._may_be_moved(steps, own):
             return False
         if all(step.revision in revisions for step in steps):
@@ -313,7 +324,7 @@ class Reopener:
     def _meets_other_work(self, trail: _Trail, own: set[int], revisions: set[int]) -> bool:
         """Return whether a write that stays has changed a field that reopening would have to merge again."""
         merged: set[str] = set()
-        for is_reverted, group in groupby(trail.steps, lambda step: step.revision in revisions):
+        for is_reverted, group in groupby(trail.history, lambda step: step.revision in revisions):
             steps = list(group)
             if not is_reverted:
                 if merged and overlap(merged, self._fields_of(trail, steps)):
@@ -334,14 +345,16 @@ class Reopener:
         return all(undo.record.clauses == {self._commits.clauses} for undo in undos)
 
     def _shares_fields(self, trail: _Trail, own: set[int]) -> bool:
-        undone = [step for step in trail.steps if step.revision in self._earlier.standing and step.revision not in own]
-        selected = [step for step in trail.steps if step.revision in own]
+        undone = [
+            step for step in trail.history if step.revision in self._earlier.standing and step.revision not in own
+        ]
+        selected = [step for step in trail.history if step.revision in own]
         return overlap(self._fields_of(trail, undone), self._fields_of(trail, selected))
 
     # ── the record and the report ─────────────────────────────────────────────────────────────────────────────
 
     def _note_reopened(self, trail: _Trail, others: set[int], *, may_conflict: bool) -> None:
-        changes = [step.revision for step in trail.steps if step.revision in others]
+        changes = [step.revision for step in trail.history if step.revision in others]
         skipped = self._earlier.skipped.intersection(changes)
         if changes and (skipped or may_conflict):
             self._report.unreverted.add_reopened(trail.storage, trail.key, changes, skipped, self._undo_writes(trail))
@@ -358,7 +371,7 @@ class Reopener:
             if skipped := self._skipped_in_transaction(trail, others):
                 self._report.unreverted.add_revived(trail.storage, trail.key, skipped)
             pending = own | others if skipped else others & self._earlier.skipped
-            if changes := [step.revision for step in trail.steps if step.revision in pending]:
+            if changes := [step.revision for step in trail.history if step.revision in pending]:
                 self._report.unreverted.add_pending(trail.storage, trail.key, changes)
         if not revisions:
             return None
@@ -377,32 +390,38 @@ class Reopener:
         if (write := self._commits.transaction.writes.write(trail.storage, trail.key)) is not None:
             left = facts.remainders(write.facts) if isinstance(write, Put) else {}
             return {revision: fields for revision, fields in left.items() if revision in others}
-        changes = [step.revision for step in trail.steps if step.revision in others & undo.record.commits]
+        changes = [step.revision for step in trail.history if step.revision in others & undo.record.commits]
         is_skipped = undo.record.skipped.get(trail.storage, set()).issuperset(changes)
         return dict.fromkeys(changes, ALL_FIELDS) if is_skipped else {}
 
     def _uncovered(self, trail: _Trail, own: set[int], others: set[int]) -> Remainders:
         """Return the changes that an undo has left unwritten in a field that one of the ``own`` has changed again."""
-        written = self._undo_writes(trail)
         found: Remainders = {}
+        written: set[str] = set()  # by the undos after the current step
+        writers: set[int] = set()
         covering: Step | None = None
         covered: set[str] = set()
-        for step in reversed(trail.steps):
+        for step in reversed(trail.history):
             if step.revision in own:
                 covering = step
                 covered |= self._fields_of(trail, [step])
             elif step.revision in others and covering is not None and WHOLE not in written:
+                undos = self._earlier.standing[step.revision]
                 fields = self._fields_of(trail, [step]) - written
                 is_wrong = overlap(fields, self._changed(trail, step.before, covering.before))
-                was_covered = self._earlier.standing[step.revision][0].revision > covering.revision
-                if is_wrong and was_covered and overlap(fields, covered) and not (written and WHOLE in fields):
-                    found[step.revision] = frozenset(fields) if written else ALL_FIELDS
+                was_covered = undos[0].revision > covering.revision
+                was_merged = WHOLE in fields and any(undo.revision in writers for undo in undos)
+                if is_wrong and was_covered and overlap(fields, covered) and not was_merged:
+                    found[step.revision] = frozenset(fields) if written and WHOLE not in fields else ALL_FIELDS
+            if step.revision in self._earlier.by_revision and (changed := self._fields_of(trail, [step])):
+                written |= changed
+                writers.add(step.revision)
         return found
 
     # ── fields ────────────────────────────────────────────────────────────────────────────────────────────────
 
     def _undo_writes(self, trail: _Trail) -> set[str]:
-        return self._fields_of(trail, [step for step in trail.steps if step.revision in self._earlier.by_revision])
+        return self._fields_of(trail, [step for step in trail.history if step.revision in self._earlier.by_revision])
 
     def _fields_of(self, trail: _Trail, steps: Iterable[Step]) -> set[str]:
         return set[str]().union(*[self._changed(trail, step.before, step.after) for step in steps])
