@@ -348,7 +348,7 @@ class Pipeline:
         try:
             while self._flight:
                 try:
-                    await self._flight[0].sent.result()
+                    self._lane.last_commit.note(await self._flight[0].sent.result())
                 except Error as e:
                     if not e.skipped:
                         self._lane.failed(_ANY, e)

@@ -347,3 +347,11 @@ async def test_statements_that_run_alone_share_a_thread_switch(monkeypatch) -> N
         with pytest.raises(kvql.Error) as caught:
             await con.executescript("UPDATE a (value + 1); GET a;" * 50 + "GET absent; UPSERT a 0")
         assert (caught.value.statement, await con.get("a")) == (100, 150)
+
+
+def test_last_revision_includes_the_batches_of_an_abandoned_script(tmp_path: Path) -> None:
+    with kvql.connect(tmp_path / "store", autocommit=True) as con:
+        outcomes = con._client.run_many([(one, None) for one in kvql.parse("PUT a 1; DELETE a; PUT b 1; PUT c 1")])
+        next(outcomes)
+        outcomes.close()  # as after Ctrl-C, when the later statements have already been committed
+        assert con.execute("SELECT max(key.revision) FROM main").fetchone() == (con.last_revision,)
