@@ -302,6 +302,12 @@ class Log:
         raise base.OutcomeUnknown(self.failed) from None
 
     def _write(self, batches: list[_Batch]) -> None:
+        if len(batches) == 1 and not self._unsynced:  # the usual case in embedded mode, where nothing needs joining
+            batch = batches[0]
+            self._unsynced.add(batch.segment)
+            if (written := batch.segment.file.write_at(batch.data, batch.offset)) != len(batch.data):
+                raise _short_write(written, batch.data)
+            return
         at, rest = 0, b""
         while at < len(batches):
             segment, offset = batches[at].segment, batches[at].offset - len(rest)
