@@ -99,6 +99,6 @@ def _run(connection: Connection, variables: dict[str, Any], one: Migration, *, i
     with checked.opener as text:
         text.name = one.path
     with connection.cursor() as cursor:
-        runner = _Runner(script._Session(connection, cursor, None, call), checked, dict(variables), pipelined(None))
+        runner = _Runner(script._Session(connection, cursor, None, pipelined(None), call), checked, dict(variables))
         runner.is_dry = is_dry
         runner.run()
