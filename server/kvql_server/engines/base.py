@@ -207,6 +207,11 @@ NEW_KEY: Final = ()
 """The ``Origin`` of a write to a key that the snapshot doesn't have."""
 
 
+class PutNew(Put, frozen=True, gc=False, array_like=True):
+    """A write to a key whose pair this transaction has deleted before, or written with a time to live that has passed.
+    The pair counts as new, with version 1. A commit passes it to the engine as a ``Delete`` and a ``Put``."""
+
+
 class Delete(msgspec.Struct, frozen=True, gc=False, array_like=True):
     """A write that removes a pair, if it exists."""
 

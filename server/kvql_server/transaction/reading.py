@@ -8,7 +8,7 @@ from itertools import repeat
 from typing import TYPE_CHECKING, Any, TypeGuard, cast
 
 from kvql_server.engines import base
-from kvql_server.engines.base import Delete, Entry, Order, Page, PartialEntry, Put, WholeEntry
+from kvql_server.engines.base import Delete, Entry, Order, Page, PartialEntry, Put, PutNew, WholeEntry
 from kvql_server.engines.errors import FrameTooNew, NotLoaded, Unusual
 from kvql_server.engines.management import Figures
 from kvql_server.model.key_ranges import Range
@@ -18,7 +18,7 @@ from kvql_server.transaction.interfaces import Decided, merge
 from kvql_server.transaction.key_pages import PAGE_BYTES, key_pages
 from kvql_server.transaction.names import Names
 from kvql_server.transaction.snapshots import Snapshots
-from kvql_server.transaction.write_set import PAGE_WRITES, Mark, PutNew, WriteSet, has_none
+from kvql_server.transaction.write_set import PAGE_WRITES, Mark, WriteSet, has_none
 
 if TYPE_CHECKING:
     from kvql_server.engines.columns.frame import Frame, View

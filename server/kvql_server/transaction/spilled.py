@@ -9,10 +9,10 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 from msgspec.structs import astuple
 
+from kvql_server.engines.base import PutNew
 from kvql_server.engines.write_columns import WriteColumns
 from kvql_server.transaction.batches import Batch, Batches, Page, merged, runs_of
 from kvql_server.transaction.steps import finished
-from kvql_server.transaction.write_set import PutNew
 
 if TYPE_CHECKING:
     from kvql_server.system.temporary import TemporaryFile

@@ -11,12 +11,12 @@ from kvql import errors
 from kvql.changes import Changes
 from kvql.language.full_names import is_temporary
 from kvql.values import Json, encoded_size
-from kvql_server.engines.base import NEW_KEY, SYSTEM_NAMESPACE, Delete, Origin, Put, members_storage
+from kvql_server.engines.base import NEW_KEY, SYSTEM_NAMESPACE, Delete, Origin, Put, PutNew, members_storage
 from kvql_server.model.key_ranges import denied
 from kvql_server.transaction.interfaces import Work
 from kvql_server.transaction.reading import Reading
 from kvql_server.transaction.statement_writes import DELETED, INSERTED, UPDATED, StatementWrites
-from kvql_server.transaction.write_set import NewBatch, PutNew, has_none
+from kvql_server.transaction.write_set import NewBatch, has_none
 
 if TYPE_CHECKING:
     from kvql_server.transaction.checks import Checks
