@@ -14,9 +14,10 @@ import math
 from collections.abc import Callable, Sequence
 from contextlib import AbstractContextManager
 from functools import partial
+from time import thread_time
 from typing import TYPE_CHECKING, Any
 
-from kvql.errors import Error
+from kvql.errors import Error, overdue
 from kvql.result import Result
 from kvql.support.stepping import Suspended, step
 from kvql_server.engines import management
@@ -27,6 +28,7 @@ from kvql_server.executor.prepared.fast_path import NO_SHIELD
 from kvql_server.request.context import STATEMENT_TIME, Call
 from kvql_server.request.lane import Lane
 from kvql_server.request.work import Work
+from kvql_server.statements.prepared import policy
 from kvql_server.transaction import Transaction
 from kvql_server.transaction.direct import Reader, TransactionReader, reader_of
 from kvql_server.transaction.guards import Reads
@@ -184,7 +186,8 @@ class InTransaction:
         table = statement.last.unchecked(self.io)
         locks = len(locker.taken)
         is_kept = False
-        finish = partial(block.finish_at_once, _uninterrupted(call), result, writes.mark(), {*writes.writes}, earlier)
+        short_call = call.nested(call.request, work=_ShortWork())
+        finish = partial(block.finish_at_once, short_call, result, writes.mark(), {*writes.writes}, earlier)
         locker.before_wait = _decline
         try:
             is_kept = self.keep(statement, result, table, check=finish)
@@ -267,6 +270,20 @@ class InTransaction:
             return UPSERTED
         old = self.transaction.reading.get_directly(self.io.direct, False, write.namespace, write.key)
         return INSERTED if old is None else UPDATED
+
+
+class _ShortWork(Work):
+    """Limits the checks and cascades of a write on a server, because all other requests wait for them. The general path
+    repeats a write that takes too long, and can pause or cancel it."""
+
+    def __init__(self) -> None:
+        super().__init__(policy.SLOW_S)
+        self._cpu_s = thread_time()
+
+    def check(self) -> None:
+        # Only CPU time counts, so that a busy machine doesn't send short writes to the general path.
+        if policy.is_wasteful(thread_time() - self._cpu_s):
+            raise overdue()
 
 
 def _uninterrupted(call: Call) -> Call:

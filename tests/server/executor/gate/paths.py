@@ -8,7 +8,7 @@ from typing import NamedTuple
 
 import psycopg
 from kvql_server.engines import opening
-from kvql_server.executor.prepared import cache_lookup, fast_requests
+from kvql_server.executor.prepared import cache_lookup, fast_requests, in_transaction
 from kvql_server.executor.prepared.fast_path import FastPath
 from kvql_server.frontends.postgres.server import PostgresServer
 from kvql_server.frontends.redis.server import RedisServer
@@ -244,5 +244,6 @@ class Gate:
 
         monkeypatch.setattr(FastPath, "attempt", counted_attempt)
         monkeypatch.setattr(ShortCommands, "answer", counted_answer)
-        for module in (cache_lookup, fast_requests):  # on a busy machine, a server would avoid a slow function
+        # on a busy machine, a server would avoid a slow function
+        for module in (cache_lookup, fast_requests, in_transaction):
             monkeypatch.setattr(module, "thread_time", lambda: 0.0)

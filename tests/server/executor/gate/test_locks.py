@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing
 
 import pytest
 from kvql_server.engines.base import SYSTEM_NAMESPACE
+from kvql_server.executor.prepared import in_transaction
 
 from tests.server.executor.gate.paths import LEVELS, WARM, Client, Gate, Postgres, Refused, Served
 from tests.servers import WAIT_S, wait_until
@@ -252,3 +254,16 @@ def test_a_query_fails_if_its_session_accepts_no_hidden_rows(store, gate, level)
         client.execute("SET row_security = off")
         with pytest.raises(Refused, match="42501"):
             client.execute(*query)
+
+
+def test_a_large_cascade_is_left_to_the_general_path(store, client, gate, monkeypatch):
+    """The gate can neither let other requests run nor obey a deadline, so it gives up and keeps nothing."""
+    delete = "DELETE FROM parents WHERE id = ?"
+    warm_up(client, (delete, 2))
+    store.admin.execute("INSERT INTO children (parent) SELECT 1 FROM generate_series(1, 5000)")
+    monkeypatch.setattr(in_transaction, "thread_time", time.thread_time)
+    gate.accepted.clear()
+    with client.unit():
+        assert client.execute(delete, 1) == 1
+    assert not gate.accepted["delete_rows"]
+    assert store.admin.execute("SELECT parent FROM children").fetchall() == [(2,)]
