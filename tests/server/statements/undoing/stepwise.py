@@ -231,7 +231,7 @@ class Scenario:
         found = {}
         for table in self._subject.tables:
             column, name = ("key", "key {}") if table == "main" else ("id", "(id)=({})")
-            rows = self._copy(f"SELECT {column}, key.revision FROM {table} AS OF REVISION ?", [as_of])
+            rows = self._store(f"SELECT {column}, key.revision FROM {table} AS OF REVISION ?", [as_of])
             found |= {(table, name.format(key)): revision for key, revision in rows}
         return found
 
@@ -254,8 +254,7 @@ class Scenario:
 
     def _run(self, template: str) -> bool:
         """Run a statement in both stores, and return whether it has made a commit."""
-        random = self._random
-        statement = re.sub("[@#]", lambda sign: str(random.randint(*((1, 3) if sign[0] == "@" else (0, 1)))), template)
+        statement = self._filled_in(template)
         before = self._store.revision
         self._store.clock.advance(1)
         self._copy.clock.advance(1)
@@ -266,6 +265,10 @@ class Scenario:
         self._copy(statement)
         self._story.append(f"{self._store.revision}: {statement}")
         return True
+
+    def _filled_in(self, template: str) -> str:
+        random = self._random
+        return re.sub("[@#]", lambda sign: str(random.randint(*((1, 3) if sign[0] == "@" else (0, 1)))), template)
 
     def _groups(self) -> list[list[int]]:
         """Split the mistakes into at least two groups, in the order in which they will be undone."""
@@ -313,6 +316,42 @@ class Scenario:
         return found
 
 
+class AlternatingScenario(Scenario):
+    """Make new mistakes between the steps. Every commit is undone, so the data must end as it began."""
+
+    def play(self) -> Verdict:
+        random = self._random
+        store = self._store
+        self._clause = MERGE
+        wanted = random.randint(3, 5)
+        pending: list[int] = []
+        reports = []
+        while pending or len(self._mistakes) < wanted:
+            if len(self._mistakes) < wanted and (not pending or random.random() < 0.6):
+                pending += self._make_mistake()
+                continue
+            group = sorted(random.sample(pending, random.choice([1, 1, min(2, len(pending))])))
+            pending = [revision for revision in pending if revision not in group]
+            if (report := self._undo(store, self._selecting(group))) is None:
+                return Verdict.REFUSED
+            reports.append((group, report))
+        return Verdict.SAME if self._has_same_data(reports) else Verdict.REPORTED
+
+    def _make_mistake(self) -> list[int]:
+        """Run a statement, but not on the copy. Return its commit, if it has made one that can be undone."""
+        store = self._store
+        before = store.revision
+        statement = self._filled_in(self._random.choice(self._subject.work))
+        store.clock.advance(1)
+        with suppress(Error):
+            store(statement)
+        if store.revision == before or (statement.startswith("TRUNCATE") and not self._written_by(store.revision)):
+            return []
+        self._mistakes.append(store.revision)
+        self._story.append(f"{store.revision}: {statement}")
+        return [store.revision]
+
+
 def _different(first: dict[Place, Any], second: dict[Place, Any]) -> set[Place]:
     return {place for place in first | second if first.get(place) != second.get(place)}
 
@@ -329,8 +368,8 @@ def _listed(revisions: Iterable[int]) -> str:
     return ", ".join(map(str, revisions))
 
 
-def play(subject: str, seed: int, number: int) -> Verdict:
-    with closing(Scenario(SUBJECTS[subject], f"{subject} {seed} {number}")) as scenario:
+def play(subject: str, seed: int, number: int, kind: type[Scenario] = Scenario) -> Verdict:
+    with closing(kind(SUBJECTS[subject], f"{subject} {seed} {number}")) as scenario:
         return scenario.play()
 
 

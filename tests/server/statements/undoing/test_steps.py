@@ -13,7 +13,7 @@ from kvql_server.statements.undoing.driver.earlier_undos import EarlierUndos
 from kvql import errors
 from kvql.result import Notice
 from tests.repetitions import enough
-from tests.server.statements.undoing.stepwise import MERGE, SUBJECTS, Verdict, play
+from tests.server.statements.undoing.stepwise import MERGE, SUBJECTS, AlternatingScenario, Verdict, play
 from tests.server.statements.undoing.twins import Store
 
 SETUP = """CREATE TABLE t (id int PRIMARY KEY, state text, n int);
@@ -84,6 +84,13 @@ def test_steps_end_like_a_single_undo(subject: str, count: int) -> None:
     verdicts = Counter([play(subject, count, number) for number in range(count)])
     # a report about every row would satisfy the rule too
     assert verdicts[Verdict.SAME] + verdicts[Verdict.REPAIRED] >= 0.6 * count
+
+
+@pytest.mark.parametrize("subject", SUBJECTS)
+@pytest.mark.parametrize("count", [2, pytest.param(enough(20, soak=1000), marks=pytest.mark.long)])
+def test_mistakes_and_their_undos_can_alternate(subject: str, count: int) -> None:
+    verdicts = Counter([play(subject, count, number, AlternatingScenario) for number in range(count)])
+    assert verdicts[Verdict.SAME] >= 0.5 * count
 
 
 @pytest.mark.parametrize(
@@ -197,6 +204,27 @@ def test_the_undo_of_another_change_does_not_hide_a_revived_deletion(store: Stor
     store("ALTER TABLE t RENAME n TO number")
     assert "t (id)=(1)" in doubts(undo(store, second))
     assert first not in undone(store)
+
+
+@pytest.mark.parametrize("changes", [CANCELLING["delete and reload"], CANCELLING["set and set back"]])
+@pytest.mark.parametrize("later", ["DELETE FROM t", "UPDATE t SET state = 'lost'"])
+def test_a_later_mistake_and_its_undo_do_not_hide_a_revived_change(
+    store: Store, changes: tuple[str, str], later: str
+) -> None:
+    first, second = commit(store, *changes)
+    undo(store, first)
+    undo(store, *commit(store, later))
+    store("ALTER TABLE t RENAME n TO number")
+    assert f"t (id)=(1): it has the changes of revision {first} again" in doubts(undo(store, second))
+    assert first not in undone(store)
+
+
+def test_a_skipped_change_is_remembered_if_the_undo_deletes_its_row(store: Store) -> None:
+    delete = "DELETE FROM t WHERE id = 1"
+    insert = "INSERT INTO t VALUES (1, 'new', 0)"
+    first, _, _, second = commit(store, delete, insert, delete, insert)
+    assert "created again and removed later" in undo(store, first, second)[0].message
+    assert undone(store) == [second]
 
 
 def test_another_clause_does_not_take_back_an_earlier_repair(store: Store) -> None:

@@ -122,7 +122,7 @@ class Unreverted:
                     # an earlier undo in the transaction may have left other changes
                     others = {one: left for one, left in facts.remainders(write.facts).items() if one not in chosen}
                     _set_remainders(writes, write, others | remainders)
-                elif commits.follows_writes:  # the deletion may be that of an earlier statement
+                else:  # a deleted row has no facts that could name what stays
                     self.add_revived(storage, key, _remainders(changes, rows[key]))
         skipped = {storage: revisions & together for storage, revisions in self._commits.items()}
         record = UndoRecord(chosen, skipped, self.dropped, clauses={commits.clauses})

@@ -396,26 +396,32 @@ class Reopener:
 
     def _uncovered(self, trail: _Trail, own: set[int], others: set[int]) -> Remainders:
         """Return the changes that an undo has left unwritten in a field that one of the ``own`` has changed again."""
+        written_for = self._writes_by_change(trail)
         found: Remainders = {}
-        written: set[str] = set()  # by the undos after the current step
-        writers: set[int] = set()
         covering: Step | None = None
         covered: set[str] = set()
         for step in reversed(trail.history):
+            written = written_for.get(step.revision, set())
             if step.revision in own:
                 covering = step
                 covered |= self._fields_of(trail, [step])
             elif step.revision in others and covering is not None and WHOLE not in written:
-                undos = self._earlier.standing[step.revision]
                 fields = self._fields_of(trail, [step]) - written
                 is_wrong = overlap(fields, self._changed(trail, step.before, covering.before))
-                was_covered = undos[0].revision > covering.revision
-                was_merged = WHOLE in fields and any(undo.revision in writers for undo in undos)
-                if is_wrong and was_covered and overlap(fields, covered) and not was_merged:
-                    found[step.revision] = frozenset(fields) if written and WHOLE not in fields else ALL_FIELDS
-            if step.revision in self._earlier.by_revision and (changed := self._fields_of(trail, [step])):
-                written |= changed
-                writers.add(step.revision)
+                was_covered = self._earlier.standing[step.revision][0].revision > covering.revision
+                if is_wrong and was_covered and overlap(fields, covered) and not (written and WHOLE in fields):
+                    found[step.revision] = frozenset(fields) if written else ALL_FIELDS
+        return found
+
+    def _writes_by_change(self, trail: _Trail) -> dict[int, set[str]]:
+        """For each change of a row, return the fields that were written by the undos which have dealt with it."""
+        changes = {step.revision for step in trail.history}
+        found: dict[int, set[str]] = {}
+        for step in trail.history:
+            if (undo := self._earlier.by_revision.get(step.revision)) is not None:
+                fields = self._fields_of(trail, [step])
+                for change in (changes & undo.record.commits) | (changes & undo.record.reopened):
+                    found.setdefault(change, set()).update(fields)
         return found
 
     # ── fields ────────────────────────────────────────────────────────────────────────────────────────────────
