@@ -89,7 +89,7 @@ class AsyncJobBatch(Sequence["AsyncJob[V]"]):
         if backend.is_in_transaction and e is not None:
             return False  # the transaction will be rolled back, and the leases will expire
         unfinished = [job for job in self._jobs if not job._is_settled]
-        started = [job for job in unfinished if "value" in vars(job)]
+        started = [job for job in unfinished if job._kvql_was_read]
         failed = started if isinstance(e, Exception | SystemExit) else []
         for job in failed:
             await job.__aexit__(kind, e, tb)

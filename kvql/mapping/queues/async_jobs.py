@@ -61,6 +61,7 @@ _NO_ATTEMPT_LEFT: Final = "retry() was called, but no attempts are left"
 _ABANDONED: Final = "tries >= max_tries AND due <= now() AND (error IS NULL OR due > key.updated_at)"
 _LEASE_EXPIRED: Final = "the lease expired during the last attempt, so the worker may have crashed"
 _SWEPT_MAX: Final = 100
+_LIMIT_MAX: Final = 2**63 - 1
 _FOLDER_WAIT: Final = timedelta(seconds=1)
 """The longest wait of a loop in embedded mode, where a statement that is just beginning can miss a cancellation."""
 _GIVE_BACK: Final = GIVE_BACK + _OWN
@@ -249,7 +250,7 @@ class AsyncQueue(Generic[V]):
         """
         _check_positive(count, "count")
         length = self._lease if lease is None else checked_lease(lease)
-        take = partial(self._take_on, length, None, count=count)
+        take = partial(self._take_on, length, None, count=min(count, _LIMIT_MAX))
         backend = self._table.backend
         if wait := waiting_time(timeout):
             rows = await wait_for_job(backend, self.name, wait, take, Cancellation())
@@ -394,6 +395,8 @@ class AsyncJob(Generic[V]):
 
     _kvql_batch: AsyncJobBatch[V] | None = None
     """The job's batch, while the batch's block is running."""
+    _kvql_was_read = False
+    """True once the worker has asked for ``value``, even if it couldn't be decoded."""
 
     def __init__(self, queue: JobTable[AsyncBackend], id: int, stored: Any, tries: int, lease: Lease) -> None:
         self.id: Final = id
@@ -423,6 +426,7 @@ class AsyncJob(Generic[V]):
     @cached_property
     def value(self) -> V:
         """The value that was pushed. It is decoded on first use, so that decoding errors occur in the job's block."""
+        self._kvql_was_read = True
         coding = self._table.coding
         stored = unwrapped(self._stored)
         if coding.converter is not None:

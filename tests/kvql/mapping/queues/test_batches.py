@@ -241,3 +241,19 @@ async def test_asyncio(tmp_path):
             await asyncio.gather(*map(run, batch[:3]))
             assert await mail.done_many(batch[2:5]) == [batch[2]]
         assert values(await mail.take_many(6)) == [5]
+
+
+@pytest.mark.parametrize(("given", "left"), [(["x", 2], [4, 5]), ([1, "x", 3], [4, 4, 5])])
+def test_a_job_that_cannot_be_decoded_uses_up_an_attempt(store, mail, given, left):
+    mail.push_many(given)
+    with store.queue("mail", type=int).take_many(5) as batch:
+        values(batch)
+    assert attempts_left(store) == left
+    [(error,)] = sql(store, f"SELECT error FROM mail WHERE id = {batch[given.index('x')].id}")
+    assert "22P02" in error
+    assert values(mail.take_many(5)) == given[-1:]
+
+
+def test_a_huge_count_takes_all_the_jobs(mail):
+    mail.push_many([1, 2])
+    assert values(mail.take_many(10**30)) == [1, 2]
