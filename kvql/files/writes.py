@@ -115,7 +115,9 @@ class Writer:
         numbered = cast(Pairs, self._numbered(rows))
         [(_, result)] = self._run([(self.statement_of(numbered, is_load=True), None)])
         if isinstance(result, Error):
-            if not result.sqlstate.startswith(_OF_LOADS):
+            # small batches may meet a time limit that a load has exceeded
+            is_overdue = result.message == errors.overdue().message
+            if not (is_overdue or result.sqlstate.startswith(_OF_LOADS)):
                 raise result
             self._next = next_key
             return False

@@ -11,6 +11,7 @@ import sys
 
 import pytest
 from kvql_server.engines.disk import os_files
+from kvql_server.request.context import Call
 from kvql_server.system.temporary import TemporaryFile
 from kvql_server.tools.examine import examine
 from kvql_server.transaction import bulk_writes, write_set
@@ -246,3 +247,30 @@ def test_a_kill_or_a_full_disk_leaves_whole_statements(tmp_path, monkeypatch, co
             shutil.rmtree(tmp_path / one)
         number += 1
     assert number > 15
+
+
+def test_a_load_that_exceeds_the_statement_timeout_is_sent_in_batches(tmp_path, monkeypatch, commits):
+    def take_an_hour(call, transaction, original=Call.allow_bulk):
+        original(call, transaction)
+        if transaction.writes.is_load:
+            call.work.renew(call.work.limit_s - 3600)
+
+    write_rows(tmp_path / "rows.csv")
+    monkeypatch.setattr(Call, "allow_bulk", take_an_hour)
+    limits = {"statement_timeout_s": 600}
+    with kvql.connect(tmp_path / "store", autocommit=True, files=tmp_path, limits=limits) as con:
+        assert con.execute("IMPORT FROM 'rows.csv' INTO t KEY id").rowcount == ROWS
+        assert con.execute("SELECT count(*) FROM t").fetchall() == [(ROWS,)]
+    assert not commits
+
+
+def test_a_cancelled_load_ends_the_import(tmp_path, monkeypatch, commits):
+    def cancel(*_):
+        raise kvql.errors.cancelled()
+
+    write_rows(tmp_path / "rows.csv")
+    monkeypatch.setattr(bulk_writes, "commit", cancel)
+    with connect(tmp_path, schema=KEYED) as con:
+        with pytest.raises(kvql.Error, match="user request"):
+            con.execute("IMPORT FROM 'rows.csv' INTO t")
+        assert con.execute("SELECT count(*) FROM t").fetchall() == [(0,)]
