@@ -59,6 +59,8 @@ class Writer:
         self._host, self._statement, self._target, self._reject = host, statement, target, reject
         # in a table, an unknown column concerns all rows
         self._of_rows = _OF_ROWS if is_table else (*_OF_ROWS, errors.UNKNOWN_COLUMN)
+        self.unreadable = loading.UnreadableRows(reject)
+        """Takes the rows that are rejected before they get into a batch."""
         self._next: int | None = None
         self.generated: list[str] = []
         """The first and the last key that were generated and written."""
@@ -94,13 +96,13 @@ class Writer:
     def _write_loads(self, batches: Iterator[Pairs]) -> None:
         """Write all batches, in loads where possible. Stop trying after several loads in a row have been refused."""
         refusals = 0
-        for group in loading.groups_of(batches):
+        for group in loading.groups_of(self.unreadable.holding(batches)):
             may_try = refusals < _REFUSED_LOADS_MAX and self._host.may_load()
             if may_try and self._load(group):
                 refusals = 0
             else:
                 refusals += may_try
-                self._write_batches(iter(group))
+                self._write_batches(self.unreadable.reporting(group))
             group.clear()  # free these rows before the next ones are read
 
     def _load(self, group: list[Pairs]) -> bool:
@@ -123,6 +125,7 @@ class Writer:
             return False
         self._done(numbered, result, is_generated=numbered is not rows)
         self._last = group[-1]  # so that the other rows can be freed
+        self.unreadable.report_all()
         return True
 
     def _write_batches(self, batches: Iterator[Pairs | Statement]) -> None:
@@ -184,7 +187,7 @@ class Writer:
                 start, size = at, 0
             size += own + length
             if wrong:
-                self._reject(item.origin(at), wrong)
+                self.unreadable.add(item.origin(at), wrong)
                 start, size = at + 1, 0
         if start < len(sizes):
             yield item.part(start, len(sizes))

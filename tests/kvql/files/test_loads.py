@@ -8,6 +8,7 @@ import random
 import shutil
 import subprocess
 import sys
+from contextlib import suppress
 
 import pytest
 from kvql_server.engines.disk import os_files
@@ -274,3 +275,23 @@ def test_a_cancelled_load_ends_the_import(tmp_path, monkeypatch, commits):
         with pytest.raises(kvql.Error, match="user request"):
             con.execute("IMPORT FROM 'rows.csv' INTO t")
         assert con.execute("SELECT count(*) FROM t").fetchall() == [(0,)]
+
+
+@pytest.mark.parametrize(
+    ("schema", "changed", "lines"),
+    [
+        (KEYED, {}, [1, 90, 303]),
+        (KEYED, {5: {"n": None}}, [1, 7, 90, 303]),
+        ("CREATE NAMESPACE t WITH (max_keys = 15)", {}, [1]),
+    ],
+)
+def test_unreadable_rows_are_rejected_in_their_turn(tmp_path, monkeypatch, commits, schema, changed, lines):
+    monkeypatch.setattr("kvql.files.readers.json_rows.ROWS_MAX", 10)
+    path = tmp_path / "rows.jsonl"
+    write_rows(path, changed)
+    good = path.read_text(encoding="utf-8").splitlines()
+    path.write_text("\n".join(['{"id": oops}', *good[:88], "{oops", *good[88:], "{oops"]), encoding="utf-8")
+    with connect(tmp_path, schema=schema) as con, suppress(kvql.OperationalError):  # the quota ends the import
+        con.execute("IMPORT FROM 'rows.jsonl' INTO t")
+    rejected = (tmp_path / "rows.jsonl.rejected.jsonl").read_text(encoding="utf-8").splitlines()
+    assert [json.loads(one)["line"] for one in rejected] == lines
