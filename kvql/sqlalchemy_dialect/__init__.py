@@ -15,10 +15,10 @@ from sqlalchemy.engine import URL, default
 from sqlalchemy.sql.compiler import InsertmanyvaluesSentinelOpts
 
 import kvql
-from kvql.sqlalchemy_dialect import row_locks
+from kvql.sqlalchemy_dialect import fallbacks
 from kvql.sqlalchemy_dialect.column_types import IMPLEMENTATIONS, TypeNames
 from kvql.sqlalchemy_dialect.reflecting import Reflecting
-from kvql.sqlalchemy_dialect.statements import Definitions, Names, Statements
+from kvql.sqlalchemy_dialect.statements import Definitions, Names, Statements, string_literal
 from kvql.transport.target import MEMORY
 
 if find_spec("alembic") is not None:
@@ -34,13 +34,14 @@ class _Execution(default.DefaultExecutionContext):
             self._rowcount = self.cursor.rowcount
 
     def fire_sequence(self, seq: Any, type_: Any) -> Any:
-        return self._execute_scalar(f"SELECT {seq.next_value().compile(dialect=self.dialect)}", type_)
+        name = string_literal(self.identifier_preparer.format_sequence(seq))
+        return self._execute_scalar(f"SELECT nextval({name})", type_)
 
     def get_insert_default(self, column: Any) -> Any:
         """Take the next id before an INSERT that may not use RETURNING."""
         if column is column.table.autoincrement_column and getattr(column.default, "optional", column.default is None):
-            names = self.identifier_preparer.format_table(column.table), str(column.name)
-            sequence = self._execute_scalar("SELECT pg_get_serial_sequence(?, ?)", None, names)
+            table = string_literal(self.identifier_preparer.format_table(column.table))
+            sequence = self._execute_scalar(f"SELECT pg_get_serial_sequence({table}, ?)", None, (str(column.name),))
             return sequence and self._execute_scalar("SELECT nextval(?)", column.type, (sequence,))
         return super().get_insert_default(column)
 
@@ -102,10 +103,14 @@ class KvqlDialect(Reflecting):
     def do_execute(self, cursor: Any, statement: str, parameters: Any, context: Any = None) -> None:
         if context is not None and context.isddl:
             cursor.executescript(statement)
-        elif isinstance(compiled := getattr(context, "compiled", None), Statements) and compiled.locks:
-            row_locks.execute(cursor, statement, parameters, compiled.locks, always_lock=self.always_lock)
         else:
-            cursor.execute(statement, parameters)
+            _execute(lambda text: cursor.execute(text, parameters), statement, cursor, context)
+
+    def do_executemany(self, cursor: Any, statement: str, parameters: Any, context: Any = None) -> None:
+        _execute(lambda text: cursor.executemany(text, parameters), statement, cursor, context)
+
+    def do_execute_no_params(self, cursor: Any, statement: str, context: Any = None) -> None:
+        _execute(cursor.execute, statement, cursor, context)
 
     def do_commit(self, dbapi_connection: Any) -> None:
         # pandas also commits while an error passes through ``to_sql``. Report that error, and not 25P02.
@@ -123,12 +128,23 @@ class KvqlDialect(Reflecting):
     def get_isolation_level_values(self, dbapi_conn: Any) -> Any:
         return ["SERIALIZABLE", "READ COMMITTED", "AUTOCOMMIT"]
 
+    def detect_autocommit_setting(self, dbapi_conn: Any) -> bool:
+        return bool(dbapi_conn.autocommit)
+
     def get_isolation_level(self, dbapi_connection: Any) -> Any:
         return "READ COMMITTED" if dbapi_connection._client.reads_committed else "SERIALIZABLE"
 
     def set_isolation_level(self, dbapi_connection: Any, level: str) -> None:
         dbapi_connection.autocommit = level == "AUTOCOMMIT"
         dbapi_connection._client.reads_committed = level == "READ COMMITTED"
+
+
+def _execute(run: Callable[[str], Any], statement: str, cursor: Any, context: Any) -> None:
+    compiled = getattr(context, "compiled", None)
+    if isinstance(compiled, Statements) and (compiled.locks or compiled.target_casts):
+        fallbacks.execute(run, statement, cursor.connection, compiled)
+    else:
+        run(statement)
 
 
 def _target(url: URL) -> str:

@@ -53,6 +53,9 @@ class _Time(types.Time):
 
 
 class _Interval(types.Interval):
+    def literal_processor(self, dialect: Any) -> Any:
+        return lambda value: f"TIMESTAMP '{self.epoch + value}'"
+
     def result_processor(self, dialect: Any, coltype: Any) -> Any:
         def read(value: Any) -> timedelta:
             return value if isinstance(value, timedelta) else _time_of(value).replace(tzinfo=None) - self.epoch
@@ -81,6 +84,12 @@ class _Json(types.JSON):
         if (deserialize := dialect._json_deserializer) is None:
             return None
         return _unless_null(lambda value: deserialize(from_python([value]).text[1:-1]))
+
+
+class _JsonPath(types.JSON.JSONPathType):
+    def literal_processor(self, dialect: Any) -> Any:
+        write_step = super().literal_processor(dialect)
+        return lambda path: f"ARRAY[{', '.join(map(write_step, path))}]"
 
 
 class _Uuid(types.UUID[Any]):
@@ -113,7 +122,7 @@ class _Array(postgresql.ARRAY[Any]):
 
 IMPLEMENTATIONS: Final[dict[Any, Any]] = {
     types.DateTime: _DateTime, types.Date: _Date, types.Time: _Time, types.JSON: _Json, types.UUID: _Uuid,
-    types.ARRAY: _Array, types.Interval: _Interval,
+    types.ARRAY: _Array, types.Interval: _Interval, types.JSON.JSONPathType: _JsonPath,
 }  # fmt: skip
 
 

@@ -14,6 +14,7 @@ An expression that uses only one form is left alone, and so are its indexes.
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from itertools import chain
 from typing import Any, Final
 
 from sqlalchemy import types
@@ -135,6 +136,16 @@ def _copy(element: Any, /, **parts: Any) -> Any:
     return made
 
 
+def _storing(query: Any, table: Any, names: Sequence[str]) -> Any:
+    """Return the query of INSERT ... SELECT, with the stored form for each ``Interval`` column that it fills."""
+    pairs = zip(names, query.selected_columns, strict=False)
+    converts = [has_stored_type(table.c.get(name)) and is_native(value) for name, value in pairs]
+    if not any(converts):
+        return query
+    columns = zip(converts, query.subquery().c, strict=False)
+    return selectable.Select(*(stored(column) if convert else column for convert, column in columns))
+
+
 class IntervalCompiler(compiler.SQLCompiler):
     """The part of the statement compiler that converts durations."""
 
@@ -147,7 +158,9 @@ class IntervalCompiler(compiler.SQLCompiler):
 
     def visit_binary(self, binary: Any, *arguments: Any, **kw: Any) -> Any:
         left, right = binary.left, binary.right
-        if binary.operator in ARITHMETIC:
+        # A program that subtracts the epoch from a stored duration converts it by itself.
+        subtracts_time = binary.operator is operators.sub and isinstance(right.type, types.DateTime)
+        if binary.operator in ARITHMETIC and not subtracts_time:
             left, right = native(left), native(right)
         elif operators.is_comparison(binary.operator):
             left, right = in_one_form([left, right])
@@ -170,6 +183,27 @@ class IntervalCompiler(compiler.SQLCompiler):
     def visit_extract(self, extract: Any, **kw: Any) -> Any:
         return super().visit_extract(_copy(extract, expr=native(extract.expr)), **kw)
 
+    def visit_cast(self, cast: Any, **kw: Any) -> Any:
+        if has_stored_type(cast):
+            cast = _copy(cast, clause=stored(cast.clause))
+        elif isinstance(cast.type, postgresql.INTERVAL):
+            cast = _copy(cast, clause=native(cast.clause))
+        return super().visit_cast(cast, **kw)
+
+    def _add_to_result_map(self, keyname: str, name: str, objects: Any, type_: Any) -> None:
+        # SQLAlchemy also gives the type Interval to an untyped timestamp plus a duration, such as date_trunc() + week.
+        if type(type_) is types.Interval and any(map(is_native, objects)):
+            type_ = types.NullType()
+        elif isinstance(type_, types.NullType) and any(map(is_stored, objects)):  # such as greatest() of two columns
+            type_ = types.Interval()
+        super()._add_to_result_map(keyname, name, objects, type_)
+
+    def visit_frame_clause(self, frameclause: Any, **kw: Any) -> Any:
+        """Send the offsets of a window frame as real intervals. Only SQLAlchemy 2.1 accepts durations there."""
+        offsets = {name: bind for name, bind in vars(frameclause).items() if has_stored_type(bind)}
+        retyped = {name: elements.TypeCoerce(bind, postgresql.INTERVAL()) for name, bind in offsets.items()}
+        return super().visit_frame_clause(_copy(frameclause, **retyped), **kw)
+
     def visit_case(self, clause: Any, **kw: Any) -> Any:
         if is_stored(clause):
             whens = [(condition, stored(result)) for condition, result in clause.whens]
@@ -186,7 +220,13 @@ class IntervalCompiler(compiler.SQLCompiler):
         return super().function_argspec(func, **kw)
 
     def visit_insert(self, insert_stmt: Any, *arguments: Any, **kw: Any) -> Any:
-        self._note_assigned(insert_stmt.table, insert_stmt._values or {})
+        table = insert_stmt.table
+        self._note_assigned(table, insert_stmt._values or {})
+        for row in chain.from_iterable(insert_stmt._multi_values):
+            self._note_assigned(table, row if isinstance(row, Mapping) else dict(zip(table.c, row, strict=False)))
+        self._note_assigned(table, dict(getattr(insert_stmt._post_values_clause, "update_values_to_set", ())))
+        if insert_stmt.select is not None:
+            insert_stmt = _copy(insert_stmt, select=_storing(insert_stmt.select, table, insert_stmt._select_names))
         return super().visit_insert(insert_stmt, *arguments, **kw)
 
     def visit_update(self, update_stmt: Any, *arguments: Any, **kw: Any) -> Any:

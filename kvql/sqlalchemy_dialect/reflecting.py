@@ -21,9 +21,9 @@ from kvql.sqlalchemy_dialect.column_types import parsed, reflected
 DECLARED: Final = "kvql_declared"
 """The entry of ``Column.info`` with the declared type in a plain namespace. It is None for the parts of a pair."""
 _RELATIONS: Final = """
-SELECT oid, relname, relkind, obj_description(oid) AS comment, pg_get_viewdef(oid) AS query FROM pg_class
-WHERE relnamespace = to_regnamespace(quote_ident(?3))
-AND strpos(?1, relkind) > 0 AND relname = coalesce(?2, relname) ORDER BY relname"""
+SELECT oid, relname, relkind, relpersistence, obj_description(oid) AS comment, pg_get_viewdef(oid) AS query
+FROM pg_class WHERE (relnamespace = to_regnamespace(quote_ident(?3)) OR (?4 AND relnamespace = pg_my_temp_schema()))
+AND strpos(?1, relkind) > 0 AND relname = coalesce(?2, relname) ORDER BY relname, relpersistence"""
 _COLUMNS: Final = """
 SELECT attrelid, attname AS name, format_type(atttypid, atttypmod) AS type, attnotnull, attidentity, attgenerated,
        adbin, col_description(attrelid, attnum) AS comment, objid, seqstart, seqincrement, seqmin, seqmax, seqcycle,
@@ -68,7 +68,12 @@ class _Table(NamedTuple):
 
 
 def _relations(connection: Any, kinds: str, schema: str | None, name: str | None = None) -> list[Any]:
-    return [*connection.exec_driver_sql(_RELATIONS, (kinds, name and str(name), str(schema or PUBLIC)))]
+    """Return the relations of a schema. Without a schema, each temporary one follows any that it hides."""
+    return [*connection.exec_driver_sql(_RELATIONS, (kinds, name and str(name), str(schema or PUBLIC), not schema))]
+
+
+def _names(connection: Any, kind: str, schema: str | None, *, temporary: bool = False) -> list[str]:
+    return [one.relname for one in _relations(connection, kind, schema) if (one.relpersistence == "t") == temporary]
 
 
 def _tables(connection: Any, names: Collection[str], schema: str | None, cache: Any) -> dict[str, _Table]:
@@ -103,20 +108,29 @@ def _column(row: Any, is_plain: bool) -> dict[str, Any]:
 
 
 class Reflecting(default.DefaultDialect):
+    def _get_default_schema_name(self, connection: Any) -> str:
+        return PUBLIC
+
     def get_schema_names(self, connection: Any, **kw: Any) -> list[str]:
         return [name for (name,) in connection.exec_driver_sql(_SCHEMAS)]
 
     def get_table_names(self, connection: Any, schema: str | None = None, **kw: Any) -> list[str]:
-        return [one.relname for one in _relations(connection, "r", schema)]
+        return _names(connection, "r", schema)
+
+    def get_temp_table_names(self, connection: Any, schema: str | None = None, **kw: Any) -> list[str]:
+        return _names(connection, "r", schema, temporary=True)
+
+    def get_temp_view_names(self, connection: Any, schema: str | None = None, **kw: Any) -> list[str]:
+        return _names(connection, "v", schema, temporary=True)
 
     def get_view_names(self, connection: Any, schema: str | None = None, **kw: Any) -> list[str]:
-        return [one.relname for one in _relations(connection, "v", schema)]
+        return _names(connection, "v", schema)
 
     def get_materialized_view_names(self, connection: Any, schema: str | None = None, **kw: Any) -> list[str]:
-        return [one.relname for one in _relations(connection, "m", schema)]
+        return _names(connection, "m", schema)
 
     def get_sequence_names(self, connection: Any, schema: str | None = None, **kw: Any) -> list[str]:
-        return [one.relname for one in _relations(connection, "S", schema)]
+        return _names(connection, "S", schema)
 
     def has_table(self, connection: Any, table_name: str, schema: str | None = None, **kw: Any) -> bool:
         return bool(_relations(connection, "rvm", schema, table_name))

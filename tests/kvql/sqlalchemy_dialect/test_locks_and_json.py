@@ -3,6 +3,7 @@
 import json
 from decimal import Decimal
 from functools import partial
+from types import SimpleNamespace
 
 import pytest
 import sqlalchemy as sa
@@ -108,3 +109,74 @@ def test_alembic_sees_no_difference_in_such_a_table(connect, is_old):
         table.create(con, checkfirst=True)
         context = MigrationContext.configure(con, opts={"target_metadata": table.metadata})
         assert compare_metadata(context, table.metadata) == []
+
+
+def indexed_items(**options):
+    table = ITEMS.to_metadata(sa.MetaData(), name="indexed_items")
+    sa.Index("by_number", table.c.data["n"].as_integer(), **options)
+    sa.Index("by_path", table.c.data[("sizes", 0)].as_float())
+    return table
+
+
+@pytest.mark.parametrize("is_old", [True, False])
+@pytest.mark.parametrize("level", ["SERIALIZABLE", "AUTOCOMMIT"])
+@pytest.mark.parametrize(("key", "rows"), [("n", 1), (sa.literal_column("'n'"), 1), (sa.literal_column("'n'"), 2)])
+def test_on_conflict_finds_an_index_with_or_without_the_conversion(connect, is_old, level, key, rows):
+    table = indexed_items(unique=True)
+    statement = insert(table).on_conflict_do_nothing(index_elements=[table.c.data[key].as_integer()])
+    with connect(isolation_level=level) as con:
+        table.create(con)
+        if is_old:
+            con.exec_driver_sql("DROP INDEX by_number")
+            con.exec_driver_sql("CREATE UNIQUE INDEX by_number ON indexed_items ((data -> 'n'))")
+        con.commit()
+        for number in (1, 2, 1):
+            con.execute(statement, [{"data": {"n": number}}] * rows)
+        assert con.scalars(sa.select(table.c.data).order_by(table.c.id)).all() == [{"n": 1}, {"n": 2}]
+
+
+def test_a_query_uses_the_index_on_a_converted_field(connect):
+    table = indexed_items()
+    data = table.c.data
+    with connect() as con:
+        table.create(con)
+        con.execute(table.insert(), [{"data": {"n": str(n), "m": -n, "sizes": [n]}} for n in range(1, 50)])
+        con.commit()
+        sent = []
+        sa.event.listen(con, "before_cursor_execute", lambda *arguments: sent.append(arguments[2:4]))
+        for condition in (data["n"].as_integer() == 7, data[("sizes", 0)].as_float() == 7):
+            assert con.scalars(sa.select(table.c.id).where(condition)).all() == [7]
+            text, parameters = sent[-1]
+            assert "index" in con.exec_driver_sql(f"EXPLAIN {text}", parameters).all()[0][1]
+        # This query reuses the cached statement with another key.
+        assert con.scalars(sa.select(table.c.id).where(data["m"].as_integer() == -8)).all() == [8]
+
+
+def test_executemany_takes_no_lock_at_the_serializable_level(connect):
+    chosen = sa.select(ITEMS.c.id).where(ITEMS.c.id == sa.bindparam("wanted")).with_for_update()
+    with connect() as con:
+        sent = []
+        execute = con.dialect.do_executemany
+        cursor = SimpleNamespace(connection=con.connection, executemany=lambda text, rows: sent.append(text))
+        compiled = ITEMS.delete().where(ITEMS.c.id.in_(chosen)).compile(con)
+        execute(cursor, str(compiled), [(1,), (2,)], SimpleNamespace(compiled=compiled))
+        assert sent == [str(compiled).replace(" FOR UPDATE /* lock */", "")] != [str(compiled)]
+
+
+def test_a_temporary_table_is_reflected(connect):
+    with connect() as con:
+        con.exec_driver_sql("CREATE TEMPORARY TABLE drafts (id integer PRIMARY KEY)")
+        assert sa.Table("drafts", sa.MetaData(), autoload_with=con).c.keys() == ["id"]
+        assert sa.inspect(con).get_table_names() == ["items"]
+
+
+@pytest.mark.parametrize("schema", ["tenant", None])
+def test_schema_translate_map_applies_to_generated_ids(connect, schema):
+    column = sa.Column("id", sa.Integer, primary_key=True)
+    table = sa.Table("orders", sa.MetaData(), column, schema="placeholder", implicit_returning=False)
+    with connect() as con:
+        con.exec_driver_sql("CREATE SCHEMA tenant")
+        con.execution_options(schema_translate_map={"placeholder": schema})
+        table.create(con)
+        assert con.execute(table.insert()).inserted_primary_key == (1,)
+        assert sa.inspect(con).has_table("orders", schema)
