@@ -106,7 +106,8 @@ def with_aliased_show(node: Any, text: str) -> Any:
     def as_table(derived: ast.Derived) -> ast.Derived | ast.Source:
         report = derived.select.source
         if derived.alias is not None or report != ast.Report(ast.ShowPrefixes()):
-            return changed(derived, select=replaced(derived.select, ast.Derived, as_table))
+            searched: ast.Derived = changed(derived, select=replaced(derived.select, ast.Derived, as_table))
+            return searched
         assert report is not None
         assert report.span is not None
         start, end = report.span

@@ -18,7 +18,7 @@ from sqlalchemy import types
 from sqlalchemy.dialects import postgresql
 from sqlalchemy.sql import compiler
 
-from kvql.values import Json, from_python
+from kvql.values import Json
 from kvql.values.sql_types import SqlType, named
 from kvql.values.times import timestamp_or_infinity
 
@@ -83,7 +83,7 @@ class _Json(types.JSON):
     def result_processor(self, dialect: Any, coltype: Any) -> Any:
         if (deserialize := dialect._json_deserializer) is None:
             return None
-        return _unless_null(lambda value: deserialize(from_python([value]).text[1:-1]))
+        return _unless_null(lambda value: deserialize(Json.dump([value]).text[1:-1]))
 
 
 class _JsonPath(types.JSON.JSONPathType):
