@@ -199,7 +199,7 @@ def test_only_the_chosen_commits_need_rights() -> None:
         assert ann.refusal(f"{undo} COUNTERS (tickets.size)").sqlstate == "3F000"
         assert [row[:3] for row in store(f"CHECK ACCESS AS ann {undo}")] == [(True, "WRITE", "main")]
         unchecked, notice = ann.result(undo).notices
-        assert "1 commit made outside a transaction later wrote to orders (with Django" in unchecked.message
+        assert unchecked.message.endswith("1 commit made outside a transaction later wrote to orders")
         assert notice.message.startswith("this undoes 2 commits")
         assert store("SELECT key FROM main") == [("s1",), ("s2",), ("x",)]
         assert store("SELECT * FROM tickets") == []
