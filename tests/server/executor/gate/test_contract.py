@@ -186,7 +186,41 @@ def test_a_watch_gets_every_commit(start, sync):
             assert value in str(next(iter(watch)).value)
 
 
+@pytest.mark.parametrize("path", [Path(Served, Client)], ids=str)
+def test_a_write_that_is_sent_again_runs_once(start, gate):
+    store, client = start()
+    request = compile_statement(kvql.parse_statement("UPDATE t SET v = v || '!' WHERE id = 'a'"))
+    request.MergeFrom(pb.Request(lane=1, namespace="main", repeat_key=b"0123456789abcdef"))
+
+    async def send(sequences):
+        stream = store.here.stub.Session(metadata=await metadata_of(store.here.stub, "ann"))
+        for sequence in sequences:
+            request.repeat_sequence = sequence
+            await stream.write(pb.ClientBatch(requests=[request]))
+            assert not (await stream.read()).responses[-1].error.sqlstate
+        stream.cancel()
+
+    in_loop(send(range(1, 4 * WARM)))
+    gate.accepted.clear()
+    in_loop(send([4 * WARM] * 2))
+    assert gate.accepted["update_rows"] == gate.is_open
+    assert client.get() == "old" + "!" * 4 * WARM
+
+
 # ── errors ────────────────────────────────────────────────────────────────────────────────────────────────────────
+
+
+@on(lambda path: path.client.namespace == "t")
+def test_a_foreign_key_applies(start):
+    store, client = start()
+    store.admin.executescript(
+        "CREATE TABLE texts (v text PRIMARY KEY); INSERT INTO texts VALUES ('old');"
+        "ALTER TABLE t ADD FOREIGN KEY (v) REFERENCES texts"
+    )
+    for _ in range(4 * WARM):
+        client.set("old")
+    assert refusal(client.set, "new") == "23503"
+    assert client.get() == "old"
 
 
 @in_transactions
@@ -250,6 +284,16 @@ def test_a_transaction_has_its_isolation(start, path):
     else:
         assert client.read() == "old"
         assert refusal(lambda: (client.write("lost"), client.end())) == "40001"
+
+
+@on(lambda path: path.isolation and path.client.namespace == "t")
+def test_a_write_to_a_changed_row_succeeds_if_the_transaction_has_not_read_it(start):
+    store, client = start()
+    with client.unit():
+        client.execute(client.READ, "b")
+        store.admin.execute(SET_BY_ADMIN["t"])
+        client.write("newer")
+    assert client.get() == "newer"
 
 
 @pytest.mark.parametrize("path", [Path(Served, Client), Path(Served, ByKeys)], ids=str)
