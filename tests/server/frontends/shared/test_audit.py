@@ -87,9 +87,10 @@ def test_every_way_is_logged(fresh: Server, way: str) -> None:
 EXEMPT = {
     "they change single pairs": {"write", "delete", "rename", "expire", "insert", "push", "pop"},
     "it always has a condition": {"merge"},
+    "it copies or moves the pairs with one key or prefix": {"transfer"},
     "they change nothing in the store": {
         "get", "has", "list", "namespaces", "use", "select", "describe", "assertion", "watch", "access_list",
-        "check_access", "set_constraints", "show_create", "show_history", "show_diff", "lock",
+        "check_access", "set_constraints", "show_create", "show_history", "show_diff", "show_prefixes", "lock",
     },
     "the statements in them are logged": {"text", "transaction", "writing_select"},
 }  # fmt: skip

@@ -10,7 +10,7 @@ import pytest
 from kvql_server.engines.base import SYSTEM_NAMESPACE
 from kvql_server.executor.prepared import in_transaction
 
-from tests.server.executor.gate.paths import LEVELS, WARM, Client, Gate, Postgres, Refused, Served
+from tests.server.executor.prepared.paths import LEVELS, WARM, Client, Gate, Postgres, Refused, Served
 from tests.servers import WAIT_S, wait_until
 
 SETUP = """

@@ -19,7 +19,7 @@ from kvql.compiler import compile_statement
 from kvql.protocol.codec import encode_values
 from kvql.transport.prepared import PreparedStatements
 from kvql.v1 import kvql_pb2 as pb
-from tests.server.executor.gate.paths import (
+from tests.server.executor.prepared.paths import (
     PATHS,
     WARM,
     ByKeys,
