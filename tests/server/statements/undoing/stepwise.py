@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import re
 import sys
+import traceback
 from collections import Counter
 from collections.abc import Iterable
 from contextlib import closing, suppress
@@ -220,7 +221,7 @@ class Scenario:
             is_named = [_names(report, place) for group, report in reports if own.intersection(group)]
             is_pending = not own <= undone and any(_names(report, place) for _, report in reports)
             is_left = _names(self._left_at_once, place) and any(_not_undone(report) for _, report in reports)
-            assert any(is_named[-1:]) or is_pending or is_left, self._failure(f"{place} differs without a report")
+            assert any(is_named[-1:]) or is_pending or is_left, self.failure(f"{place} differs without a report")
         return False
 
     def _written_by(self, revision: int) -> set[Place]:
@@ -235,7 +236,7 @@ class Scenario:
             found |= {(table, name.format(key)): revision for key, revision in rows}
         return found
 
-    def _failure(self, message: str) -> str:
+    def failure(self, message: str) -> str:
         return "\n".join([message, *self._story])
 
     def _make_mistakes(self) -> None:
@@ -296,7 +297,7 @@ class Scenario:
         try:
             notices = store.first.result(statement).notices
         except Error as e:
-            assert e.sqlstate == "55000", self._failure(f"{statement}: {e}")
+            assert e.sqlstate == "55000", self.failure(f"{statement}: {e}")
             return None
         report = "\n".join([f"    {notice.message}" for notice in notices])
         self._story += [f"{store.revision}: {statement}", report]
@@ -370,7 +371,12 @@ def _listed(revisions: Iterable[int]) -> str:
 
 def play(subject: str, seed: int, number: int, kind: type[Scenario] = Scenario) -> Verdict:
     with closing(kind(SUBJECTS[subject], f"{subject} {seed} {number}")) as scenario:
-        return scenario.play()
+        try:
+            return scenario.play()
+        except AssertionError:
+            raise
+        except Exception as e:
+            raise AssertionError(scenario.failure(traceback.format_exc())) from e
 
 
 def main(seed: int, count: int, subjects: list[str]) -> int:

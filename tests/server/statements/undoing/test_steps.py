@@ -100,6 +100,19 @@ def test_a_skipped_row_is_not_forgotten_by_a_later_step(subject: str, seed: int,
     assert play(subject, seed, number) is Verdict.REPAIRED
 
 
+@pytest.mark.parametrize(
+    ("subject", "seed", "number", "verdict"),
+    [
+        pytest.param("rows", 9101, 8, Verdict.SAME, id="a reloaded row gets another primary key"),
+        pytest.param("rows", 9102, 552, Verdict.REPORTED, id="an earlier undo has recreated a deleted row"),
+        pytest.param("foreign keys", 9102, 538, Verdict.SAME, id="a parent is updated, deleted and reloaded"),
+        pytest.param("sets", 203, 933, Verdict.REPORTED, id="an unrelated set has the same size"),
+    ],
+)
+def test_scenarios_that_once_failed(subject: str, seed: int, number: int, verdict: Verdict) -> None:
+    assert play(subject, seed, number) is verdict
+
+
 @with_cancelling_changes
 @pytest.mark.parametrize(
     "script",
@@ -217,6 +230,23 @@ def test_a_later_mistake_and_its_undo_do_not_hide_a_revived_change(
     store("ALTER TABLE t RENAME n TO number")
     assert f"t (id)=(1): it has the changes of revision {first} again" in doubts(undo(store, second))
     assert first not in undone(store)
+
+
+def test_a_deletion_is_revived_even_if_an_undo_has_reopened_its_row(store: Store) -> None:
+    first, second, third = commit(store, "DELETE FROM t", RELOAD, "DELETE FROM t")
+    undo(store, first)
+    undo(store, third)
+    store("ALTER TABLE t RENAME n TO number")
+    assert f"t (id)=(1): it has the changes of revision {first} again" in doubts(undo(store, second))
+    assert first not in undone(store)
+
+
+@pytest.mark.parametrize(("other", "stays"), [("bob", True), ("eve", False)])
+def test_a_set_is_the_last_copy_of_another_only_if_it_has_its_members(store: Store, other: str, stays: bool) -> None:
+    insert = f"INSERT INTO MEMBERS OF main (key, key.type, member) VALUES ('c', 'SET', 'ann'), ('c', 'SET', '{other}')"
+    copy, _, delete, _ = commit(store, insert, HOLD, "DELETE s", "PUT s 7")
+    undo(store, copy, delete)
+    assert bool(store("SELECT key FROM main WHERE key = 'c'")) is stays
 
 
 def test_a_skipped_change_is_remembered_if_the_undo_deletes_its_row(store: Store) -> None:

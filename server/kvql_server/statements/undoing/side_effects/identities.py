@@ -94,7 +94,9 @@ class Identities:
         before = await self._earlier(key, moment.revision)
         if before is None or not self._values.agree(before, entry, columns):
             return False
-        return await self._merge.is_same_row(key, before, moment.revision, entry)
+        if await self._merge.is_same_row(key, before, moment.revision, entry):
+            return True
+        return await self._merge.is_reloaded(key, before, entry)
 
     def _was_alive(self, key: str, moment: Moment) -> bool:
         """Return whether a row that the undo has brought back existed at a moment."""

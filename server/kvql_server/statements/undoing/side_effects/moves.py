@@ -15,7 +15,10 @@ import msgspec
 from kvql.values import Json, display
 from kvql_server.catalog import layouts
 from kvql_server.catalog.records import FOREIGN_KEY, PRIMARY_KEY
-from kvql_server.engines.base import Entry
+from kvql_server.collections import layout
+from kvql_server.collections.heads import Head
+from kvql_server.engines.base import Entry, members_storage
+from kvql_server.model.rules import is_head
 from kvql_server.sql.history.recorded import statements_of
 from kvql_server.sql.history.row_facts import Move
 from kvql_server.statements.undoing.catalog.catalogs import Id, Relation
@@ -31,6 +34,8 @@ _LOST_MAX: Final = 50_000
 """If more rows do not come back, their copies are not searched, and all arrivals stay."""
 _COMMON: Final = 32
 """A value that more lost rows have does not help to find the copy of one."""
+_COMPARED_MEMBERS_MAX: Final = 100
+"""Larger collections are compared only by their type and size."""
 
 
 async def skip_together(commits: Commits, report: Report, undo: PairUndo) -> None:
@@ -114,6 +119,8 @@ class Item(NamedTuple):
     no other removed row had."""
     removed_at: int = 0
     """For data that a staying commit has removed, a revision that its copies are older than."""
+    members: frozenset[int] = frozenset()
+    """The members of a small collection. Its ``values`` are only its type and size."""
 
 
 class _Table:
@@ -162,6 +169,19 @@ class _Table:
             self.relation.id, since, until, _hashes(keys), _hashes(values), _hashes(named), self._names, _hashes(words)
         )
 
+    async def with_members(self, item: Item, key: str, entry: Entry, revision: int) -> Item:
+        """If an item stands for a small collection, add the members that it had at a revision."""
+        if not is_head(entry.value) or Head.of(entry.value).size > _COMPARED_MEMBERS_MAX:
+            return item
+        found = []
+        with self._commits.snapshot(revision) as earlier:
+            async for page in earlier.scan(members_storage(self.relation.storage), *layout.key_range(key)):
+                await self._commits.call.work.turn()
+                members = [layout.decode(place, pair.value) for place, pair in page]
+                found += [repr(member.value) for member in members if member is not None]
+        self._commits.call.work.take(_VALUE_BYTES * len(found))
+        return item._replace(members=_hashes(found))
+
     async def rows(self, revision: int) -> AsyncIterator[tuple[str, Mapping[str, Any]]]:
         with self._commits.snapshot(revision) as earlier:
             async for page in earlier.scan(self.relation.storage):
@@ -202,7 +222,7 @@ def _likeness(lost: Item, arrival: Item) -> int:
             2 * shared > len(values) or (2 * shared == len(values) and is_identified) or (has_keys and is_same_shape)
         )
     else:  # commits that others separate need more to be linked
-        is_copy = shared == len(values) and (shared > 1 or is_identified)
+        is_copy = shared == len(values) and (shared > 1 or is_identified) and lost.members <= arrival.members
     return shared + len(lost.keys & found) + len(lost.cells & arrival.cells) if is_copy else 0
 
 
@@ -309,11 +329,11 @@ class Copies:
                 continue
             row = table.cells(key, episode.before)
             if not episode.is_update:
-                items.append(table.item(row, episode))
+                items.append(await table.with_members(table.item(row, episode), key, episode.before, episode.since))
             elif episode.after is not None:
                 cleared = cells.cleared(row, table.cells(key, episode.after))
                 if (item := table.item(row, episode, cleared)).texts:
-                    items.append(item)
+                    items.append(await table.with_members(item, key, episode.before, episode.since))
         counts = dict.fromkeys([text for item in items for text in item.texts], 0)
         if counts:
             async for key, episode in _episodes(self._commits, undo.id):
@@ -357,7 +377,8 @@ class Copies:
                     if undo is not None:
                         part = None if key in undo.skipped else (id, key)
                     row = table.cells(key, episode.after)
-                    yield _Arrival(table.item(row, episode), part, name, key, table, row)
+                    item = await table.with_members(table.item(row, episode), key, episode.after, episode.until)
+                    yield _Arrival(item, part, name, key, table, row)
         for id, columns in self._with_removed_columns().items():
             table = await _Table.of(commits, id, is_before=False)
             async for key, row in table.rows(commits.last):

@@ -113,13 +113,16 @@ class Later:
     async def blank(self) -> Entry | None:
         """If a write of single parts has made a deleted pair anew, return the pair without these parts. A merge can
         take that for the state that the episode left."""
-        steps = await self.writes()
+        standing = {step.revision for step in await self.history.standing()}
+        steps = [step for step in await self.writes() if step.revision in standing]
         if not steps or (made := steps[0].after) is None or not steps[0].creates:
             return None
         if any(revision > self.episode.until for revision in self.rules.values.alterations):
             return None
         facts = await self.history.facts(steps[0])
-        if facts.earlier_key or await self.kind_at(()) in (Kind.SET, Kind.COMPUTED):
+        if facts.earlier_key or not effects.is_made_by_fields(facts, ()):
+            return None
+        if await self.kind_at(()) in (Kind.SET, Kind.COMPUTED):
             return None
         value = cells.as_value(effects.unnamed(facts, cells.as_part(made.value)))
         return WholeEntry(value, made.revision, 0, made.created_at, 0, "", "", None)

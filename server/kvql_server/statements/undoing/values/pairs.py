@@ -103,6 +103,8 @@ class PairMerge:
             later.episode = episode
             if (outcome := await self._of_episode(key, episode, values, state, later)) is None:
                 continue
+            if outcome.stays and now is None and state is not None and is_repaired(episode, state):
+                continue  # undoing a newer episode has already brought the deleted row back
             if outcome.conflict and (fields := _kept_fields(outcome, episode, state, values)) is not None:
                 later.kept.append((episode, fields))
             if total is not None:
@@ -223,6 +225,18 @@ class PairMerge:
 
     def has_passed(self, expires_at: int | None) -> bool:
         return expires_at is not None and expires_at <= self._time
+
+    async def is_reloaded(self, key: str, then: Entry, now: Entry) -> bool:
+        """Return whether the undone commits have replaced a row with a copy of its original state, which still exists.
+
+        The undo has nothing to write in that case, but the copy takes the place of the row.
+        """
+        for before, after, _, until, *_ in await self._trails.episodes_of(key):
+            if before is None or after is None or before.created_at != then.created_at:
+                continue
+            if not self._rules.values.differ(before, after) and await self.is_same_row(key, after, until, now):
+                return True
+        return False
 
     async def is_same_row(self, key: str, then: Entry, revision: int, now: Entry) -> bool:
         """Return whether a key still belongs to the row that had it at a revision. A deleted row is the same again if

@@ -397,11 +397,14 @@ class Reopener:
     def _uncovered(self, trail: _Trail, own: set[int], others: set[int]) -> Remainders:
         """Return the changes that an undo has left unwritten in a field that one of the ``own`` has changed again."""
         written_for = self._writes_by_change(trail)
+        now = trail.history[-1].after
         found: Remainders = {}
         covering: Step | None = None
         covered: set[str] = set()
         for step in reversed(trail.history):
             written = written_for.get(step.revision, set())
+            if step.after is None and covering is not None and not self._changed(trail, covering.after, now):
+                written = set()  # whatever an undo has written, reverting the insertion deletes the row again
             if step.revision in own:
                 covering = step
                 covered |= self._fields_of(trail, [step])

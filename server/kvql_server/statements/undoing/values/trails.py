@@ -291,6 +291,9 @@ class Trails:
         commits = self._commits
         return Episode(change.previous, change.entry, commits.before, commits.last, commits.began_at)
 
+    async def episodes_of(self, key: str) -> list[Episode]:
+        return self._episodes(key, await self.of(key), ())
+
     def _episodes(self, key: str, steps: list[Step], boundaries: Sequence[int]) -> list[Episode]:
         found: list[Episode] = []
         goes_on = False
