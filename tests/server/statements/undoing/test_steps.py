@@ -107,6 +107,7 @@ def test_a_skipped_row_is_not_forgotten_by_a_later_step(subject: str, seed: int,
         pytest.param("rows", 9102, 552, Verdict.REPORTED, id="an earlier undo has recreated a deleted row"),
         pytest.param("foreign keys", 9102, 538, Verdict.SAME, id="a parent is updated, deleted and reloaded"),
         pytest.param("sets", 203, 933, Verdict.REPORTED, id="an unrelated set has the same size"),
+        pytest.param("sets", 9105, 197, Verdict.SAME, id="a write without effect precedes a set"),
     ],
 )
 def test_scenarios_that_once_failed(subject: str, seed: int, number: int, verdict: Verdict) -> None:

@@ -462,12 +462,4 @@ def _episodes(steps: list[Step], revisions: Collection[int]) -> list[Episode]:
         last = rest[-1] if rest else first
         if is_reverted:
             found.append(Episode(first.before, last.after, first.revision - 1, last.revision, first.time))
-    return [episode for episode in found if not _is_void(episode)]
-
-
-def _is_void(episode: Episode) -> bool:
-    """Return whether the changes of an episode cancel each other. Equal heads can still have different members."""
-    before, after, *_ = episode
-    if before is None or after is None:
-        return before is after
-    return is_same_value(before.value, after.value) and not episode.changes_expiry and not _is_head(before)
+    return [episode for episode in found if not episode.is_void]

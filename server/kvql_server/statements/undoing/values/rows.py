@@ -366,6 +366,8 @@ class PairUndo:
         if not any(episode.before or episode.after for episode in episodes):
             return False
         if self._collections is not None and meets_head(episodes, now):
+            if not (episodes := [episode for episode in episodes if not episode.is_void]):
+                return False
             if not await self._collections.undo(key, episodes, now, reopening):
                 self._note_skip(key, episodes)
             return True

@@ -15,6 +15,7 @@ from kvql_server.collections.layout import SEPARATOR
 from kvql_server.engines.base import Change, Entry, Page, Removed, members_storage
 from kvql_server.engines.sizes import pair_bytes
 from kvql_server.model.facts import ALL_EXCEPT, ALL_FIELDS, Path, is_within
+from kvql_server.model.rules import is_head
 from kvql_server.model.sameness import is_same_value
 from kvql_server.sql.history import undo_records
 from kvql_server.sql.history.reads import CONSTRAINED, MEMBERS, VALUE, of_commit, overlap
@@ -133,6 +134,14 @@ class Episode(NamedTuple):
     @property
     def changes_expiry(self) -> bool:
         return self.before is not None and self.after is not None and self.before.expires_at != self.after.expires_at
+
+    @property
+    def is_void(self) -> bool:
+        """Whether the changes cancel each other. Equal heads can still have different members."""
+        before, after, *_ = self
+        if before is None or after is None:
+            return before is after
+        return is_same_value(before.value, after.value) and not self.changes_expiry and not is_head(before.value)
 
 
 def is_successor(earlier: Entry, later: Entry) -> bool:
