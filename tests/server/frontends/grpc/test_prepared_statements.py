@@ -26,14 +26,13 @@ WARM = 6
 def calls(monkeypatch):
     """The statement numbers of the calls that the server has received."""
     seen = []
-    short_read = prepared.SessionStatements.short_read
+    bind = prepared.SessionStatements.bind
 
-    def counted(self, number):
-        if number:
-            seen.append(number)
-        return short_read(self, number)
+    def counted(self, call):
+        seen.append(call.prepared)
+        return bind(self, call)
 
-    monkeypatch.setattr(prepared.SessionStatements, "short_read", counted)
+    monkeypatch.setattr(prepared.SessionStatements, "bind", counted)
     return seen
 
 
