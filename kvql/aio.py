@@ -27,13 +27,21 @@ from kvql._async.watch import AsyncWatch
 from kvql.client.events import Event
 from kvql.client.lane import TransactionState, deadline_ms, ends_transaction
 from kvql.client.messages import Tally
-from kvql.client.opening import access_of, check_folder_options, folder_of, is_read_committed, options_of, place_of
+from kvql.client.opening import (
+    access_of,
+    check_folder_options,
+    folder_of,
+    is_read_committed,
+    options_of,
+    place_of,
+    with_value_limit,
+)
 from kvql.client.tasks import AsyncClient, Shared
 from kvql.compiler import Given
 from kvql.errors import Error
 from kvql.mapping.aio_store import Store
 from kvql.mapping.coding import coding_for
-from kvql.mapping.options import AioOptions, warn_of_unused
+from kvql.mapping.options import AioOptions, take_value_limit, warn_of_unused
 from kvql.mapping.values import Coder
 from kvql.protocol.origin import first_claims
 from kvql.result import Result as _Raw
@@ -324,6 +332,7 @@ def connect(
     isolation: str = "serializable",
     application_name: str | None = None,
     comment: str | None = None,
+    max_value_bytes: int | str | None = None,
 ) -> _Opening[Connection]:
     """Connect with ``async with kvql.aio.connect(url) as con`` or ``con = await kvql.aio.connect(url)``.
 
@@ -334,6 +343,7 @@ def connect(
     async def opening() -> Connection:
         parsed, folder = parse_target(target), folder_of(files)
         check_folder_options(parsed, read_only, sync, limits)
+        all_limits = with_value_limit(parsed, limits, max_value_bytes)
         reads_committed = is_read_committed(isolation)
         claims = first_claims(application_name, comment)
         transport: Transport
@@ -351,7 +361,7 @@ def connect(
                 read_only=read_only,
                 sync=sync,
                 timeout=timeout,
-                limits=limits,
+                limits=all_limits,
             )
         shared = Shared(transport, folder, declared_types=declared_types)
         shared.reads_committed = reads_committed
@@ -412,6 +422,7 @@ def open(
     async def opening() -> Store[Any]:
         parsed = parse_target(target)
         warn_of_unused(parsed, options)
+        max_value_bytes = take_value_limit(parsed, options)
         with options_of("kvql.aio.open", options):
             connection = await connect(
                 target, namespace=namespace or parsed.namespace or "main", autocommit=True, **options
@@ -420,6 +431,7 @@ def open(
             store: Store[Any] = Store(connection, parsed, coding.encode, coding.decode)
             store._set_coding(coding.encoding, any_keys)
             await store._create_namespace()
+            await store._kvql_set_value_limit(max_value_bytes)
         except BaseException:
             await connection.close()
             raise

@@ -71,6 +71,7 @@ def connect(
     isolation_level: str | None = "",
     application_name: str | None = None,
     comment: str | None = None,
+    max_value_bytes: int | str | None = None,
 ) -> Connection:
     """Open a connection to a server, a folder or ``:memory:``.
 
@@ -94,6 +95,7 @@ def connect(
     - ``declared_types``: return DATE columns as ``date`` objects.
     - ``isolation``: ``serializable`` or ``read committed``.
     - ``application_name``, ``comment``: what the history records with each commit.
+    - ``max_value_bytes``: the size limit for rows in new tables in embedded mode, up to ``"16MB"``.
 
     See ``kvql.client.connect`` for more details and the possible errors.
     """
@@ -113,6 +115,7 @@ def connect(
         isolation=isolation,
         application_name=application_name,
         comment=comment,
+        max_value_bytes=max_value_bytes,
     )
     connection = Connection(client, autocommit=autocommit or parse_target(target).kind == "redis")
     if isolation_level != "":

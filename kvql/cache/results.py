@@ -14,8 +14,8 @@ from kvql.values.types import from_python, to_python
 
 _OTHER_TYPES: Final = "pass its class as memoize(type=…), or open the cache with pickle=True or with an encoder"
 _TOO_LARGE: Final = (
-    "return less data, or compress it with an encoder. The limits are max_bytes, max_value_bytes, "
-    "a server's message_bytes_max, and 1 MiB for a dict or a list without an encoder"
+    "return less data, or compress it with an encoder. The limits are max_bytes, max_value_bytes "
+    "and a server's message_bytes_max"
 )
 
 

@@ -110,6 +110,8 @@ class Cache(Store[V, K]):
                 "max_size",
                 "on the size of the cache, only on the number of connections; use max_bytes to limit the size",
             )
+        if options.pop("max_value_bytes", None) is not None:
+            warn_of_no_effect("max_value_bytes", "on a cache, which allows values of up to 16 MiB")
         warn_of_unused(parse_target(target), options)
         url_namespace = None if namespace else parse_target(target).namespace
         namespace = namespace or url_namespace or "cache"

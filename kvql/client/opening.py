@@ -29,6 +29,7 @@ class ConnectOptions(TypedDict, total=False):
     read_only: bool
     sync: str
     limits: Mapping[str, Any] | None
+    max_value_bytes: int | str | None
     declared_types: bool
     isolation: str
     application_name: str | None
@@ -57,6 +58,7 @@ def connect(
     isolation: str = "serializable",
     application_name: str | None = None,
     comment: str | None = None,
+    max_value_bytes: int | str | None = None,
 ) -> Client:
     """Connect to a server, or open a folder or ``:memory:``, and return a low-level ``Client``.
 
@@ -85,6 +87,8 @@ def connect(
     - ``application_name``: the name that SHOW HISTORY VERBOSE shows for each commit. It defaults to the
       KVQL_APPLICATION_NAME environment variable.
     - ``comment``: the default comment for commits whose statements don't have one.
+    - ``max_value_bytes``: the size limit for values and rows in the namespaces and tables that this connection creates,
+      up to ``"16MB"``. It is only supported in embedded mode, because a server has a setting with the same name.
 
     An error is raised if the client can't connect or doesn't trust the certificate (08001), if the login fails (28P01),
     or if the package for embedded mode isn't installed (0A000). Opening a folder can raise other errors too.
@@ -94,6 +98,7 @@ def connect(
 
     parsed, folder = parse_target(target), folder_of(files)
     check_folder_options(parsed, read_only, sync, limits)
+    all_limits = with_value_limit(parsed, limits, max_value_bytes)
     reads_committed = is_read_committed(isolation)
     claims = first_claims(application_name, comment)
     if parsed.remote:
@@ -106,7 +111,7 @@ def connect(
             read_only=read_only,
             sync=sync,
             timeout=timeout,
-            limits=limits,
+            limits=all_limits,
         )
     client.files = folder
     client.declared_types = declared_types
@@ -143,6 +148,18 @@ def check_folder_options(target: Target, read_only: bool, sync: str, limits: obj
     if read_only and target.kind != "folder":
         hint = "on a server, log in as a user with read-only privileges"
         raise errors.error(errors.NOT_SUPPORTED, "only a folder can be opened read-only", hint=hint)
+
+
+def with_value_limit(
+    target: Target, limits: Mapping[str, Any] | None, max_value_bytes: int | str | None
+) -> Mapping[str, Any] | None:
+    """Add the argument ``max_value_bytes`` to the limits of an embedded store."""
+    if max_value_bytes is None:
+        return limits
+    if target.kind not in ("folder", "memory"):
+        hint = "use the server's max_value_bytes setting, or the table option with the same name"
+        raise errors.error(errors.NOT_SUPPORTED, "max_value_bytes= is only supported in embedded mode", hint=hint)
+    return {**(limits or {}), "max_value_bytes": max_value_bytes}
 
 
 def folder_of(files: str | os.PathLike[str] | None) -> str | None:

@@ -393,7 +393,9 @@ def _too_large(value: Any, key_length: int, text_max: int) -> Error | None:
         size = encoded_size(Json.parse(value.text) if type(value) is Json else value)
     except Error as e:
         return e
-    most = text_max if type(value) in (str, bytes) else VALUE_BYTES_MAX
-    if size <= most:
+    most = text_max if type(value) in (str, bytes) else max(text_max, VALUE_BYTES_MAX)
+    # a bytea column is written with two digits per byte, so only the server can tell whether such a row fits
+    may_fit = type(value) is Json and most > VALUE_BYTES_MAX and size <= 2 * most
+    if size <= most or may_fit:
         return None
     return errors.error(errors.INVALID, f"value is too large ({size:,} bytes; the limit is {most:,})")

@@ -141,6 +141,11 @@ class AsyncPairs(ABC, OfTypes[V, K]):
                 self._kvql_adapt_to(await _declared_columns(connection, self._name))
         return is_settled
 
+    async def _kvql_set_value_limit(self, size: int | None) -> None:
+        """Set the namespace's ``max_value_bytes`` option, unless it already has this value."""
+        if size is not None:
+            await self._call(_set_value_limit, self._name, size, writes=False)
+
     def __creation(self) -> str:
         """Return the statement that creates the namespace."""
         # a table without columns is a namespace, too, and its name may contain `_`
@@ -708,6 +713,13 @@ async def _create(connection: AsyncConnection, statement: str) -> bool:
             raise
         return not (is_in_transaction and e.sqlstate == errors.READ_ONLY)
     return True
+
+
+async def _set_value_limit(connection: AsyncConnection, quoted_name: str, size: int) -> None:
+    rows = await _fetch(connection, f"DESCRIBE {quoted_name}", ())
+    settings = {name: value for kind, name, value in rows if kind == "setting"}
+    if settings.get("max_value_bytes") != str(size):
+        await _create(connection, f"ALTER NAMESPACE {quoted_name} SET (max_value_bytes = {size})")
 
 
 async def _is_plain_namespace(connection: AsyncConnection, name: str) -> bool:

@@ -141,7 +141,10 @@ def explain(error: errors.Error, parameters: Sequence[Any], *, is_encoded: bool)
     elif not all(map(_is_parameter, parameters)):
         error.hint = _OBJECTS
     elif error.part == pb.PART_VALUE:
-        error.hint = f"{error.hint}; with pickle=True, a new namespace accepts any object of up to 16 MiB"
+        error.hint = (
+            f"{error.hint}; kvql.open accepts max_value_bytes, "
+            "and with pickle=True, a new namespace accepts any object of up to 16 MiB"
+        )
 
 
 def _is_parameter(value: Any) -> bool:

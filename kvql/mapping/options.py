@@ -10,6 +10,7 @@ from kvql import errors
 from kvql.client.opening import ConnectOptions, PoolOptions
 from kvql.mapping.values import Coder
 from kvql.transport.target import Target
+from kvql.values.limits import LARGE_VALUE_BYTES_MAX
 
 
 class ValueOptions(TypedDict, total=False):
@@ -34,6 +35,22 @@ class OpenOptions(CacheOptions, total=False):
     replica: bool
     max_stale: float | timedelta | None
     max_bytes: int
+
+
+def take_value_limit(target: Target, options: dict[str, Any]) -> int | None:
+    """Return the option ``max_value_bytes`` as a number. Remove it from ``options`` unless the store is embedded."""
+    given = options.get("max_value_bytes")
+    if given is None:
+        return None
+    from kvql.values.sizes import parse_size
+
+    size = parse_size(given) if type(given) is str else given
+    if type(size) is not int or not 0 < size <= LARGE_VALUE_BYTES_MAX:
+        hint = 'pass a number of bytes, or a string such as "5MB"; the maximum is "16MB"'
+        raise errors.error(errors.INVALID, f"invalid max_value_bytes={given!r}", hint=hint)
+    if target.kind not in ("folder", "memory"):
+        del options["max_value_bytes"]
+    return size
 
 
 def warn_of_no_effect(option: str, reason: str) -> None:

@@ -140,6 +140,11 @@ class Pairs(ABC, OfTypes[V, K]):
                 self._kvql_adapt_to(_declared_columns(connection, self._name))
         return is_settled
 
+    def _kvql_set_value_limit(self, size: int | None) -> None:
+        """Set the namespace's ``max_value_bytes`` option, unless it already has this value."""
+        if size is not None:
+            self._call(_set_value_limit, self._name, size, writes=False)
+
     def __creation(self) -> str:
         """Return the statement that creates the namespace."""
         # a table without columns is a namespace, too, and its name may contain `_`
@@ -701,6 +706,13 @@ def _create(connection: Connection, statement: str) -> bool:
             raise
         return not (is_in_transaction and e.sqlstate == errors.READ_ONLY)
     return True
+
+
+def _set_value_limit(connection: Connection, quoted_name: str, size: int) -> None:
+    rows = _fetch(connection, f"DESCRIBE {quoted_name}", ())
+    settings = {name: value for kind, name, value in rows if kind == "setting"}
+    if settings.get("max_value_bytes") != str(size):
+        _create(connection, f"ALTER NAMESPACE {quoted_name} SET (max_value_bytes = {size})")
 
 
 def _is_plain_namespace(connection: Connection, name: str) -> bool:

@@ -28,7 +28,7 @@ from kvql.language.names import in_quotes
 from kvql.mapping import overrides
 from kvql.mapping.backend import Backend
 from kvql.mapping.coding import coding_for
-from kvql.mapping.options import OpenOptions, ValueOptions, warn_of_no_effect, warn_of_unused
+from kvql.mapping.options import OpenOptions, ValueOptions, take_value_limit, warn_of_no_effect, warn_of_unused
 from kvql.mapping.pairs import PAGE_ROWS as PAGE_ROWS
 from kvql.mapping.pairs import Pairs, catch_up
 from kvql.mapping.values import MISSING, Coder, K, V, checked_namespace, checked_prefix, unchanged
@@ -103,6 +103,9 @@ def open(
       run code in your process.
     - ``encoder`` and ``decoder`` are your own functions for converting values to and from a type that KVQL can store.
 
+    Values are limited to 1 MiB by default. To change the limit of a new or existing namespace, pass ``max_value_bytes``
+    with a size of up to ``"16MB"``.
+
     These rules apply when you use ``type``:
 
     - An object is rejected (22023) if it wouldn't compare equal after being read back, or if a field is NaN or
@@ -150,6 +153,7 @@ def open(
     if os.fspath(target) == MEMORY:
         options.setdefault("max_size", 1)
     warn_of_unused(parse_target(target), options)
+    max_value_bytes = take_value_limit(parse_target(target), options)
     with options_of("kvql.open", options):
         pool = ConnectionPool(target, namespace=namespace, autocommit=True, **options)
     try:
@@ -163,6 +167,7 @@ def open(
             decoder=decoder,
             floats=floats,
         )
+        store._kvql_set_value_limit(max_value_bytes)
     except BaseException:
         pool.close()
         raise

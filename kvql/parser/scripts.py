@@ -259,10 +259,13 @@ def only_statement(text: str, found: tuple[Statement, ...]) -> Statement:
     return found[0]
 
 
-def statements(text: str, check: Check | None = None, *, postgres: bool = False) -> Iterator[Statement]:
+def statements(
+    text: str, check: Check | None = None, *, postgres: bool = False, most: int = STATEMENT_MAX
+) -> Iterator[Statement]:
     """Parse the statements of ``text`` one by one, and raise the first error.
 
-    ``check`` is called from time to time. It raises an error if the caller no longer wants the result.
+    ``check`` is called from time to time. It raises an error if the caller no longer wants the result. ``most`` is
+    the maximum size of one statement, in bytes.
     """
     if postgres and text.count("/*") > 1:
         from kvql.parser.build.postgres import without_nested_comments
@@ -273,7 +276,7 @@ def statements(text: str, check: Check | None = None, *, postgres: bool = False)
     while at < len(text):
         try:
             node, first, end, at_next, tokens = shapes.run(text, at, False, places, check, postgres)
-            node = _check(node, text, first, end, tokens, check)
+            node = _check(node, text, first, end, tokens, check, most)
         except Refused:
             from kvql.parser.explain import explain
 

@@ -12,7 +12,7 @@ INTEGER_MAX: Final = 2**63 - 1
 DECIMAL_DIGITS_MAX: Final = 1000
 VALUE_BYTES_MAX: Final = 1024 * 1024
 LARGE_VALUE_BYTES_MAX: Final = 16 * VALUE_BYTES_MAX
-"""The most that the option ``max_value_bytes`` can allow for TEXT and BYTES."""
+"""The most that the option ``max_value_bytes`` can allow."""
 KEY_BYTES_MAX: Final = 512
 NAMESPACE_LENGTH_MAX: Final = 64
 NESTING_MAX: Final = 100

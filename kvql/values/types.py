@@ -130,7 +130,7 @@ def to_python(value: Any) -> Any:
 
 
 def encoded_size(value: Value) -> int:
-    """Return the size of a value in bytes, as it counts for the limit of 1 MiB."""
+    """Return the size of a value in bytes, as it counts towards the size limit."""
     if isinstance(value, str):
         return len(value) if value.isascii() else len(value.encode())
     if isinstance(value, bytes):

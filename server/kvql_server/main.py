@@ -107,6 +107,12 @@ def main(context: click.Context) -> None:
 @click.option(
     "--keys", type=click.Choice(["word", "text"]), help="Use text to allow dots and spaces in keys in new namespaces."
 )
+@click.option(
+    "--max-value-bytes",
+    type=budget.size_in,
+    metavar="SIZE",
+    help="Size limit for values and rows in new tables, up to 16MB (default: 1MB).",
+)
 @click.option("--log-format", type=click.Choice(["text", "json"]), help="Log format, with one event per line.")
 @click.option(
     "--log-level",

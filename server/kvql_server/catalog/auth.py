@@ -12,6 +12,7 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import closing
+from copy import copy
 from typing import Any, Final
 
 import msgspec
@@ -171,12 +172,19 @@ def rights_on(subject: Subject, record: Namespace) -> Rights:
     return Rights(max(g.right for g in grants), None if writes is None else Reach(reads, writes), published)
 
 
+def _new_options(settings: Settings) -> dict[str, Any]:
+    options: dict[str, Any] = {} if settings.keys == "word" else {"keys": settings.keys}
+    if settings.max_value_bytes != rules.USUAL_LIMIT.size:
+        options["max_value_bytes"] = settings.max_value_bytes
+    return options
+
+
 class Access:
     """Checks whether a user may use a namespace, and tells the transaction which keys the user may read and write."""
 
     def __init__(self, catalog: Catalog, settings: Settings, start_namespace: str = "") -> None:
         self.catalog = catalog
-        self.new_options: dict[str, Any] = {} if settings.keys == "word" else {"keys": settings.keys}
+        self.new_options = _new_options(settings)
         """The options that every new namespace gets from the server's settings."""
         self._everyone_creates = settings.create_namespaces == "everyone"
         self._owners_publish = settings.publish == "owners"
@@ -589,6 +597,12 @@ class Access:
         record = await self.catalog.new(transaction, name, principal.name, options, subject.id)
         transaction.open(name, record.storage_of(name), None, record.conversion)
         return record, True
+
+    def with_defaults_of(self, settings: Settings) -> Access:
+        """Return a copy that shares this object's caches, but creates namespaces according to other settings."""
+        other = copy(self)
+        other.new_options = _new_options(settings)
+        return other
 
     async def _check_creation(
         self, transaction: Transaction, subject: Subject, name: str, *, is_table: bool, is_taken: bool

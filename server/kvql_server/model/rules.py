@@ -294,7 +294,7 @@ def head_error(namespace: str = "", item: int = 0) -> Error:
 
 
 class ValueLimit(NamedTuple):
-    """The most bytes of a TEXT or BYTES value, with the cause and the remedy for its error."""
+    """The maximum size of a value in bytes, with the cause and the remedy for its error."""
 
     size: int = VALUE_BYTES_MAX
     cause: str = ""
@@ -303,7 +303,9 @@ class ValueLimit(NamedTuple):
 
 USUAL_LIMIT: Final = ValueLimit()
 LARGEST_LIMIT: Final = ValueLimit(LARGE_VALUE_BYTES_MAX, hint="split the value across several keys")
-_JSON_LIMIT: Final = ValueLimit(hint=LARGEST_LIMIT.hint)
+_ROW_HINT: Final = (
+    "increase the table's max_value_bytes option with ALTER TABLE; for new tables, use the setting with the same name"
+)
 
 
 class ValueRule(NamedTuple):
@@ -314,6 +316,8 @@ class ValueRule(NamedTuple):
     limit: ValueLimit = USUAL_LIMIT
     fields: Sequence[_Column] = ()
     """The declared columns, if the values are rows."""
+    engine_limit: ValueLimit | None = None
+    """The storage engine's limit, which applies to a row as it is stored, with two digits per byte of a ``bytea``."""
 
     def check(self, values: Sequence[Any], item: int = 0) -> None:
         """Raise an error for the first value that can't be stored. A new rule for values belongs here.
@@ -322,6 +326,8 @@ class ValueRule(NamedTuple):
         are_valid = len(values) > _FEW and _are_clearly_valid(values, self.words_only, self.limit)
         for value in () if are_valid else values:
             error = _value_error(value, self.words_only, item, self.fields, self.limit)
+            if error is None and self.engine_limit is not None:
+                error = _value_error(value, self.words_only, item, (), self.engine_limit)
             if error is not None:
                 raise error
 
@@ -384,8 +390,8 @@ def _value_error(value: Any, words_only: bool, item: int, fields: Sequence[_Colu
             item,
             pb.PART_VALUE,
         )
-    if kind is not str and kind is not bytes:
-        limit = _JSON_LIMIT
+    if kind is not str and kind is not bytes and limit.size < VALUE_BYTES_MAX:
+        limit = USUAL_LIMIT  # a lower limit only applies to strings and bytes
     if (kind is str or kind is Json) and len(value if kind is str else value.text) * 4 <= limit.size:
         return None
     if kind is datetime and is_infinite(value):
@@ -393,11 +399,12 @@ def _value_error(value: Any, words_only: bool, item: int, fields: Sequence[_Colu
             "an infinite timestamp can be stored only in a declared column", "store NULL instead", item, pb.PART_VALUE
         )
     size = encoded_size(value)
-    if size > VALUE_BYTES_MAX and fields and kind is Json:
+    if size > limit.size and fields and kind is Json:
         size -= _spelling_bytes(value, fields)
     if size > limit.size:
         message = f"value is too large ({size:,} bytes; the limit is {limit.size:,}{limit.cause})"
-        return _invalid(message, limit.hint, item, pb.PART_VALUE)
+        hint = _ROW_HINT if fields and not limit.cause and limit.size < LARGEST_LIMIT.size else limit.hint
+        return _invalid(message, hint, item, pb.PART_VALUE)
     if kind is Decimal and len(value.as_tuple().digits) > DECIMAL_DIGITS_MAX:
         return errors.error(
             errors.OVERFLOW,

@@ -206,14 +206,24 @@ class Call(Struct, eq=False):
         return self.clock.statement_time() + ttl_ms * 1000 if ttl_ms else None
 
 
-def value_limit(call: Call, record: Namespace) -> rules.ValueLimit:
-    """Return the limit for TEXT and BYTES in a namespace. A server takes no value that it could not send back."""
+def engine_value_limit(call: Call) -> rules.ValueLimit | None:
+    """Return the storage engine's own limit on the size of a value, or None if it has none."""
+    size = call.engine.abilities.value_bytes_max
+    return None if size is None else rules.ValueLimit(size, " with this storage engine", rules.LARGEST_LIMIT.hint)
+
+
+def value_limit(call: Call | None, record: Namespace) -> rules.ValueLimit:
+    """Return the size limit for the values of a namespace. A server accepts no value that it couldn't send back.
+
+    Without ``call``, only the namespace's own option is considered."""
     size = record.options.get(MAX_VALUE_BYTES)
     if size is None:
         return rules.USUAL_LIMIT
     limits = [rules.LARGEST_LIMIT if size == rules.LARGEST_LIMIT.size else rules.ValueLimit(size)]
-    if (of_engine := call.engine.abilities.value_bytes_max) is not None:
-        limits.append(rules.ValueLimit(of_engine, " with this storage engine", rules.LARGEST_LIMIT.hint))
+    if call is None:
+        return limits[0]
+    if (of_engine := engine_value_limit(call)) is not None:
+        limits.append(of_engine)
     if call.is_served:
         sent = max(call.settings.message_bytes_max - _ENVELOPE_BYTES, rules.USUAL_LIMIT.size)
         limits.append(

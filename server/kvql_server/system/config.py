@@ -17,9 +17,10 @@ from kvql.errors import Error
 from kvql.files.text import settings as text_of
 from kvql.language.names import nearest
 from kvql.values import parse_interval, to_interval_micros
+from kvql.values.limits import LARGE_VALUE_BYTES_MAX
 from kvql_server.system import budget
 from kvql_server.system.budget import BUDGET_VARIABLE, size_in
-from kvql_server.system.settings import MEBIBYTE, MONGODB, Settings
+from kvql_server.system.settings import MEBIBYTE, MONGODB, Settings, with_message_limit
 
 PREFIX: Final = "KVQL_SERVER_"
 FILE: Final = "file"
@@ -70,7 +71,8 @@ def read_sources(flags: Mapping[str, Any], environment: Mapping[str, str], file:
 def combined(sources: Sources) -> Settings:
     names = Settings.__annotations__
     given = {name: value for values in sources.values() for name, value in values.items()}
-    return Settings(**{name: _checked(name, names[name], value) for name, value in given.items()})
+    checked = {name: _checked(name, names[name], value) for name, value in given.items()}
+    return Settings(**with_message_limit(checked))
 
 
 def for_server(sources: Sources) -> Settings:
@@ -170,6 +172,8 @@ def _checked(name: str, kind: Any, value: Any) -> Any:
         raise SettingsError(f"setting {name} must be {_TYPE_NAMES[kind]}, not {value!r}")
     if name == "history" and value:
         history_ms(value)
+    if name == "max_value_bytes" and value > LARGE_VALUE_BYTES_MAX:
+        raise SettingsError(f"setting {name} must not exceed {LARGE_VALUE_BYTES_MAX:,} (16MB)")
     choices = _CHOICES.get(name)
     if name == "engine" and isinstance(value, str) and value.startswith(("etcd:", *MONGODB)):
         return value  # the URL is checked when the store is opened

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Literal
+from typing import Any, Literal
 
 from msgspec import Struct
 
@@ -93,6 +93,10 @@ class Settings(Struct, frozen=True):
     override this setting."""
     keys: str = "word"
     """Which keys are allowed in new namespaces: ``word``, or ``text`` to allow dots and spaces inside keys."""
+    max_value_bytes: int = MEBIBYTE
+    """The maximum size, in bytes, of a value or row in new namespaces and tables, up to 16 MiB. It is recorded as their
+    ``max_value_bytes`` option, so changing the setting doesn't affect existing ones. A value below 1 MiB only applies
+    to strings and binary data."""
     create_namespaces: str = "everyone"
     """Who can create namespaces: ``everyone`` or ``administrators``."""
     publish: str = "administrators"
@@ -127,7 +131,8 @@ class Settings(Struct, frozen=True):
     transaction."""
     message_bytes_max: int = 4 * MEBIBYTE
     """The maximum size, in bytes, of one message to or from a client. This must be at least 72 KiB more than your
-    largest value. A WATCH event contains both the old and the new value."""
+    largest value. A WATCH event contains both the old and the new value. If you raise ``max_value_bytes``, the default
+    is four times that setting."""
     expression_steps_max: int = 50_000
     """The maximum number of operators, operands and function calls in one statement. The default is enough for a
     condition with 16,000 comparisons."""
@@ -212,3 +217,12 @@ class Settings(Struct, frozen=True):
     def in_mongodb(self) -> bool:
         """Whether the store is in MongoDB, where several servers work at the same time."""
         return self.engine.startswith(MONGODB)
+
+
+def with_message_limit(given: dict[str, Any]) -> dict[str, Any]:
+    """Add a default for ``message_bytes_max`` to the given settings if they allow larger values than usual."""
+    value_bytes = given.get("max_value_bytes", MEBIBYTE)
+    if value_bytes <= MEBIBYTE:
+        return given
+    # a WATCH event has two versions of a row, and each byte of a bytea column takes two hexadecimal digits
+    return {"message_bytes_max": 4 * value_bytes} | given

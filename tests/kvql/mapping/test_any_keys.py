@@ -125,7 +125,9 @@ def test_get_many(target, replica):
 @pytest.mark.parametrize("opened", [kvql.open, kvql.Cache])
 def test_each_refusal_names_the_option_that_helps(target, opened):
     cases = [(key, 1, "any_keys") for key in (1, "", "a\n", "\udc80", 600 * "a")]
-    cases += [("a", one, "pickle") for one in ({1}, {1: 2}, [b""], [float("nan")], timedelta(1), ["a" * 2**20])]
+    cases += [("a", one, "pickle") for one in ({1}, {1: 2}, [b""], [float("nan")], timedelta(1))]
+    if opened is kvql.open:  # a cache already has the highest limit, so pickle=True wouldn't help
+        cases.append(("a", ["a" * 2**20], "pickle"))
     with opened(**target, namespace="plain") as store:
         for key, value, option in cases:
             for write in (

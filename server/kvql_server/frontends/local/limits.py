@@ -7,12 +7,13 @@ from collections.abc import Mapping
 from typing import Any, Final
 
 from kvql import errors
+from kvql.values.limits import LARGE_VALUE_BYTES_MAX
 from kvql_server.system import budget
 
 MEMORY: Final = "memory_bytes"
 NAMES: Final = (
     MEMORY, "query_bytes_max", "spill_bytes", "temp_bytes_max", "statement_bytes_max", "transaction_bytes_max",
-    "transaction_writes_max", "statement_timeout_s",
+    "transaction_writes_max", "statement_timeout_s", "max_value_bytes",
 )  # fmt: skip
 _SETTINGS: Final = ("keys", "history")
 
@@ -46,6 +47,8 @@ def _value(name: str, given: Any, shown: str) -> float:
     try:
         text = str(int(given) if type(given) is float and given.is_integer() else given)
         value = budget.size_in(text) if is_size else float(text) if is_time else int(text)
+        if name == "max_value_bytes" and value > LARGE_VALUE_BYTES_MAX:
+            raise errors.error(errors.INVALID, f"{shown} must not exceed {LARGE_VALUE_BYTES_MAX:,} (16MB)")
         if value > 0 or name == MEMORY:
             return value
     except ValueError:

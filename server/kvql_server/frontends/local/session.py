@@ -130,6 +130,7 @@ class LocalSession:
         if settings is not None:  # other connections to the same folder keep their limits
             self._executor = copy(self._executor)
             self._executor.settings = settings
+            self._executor.access = self._executor.access.with_defaults_of(settings)
         self._lane = Lane(START_NAMESPACE, origin=Origin(session=session, is_local=True))
         self._lane.path = SearchPath()
         self._fast_path = FastPath(self._executor)

@@ -21,7 +21,7 @@ from kvql_server.request.errors import engine_error
 from kvql_server.system import budget
 from kvql_server.system.cached import cached
 from kvql_server.system.clock import SystemClock
-from kvql_server.system.settings import MEBIBYTE, Settings
+from kvql_server.system.settings import MEBIBYTE, Settings, with_message_limit
 
 if TYPE_CHECKING:
     from kvql_server.engines.bulk import BulkEngine
@@ -431,4 +431,4 @@ def settings(limits: Mapping[str, Any]) -> tuple[Settings, int]:
         "transaction_writes_max": 5_000_000,
         "transaction_bytes_max": 1024 * MEBIBYTE,
     }
-    return Settings(**defaults | own), memory
+    return Settings(**defaults | with_message_limit(own)), memory

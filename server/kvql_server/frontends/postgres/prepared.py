@@ -18,6 +18,7 @@ from kvql.language.dialects import POSTGRES
 from kvql.language.names import short
 from kvql.node import changed
 from kvql.node import found as nodes_in
+from kvql.parser.scripts import STATEMENT_MAX
 from kvql.protocol.commands import COMMANDS
 from kvql.result import Notice
 from kvql.values.sql_types import BY_OID, SqlType, named
@@ -67,7 +68,9 @@ async def computed(work: Work, size: int, function: Callable[..., T], *arguments
 
 async def parsed(session: Session, text: str) -> list[ast.Statement]:
     work = await session.new_work()
-    found = islice(parser.statements(text, work.check, postgres=True), STATEMENTS_MAX + 1)
+    # some drivers, such as psycopg2, write their parameters into the statement, so it must have room for a large row
+    most = max(STATEMENT_MAX, 4 * session.backend.settings.max_value_bytes)
+    found = islice(parser.statements(text, work.check, postgres=True, most=most), STATEMENTS_MAX + 1)
     statements = await computed(work, len(text), lambda: list(found))
     if len(statements) > STATEMENTS_MAX:
         raise errors.error(errors.TOO_COMPLEX, f"too many statements in one request (the limit is {STATEMENTS_MAX:,})")

@@ -14,7 +14,8 @@ from kvql import errors
 from kvql.language.names import short
 from kvql.result import WarningNotice
 from kvql.v1 import kvql_pb2 as pb
-from kvql.values import INTEGER_MAX, INTEGER_MIN, VALUE_BYTES_MAX, Json, Type
+from kvql.values import INTEGER_MAX, INTEGER_MIN, Json, Type
+from kvql.values.limits import LARGE_VALUE_BYTES_MAX
 from kvql_server.sql.expressions.fields import (
     EACH,
     EACH_MEMBER,
@@ -81,9 +82,9 @@ def added_size(size: int, value: Any) -> int:
         size += len(value.text)
     elif type(value) is str or type(value) is bytes:
         size += len(value)
-    if size > VALUE_BYTES_MAX:
+    if size > LARGE_VALUE_BYTES_MAX:
         raise errors.error(
-            errors.INVALID, f"the new items are too large (the limit for a value is {VALUE_BYTES_MAX:,} bytes)"
+            errors.INVALID, f"the new items are too large (no value can exceed {LARGE_VALUE_BYTES_MAX:,} bytes)"
         )
     return size
 

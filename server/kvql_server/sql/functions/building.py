@@ -24,7 +24,7 @@ from kvql_server.sql.expressions.library.arrays import (
 )
 from kvql_server.sql.expressions.library.functions import Help, define
 from kvql_server.sql.expressions.library.json_scalars import contains_json
-from kvql_server.sql.expressions.library.lengths import check_length
+from kvql_server.sql.expressions.library.lengths import check_length, limit_for, text_length
 from kvql_server.sql.expressions.library.operand_types import FIELD_TYPE, OperandType, Origin
 from kvql_server.sql.expressions.library.ordering import json_python
 from kvql_server.sql.expressions.library.readings import OF_FIELD
@@ -287,6 +287,7 @@ def _changed(value: Any, path: Json, edit: _Edit) -> Json:
         raise errors.error(errors.INVALID, f"cannot change a path in a value of type {type_of(value).name}")
     _one_dimension(path)
     names = list(map(text_of, items_in(path)))
+    bytes_max = limit_for(text_length(value.text))
 
     def inside(json: Json, depth: int) -> Json:
         name = names[depth]
@@ -309,7 +310,7 @@ def _changed(value: Any, path: Json, edit: _Edit) -> Json:
             edit(pieces, step, exists)
         elif exists and pieces[step][0] in "{[":
             pieces[step] = inside(Json(pieces[step]), depth + 1).text
-        return arrays.object_of(pieces) if type(pieces) is dict else array_of(pieces)
+        return arrays.object_of(pieces, bytes_max) if type(pieces) is dict else array_of(pieces, bytes_max)
 
     return inside(value, 0) if names else value
 

@@ -16,7 +16,7 @@ from kvql_server.sql.expressions import calls, traps
 from kvql_server.sql.expressions.items import Item
 from kvql_server.sql.expressions.library import casts
 from kvql_server.sql.expressions.library.functions import Help, Scalar, define
-from kvql_server.sql.expressions.library.lengths import check_length, text_length
+from kvql_server.sql.expressions.library.lengths import check_length, limit_for, text_length
 from kvql_server.sql.expressions.library.like import lower
 from kvql_server.sql.expressions.library.operators import joined
 from kvql_server.sql.expressions.library.signatures import (
@@ -317,7 +317,8 @@ def replace(text: str, old: str, new: str) -> str:
         return text
     grown = text_length(new) - text_length(old)
     if grown > 0:
-        check_length(text_length(text) + text.count(old) * grown)
+        size = text_length(text)
+        check_length(size + text.count(old) * grown, limit_for(size))
     return text.replace(old, new)
 
 

@@ -119,7 +119,7 @@ async def alter(transaction: Transaction, call: Call) -> Result:
     _check_for_table(name, record, given)
     if KEYS in given:
         if given[KEYS] is None:
-            given |= call.access.new_options
+            given[KEYS] = call.access.new_options.get(KEYS)
         try:
             await change_rule(transaction, call, name, record, text=given[KEYS] == TEXT)
         except Error as e:

@@ -20,7 +20,7 @@ from kvql.support.patterns import lazy_pattern
 from kvql.values import NESTING_MAX, Json, as_json, bare_value, display
 from kvql.values.json_text import is_json_null
 from kvql_server.sql.expressions.fields import kvql
-from kvql_server.sql.expressions.library.lengths import check_length, text_length
+from kvql_server.sql.expressions.library.lengths import TEXT_BYTES_MAX, check_length, text_length
 from kvql_server.sql.expressions.library.ordering import json_python
 
 _ITEMS: Final = msgspec.json.Decoder(list[msgspec.Raw]).decode
@@ -163,13 +163,13 @@ def name_of(value: Any) -> str:
     return display(value)
 
 
-def array_of(pieces: Iterable[str]) -> Json:
+def array_of(pieces: Iterable[str], bytes_max: int = TEXT_BYTES_MAX) -> Json:
     """Join pieces to an array. Raise error 53400 if it is too long, and 54001 if it is nested too deeply."""
-    return _enclosed("[", pieces, "]")
+    return _enclosed("[", pieces, "]", bytes_max)
 
 
-def object_of(pieces: Mapping[str, str]) -> Json:
-    return _enclosed("{", (f"{as_json(name)}: {piece}" for name, piece in pieces.items()), "}")
+def object_of(pieces: Mapping[str, str], bytes_max: int = TEXT_BYTES_MAX) -> Json:
+    return _enclosed("{", (f"{as_json(name)}: {piece}" for name, piece in pieces.items()), "}", bytes_max)
 
 
 def array_of_values(values: Iterable[Any]) -> Json:
@@ -188,12 +188,12 @@ def listed(value: Any) -> Json | None:
     return value if value is None or type(value) is Json else array_of_values([value])
 
 
-def _enclosed(start: str, pieces: Iterable[str], end: str) -> Json:
+def _enclosed(start: str, pieces: Iterable[str], end: str, bytes_max: int) -> Json:
     kept: list[str] = []
     length = 0
     for piece in pieces:
         length += text_length(piece) + 2
-        check_length(length)
+        check_length(length, bytes_max)
         kept.append(piece)
     text = f"{start}{', '.join(kept)}{end}"
     is_flat = all(len(piece) < NESTING_MAX or piece.count("[") + piece.count("{") < NESTING_MAX for piece in kept)

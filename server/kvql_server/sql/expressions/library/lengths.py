@@ -7,10 +7,10 @@ from typing import Any, Final
 
 from kvql import errors
 from kvql.values import Json
+from kvql.values.limits import LARGE_VALUE_BYTES_MAX
 
 TEXT_BYTES_MAX: Final = 4 * 1024 * 1024
-"""The maximum length, in bytes, of a text that is computed in an expression. Values that are stored can have only 1
-MiB."""
+"""The maximum length, in bytes, of a text that is computed in an expression. See also ``limit_for``."""
 JSON_BYTES_MAX: Final = 16 * TEXT_BYTES_MAX
 """The same for the items of a JSON array or object in brackets, unless its statement may have more memory."""
 
@@ -23,6 +23,13 @@ def check_length(length: int, bytes_max: int = TEXT_BYTES_MAX) -> None:
             f"string is too long for an expression ({length:,} bytes; the limit is {bytes_max:,})",
             hint="split the value across several keys",
         )
+
+
+def limit_for(*operand_bytes: int) -> int:
+    """Return the limit for a result that is built from operands of these sizes.
+
+    An operand above the usual limit is a large stored value or parameter, and a statement must be able to change it."""
+    return LARGE_VALUE_BYTES_MAX if max(operand_bytes) > TEXT_BYTES_MAX else TEXT_BYTES_MAX
 
 
 def total_length(values: Iterable[Any]) -> int:

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import re
 from collections import defaultdict
-from collections.abc import Callable, Hashable, Iterable
+from collections.abc import Callable, Hashable, Iterable, Sequence
 from datetime import datetime, timedelta
 from decimal import ROUND_DOWN, ROUND_HALF_UP, Context, Decimal, DecimalException
 from functools import lru_cache
@@ -34,7 +34,7 @@ from kvql.values.intervals import SplitInterval, months_and_micros, parse_interv
 from kvql.values.json_text import is_json_null, is_object, shown_text
 from kvql.values.times import difference, is_infinite, shifted
 from kvql_server.sql.expressions.library import arrays, casts
-from kvql_server.sql.expressions.library.lengths import TEXT_BYTES_MAX, check_length, text_length
+from kvql_server.sql.expressions.library.lengths import TEXT_BYTES_MAX, check_length, limit_for, text_length
 from kvql_server.sql.expressions.library.ordering import group_key, order_key
 from kvql_server.sql.expressions.library.readings import Quoted, time_in
 
@@ -349,7 +349,8 @@ def subtract(a: Any, b: Any) -> Any:
         return _without(a, [b] if kb is str else arrays.items_of(b) or [])
     if kb is int and arrays.is_array(a):
         pieces = arrays.item_pieces(a)
-        return arrays.array_of(piece for at, piece in enumerate(pieces) if b not in (at, at - len(pieces)))
+        kept = [piece for at, piece in enumerate(pieces) if b not in (at, at - len(pieces))]
+        return arrays.array_of(kept, limit_for(text_length(a.text)))
     raise no_operator("-", a, b)
 
 
@@ -357,8 +358,10 @@ def _without(json: Json, names: list[Any]) -> Json:
     """Remove fields from an object, or all texts that equal one of ``names`` from an array."""
     unwanted = set(map(arrays.text_of, names)) - {None}
     if is_object(json):
-        return arrays.object_of({name: p for name, p in arrays.member_pieces(json).items() if name not in unwanted})
-    return arrays.array_of(p for p in arrays.item_pieces(json) if p[0] != '"' or arrays.value_of(p) not in unwanted)
+        members = {name: p for name, p in arrays.member_pieces(json).items() if name not in unwanted}
+        return arrays.object_of(members, limit_for(text_length(json.text)))
+    items = [p for p in arrays.item_pieces(json) if p[0] != '"' or arrays.value_of(p) not in unwanted]
+    return arrays.array_of(items, limit_for(text_length(json.text)))
 
 
 def multiply(a: Any, b: Any) -> Any:
@@ -464,10 +467,10 @@ def concat(a: Any, b: Any) -> Any:
     if type(b) is Quoted:
         b, a = _joinable(b, a)
     if type(a) is bytes and type(b) is bytes:
-        check_length(len(a) + len(b))
+        check_length(len(a) + len(b), limit_for(len(a), len(b)))
         return a + b
     if type(a) is str or type(b) is str:
-        return joined((a, b))
+        return _concatenated((a, b))
     if type(a) is Json and type(b) is Json:
         return _joined_json(a, b)
     if any(arrays.is_array(one) and type(item) in (*NUMBERS, bool) for one, item in ((a, b), (b, a))):
@@ -524,7 +527,8 @@ def mean_days(value: Any) -> Any:
 def _joined_json(a: Json, b: Json) -> Json:
     """Join the items of two arrays, append an object to an array, or merge two objects. If these have a field of the
     same name, take that of ``b``."""
-    check_length(text_length(a.text) + text_length(b.text))
+    sizes = text_length(a.text), text_length(b.text)
+    check_length(sum(sizes), limit_for(*sizes))
     if a.text[0] == b.text[0] == "{":
         return Json.dump(a.load() | b.load())
     # the text of a foreign store may have spaces, also after the last bracket
@@ -535,25 +539,36 @@ def _joined_json(a: Json, b: Json) -> Json:
 def concat_all(values: tuple[Any, ...]) -> Any:
     """Compute ``a || b || c …`` without copying the intermediate results."""
     if str in (type(values[0]), type(values[1])) and Quoted not in (type(values[0]), type(values[1])):
-        return None if any(v is None for v in values) else joined([str(v) if type(v) is Quoted else v for v in values])
+        if any(v is None for v in values):
+            return None
+        return _concatenated([str(v) if type(v) is Quoted else v for v in values])
     first = values[0]
     for value in values[1:]:
         first = concat(first, value)
     return first
 
 
-def joined(values: Iterable[Any]) -> str:
+def _concatenated(operands: Sequence[Any]) -> str:
+    """Join the operands of ``||`` as text. The result may exceed the usual limit if one of the strings already does."""
+    longest = 0
+    for operand in operands:
+        if type(operand) is str and len(operand) > TEXT_BYTES_MAX // 4:  # a character has at most four bytes
+            longest = max(longest, text_length(operand))
+    return joined(operands, limit_for(longest))
+
+
+def joined(values: Iterable[Any], bytes_max: int = TEXT_BYTES_MAX) -> str:
     """Join values of any type to one text. Each value appears in the form in which it is displayed. No value may be
     NULL."""
     pieces: list[str] = []
     length = 0
     for value in values:
         if type(value) is bytes:
-            check_length(length + 2 * len(value))
+            check_length(length + 2 * len(value), bytes_max)
         pieces.append(piece := value if type(value) is str else display(value))
         length += len(piece) if piece.isascii() else text_length(piece)
-        if length > TEXT_BYTES_MAX:
-            check_length(length)
+        if length > bytes_max:
+            check_length(length, bytes_max)
     return "".join(pieces)
 
 
