@@ -48,6 +48,14 @@ def test_an_update_that_turns_json_text_into_a_document_says_how_to_keep_the_str
         assert not con.execute("UPDATE main SET value = {} WHERE key = 'plain'").notices
 
 
+def test_the_hint_does_not_suggest_a_statement_that_would_turn_documents_into_strings():
+    with closing(kvql.connect(":memory:", autocommit=True)) as con:
+        con.execute("PUT a ?, b ?", ['{"plan": "free"}', {"plan": "free"}])
+        with pytest.warns(kvql.SlipWarning, match="replaces JSON text with a document in 1 pair"):
+            [notice] = con.execute("""UPDATE main SET value = jsonb_set(value::jsonb, '{plan}', '"pro"')""").notices
+        assert notice.hint.endswith("exclude them with key.type = 'TEXT'")
+
+
 def test_the_hint_for_a_field_in_json_text_reads_that_field():
     with closing(kvql.connect(":memory:", autocommit=True)) as con:
         con.execute("PUT a ?", ['{"plan": "wrong", "value": {"plan": "right"}}'])

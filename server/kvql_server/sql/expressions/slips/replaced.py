@@ -90,12 +90,29 @@ class BecameDocument(Slip):
         )
 
     def advice(self) -> str:
-        return "to keep the value a string, cast the new value with ::text"
+        return (
+            "to keep the value a string, cast the new value with ::text; "
+            "if the statement also matches documents, exclude them with key.type = 'TEXT'"
+        )
 
     def mended(self, node: Node, names: Names) -> Node:
-        if isinstance(node, ast.Assignment) and names.means(node.target, (VALUE,)):
-            return node.replace(value=ast.Cast(node.value, ast.TypeName("text")))
-        return node
+        # An UPDATE of several pairs may also match real documents, which the cast would turn into strings.
+        if not isinstance(node, ast.Update) or not _selects_one_key(node.where, names):
+            return node
+        changes: list[Node] = []
+        for one in node.assignments:
+            if isinstance(one, ast.Assignment) and names.means(one.target, (VALUE,)):
+                changes.append(one.replace(value=ast.Cast(one.value, ast.TypeName("text"))))
+            else:
+                changes.append(one)
+        return node.replace(assignments=changes)
+
+
+def _selects_one_key(where: ast.Expression | None, names: Names) -> bool:
+    match where:
+        case ast.Compare("=", left, ast.Literal()):
+            return names.means(left, (KEY,))
+    return False
 
 
 def _assignments_in(text: str) -> tuple[ast.Assignment, ...]:
