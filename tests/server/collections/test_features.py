@@ -255,6 +255,7 @@ async def test_members_are_not_loaded_only_to_be_removed(rig: Rig) -> None:
     resident = rig.engine._store.resident
     table = rig.engine._store.tables[members_storage("t")]
     resident._unload(table)
+    resident.unloaded.add(table.name)  # as when memory is short; otherwise the idle server would preload it
     rig.clock.advance(11)
     await rig.expire_heads()
     while table.live > 6 * PAGE:
