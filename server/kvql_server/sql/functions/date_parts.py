@@ -46,14 +46,19 @@ for _unit in _FIELDS:
     define(_unit, [Signature([TIME], Type.INTEGER, partial(_field, _unit))], _FIELD_HELP, postgres=in_session_zone)
 
 
-_DAY_HELP: Final = Help(
-    "times",
-    "dayofweek(time), weekday(time), dayofyear(time)",
-    "Returns the day of the week, from 0 for Sunday to 6, or the day of the year, from 1.",
-    ["dayofweek(DATE '2026-01-02')"],
+_WEEKDAY_HELP: Final = Help(
+    "times", "dayofweek(time)", "Returns the day of the week, from 0 for Sunday to 6.", ["dayofweek(DATE '2026-01-02')"]
 )
-for _function, _unit in {"dayofweek": "dow", "weekday": "dow", "dayofyear": "doy"}.items():
-    define(_function, [Signature([TIME], Type.INTEGER, partial(_field, _unit))], _DAY_HELP, postgres=in_session_zone)
+for _function in ("dayofweek", "weekday"):
+    define(
+        _function, [Signature([TIME], Type.INTEGER, partial(_field, "dow"))], _WEEKDAY_HELP, postgres=in_session_zone
+    )
+define(
+    "dayofyear",
+    [Signature([TIME], Type.INTEGER, partial(_field, "doy"))],
+    Help("times", "dayofyear(time)", "Returns the day of the year, from 1.", ["dayofyear(DATE '2026-02-01')"]),
+    postgres=in_session_zone,
+)
 
 
 def _micros(value: datetime | timedelta) -> int | None:
@@ -91,14 +96,11 @@ def last_day(time: datetime) -> datetime | None:
     return datetime(time.year, time.month, days_in_month(time.year, time.month), tzinfo=UTC)
 
 
-_EPOCH_HELP: Final = Help(
-    "times",
-    "epoch(time), epoch_ms(time), epoch_ms(integer)",
-    "Returns the seconds or milliseconds since 1970, or those in an interval. Given an integer, `epoch_ms` does the "
-    "opposite, and returns the time.",
-    ["epoch(DATE '2026-01-02')", "epoch_ms(1767323045000)"],
+define(
+    "epoch",
+    [Signature([TIME], Type.FLOAT, epoch), Signature([ONLY_INTERVAL], Type.FLOAT, epoch)],
+    Help("times", "epoch(time)", "Returns the seconds since 1970, or in an interval.", ["epoch(DATE '2026-01-02')"]),
 )
-define("epoch", [Signature([TIME], Type.FLOAT, epoch), Signature([ONLY_INTERVAL], Type.FLOAT, epoch)], _EPOCH_HELP)
 define(
     "epoch_ms",
     [
@@ -106,7 +108,12 @@ define(
         Signature([ONLY_INTERVAL], "int8", epoch_ms),
         Signature([BIGINT], "timestamp", _from_epoch_ms),
     ],
-    _EPOCH_HELP,
+    Help(
+        "times",
+        "epoch_ms(time), epoch_ms(integer)",
+        "Returns the milliseconds since 1970, or in an interval. Given an integer, it returns the time instead.",
+        ["epoch_ms(1767323045000)"],
+    ),
 )
 define(
     "last_day",
