@@ -108,6 +108,7 @@ def test_a_skipped_row_is_not_forgotten_by_a_later_step(subject: str, seed: int,
         pytest.param("foreign keys", 9102, 538, Verdict.SAME, id="a parent is updated, deleted and reloaded"),
         pytest.param("sets", 203, 933, Verdict.REPORTED, id="an unrelated set has the same size"),
         pytest.param("sets", 9105, 197, Verdict.SAME, id="a write without effect precedes a set"),
+        pytest.param("pairs", 9105, 980, Verdict.SAME, id="a counter is created as zero and incremented"),
     ],
 )
 def test_scenarios_that_once_failed(subject: str, seed: int, number: int, verdict: Verdict) -> None:

@@ -54,7 +54,7 @@ class Unreverted:
         self._revived: dict[tuple[str, str], Remainders] = {}
         self._pending: dict[tuple[str, str], list[int]] = {}
         self.has_silent_merge = False
-        """Whether a deletion was merged with a later write without changing the row, so that no notice mentions it."""
+        """Whether an insertion or deletion was merged with a later write without changing the row or being reported."""
         self.dropped: dict[str, set[int]] = {}
         """As in ``UndoRecord``."""
 

@@ -410,7 +410,7 @@ class PairUndo:
             self._report_findings(key, outcome, episodes, now, later)
         if later.findings and not is_written:
             report.show("SKIP", self.name, key, current, current, remark)
-        if not is_written and now is not None and any(episode.after is None for episode in episodes):
+        if not is_written and now is not None and any(one.before is None or one.after is None for one in episodes):
             report.unreverted.has_silent_merge = True
         return True
 
