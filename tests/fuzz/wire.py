@@ -49,6 +49,7 @@ NUMBERS = [
 RANGES = {
     Field.TYPE_UINT32: (0, 2**32 - 1),
     Field.TYPE_UINT64: (0, 2**64 - 1),
+    Field.TYPE_FIXED64: (0, 2**64 - 1),
     Field.TYPE_SINT64: (-(2**63), 2**63 - 1),
     Field.TYPE_INT64: (-(2**63), 2**63 - 1),
     Field.TYPE_ENUM: (0, 40),

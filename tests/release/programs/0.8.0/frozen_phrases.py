@@ -66,7 +66,17 @@ assert "EXCLUDED.value" in hint("IMPORT FROM 'pairs.csv' INTO main")
 
 # KEY_NOT_FOUND
 con.execute("INSERT INTO fruit VALUES ('pears', 1)")
-assert "USE fruit" in store_hints.hint(client, failure(client.run, "GET pears"), "GET pears")
+
+
+def hint_from_store(text):
+    """The shell's modules are private, and this function was split in 0.10."""
+    error = failure(client.run, text)
+    if hasattr(store_hints, "fitted"):
+        return store_hints.fitted(client, error, kvql.parse_statement(text), None)[0]
+    return store_hints.hint(client, error, text)
+
+
+assert "USE fruit" in hint_from_store("GET pears")
 
 # ALREADY_EXISTS
 with server.connect("main") as other:
