@@ -5,7 +5,8 @@
 The generated work has few keys and few values, so its changes often cancel each other. The commits of the mistake are
 split into random groups, which are undone in a random order. A pair may then differ from the copy only if the last
 step that dealt with it has named it, or if a step has named it and ``undone()`` is still false for one of its commits.
-Small steps can also get past a conflict that makes the single undo skip a pair. Both must then report a conflict.
+Small steps can also get past a conflict that makes the single undo skip a pair. Both must then report a conflict,
+unless a step has run with a different clause. In that case, it is enough that the single undo names the pair.
 """
 
 from __future__ import annotations
@@ -156,6 +157,7 @@ class Scenario:
         self._mistakes: list[int] = []
         self._undone: set[int] = set()
         self._left_at_once = ""
+        self._clauses_differ = False
 
     def close(self) -> None:
         self._store.close()
@@ -193,6 +195,7 @@ class Scenario:
             report = None
             if variant == "without a clause if possible" and self._clause == MERGE:
                 report = self._undo(store, selection, "")
+                self._clauses_differ |= report is not None
             if report is None and (report := self._undo(store, selection)) is None:
                 return None
             if variant == "with a redo" and store("SHOW HISTORY LIMIT 1")[0][0] > before:
@@ -216,11 +219,12 @@ class Scenario:
         undone = self._undone = {row[0] for row in self._store("SHOW HISTORY WHERE undone()")}
         self._story += [f"in steps: {pairs}, undone: {undone}", f"at once: {expected}"]
         written = {revision: self._written_by(revision) for revision in self._mistakes}
+        has_conflict = any(_not_undone(report) for _, report in reports)
         for place in different:
             own = {revision for revision, places in written.items() if place in places}
             is_named = [_names(report, place) for group, report in reports if own.intersection(group)]
             is_pending = not own <= undone and any(_names(report, place) for _, report in reports)
-            is_left = _names(self._left_at_once, place) and any(_not_undone(report) for _, report in reports)
+            is_left = _names(self._left_at_once, place) and (has_conflict or self._clauses_differ)
             assert any(is_named[-1:]) or is_pending or is_left, self.failure(f"{place} differs without a report")
         return False
 

@@ -109,6 +109,8 @@ def test_a_skipped_row_is_not_forgotten_by_a_later_step(subject: str, seed: int,
         pytest.param("sets", 203, 933, Verdict.REPORTED, id="an unrelated set has the same size"),
         pytest.param("sets", 9105, 197, Verdict.SAME, id="a write without effect precedes a set"),
         pytest.param("pairs", 9105, 980, Verdict.SAME, id="a counter is created as zero and incremented"),
+        pytest.param("pairs", 9105, 1868, Verdict.REPAIRED, id="a half-skipped rename is undone and redone"),
+        pytest.param("foreign keys", 9105, 1338, Verdict.REPORTED, id="only the single undo has a clause"),
     ],
 )
 def test_scenarios_that_once_failed(subject: str, seed: int, number: int, verdict: Verdict) -> None:

@@ -121,7 +121,7 @@ class Effect:
 async def summed(touches: Sequence[Touch], episodes: Sequence[Episode], turn: Pause, *, with_amounts: bool) -> Effect:
     """Sum up the writes to one part, from the oldest on."""
     standing: list[Touch] = []
-    for number, touch in enumerate(touches, 1):
+    for number, touch in enumerate(await _without_reverted_undos(touches, episodes, turn), 1):
         if touch.undone is None:
             standing.append(touch)
         else:
@@ -138,6 +138,31 @@ async def summed(touches: Sequence[Touch], episodes: Sequence[Episode], turn: Pa
         if number % 256 == 0:
             await turn()
     return effect
+
+
+async def _without_reverted_undos(touches: Sequence[Touch], episodes: Sequence[Episode], turn: Pause) -> list[Touch]:
+    """Leave out each undo that the next write has reverted, along with that write, so the original writes count again.
+
+    Start with the newest write, because a redo can be reverted too.
+    """
+    found: list[Touch] = []
+    for number, touch in enumerate(reversed(touches), 1):
+        if found and touch.undone is not None and _is_redo(found[-1], touch, episodes):
+            found.pop()
+        else:
+            found.append(touch)
+        if touch.undone is not None or number % 256 == 0:
+            await turn()
+    return found[::-1]
+
+
+def _is_redo(touch: Touch, undo: Touch, episodes: Sequence[Episode]) -> bool:
+    """Return whether a write has reverted exactly what an undo wrote, with no episode between the two."""
+    if touch.undone is None or touch.undone.revisions.start != undo.revision or not touch.undone.covers(undo.revision):
+        return False
+    if not (is_same_value(undo.after, touch.before) and is_same_value(undo.before, touch.after)):
+        return False
+    return not any(undo.revision <= one.until < touch.revision for one in episodes)
 
 
 def _apply_undo(standing: list[Touch], touch: Touch, undone: Undone, episodes: Sequence[Episode]) -> None:
