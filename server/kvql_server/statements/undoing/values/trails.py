@@ -293,8 +293,15 @@ class Trails:
         async for groups in self._groups("", None, commits.chosen):
             async for piece in self._work.pieces(groups):
                 self._known = {key: self._steps(states) for key, states in piece}
-                found = [(key, self._episodes(key, steps, boundaries)) for key, steps in self._known.items()]
+                found = [
+                    (key, self._episodes(key, self._within_part(steps), boundaries))
+                    for key, steps in self._known.items()
+                ]
                 yield [(key, episodes) for key, episodes in found if episodes and key not in staying]
+
+    def _within_part(self, steps: list[Step]) -> list[Step]:
+        """Trails can begin before the part, but the chosen commits there are reverted by an older part."""
+        return [step for step in steps if self._commits.before < step.revision <= self._commits.last]
 
     def episode_of(self, change: Change) -> Episode:
         commits = self._commits
@@ -322,8 +329,7 @@ class Trails:
 
     def cancel_out(self, key: str, steps: list[Step]) -> bool:
         """Return whether the part has changed a pair, but only by inserting and then removing it."""
-        commits = self._commits
-        own = [step for step in steps if commits.before < step.revision <= commits.last]
+        own = self._within_part(steps)
         return any(self.reverts(key, step.revision) for step in own) and not self._episodes(key, own, ())
 
     async def is_transient(self, key: str, episode: Episode) -> bool:
