@@ -1,6 +1,7 @@
 """SHOW DIFF TRANSACTION: it equals SHOW DIFF REVISION after the commit, and shows only what the user may read."""
 
 import random
+import re
 
 import pytest
 from kvql_server.transaction import write_set
@@ -90,7 +91,9 @@ def con():
 def diff(con, clauses):
     """Return the rows as text, in which 1, 1.0 and TRUE differ, and the notices."""
     cursor = con.execute(f"SHOW DIFF {clauses}")
-    return [repr(row) for row in cursor.fetchall()], cursor.notices
+    # the query for the members of a collection names the revision once there is one
+    notices = [(one.message, re.sub(r" AS OF REVISION \d+", "", one.hint or "")) for one in cursor.notices]
+    return [repr(row) for row in cursor.fetchall()], notices
 
 
 def attempt(con, chance, statements):
@@ -146,7 +149,7 @@ def test_writes_that_have_spilled_to_a_file(tmp_path, monkeypatch):
         con.executescript(f"{SCHEMA}; INSERT INTO parent (id, n) SELECT n, n FROM generate_series(1, 3000) n; PUSH l 0")
         spills = []
         spilling = write_set.WriteSet.spilling
-        monkeypatch.setattr(write_set.WriteSet, "spilling", lambda writes: spills.append(1) or spilling(writes))
+        monkeypatch.setattr(write_set.WriteSet, "spilling", lambda *given: spills.append(1) or spilling(*given))
         con.executescript(
             """BEGIN; UPDATE parent SET n = -n WHERE id % 2 = 0;
             SAVEPOINT s; DELETE FROM parent; ROLLBACK TO s;

@@ -380,12 +380,12 @@ class Decompiler:
         if source.HasField("show_prefixes"):
             keys = source.show_prefixes
             table = self._table(keys.namespace) if keys.namespace else None
-            pattern = MASK if keys.HasField("pattern") else None
-            return ast.ShowPrefixes(table, pattern, MASK if keys.HasField("limit") else None)
+            pattern = self._clause(keys, "pattern")
+            return ast.ShowPrefixes(table, pattern, self._clause(keys, "limit"))
         if source.HasField("show_history"):
             listing = source.show_history
             table = self._table(listing.namespace) if listing.namespace else None
-            limit = MASK if listing.HasField("limit") else None
+            limit = self._clause(listing, "limit")
             return ast.ShowHistory(table, self.tree(listing.where), limit, listing.verbose)
         diff = source.show_diff
         old, new = [
@@ -394,10 +394,10 @@ class Decompiler:
             else None
             for one in (diff.old_state, diff.new_state)
         ]
-        pattern = MASK if diff.HasField("pattern") else None
-        limit = MASK if diff.HasField("limit") else None
-        first = MASK if diff.HasField("first") else None
-        last = MASK if diff.HasField("last") else None
+        pattern = self._clause(diff, "pattern")
+        limit = self._clause(diff, "limit")
+        first = self._clause(diff, "first")
+        last = self._clause(diff, "last")
         where = self.tree(diff.where)
         return ast.ShowDiff(old, new, pattern, limit, first, last, where, diff.verbose, diff.transaction)
 
@@ -422,6 +422,9 @@ class Decompiler:
                 tree = changed(tree, excluded=self._names(one.excluded))
             made.append(ast.Item(tree, self._style.name(one.name) if one.aliased else None))
         return tuple(made)
+
+    def _clause(self, report: Any, field: str) -> ast.Literal | None:
+        return self._style.value(getattr(report, field)) if report.HasField(field) else None
 
     def _number(self, command: Any, field: str) -> ast.Literal | None:
         is_set = command.HasField(field) and (self._style.is_exact or field != "offset" or command.offset)
