@@ -303,7 +303,8 @@ class BaseClient:
         if lane.transaction == "none":
             lane.may_hold_locks = False
         try:
-            transport: LocalTransport = self._transport  # type: ignore[assignment]  # a cast would cost a call
+            # Only embedded clients get here. cast() would add a function call to every BEGIN and COMMIT.
+            transport: LocalTransport = self._transport  # type: ignore[assignment]  # it is always local here
             result = transport.control(lane.number, action, lane.claims, shield is not None)
         except Error as e:
             raise self._failed(statement, e, source) from None

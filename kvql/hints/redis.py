@@ -716,7 +716,10 @@ def words_in(text: str) -> list[str]:
 def for_collection(text: str, namespace: str) -> Advice | None:
     name, *words = words_in(text) or [""]
     statement = _lookup(OF_COLLECTIONS, name, words, namespace)
-    return Advice(statement, f"{AT_OTHER_END[name]};" if name in AT_OTHER_END else "") if statement else None
+    if not statement:
+        return None
+    remark = f"{AT_OTHER_END[name]};" if name in AT_OTHER_END else ""
+    return Advice(statement, remark)
 
 
 def _lookup(table: dict[tuple[str, str], _Template], name: str, words: _Words, namespace: str) -> str | None:

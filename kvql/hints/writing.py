@@ -70,7 +70,9 @@ def transfer(verb: str, old: str, new: str | None, *, into: str = "", overwrites
         else:  # mv config/port old/
             names[1] += old.rpartition(new[-1])[2]
     operands = " TO ".join(map(quote if is_prefix else key_word, names))
-    clauses = (f" INTO {into}" if into else "") + (" ON CONFLICT DO UPDATE" if overwrites else "")
+    clauses = f" INTO {into}" if into else ""
+    if overwrites:
+        clauses += " ON CONFLICT DO UPDATE"
     return Advice(f"{verb} {'PREFIX' if is_prefix else 'KEY'} {operands}{clauses}")
 
 

@@ -169,7 +169,8 @@ def _groups(values: list[Any]) -> Iterator[list[Any]]:
     group: list[Any] = []
     length = 0
     for value in values:
-        size = len(value.text) if type(value) is Json else len(value) if type(value) is str else 0
+        text = value.text if type(value) is Json else value
+        size = len(text) if type(text) is str else 0
         if group and (len(group) == _ROWS_MAX or length + size > _LENGTH_MAX):
             yield group
             group = []

@@ -104,13 +104,17 @@ def visible(entry: Entry | None, revision: int, time: int) -> Entry | None:
 def type_code(value: Any) -> int:
     """Return the code that files store beside a value. It is that of NULL for the types that MessagePack has."""
     kind = type(value)
-    return int(Type.JSON if kind is Json else Type.DECIMAL if kind is Decimal else Type.NULL)
+    if kind is Json:
+        return int(Type.JSON)
+    return int(Type.DECIMAL if kind is Decimal else Type.NULL)
 
 
 def plain_value(value: Any) -> Any:
     """Return a value in a type that MessagePack has."""
     kind = type(value)
-    return value.text if kind is Json else str(value) if kind is Decimal else value
+    if kind is Json:
+        return value.text
+    return str(value) if kind is Decimal else value
 
 
 def typed(code: int, value: Any) -> Any:

@@ -124,7 +124,7 @@ class FastPath:
         self, call: Call, statement: Statement, values: Sequence[Any], begun_s: float, shield: Any, writes: bool
     ) -> Result | None:
         lane = call.lane
-        block: Block | None = lane.block  # type: ignore[assignment]  # the lane knows it only by its protocol
+        block: Block | None = lane.block  # type: ignore[assignment]  # always a Block; cast() would add a call
         if block is None or not self.exists:  # a signal handler may just have ended the transaction
             return None
         transaction = block.transaction

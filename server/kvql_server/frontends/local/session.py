@@ -462,7 +462,7 @@ class LocalSession:
                 result = self._run_as_request(namespace, template, statement, values, shield)
         if statement.may_have_intervals and result is not None:
             result.rows = with_plain_intervals(result.rows)
-        return result  # type: ignore[no-any-return]  # the gate returned no commit
+        return result  # type: ignore[no-any-return]  # a Result or None; cast() would add a call to each read
 
     def _is_behind(self, now_s: float) -> bool:
         """Return whether a read outside a transaction needs a new reader."""
