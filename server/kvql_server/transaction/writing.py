@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Generator, Iterable, MutableMapping, Sequence
+from collections.abc import Generator, Iterable, Mapping, MutableMapping, Sequence
 from functools import partial
 from itertools import repeat
 from typing import TYPE_CHECKING, Any
@@ -16,7 +16,7 @@ from kvql_server.model.key_ranges import denied
 from kvql_server.transaction.interfaces import Work
 from kvql_server.transaction.reading import Reading
 from kvql_server.transaction.statement_writes import DELETED, INSERTED, UPDATED, StatementWrites
-from kvql_server.transaction.write_set import NewBatch, has_none
+from kvql_server.transaction.write_set import PAGE_WRITES, NewBatch, has_none
 
 if TYPE_CHECKING:
     from kvql_server.transaction.checks import Checks
@@ -136,6 +136,36 @@ class Writing:
                 # a program commits new pairs faster to the log, so they count a quarter
                 self._writes.weigh((before - self._writes.bytes) * 3 // 4)
         self._note_page(namespace, keys, is_checked, effect)
+
+    async def put_rows(
+        self,
+        namespace: str,
+        keys: Sequence[str],
+        texts: Sequence[str],
+        work: Work,
+        *,
+        members: Mapping[str, bytes] | None = None,
+        ends: Sequence[int | None] = (),
+        is_checked: bool = False,
+        effect: int = INSERTED,
+        facts: Sequence[str] = (),
+        origin: Origin = None,
+    ) -> None:
+        """Do the same as ``put_many`` for any number of JSON values, given as their texts. Other requests can run
+        meanwhile.
+
+        If all values are objects, pass their ``members`` so that nothing has to parse the texts again. For each name
+        that occurs at the top level, give the member's exact text in every row, followed by a newline. ``~`` stands for
+        a missing member.
+        """
+        size = PAGE_WRITES if work.yields and not self._writes.is_load else max(1, len(keys))
+        for at in range(0, len(keys), size):
+            page = slice(at, at + size)
+            values = list(map(Json, texts[page]))
+            await work.turn()
+            await self.spill_ahead(len(values), work)
+            times = ends[page] or [None] * len(values)
+            self.put_many(namespace, keys[page], values, times, is_checked, effect, facts[page], origin)
 
     def delete_many(
         self, namespace: str, keys: Sequence[str], is_checked: bool = False, effect: int | None = DELETED
