@@ -1,4 +1,4 @@
-"""Let a query read parts of a file again, without keeping them in memory."""
+"""Let a statement read parts of a file again, while its memory stays bounded."""
 
 from __future__ import annotations
 
@@ -17,6 +17,23 @@ from kvql.hosts import process
 _SLACK: Final = 1 << 16
 _IN_MEMORY_MAX: Final = 1 << 20
 _SHARED_MAX: Final = 1 << 28
+_PARSED_MAX: Final = 64 << 20
+"""The memory that all open files of the process together may use for rows that are already parsed."""
+_reserved: Final[dict[int, int]] = {}
+
+
+def may_fit(file_size: int) -> bool:
+    """Return whether a whole file could be kept in parsed form. A part of a larger one would save little time."""
+    return file_size * 3 // 2 <= _PARSED_MAX
+
+
+def reserve(owner: object, size: int) -> bool:
+    """Reserve memory for parsed rows until ``owner`` is freed. Return false if there isn't enough."""
+    if sum(_reserved.values()) + size > _PARSED_MAX:
+        return False
+    _reserved[id(owner)] = size
+    weakref.finalize(owner, _reserved.pop, id(owner))
+    return True
 
 
 class _Spool:

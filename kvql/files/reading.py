@@ -100,7 +100,7 @@ class Active:
 
 
 class DataFile:
-    """A file whose rows were checked and counted. Only the piece that was read last is in memory."""
+    """A file whose rows were checked and counted. Of a large file, only the piece that was read last is in memory."""
 
     def __init__(
         self,
@@ -172,6 +172,7 @@ class DataFile:
 
     def close(self) -> None:
         self._last = None
+        self.pieces = []  # they refer to this file, so their rows would stay in memory until a garbage collection
         self._ending.close()
 
     def __enter__(self) -> DataFile:

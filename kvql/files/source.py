@@ -28,6 +28,17 @@ _PACKED: Final = {b"\x1f\x8b\x08": "gzip", b"BZh91AY": "bz2", b"\xfd7zXZ\0": "lz
 PACKED_ENDINGS: Final = (".gz", ".bz2", ".xz")
 _ZIP: Final = "zip"
 _HEAD_BYTES: Final = 4096
+_BUFFERS_BYTES: Final = 8 << 20
+"""Roughly the memory that a reader allocates and frees again for each piece of a large file."""
+
+
+def _keep_freed_buffers() -> None:
+    """Keep glibc from returning each piece's buffers to the system, which causes page faults for the next piece.
+
+    When a large allocation is freed, glibc raises its thresholds to that size (``M_MMAP_THRESHOLD`` in mallopt(3)).
+    These bytes are never touched, so they cost nothing on other platforms.
+    """
+    bytes(_BUFFERS_BYTES)
 
 
 class Source:
@@ -58,6 +69,8 @@ class Source:
             self._ending = ending
             self._find()
             self.size = os.path.getsize(self._path)
+            if self.size > _BUFFERS_BYTES // 4:
+                _keep_freed_buffers()
             with open(self._path, "rb") as file:
                 head = file.read(8)
             head = b"BZh9" + head[4:] if head.startswith(b"BZh") else head  # the digit is the level of compression

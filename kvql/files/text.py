@@ -9,6 +9,7 @@ from __future__ import annotations
 import codecs
 import io
 import re
+from collections import deque
 from collections.abc import Iterator
 from typing import BinaryIO, Final
 
@@ -36,6 +37,21 @@ def encoding_of(head: bytes, named: str | None = None) -> str:
 def decoded(file: BinaryIO, encoding: str | None = None, *, has_options: bool = False) -> Iterator[str]:
     """Yield the text of a file in chunks, without its byte order mark. At an invalid byte, yield the text before it,
     and raise 42601. ``has_options`` says whether the hint may name the option ``encoding``."""
+    if not (has_options and file.seekable()):
+        yield from _decoded(file, encoding, has_options, counts_lines=True)
+        return
+    # Counting the lines takes as long as decoding them, so a data file is read again if an error needs their number.
+    start = file.tell()
+    try:
+        yield from _decoded(file, encoding, has_options, counts_lines=False)
+    except Error as e:
+        if e.sqlstate == errors.SYNTAX:
+            file.seek(start)
+            deque(_decoded(file, encoding, has_options, counts_lines=True), maxlen=0)
+        raise
+
+
+def _decoded(file: BinaryIO, encoding: str | None, has_options: bool, *, counts_lines: bool) -> Iterator[str]:
     read = getattr(file, "read1", file.read)
     data = read(CHUNK_BYTES)
     while any(mark.startswith(data) for mark, _ in _MARKS) and data and (more := read(CHUNK_BYTES)):
@@ -54,7 +70,7 @@ def decoded(file: BinaryIO, encoding: str | None = None, *, has_options: bool = 
         except UnicodeError as e:
             raise errors.error(errors.SYNTAX, f"invalid {name}: {e}") from None
         if text:
-            line += line_ends(text) - (ends_with_cr and text[0] == "\n")
+            line += line_ends(text) - (ends_with_cr and text[0] == "\n") if counts_lines else 0
             text, mark, ends_with_cr = text.removeprefix(mark), "", text[-1] == "\r"
         if text:
             yield text

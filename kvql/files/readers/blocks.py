@@ -45,19 +45,27 @@ class Block:
     failed: Sequence[Row] = ()
     """The rows that do not fit into the columns. They are not among the rows of the block."""
     text: str | None = None
-    """The text from which the rows were split. A cell contains only its characters."""
+    """The text from which the rows were split. A cell contains only its characters. The text is empty if the block
+    was kept in memory after the first pass, and None for a sheet."""
     kept: Sequence[int] | None = None
     """The indexes that the rows have in the block from which ``only`` took them."""
     line = 0
     """The line with which ``text`` begins."""
     lines = 0
     """The number of its lines, if they were counted."""
+    is_compact = False
+    """Whether it is a ``ByteBlock`` with the file's own text, which is small enough to be kept in memory."""
 
     def __init__(self, count: int, column: Callable[[int], Sequence[str]], row: Callable[[int], Row]) -> None:
         self._count, self.column, self.row = count, column, row
 
     def __len__(self) -> int:
         return self._count
+
+    @property
+    def may_have_empty_texts(self) -> bool:
+        """Whether a cell may be written as ``""``."""
+        return '""' in (self.text or "")
 
     def joined(self, at: int) -> str:
         """Return the cells of a column, each followed by LF. A cell may contain further ones."""

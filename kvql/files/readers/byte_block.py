@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import cached_property
+from itertools import pairwise
 from typing import Any, Final, TypeAlias
 
 import numpy as np
@@ -16,35 +17,43 @@ Array: TypeAlias = Any
 _LF, _CR, _SPACE, _ZERO, _ONE = b"\n\r 01"
 _PADDING, _EMPTY, _APART = b"\0\1\2"
 """Bytes with a meaning of their own here. A text that contains one of them is split in another way."""
+_BYTES_MAX: Final = 1 << 30
+"""Places are stored as 32-bit integers."""
+_ROW_BYTES: Final = 32
+_FAILED_BYTES: Final = 64
+_SAMPLE_ROWS: Final = 256
+_HASH_BITS: Final = 16
+_MULTIPLIER: Final = np.uint64(0x9E3779B97F4A7C15)
 _WIDTH_MAX: Final = 64
 _MASKS: Final = np.tri(_WIDTH_MAX + 1, _WIDTH_MAX, -1, np.uint8) * np.uint8(255)
 """For each length of a cell, the bytes that belong to it."""
+ReadRow: TypeAlias = Callable[[range, str], Row]
+"""Gets the lines of a row, which are counted from 0, and the text from which its cells were split."""
 
 
 class _Unusual(Exception):
     """The text must be split in another way."""
 
 
-def split(text: str, dialect: Dialect, widths: range, read: Callable[[int, int], Row]) -> Block | None:
-    """Return the rows of a text, or None if it needs the module csv. ``read`` returns the row on a range of lines,
-    which are counted from 0."""
+def split(text: str, dialect: Dialect, widths: range, read: ReadRow) -> ByteBlock | None:
+    """Return the rows of a text, or None if it needs the module csv."""
     try:
         cells = _Cells(text, dialect)
     except _Unusual:
         return None
     width, counts = widths[-1], cells.counts
-    tails = cells.stops[cells.firsts + counts - 1]
-    is_filled = tails - cells.before[cells.firsts] > counts
+    tails = cells.stops.take(cells.firsts + counts - 1)
+    is_filled = tails - cells.before.take(cells.firsts) > counts
     fits = (counts >= widths[0]) & (counts <= width)
-    if len(counts) == len(cells.line_ends):  # further cells may be empty, unless a quote may have joined rows
+    if len(counts) == cells.line_count:  # further cells may be empty, unless a quote may have joined rows
         longer = np.flatnonzero(counts > width)
         fits[longer] = tails[longer] - cells.stops[cells.firsts[longer] + width - 1] == counts[longer] - width
-    odd = [read(*cells.lines(row)) for row in np.flatnonzero(is_filled & ~fits).tolist()]
+    odd = [read(*cells.source_of(row)) for row in np.flatnonzero(is_filled & ~fits).tolist()]
     others = block_of(odd, widths)
     if len(others) or any("\n" in row.text or "\r" in row.text for row in odd):
         return None
-    block = _ByteBlock(cells, np.flatnonzero(is_filled & fits), read)
-    block.failed, block.lines = others.failed, len(cells.line_ends)
+    block = ByteBlock(cells, np.flatnonzero(is_filled & fits), read)
+    block.failed, block.lines = others.failed, cells.line_count
     return block
 
 
@@ -55,57 +64,94 @@ class _Cells:
         data, self.end = text.encode(), _LF if "\n" in text or "\r" not in text else _CR
         if not dialect.delimiter.isascii() or any(mark in data for mark in (_PADDING, _EMPTY, _APART)):
             raise _Unusual
-        self.data = b"".join([data, bytes([self.end] * (data[-1] != self.end)), bytes([self.end] * _WIDTH_MAX)])
+        if len(data) >= _BYTES_MAX:
+            raise _Unusual
+        self.size = len(data)
+        self.data = data + bytes([self.end] * (_WIDTH_MAX + (data[-1] != self.end)))
         self.letters = letters = np.frombuffer(self.data, np.uint8)
         self.has_spaces, self._delimiter = dialect.has_spaces, ord(dialect.delimiter)
         self.quote = dialect.quote if dialect.quote != NO_QUOTE and dialect.quote in text else ""
+        self.may_have_empty_texts = False
         own = letters[:-_WIDTH_MAX]
+        is_end = own == self.end
+        self.line_count = int(np.count_nonzero(is_end))
         is_mark = own == self._delimiter
-        is_mark |= own == self.end
+        is_mark |= is_end
         if self.quote:
-            is_mark |= own == ord(self.quote)
+            is_mark &= _outside_of(self._enclosing_quotes(own == ord(self.quote)))
         places = np.flatnonzero(is_mark)
-        found = letters.take(places)
-        self.line_ends = places.take(np.flatnonzero(found == self.end))
-        if self.quote:
-            is_outside = self._outside(places, found == ord(self.quote))
-            places, found = places[is_outside], found[is_outside]
-        lasts = np.flatnonzero(found == self.end)
-        self.counts = np.diff(lasts, prepend=-1)
+        lasts = np.flatnonzero(is_end.take(places)).astype(np.int32)
+        self.counts = np.diff(lasts, prepend=np.int32(-1))
         self.firsts = lasts - self.counts + 1
-        self.before, self.stops = np.concatenate(([-1], places)), places
+        self.before = np.concatenate(([-1], places), dtype=np.int32)
+        self.stops = self.before[1:]
         if self.end == _LF and _CR in data:
-            if np.count_nonzero(letters.take(self.line_ends - 1) == _CR) != np.count_nonzero(own == _CR):
+            is_cr = own == _CR
+            if np.count_nonzero(is_cr[:-1] & is_end[1:]) != np.count_nonzero(is_cr):
                 raise _Unusual
+            self.stops = self.stops.copy()
             self.stops[lasts] -= letters.take(places.take(lasts) - 1) == _CR
 
-    def _outside(self, places: Array, is_quote: Array) -> Array:
-        """Return which of the delimiters, line ends and quotes at these places separate cells."""
-        indexes = np.flatnonzero(is_quote)
-        quotes = places.take(indexes)
+    def _enclosing_quotes(self, is_quote: Array) -> Array:
+        """Return which bytes are quotes that begin or end a quoted part of a cell."""
+        quotes = np.flatnonzero(is_quote)
         before, after = self.letters.take(quotes - 1), self.letters.take(quotes + 1)
         opens, follows = (before == self._delimiter) | (before == self.end), before == ord(self.quote)
         if self.has_spaces:
             opens |= (before == _SPACE) & (self.letters.take(quotes - 2) == self._delimiter)
-        turns = is_quote
+        self.may_have_empty_texts = bool(follows.any()) and (self.has_spaces or bool((opens[:-1] & follows[1:]).any()))
         if not (opens | follows)[::2].all():
             real = _without_strays(opens.tolist(), follows.tolist(), self.has_spaces)
-            turns, after = np.zeros_like(is_quote), after.take(real)
-            turns[indexes.take(real)] = True
+            is_quote, after = np.zeros_like(is_quote), after.take(real)
+            is_quote[quotes.take(real)] = True
         closers = after[1::2]
         is_closed = (closers == self._delimiter) | (closers == _LF) | (closers == _CR) | (closers == ord(self.quote))
         if len(after) % 2 or not is_closed.all():
             raise _Unusual
-        return ~(np.bitwise_xor.accumulate(turns) | is_quote)
+        return is_quote
+
+    @cached_property
+    def row_starts(self) -> Array:
+        """The place of the first byte of each row, and the place after the last row."""
+        return np.append(self.before.take(self.firsts), self.before[-1]) + 1
 
     @cached_property
     def _first_lines(self) -> Array:
-        return self.line_ends.searchsorted(np.append(self.before.take(self.firsts), self.before[-1]), "right")
+        return np.flatnonzero(self.letters == self.end).searchsorted(self.row_starts)
 
-    def lines(self, row: int) -> list[int]:
-        """Return the first line of a row, and that of the next one."""
-        lines: list[int] = self._first_lines[row : row + 2].tolist()
-        return lines
+    def line_of(self, row: int) -> int:
+        """Return the first line of a row, counted from 0."""
+        return row if len(self.counts) == self.line_count else int(self._first_lines[row])
+
+    def source_of(self, row: int) -> tuple[range, str]:
+        """Return the lines and the text of a row."""
+        start, stop = self.row_starts[row : row + 2].tolist()
+        return range(self.line_of(row), self.line_of(row + 1)), self.data[start:stop].decode()
+
+    def rows_before(self, offsets: Sequence[int]) -> list[int]:
+        """Return how many rows are complete at each of these offsets, which count characters."""
+        places = np.array(offsets, np.intp)
+        if not self.data.isascii():
+            # In UTF-8, every byte of a character but the first is in the range 0x80 to 0xBF.
+            further = np.flatnonzero(self.letters.view(np.int8) < -64)
+            places += (further - np.arange(len(further))).searchsorted(places, "right")
+        # A CR at the very end could be the first half of CRLF.
+        counts: list[int] = self.row_starts[1:].searchsorted(places - (self.end == _CR), "right").tolist()
+        return counts
+
+
+def _outside_of(is_quote: Array) -> Array:
+    """Return which bytes have an even number of quotes up to them.
+
+    This is a running XOR. It is computed on bits, 64 at a time, which is several times faster than on bytes.
+    """
+    bits = np.packbits(is_quote, bitorder="little")
+    words = np.concatenate((bits, np.zeros(-len(bits) % 8, np.uint8))).view("<u8")
+    for shift in (1, 2, 4, 8, 16, 32):
+        words ^= words << shift
+    # The highest bit of a word is now its parity. An odd number of quotes before a word inverts all its bits.
+    words[1:] ^= -np.bitwise_xor.accumulate(words[:-1] >> 63)
+    return np.unpackbits(~words.view(np.uint8), count=len(is_quote), bitorder="little").view(np.bool_)
 
 
 def _without_strays(opens: list[bool], follows: list[bool], has_spaces: bool) -> Array:
@@ -122,17 +168,45 @@ def _without_strays(opens: list[bool], follows: list[bool], has_spaces: bool) ->
     return np.array(real, np.intp)
 
 
-class _ByteBlock(Block):
-    def __init__(self, cells: _Cells, rows: Array, read: Callable[[int, int], Row]) -> None:
+class ByteBlock(Block):
+    """Rows whose cells are places in the bytes of their text."""
+
+    def __init__(self, cells: _Cells, rows: Array, read: ReadRow) -> None:
         self._cells, self._rows, self._read, self._count = cells, rows, read, len(rows)
-        self._firsts, self._counts = cells.firsts.take(rows), cells.counts.take(rows)
+        self._firsts, self._counts = cells.firsts.take(rows).astype(np.intp), cells.counts.take(rows)
         self._fewest = self._counts.min(initial=1 << 30)
 
     def row(self, at: int) -> Row:
-        return self._read(*self._cells.lines(self._rows[at]))
+        return self._read(*self._cells.source_of(int(self._rows[at])))
 
     def _some(self, rows: Sequence[int]) -> Block:
-        return _ByteBlock(self._cells, self._rows.take(np.array(rows, np.intp)), self._read)
+        return ByteBlock(self._cells, self._rows.take(np.array(rows, np.intp)), self._read)
+
+    @property
+    def may_have_empty_texts(self) -> bool:
+        return self._cells.may_have_empty_texts and super().may_have_empty_texts
+
+    @property
+    def nbytes(self) -> int:
+        """The approximate memory that the block needs without its ``text``."""
+        cells = self._cells
+        stops = cells.stops.nbytes if cells.stops.base is None else 0
+        failed = sum([_FAILED_BYTES * (len(row.cells) + 2) + 2 * len(row.text) for row in self.failed])
+        return int(len(cells.data) + cells.before.nbytes + stops + _ROW_BYTES * len(cells.counts) + failed)
+
+    def decoded(self) -> str:
+        """Return the text from which the cells were split."""
+        return self._cells.data[: self._cells.size].decode()
+
+    def divided(self, offsets: Sequence[int]) -> Iterator[Block]:
+        """Yield smaller blocks without a ``text``. Each ends with the last row that is complete at an offset."""
+        cells = self._cells
+        for first, stop in pairwise(sorted({0, *cells.rows_before(offsets), len(cells.counts)})):
+            part = ByteBlock(cells, self._rows[slice(*self._rows.searchsorted([first, stop]))], self._read)
+            lines = range(self.line + cells.line_of(first), self.line + cells.line_of(stop))
+            part.failed = [row for row in self.failed if row.line in lines]
+            part.text, part.line = "", lines.start
+            yield part
 
     def _bytes(self, at: int, end: int) -> Array:
         """Return the cells of a column without their quotes, each followed by ``end``. If all are short, the array has
@@ -175,7 +249,18 @@ class _ByteBlock(Block):
         return self._text(self._bytes(at, _LF).tobytes())
 
     def column(self, at: int) -> Sequence[str]:
-        return self._text(self._bytes(at, _APART).tobytes()).split(chr(_APART))[:-1]
+        out = self._bytes(at, _APART)
+        if out.ndim == 1 or not _is_repetitive(out):
+            return self._texts(out)
+        # Equal cells share one string, which is also faster to look up in a dictionary.
+        chosen, twins = _representatives(out)
+        texts = np.empty(len(out), object)
+        texts[chosen] = self._texts(out.take(chosen, axis=0))
+        cells: list[str] = texts.take(twins).tolist()
+        return cells
+
+    def _texts(self, out: Array) -> list[str]:
+        return self._text(out.tobytes()).split(chr(_APART))[:-1]
 
     def lengths(self, at: int) -> set[int]:
         cells = self._cells
@@ -192,19 +277,38 @@ class _ByteBlock(Block):
         changes = is_digit & (letters != _ZERO)
         changes[1:] |= is_digit[1:] & is_digit[:-1]
         letters -= (letters - np.uint8(_ONE)) * changes
-        words = out.view(np.uint64)
-        # most columns have few shapes, and a number for each is quick to sort
-        marks = words[:, 0].copy()
-        for column in words.T[1:]:
-            marks = marks * np.uint64(0x9E3779B97F4A7C15) ^ column
-        found, counts = np.unique(marks, return_counts=True)
-        if words.shape[1] > 1:
-            rows, places = np.empty(len(found), np.intp), found.searchsorted(marks)
-            rows[places] = np.arange(len(places))
-            found = words.take(rows, axis=0)
-            if not np.array_equal(found.take(places, axis=0), words):  # two shapes have the same number
-                return Counter(self.column(at))
+        chosen, twins = _representatives(out)
+        found = out.take(chosen, axis=0).view(f"S{out.shape[1]}").reshape(-1)
         shapes = Counter[str]()
-        for shape, count in zip(found.view(f"S{out.shape[1]}").reshape(-1).tolist(), counts.tolist(), strict=True):
+        for shape, count in zip(found.tolist(), np.bincount(twins).take(chosen).tolist(), strict=True):
             shapes[self._text(shape)] += count
         return shapes
+
+
+def _is_repetitive(matrix: Array) -> bool:
+    """Return whether a matrix is large, and a sample shows that many of its rows are equal."""
+    if len(matrix) < 4 * _SAMPLE_ROWS:
+        return False
+    sample = matrix[:_SAMPLE_ROWS].view(f"S{matrix.shape[1]}").reshape(-1)
+    return len(set(sample.tolist())) < 0.9 * _SAMPLE_ROWS
+
+
+def _representatives(matrix: Array) -> tuple[Array, Array]:
+    """Choose some rows of a matrix of bytes, so that every row is equal to one of them.
+
+    Return the indexes of the chosen rows, and for each row the index of its twin among them. The rows go through a
+    hash table, which is faster than sorting them. After a collision, several equal rows may be chosen.
+    """
+    words = matrix.view(np.uint64).T
+    hashes = words[0] * _MULTIPLIER
+    for column in words[1:]:
+        hashes = (hashes ^ column) * _MULTIPLIER
+    slots = (hashes >> (64 - _HASH_BITS)).astype(np.intp)
+    rows = np.arange(len(matrix))
+    table = np.empty(1 << _HASH_BITS, np.intp)
+    table[slots] = rows
+    twins = table.take(slots)
+    for column in words:
+        collided = column.take(twins) != column
+        twins[collided] = rows[collided]
+    return np.flatnonzero(twins == rows), twins

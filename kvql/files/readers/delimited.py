@@ -3,6 +3,9 @@
 All ways to split a block give the same cells. numpy takes the blocks of a large file, and converts only the columns
 that are read. Otherwise a block without quotes is split at once, and others go through the module ``csv``. Only a block
 with a mistake in its quotes is read row by row.
+
+A file is read at least twice, because its types must be known before its rows are converted. If the blocks that numpy
+has split fit in memory, they are kept, and the later passes neither read nor parse anything.
 """
 
 from __future__ import annotations
@@ -12,11 +15,13 @@ import io
 import re
 from collections.abc import Callable, Collection, Generator, Iterator, Sequence
 from contextlib import closing, suppress
+from copy import copy
 from functools import cache
-from typing import Final
+from typing import TYPE_CHECKING, Final, NamedTuple, cast
 
 from kvql import errors
 from kvql.errors import Error
+from kvql.files import kept
 from kvql.files import text as texts
 from kvql.files.hints import add_option
 from kvql.files.options import ALIGNED, Options
@@ -29,6 +34,9 @@ from kvql.files.source import Source
 from kvql.language.names import KEY, counted
 from kvql.values import quote
 
+if TYPE_CHECKING:
+    from kvql.files.readers.byte_block import ByteBlock
+
 _BLOCK: Final = 1 << 17
 _START: Final = 1 << 17
 """So many characters decide the dialect."""
@@ -39,6 +47,14 @@ _SEPARATOR_LINE: Final = re.compile(r'"?sep=([^\r\n])"?[,;\t]*(?:\r\n?|\n|\Z)', 
 _CELLS_MAX: Final = 1 << 18
 _LONG_LINE: Final = re.compile(rf"(?<![^\r\n])[^\r\n]{{{_CELLS_MAX},}}")
 _LINE: Final = re.compile(r"[^\r\n]*(?:\r\n?|\n)")
+
+
+class _Parsed(NamedTuple):
+    """A block that is kept in memory. ``chunk_ends`` are the offsets in its text at which a new chunk was read."""
+
+    block: ByteBlock
+    dialect: Dialect
+    chunk_ends: list[int]
 
 
 class Delimited:
@@ -63,6 +79,11 @@ class Delimited:
         sniffer.begin(start, line, options.delimiter or (named and named[1]), prefers_tabs=prefers_tabs)
         self._unseen: int | None = line + texts.line_ends(start)
         """The first line that the sniffer has not seen, or None if it has seen all."""
+        self._start_length = len(start)
+        self._parsed: dict[int, _Parsed] = {}
+        """The blocks that are kept in memory, by their first lines."""
+        self._keeps_blocks = self._is_large and kept.may_fit(source.size)
+        """Whether all blocks so far have been kept."""
         self.delimiter = ALIGNED if sniffer.dialect.spans else sniffer.dialect.delimiter
         above = lines_of(start)[: sniffer.comments_above]
         self._above = [line + at for at, one in enumerate(above) if one.strip()]
@@ -86,17 +107,36 @@ class Delimited:
 
     def blocks(self, first_line: int, widths: range, size: int) -> Iterator[Block]:
         """Yield the rows from a line on. Raise 42601 at a quote that is not closed."""
+        is_repeated = self._unseen is None
+        dialect = self._sniffer.dialect
+        if is_repeated and self._keeps_blocks and all(one.dialect == dialect for one in self._parsed.values()):
+            return self._from_memory(size)
+        self._keeps_blocks &= not is_repeated and size > 0
+        return self._from_file(first_line, widths, size)
+
+    def _from_memory(self, size: int) -> Iterator[Block]:
+        """Yield the kept blocks. IMPORT commits small blocks one by one, so these end where ``_from_file`` would end
+        them: with the last complete row of each chunk."""
+        for block, _, chunk_ends in self._parsed.values():
+            self._source.count(self._source.size // len(self._parsed))
+            yield from [copy(block)] if size else block.divided(chunk_ends)
+
+    def _from_file(self, first_line: int, widths: range, size: int) -> Iterator[Block]:
         text, line, wanted, is_open = "", first_line, 0, False
+        chunk_ends: list[int] = []
         most = self._options.row_length_max
         self._comments = [0, 0]
         for chunk in chunks_from(self._source, self._encoding, first_line):
             text += chunk
+            chunk_ends.append(len(text))
             is_open = is_open and self._sniffer.dialect.quote not in chunk
             is_due = len(text) >= wanted
             if is_due and not is_open and (cut := _row_end(text, self._dialect_for(text, line))):
                 block, used = self._block(text[:cut], line, widths, is_whole=not size)
                 self._count_comments(block)
+                self._keep(block, chunk_ends)
                 yield block
+                chunk_ends = [end - used for end in chunk_ends if end > used]
                 is_open = used < cut and text.find(self._sniffer.dialect.quote, cut) < 0
                 line, text = line + (block.lines or texts.line_ends(text[:used])), text[used:]
             if len(text) > most + _BLOCK:
@@ -110,13 +150,24 @@ class Delimited:
             if used < len(text):
                 raise open_quote(line + texts.line_ends(text[:used]), text[used:])
             self._count_comments(block)
+            self._keep(block, chunk_ends)
             yield block
         self._unseen = None
+
+    def _keep(self, block: Block, chunk_ends: list[int]) -> None:
+        """Keep a block for the later passes, unless it would need too much memory."""
+        if self._keeps_blocks and block.is_compact:
+            spare = cast("ByteBlock", copy(block))
+            spare.text = ""
+            if kept.reserve(spare, spare.nbytes):
+                self._parsed[block.line] = _Parsed(spare, self._sniffer.dialect, chunk_ends)
+                return
+        self._keeps_blocks = False
 
     def _dialect_for(self, text: str, line: int) -> Dialect:
         """Let the sniffer see the lines of a text that are new to it."""
         if self._unseen is not None and self._sniffer.dialect.quote in text:
-            seen = "".join(lines_of(text)[: self._unseen - line]) if self._unseen > line else ""
+            seen = "".join(lines_of(text[: self._start_length])[: self._unseen - line]) if self._unseen > line else ""
             self._sniffer.look_at(text[len(seen) : texts.last_line_end(text)], max(line, self._unseen))
         return self._sniffer.dialect
 
@@ -127,9 +178,18 @@ class Delimited:
             self._comments = [count + 1, line or block.line + texts.line_ends(block.text[: found.start()])]
 
     def saved(self, block: Block, widths: range) -> Callable[[], Block]:
+        """Return a function that returns a block of the first pass again, with the rows that were left out."""
+        if (parsed := self._parsed.get(block.line)) is not None:
+            return lambda: self._again(parsed, widths)
         assert block.text is not None
         data, line = self._source.keep(block.text.encode()), block.line
         return lambda: self._block(data().decode(), line, widths, is_whole=False)[0]
+
+    def _again(self, parsed: _Parsed, widths: range) -> Block:
+        if parsed.dialect == self._sniffer.dialect:
+            return parsed.block
+        # Later lines have shown how the file escapes its quotes.
+        return self._block(parsed.block.decoded(), parsed.block.line, widths, is_whole=False)[0]
 
     def note(self) -> None:
         dialect, options = self._sniffer.dialect, self._findings.options
@@ -240,16 +300,23 @@ def _row_end(text: str, dialect: Dialect) -> int:
 
 
 def _with_numpy(text: str, plain: str, dialect: Dialect, line: int, widths: range) -> Block | None:
-    lines = cache(lambda: lines_of(text))
+    # A row is shown as the file has it. The block has that text itself, unless the dialect has rewritten it.
+    original = None if plain is text else text
+    original_lines = cache(lambda: lines_of(original or ""))
 
-    def read(first: int, end: int) -> Row:
-        return _mended(rows_of("".join(lines()[first:end]), dialect, line + first)[0][0], dialect, widths[-1])
+    def read(lines: range, own: str) -> Row:
+        if original is not None:
+            own = "".join(original_lines()[lines.start : lines.stop])
+        return _mended(rows_of(own, dialect, line + lines.start)[0][0], dialect, widths[-1])
 
+    block = None
     with suppress(ImportError):  # some platforms have no numpy
         from kvql.files.readers.byte_block import split
 
-        return split(plain, dialect, widths, read) if plain and dialect.delimiter != " " else None
-    return None
+        block = split(plain, dialect, widths, read) if plain and dialect.delimiter != " " else None
+    if block is not None:
+        block.is_compact = original is None
+    return block
 
 
 def _split(text: str, dialect: Dialect, width: int) -> list[Sequence[str]] | None:

@@ -158,7 +158,7 @@ class Survey:
         text = block.text or ""
         if self._options.escape_formulas and (("'" in text and _PROTECTED(text)) or ("=" in text and '="' in text)):
             self._look_for_formulas(block)
-        may_have_empty_quotes = self._options.is_for_query and len(block) > 0 and '""' in text
+        may_have_empty_quotes = self._options.is_for_query and len(block) > 0 and block.may_have_empty_texts
         for at, seen in enumerate(self._counts):
             if may_have_empty_quotes and not seen.has_empty_quotes:
                 seen.has_empty_quotes = EMPTY_TEXT in block.joined(at)
