@@ -11,6 +11,7 @@ unless a step has run with a different clause. In that case, it is enough that t
 
 from __future__ import annotations
 
+import gc
 import re
 import sys
 import traceback
@@ -391,7 +392,7 @@ def main(seed: int, count: int, subjects: list[str]) -> int:
             verdicts[play(subjects[number % len(subjects)], seed, number)] += 1
         except AssertionError as e:
             failures += 1
-            print(e, end="\n\n")
+            print(e, end="\n\n", flush=True)
         except KeyboardInterrupt:
             break
     print(f"seed {seed}: {failures:,} of {failures + verdicts.total():,} scenarios failed")
@@ -401,4 +402,5 @@ def main(seed: int, count: int, subjects: list[str]) -> int:
 
 
 if __name__ == "__main__":
+    gc.set_threshold(50_000)  # with the default, collecting the closed stores takes much of the time
     sys.exit(main(int(sys.argv[1]), int(sys.argv[2]), sys.argv[3:] or list(SUBJECTS)))

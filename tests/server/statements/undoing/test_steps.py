@@ -111,6 +111,11 @@ def test_a_skipped_row_is_not_forgotten_by_a_later_step(subject: str, seed: int,
         pytest.param("pairs", 9105, 980, Verdict.SAME, id="a counter is created as zero and incremented"),
         pytest.param("pairs", 9105, 1868, Verdict.REPAIRED, id="a half-skipped rename is undone and redone"),
         pytest.param("foreign keys", 9105, 1338, Verdict.REPORTED, id="only the single undo has a clause"),
+        pytest.param("foreign keys", 7731, 674, Verdict.SAME, id="the undo starts again after reopening a row"),
+        pytest.param("foreign keys", 2, 1077, Verdict.REPORTED, id="the repeated undo starts again"),
+        pytest.param("rows", 7733, 968, Verdict.REPAIRED, id="the old key of a moved row is named"),
+        pytest.param("rows", 1, 16, Verdict.REPAIRED, id="one transaction restores a row and deletes it again"),
+        pytest.param("foreign keys", 3, 6274, Verdict.SAME, id="a reopened row is deleted but keeps a change"),
     ],
 )
 def test_scenarios_that_once_failed(subject: str, seed: int, number: int, verdict: Verdict) -> None:

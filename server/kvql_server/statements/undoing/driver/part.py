@@ -64,9 +64,13 @@ class PartUndo:
         mark = transaction.writes.mark()
         guarded = transaction.guards.mark()
         ranges = set(transaction.guards.reads.ranges)
+        earlier = self.commits.earlier
+        reopened = earlier.reopened  # by the newer parts
         try:
             while True:
                 report = Report(self._call, withdrawn)
+                # the rows that an abandoned attempt has reopened would look as if their changes cancelled out
+                earlier.reopened = {storage: dict(rows) for storage, rows in reopened.items()}
                 try:
                     await self._attempt(report, counters, lost)
                 except Refused:

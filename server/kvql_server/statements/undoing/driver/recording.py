@@ -11,13 +11,14 @@ from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
-from kvql_server.engines.base import Put
+from kvql_server.engines.base import Delete, Put
 from kvql_server.model import facts
 from kvql_server.model.facts import ALL_FIELDS, NO_FIELDS, Remainders
 from kvql_server.request.work import Work
 from kvql_server.sql.history.undo_records import UndoRecord
 from kvql_server.statements.undoing.driver.commits import Commits
 from kvql_server.statements.undoing.values.trails import Episode, Trails
+from kvql_server.transaction import Transaction
 from kvql_server.transaction.write_set import WriteSet
 
 _SPAN_BYTES: Final = 200
@@ -112,7 +113,7 @@ class Unreverted:
                 if len(together) > 1 or self._reopened:
                     revisions = [one.revision for one in await trails.of(key)]
                     changes = [one for one in revisions if one in chosen and trails.reverts(key, one)]
-                write = writes.write(storage, key)
+                write = await lasting_write(commits.transaction, storage, key)
                 if write is None:
                     # an unwritten row counts as skipped only if the record lists all of its changes
                     self.add_commits(storage, [*changes, *shared.intersection(revisions)])
@@ -123,15 +124,18 @@ class Unreverted:
                     others = {one: left for one, left in facts.remainders(write.facts).items() if one not in chosen}
                     _set_remainders(writes, write, others | remainders)
                 else:  # a deleted row has no facts that could name what stays
+                    if (reopened := self._reopened.get((storage, key))) is not None:
+                        changes = sorted({*changes, *reopened.changes})
                     self.add_revived(storage, key, _remainders(changes, rows[key]))
         skipped = {storage: revisions & together for storage, revisions in self._commits.items()}
         record = UndoRecord(chosen, skipped, self.dropped, clauses={commits.clauses})
-        await self._record_reopened(writes, record, together)
+        await self._record_reopened(commits, record, together)
         writes.record(record.line)
         return record
 
-    async def _record_reopened(self, writes: WriteSet, record: UndoRecord, together: set[int]) -> None:
+    async def _record_reopened(self, commits: Commits, record: UndoRecord, together: set[int]) -> None:
         """Record the new state of the changes that earlier undos had selected, wherever it may differ from the old."""
+        writes = commits.transaction.writes
         for row in [*self._reopened, *self._revived]:
             await self._work.turn()
             storage, key = row
@@ -143,7 +147,11 @@ class Unreverted:
                     record.reopened.update(states)
             elif write is not None and row in self._revived:  # a deleted row has no facts
                 record.reopened.update(self._revived[row])
-                record.skipped.setdefault(storage, set()).update(self._revived[row])
+                skipped = record.skipped.setdefault(storage, set())
+                skipped.update(self._revived[row])
+                if await lasting_write(commits.transaction, storage, key) is None:
+                    steps = await Trails(commits, storage, min(together) - 1).of(key)
+                    skipped.update(together.intersection([step.revision for step in steps]))
             elif row in self._reopened and (write is not None or not spans):
                 record.reopened.update(self._reopened[row].skipped)
         for (storage, key), changes in self._pending.items():
@@ -151,6 +159,17 @@ class Unreverted:
             if not isinstance(writes.write(storage, key), Put):
                 mentioned = [one for one in changes if one in record.reopened or one in together]
                 record.skipped.setdefault(storage, set()).update(mentioned)
+
+
+async def lasting_write(transaction: Transaction, storage: str, key: str) -> Put | Delete | None:
+    """Return the write that the history will show for a row, or None if it will count as unwritten.
+
+    If one undo in a transaction inserts a row and another deletes it again, neither leaves a trace there.
+    """
+    write = transaction.writes.write(storage, key)
+    if isinstance(write, Delete) and await transaction.snapshot.get(storage, key) is None:
+        return None
+    return write
 
 
 def overlap(first: Collection[str], second: Collection[str]) -> bool:

@@ -49,12 +49,15 @@ async def skip_together(commits: Commits, report: Report, undo: PairUndo) -> Non
     titles: dict[str, str] = {}
     moves = await _changes_of_keys(commits, undo.id)
     # a key that a row had only in between links two others, but the user may have no right to see it
-    unchanged = {key for move in moves for key in (move.old_key, move.new_key)}
+    moved = {key for move in moves for key in (move.old_key, move.new_key)}
+    unchanged = set(moved)
     # the arrivals come first, because a large deletion has none
     for is_before, found in ((False, destinations), (True, sources)):
         async for key, episode in _episodes(commits, undo.id):
             unchanged.discard(key)
             entry = episode.before if is_before else episode.after
+            if entry is not None and key in moved:
+                titles[key] = undo.values.title(None, entry)
             if entry is None or episode.is_update:
                 continue
             # among the commits of others, equal rows are linked only within one commit

@@ -33,7 +33,7 @@ from kvql_server.statements.undoing import findings
 from kvql_server.statements.undoing.catalog.catalogs import Relation
 from kvql_server.statements.undoing.driver.commits import Commits
 from kvql_server.statements.undoing.driver.earlier_undos import EarlierUndo
-from kvql_server.statements.undoing.driver.recording import WHOLE, overlap
+from kvql_server.statements.undoing.driver.recording import WHOLE, lasting_write, overlap
 from kvql_server.statements.undoing.driver.report import Report
 from kvql_server.statements.undoing.findings import Finding
 from kvql_server.statements.undoing.values import removals
@@ -154,6 +154,8 @@ class Reopener:
             return
         trails = Trails(commits, self._storage, self._trails.since)
         async for key, steps in trails.of_range("", None):
+            if self.is_reopened(key):
+                continue
             if any(step.revision in skipped for step in steps) and trails.cancel_out(key, steps):
                 yield key
 
@@ -170,7 +172,6 @@ class Reopener:
 
     async def plan(self, key: str) -> Reopening:
         """Reopen a row if that is needed and safe, and note the consequences for the record."""
-        self._reopened.pop(key, None)  # from an earlier attempt
         steps = await self._trails.of(key)
         own = {step.revision for step in steps if self._trails.reverts(key, step.revision)}
         if not await self._is_entangled(steps, own):
@@ -368,7 +369,7 @@ class Reopener:
             if revived := self._uncovered(trail, own, others):
                 self._report.unreverted.add_revived(trail.storage, trail.key, revived)
                 revisions.update(revived)
-            if skipped := self._skipped_in_transaction(trail, others):
+            if skipped := await self._skipped_in_transaction(trail, others):
                 self._report.unreverted.add_revived(trail.storage, trail.key, skipped)
             pending = own | others if skipped else others & self._earlier.skipped
             if changes := [step.revision for step in trail.history if step.revision in pending]:
@@ -379,7 +380,7 @@ class Reopener:
             self._report.unreverted.add_revived(head.storage, head.key, dict.fromkeys(revisions, ALL_FIELDS))
         return findings.in_effect_again(sorted(revisions))
 
-    def _skipped_in_transaction(self, trail: _Trail, others: set[int]) -> Remainders:
+    async def _skipped_in_transaction(self, trail: _Trail, others: set[int]) -> Remainders:
         """Return the changes of a row that an undo in the same transaction has skipped.
 
         Both undos share a commit, so a write to the row would otherwise mark these changes as reverted.
@@ -387,12 +388,15 @@ class Reopener:
         undo = self._earlier.by_revision.get(self._earlier.uncommitted)
         if undo is None:
             return {}
-        if (write := self._commits.transaction.writes.write(trail.storage, trail.key)) is not None:
-            left = facts.remainders(write.facts) if isinstance(write, Put) else {}
-            return {revision: fields for revision, fields in left.items() if revision in others}
-        changes = [step.revision for step in trail.history if step.revision in others & undo.record.commits]
-        is_skipped = undo.record.skipped.get(trail.storage, set()).issuperset(changes)
-        return dict.fromkeys(changes, ALL_FIELDS) if is_skipped else {}
+        write = await lasting_write(self._commits.transaction, trail.storage, trail.key)
+        if isinstance(write, Put):
+            return {revision: left for revision, left in facts.remainders(write.facts).items() if revision in others}
+        changes = others.intersection([step.revision for step in trail.history])
+        skipped = undo.record.skipped.get(trail.storage, set())
+        if write is not None:
+            return dict.fromkeys(changes & skipped & undo.record.reopened, ALL_FIELDS)
+        changes &= undo.record.commits
+        return dict.fromkeys(changes, ALL_FIELDS) if changes <= skipped else {}
 
     def _uncovered(self, trail: _Trail, own: set[int], others: set[int]) -> Remainders:
         """Return the changes that an undo has left unwritten in a field that one of the ``own`` has changed again."""
