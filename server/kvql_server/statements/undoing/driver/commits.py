@@ -114,7 +114,9 @@ class Commits:
         self._defined_from, _ = await self.call.engine.find_oldest(SYSTEM_NAMESPACE)
         now = await catalogs.read(transaction.look, transaction.store_time, turn)
         after = await self.catalog_at(self.last)
-        self.earliest = await self.catalog_at(self.before)
+        changed = transaction.snapshot.changed(SYSTEM_NAMESPACE)
+        is_unchanged = changed is not None and changed <= self.before
+        self.earliest = after if is_unchanged else await self.catalog_at(self.before)
         # the chosen commits of a mixed part change no definitions
         self.catalogs = Sides(after if self.is_mixed else self.earliest, after, now)
 

@@ -60,7 +60,9 @@ async def _with_remaining_commits(commits: Commits, sight: Sight, call_ids: Coll
             async for revision, (call_id, _) in others:
                 if revision in chosen or call_id in partial:
                     continue
-                if revision <= replayed_after:
+                # ``earlier`` has already looked for undos from the first chosen commit on
+                may_be_undone = commits.earlier.oldest > 0 or revision < first - 1
+                if may_be_undone and revision <= replayed_after:
                     replay = await Replay.read(sight, after, commits.transaction.writes)
                     undone = (await replay.run()).commits
                     replayed_after = after
