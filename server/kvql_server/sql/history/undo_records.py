@@ -11,6 +11,7 @@ import zlib
 from base64 import b64decode, b64encode
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field
+from functools import lru_cache
 from itertools import accumulate, chain, pairwise
 from typing import Final
 
@@ -20,6 +21,7 @@ from kvql_server.sql.history.reads import paths_in, word
 
 _SKIPPED: Final = "s"
 _DROPPED: Final = "d"
+_CACHED_COMMITS_MAX: Final = 100
 
 
 @dataclass(slots=True)
@@ -66,6 +68,20 @@ def of_commit(lines: str) -> UndoRecord | None:
             record.clauses.update([one for (one,) in paths_in(line.facts, CLAUSES)])
             record.reopened.update(*[_decode(text) for (text,) in paths_in(line.facts, REOPENED)])
     return record
+
+
+def shared_record(lines: str) -> UndoRecord | None:
+    """Do the same as ``of_commit`` with a cache, because each undo of a series reads the records of all the others.
+
+    The caller must not change the result.
+    """
+    return _small_record(lines) or of_commit(lines)
+
+
+@lru_cache(maxsize=256)
+def _small_record(lines: str) -> UndoRecord | None:
+    record = of_commit(lines)
+    return record if record and len(record.commits) + len(record.reopened) <= _CACHED_COMMITS_MAX else None
 
 
 def restore_line(storage: str, revision: int) -> str:

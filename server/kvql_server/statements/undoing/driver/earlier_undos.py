@@ -96,7 +96,7 @@ class EarlierUndos:
         """Fill in ``selected`` and ``skipped``."""
         waiting = self._waiting
         self._waiting = set()
-        await self._add_selected(filter(None, map(undo_records.of_commit, waiting)))
+        await self._add_selected(filter(None, map(undo_records.shared_record, waiting)))
 
     async def _add_selected(self, records: Iterable[UndoRecord]) -> None:
         for record in records:
@@ -170,7 +170,7 @@ class EarlierUndos:
         return await anext(moves, None) is not None
 
     def _add(self, revision: int, lines: str) -> None:
-        if revision in self.by_revision or (record := undo_records.of_commit(lines)) is None:
+        if revision in self.by_revision or (record := undo_records.shared_record(lines)) is None:
             return
         self._work.take(2 * _REVISION_BYTES * len(record.commits))
         is_alone = all(write.undone for write in statements_of(lines))
@@ -184,7 +184,7 @@ def _has_record(lines: str) -> bool:
 @lru_cache(maxsize=256)
 def _oldest_in(lines: str) -> int:
     """Return the oldest commit that an undo has selected, or 0. Each step of a series asks about all the others."""
-    record = undo_records.of_commit(lines)
+    record = undo_records.shared_record(lines)
     return 0 if record is None else min(record.commits, default=0)
 
 

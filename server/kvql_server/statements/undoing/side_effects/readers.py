@@ -35,6 +35,7 @@ from kvql_server.statements.undoing.catalog.catalogs import Definitions, Relatio
 from kvql_server.statements.undoing.driver.commits import Commits
 from kvql_server.statements.undoing.driver.report import Report
 from kvql_server.statements.undoing.findings import Group
+from kvql_server.statements.undoing.side_effects.already_undone import AlreadyUndone
 from kvql_server.statements.undoing.side_effects.client_reads import ClientReads
 from kvql_server.statements.undoing.side_effects.unchecked import UncheckedCommits
 from kvql_server.statements.undoing.side_effects.wrong_values import WHOLE, Reading, Span, WrongValues, in_value
@@ -95,7 +96,7 @@ async def report_all(commits: Commits, report: Report) -> None:
             raise
         work.check()  # the statement itself may have been cancelled, or have timed out too
         report.notices.insert(0, _incomplete(search))
-    report.add(Group.COMPUTED, *_of_readers(commits, search.found))
+    report.add(Group.COMPUTED, *_of_readers(commits, search))
     report.unchecked = search.unchecked
 
 
@@ -107,9 +108,10 @@ def _incomplete(search: _Search) -> Notice:
     return Notice(message, hint, errors.DOUBT).about(reason=Reason.REPORT_INCOMPLETE)
 
 
-def _of_readers(commits: Commits, readers: list[Reader]) -> list[Notice]:
-    """Return the notices about the readers, the certain ones first."""
-    hint = _statement_for(commits, [one.revision for one in readers])
+def _of_readers(commits: Commits, search: _Search) -> list[Notice]:
+    """Return the notices about the readers that aren't undone, the certain ones first."""
+    readers = [one for one in search.found if not search.is_undone(one)]
+    hint = _statement_for(commits, [one.revision for one in readers], is_complete=len(readers) == len(search.found))
     found = []
     for reading, deed in ((Reading.CERTAIN, "read"), (Reading.POSSIBLE, "possibly read")):
         if some := [one for one in readers if one.reading is reading]:
@@ -126,7 +128,8 @@ async def affected_by(
 ) -> tuple[list[int], list[Notice]]:
     """Return the commits that an undo of these revisions reports, or has reported, and notices about them.
 
-    Unlike the report, this has no deadline of its own: the result is complete, or the statement fails.
+    Unlike the report, this includes commits that are already undone. It also has no deadline of its own: the result is
+    complete, or the statement fails.
     """
     commits = Commits(transaction, call, pb.RestoreRevisionCommand(first=first, last=last), user)
     await commits.read_catalogs()
@@ -157,6 +160,7 @@ class _Search:
         self._client_reads: dict[str, ClientReads] = {}
         self._undos: list[int] = []
         """The commits that have undone the mistake."""
+        self._already_undone: dict[WrongValues, AlreadyUndone] = {}
         self._last_purge = 0
         self.mistake = range(self._before + 1, self._last + 1)
         self.found: list[Reader] = []
@@ -182,6 +186,9 @@ class _Search:
             self.checked_until = revision
         return self.found
 
+    def is_undone(self, reader: Reader) -> bool:
+        return all(reader.revision in self._already_undone[table].revisions for table in reader.written)
+
     async def has_mistake(self) -> bool:
         """Return whether the user's tables, or the definitions, have any commit of the mistake in their history."""
         snapshot = self._commits.transaction.snapshot
@@ -204,10 +211,11 @@ class _Search:
         for table in self._tables:
             # a write can correct a value for a client that reads it, and then writes to another table
             until = max(last_reader, self._last, *table.misdefined)
-            await unchecked.add_after(table.relation, max(until, table.since))
+            undone = self._already_undone[table] = AlreadyUndone(commits, table.storage)
+            await unchecked.add_after(table.relation, max(until, table.since), undone)
             async for page in snapshot.commits(table.storage, max(before, table.since), until):
                 await commits.call.work.turn()
-                unchecked.add(table.relation.name, page)
+                unchecked.add(table.relation.name, page, undone)
                 table.overwrites.commit_revisions += [commit.revision for commit in page]
                 for commit in page:
                     is_wrong = commits.is_chosen(commit.revision) or commit.revision in table.misdefined
@@ -460,13 +468,14 @@ def _writes(readers: Iterable[Reader]) -> str:
     return listed(texts)
 
 
-def _statement_for(commits: Commits, revisions: list[int]) -> str:
-    """Return a statement that lists these readers of an undo."""
+def _statement_for(commits: Commits, revisions: list[int], *, is_complete: bool) -> str:
+    """Return a statement that lists these readers of an undo. Unless the list ``is_complete``, it has had others."""
     chosen = commits.chosen or range(commits.before + 1, commits.last + 1)
     first = min(chosen)
     last = max(chosen)
-    if len(chosen) <= last - first:
-        return f"SHOW HISTORY WHERE {_condition(revisions)}"  # the range also has commits that were not undone
+    has_gaps = len(chosen) <= last - first
+    if has_gaps or not is_complete:  # affected_by() would list more commits
+        return f"SHOW HISTORY WHERE {_condition(revisions)}"
     arguments = f"{first}" if first == last else f"{first}, {last}"
     return f"SHOW HISTORY WHERE affected_by({arguments})"
 

@@ -6,7 +6,7 @@ a wrong price in one statement and write an order in the next, and the history s
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Sequence
 from functools import lru_cache
 from typing import Final
 
@@ -20,6 +20,7 @@ from kvql_server.sql.history import reads
 from kvql_server.sql.history.recorded import statements_of
 from kvql_server.statements.undoing.catalog.catalogs import Relation
 from kvql_server.statements.undoing.driver.commits import Commits
+from kvql_server.statements.undoing.side_effects.already_undone import AlreadyUndone
 
 COUNTED_MAX = 5_000
 """How many commits of a table are read just to count them. A small undo must stay fast in a long history."""
@@ -37,12 +38,13 @@ class UncheckedCommits:
         self._is_exact = True
         self._has_postgres_commits = False
 
-    def add(self, table: str, page: Iterable[Summary]) -> None:
+    def add(self, table: str, page: Sequence[Summary], undone: AlreadyUndone) -> None:
         """Count commits after the start of the mistake. The user must be allowed to read the whole table."""
         commits = self._commits
+        undone.add(page)
         # nothing is left to check of a commit whose changes PURGE has erased
         writers = [one for one in page if not one.expired and (one.inserted or one.updated or one.deleted)]
-        found = [one for one in writers if _is_unchecked(one.meta.statements)]
+        found = [one for one in writers if one.revision not in undone.revisions and _is_unchecked(one.meta.statements)]
         found = [
             one for one in found if not (commits.is_chosen(one.revision) or one.revision in commits.reverted.commits)
         ]
@@ -53,7 +55,7 @@ class UncheckedCommits:
             self._has_postgres_commits |= any(origin.startswith(POSTGRES_SESSION) for origin in origins)
             self._tables.add(table)
 
-    async def add_after(self, table: Relation, revision: int) -> None:
+    async def add_after(self, table: Relation, revision: int, undone: AlreadyUndone) -> None:
         """Count a table's commits after a revision, which the report has no other reason to read."""
         snapshot = self._commits.transaction.snapshot
         count = 0
@@ -61,8 +63,9 @@ class UncheckedCommits:
             await self._commits.call.work.turn()
             if page and count >= COUNTED_MAX and table.name in self._tables:
                 self._is_exact = False
+                undone.stop()
                 return
-            self.add(table.name, page)
+            self.add(table.name, page, undone)
             count += len(page)
 
     def notices(self) -> list[Notice]:
