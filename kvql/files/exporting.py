@@ -10,20 +10,23 @@ from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from functools import partial
 from itertools import chain, islice
-from typing import Any, Final, TextIO
+from typing import TYPE_CHECKING, Any, Final, TextIO
 
 from kvql import ast, errors
 from kvql.files import formats, json_columns, options, results
 from kvql.files.description import Description
 from kvql.files.destination import Destination
 from kvql.files.host import STANDARD_INPUT, Host, Report, namespaces, with_pairs
-from kvql.files.nulls import with_nulls
+from kvql.files.nulls import completeness_check, with_nulls
 from kvql.files.results import DIALECTS, text_file
 from kvql.files.spool import Batch, Spool, batches
 from kvql.files.writers import bare
 from kvql.language.names import KEY, VALUE, counted, listed, part, short, sql_table
 from kvql.result import Notice, Result, ResultColumn
 from kvql.values import Type, as_json, dates
+
+if TYPE_CHECKING:
+    from kvql.files.writers.fields import TableWriter
 
 _OPTIONS: Final = ("delimiter", "header", "sheet", "escape_formulas", "bare", "layout")
 _PAIR: Final = (ResultColumn(KEY, Type.TEXT), ResultColumn(VALUE))
@@ -133,7 +136,7 @@ class _Export:
         self.count = self._expiring = 0
         self.notices: list[Notice] = []
         self._description = Description()
-        self._types: dict[str, set[Type]] | None = None
+        self._table: TableWriter | None = None
         name = statement.namespace or ast.Name(host.session.namespace)
         self._header = ""
         """The first line of a .kvql file. ``_left_out`` has the parts of the definition that it lacks."""
@@ -187,7 +190,7 @@ class _Export:
             with self._query() as rows:
                 is_told = self._write_pairs(spool.keep(self._batches(rows)), spool, path, destination)
             self._note_losses(
-                [] if is_told else changes(self._host, path, self._form, self._options, spool, self._types)
+                [] if is_told else changes(self._host, path, self._form, self._options, spool, self._table)
             )
 
     @property
@@ -280,9 +283,14 @@ class _Export:
         columns = description.nullable & description.defaulted if self._form == formats.KVQL else description.nullable
         if not columns:
             return pages
-        return (
-            [(key, with_nulls(value, columns, description.fields), end) for key, value, end in page] for page in pages
-        )
+        are_complete = completeness_check(columns)
+
+        def completed(page: list[tuple[Any, ...]]) -> list[tuple[Any, ...]]:
+            if are_complete([row[1] for row in page]):
+                return page
+            return [(key, with_nulls(value, columns, description.fields), end) for key, value, end in page]
+
+        return map(completed, pages)
 
     @property
     def _spelling(self) -> json_columns.Spelling:
@@ -403,7 +411,7 @@ class _Export:
                 file, DIALECTS[self._form], self._description.fields, escapes=escapes, may_flatten=may_flatten
             )
             table.write(pairs, spool)
-        self._types = table.types
+        self._table = table
         if table.formulas.count:
             self.notices.append(table.formulas.notice(results.UNESCAPED))
         return False

@@ -21,7 +21,8 @@ from kvql.files.reading import rows_of
 from kvql.files.source import Source
 from kvql.files.spool import Batch, text_of
 from kvql.files.types.columns import TablePage
-from kvql.files.writers.fields import column_of
+from kvql.files.types.tables import TableRows
+from kvql.files.writers.fields import TableWriter, column_of
 from kvql.language.names import VALUE, listed, short
 from kvql.values import Type, display, type_of
 from kvql.values.json_text import is_object
@@ -29,21 +30,23 @@ from kvql.values.texts import shorten
 
 _CHANGED_OBJECTS_MAX: Final = 10_000
 """The comparison ends after so many objects that differ. Each takes ten times as long as one that does not."""
-Types = dict[str, set[Type]]
 _decode_members: Final = msgspec.json.Decoder(dict[str, msgspec.Raw]).decode
 
 
 def changes(
-    host: Host, path: str, form: str, options: Options, pairs: Iterable[Batch], types: Types | None
+    host: Host, path: str, form: str, options: Options, pairs: Iterable[Batch], table: TableWriter | None
 ) -> list[str]:
     """Say in a few phrases how the pairs that IMPORT makes of a file differ from ``pairs``.
 
-    ``types`` are those of the columns of a regular table. If IMPORT finds the same ones in the whole file, and the
-    first rows are equal, the others need no comparison.
+    ``table`` has written the file, if it is CSV or TSV. If IMPORT finds the types of its columns in the whole file, and
+    the first rows are equal, the others need no comparison.
     """
+    types = None if table is None else table.types
     found = _Changes()
     with Source(Host(host.session, check=host.check), ast.Literal(path)) as source:
         try:
+            if table is not None and _start_proves_no_loss(source, form, options, pairs, table):
+                return []
             findings = Findings()
             pages = iter(rows_of(source, form, options, findings, None, {}))
             first = list(islice(pages, 1))
@@ -56,6 +59,33 @@ def changes(
                 raise
             found.rows = f"the import would fail ({e.message.replace(path, 'the file')})"
     return found.phrases()
+
+
+def _start_proves_no_loss(
+    source: Source, form: str, options: Options, pairs: Iterable[Batch], table: TableWriter
+) -> bool:
+    """Return true if the first rows come back unchanged, and the rest of the file can't change how they are read.
+
+    Then reading the whole file would find no difference either. If in doubt, return false.
+    """
+    types, plain = table.types, table.plain
+    if types is None or not plain.are_all:
+        return False
+    findings, found = Findings(), _Changes()
+    try:
+        page, evidence = TableRows(source, form, options, findings, None, {}, as_pairs=True).start()
+        if page is None or len(page) < 2 or not page.keeps(types):
+            return False
+        found.compare(_first(pairs, len(page)), _imported([page], findings))
+    except Error as e:
+        if e.sqlstate == errors.CANCELLED:
+            raise
+        return False
+    is_same_dialect = findings.options["delimiter"] == plain.delimiter and "quote" not in findings.options
+    # Booleans, JSON and whole numbers keep their type whatever else the file contains. The others need evidence.
+    stay_text = evidence.texts >= {name for name, own in types.items() if Type.TEXT in own}
+    stay_numbers = evidence.points >= plain.with_fractions
+    return is_same_dialect and stay_text and stay_numbers and not found.phrases()
 
 
 def _first(pairs: Iterable[Batch], count: int) -> Iterator[Batch]:

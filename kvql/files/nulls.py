@@ -5,7 +5,7 @@ A stored row may lack the member for a NULL. If it were written to a table in th
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable, Sequence
 from typing import Any, Final
 
 import msgspec
@@ -15,6 +15,25 @@ from kvql.values.json_text import is_object
 
 _NULL: Final = msgspec.Raw(b"null")
 _members: Final = msgspec.json.Decoder(dict[str, msgspec.Raw]).decode
+
+
+def completeness_check(columns: frozenset[str]) -> Callable[[Sequence[Any]], bool]:
+    """Return a quick test for many rows. If it is true, ``with_nulls`` would change none of them."""
+    names = {f"f{at}": name for at, name in enumerate(columns)}
+    try:
+        row: Any = msgspec.defstruct("Row", [(field, msgspec.Raw) for field in names], rename=names, gc=False)
+    except ValueError:  # msgspec doesn't accept every name
+        return lambda _: False
+    decode = msgspec.json.Decoder(list[row]).decode
+
+    def are_complete(values: Sequence[Any]) -> bool:
+        try:
+            decode(f"[{','.join([value.text for value in values])}]")
+        except (AttributeError, msgspec.MsgspecError, RecursionError):  # a value isn't an object, or lacks a member
+            return False
+        return True
+
+    return are_complete
 
 
 def with_nulls(value: Any, columns: frozenset[str], order: Iterable[str]) -> Any:

@@ -212,7 +212,9 @@ class Delimited:
         plain, used = dialect.standard(text), len(text)
         rows = cache(lambda: rows_of(text, dialect, line)[0])
         columns = _split(plain, dialect, widths[-1]) if is_whole or not self._is_large else None
-        block = _with_numpy(text, plain, dialect, line, widths) if columns is None and self._is_large else None
+        # Small blocks in the first pass are a look at the start of the file, which isn't worth importing numpy.
+        uses_numpy = self._is_large and (not is_whole or self._unseen is None)
+        block = _with_numpy(text, plain, dialect, line, widths) if columns is None and uses_numpy else None
         if block is None and (columns := columns or _with_csv(plain, dialect, widths[-1])):
             block = Block(len(columns[0]), columns.__getitem__, lambda at: rows()[at])
         if block is None:

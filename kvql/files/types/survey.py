@@ -97,6 +97,15 @@ class _Counts:
         return min([self.examples[sort] for sort in sorts if sort in self.examples])
 
 
+class Evidence(NamedTuple):
+    """What some rows prove about their columns, whatever the other rows contain."""
+
+    texts: set[str]
+    """The columns with a cell that can only be text."""
+    points: set[str]
+    """The columns with a number such as 1.5, in which the dot can only be a decimal point."""
+
+
 class Survey:
     """The first reading of a table: it looks at each block, and then decides."""
 
@@ -151,6 +160,11 @@ class Survey:
             options, [one.name for one in dated if one.reading.date is counts[one.at].rules.convert], findings
         )
         return columns
+
+    def evidence(self) -> Evidence:
+        sorts = {name: seen.examples for name, seen in zip(self._table.names, self._counts, strict=True)}
+        texts = {name for name, own in sorts.items() if _TEXT in own}
+        return Evidence(texts, {name for name, own in sorts.items() if Spelling.POINT in own})
 
     # ── counting ──────────────────────────────────────────────────────────────────────────────────────────────────
 

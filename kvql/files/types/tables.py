@@ -17,7 +17,7 @@ from kvql.files.readers.delimited import Delimited
 from kvql.files.readers.table import Grid, Table
 from kvql.files.source import Source
 from kvql.files.types.columns import TablePage
-from kvql.files.types.survey import Survey
+from kvql.files.types.survey import Evidence, Survey
 from kvql.language.names import KEY, exact
 from kvql.values import Type
 
@@ -52,6 +52,7 @@ class TableRows:
             grid = Delimited(source, options, findings, names_in(key), prefers_tabs=form == formats.TSV)
             findings.options["delimiter"] = grid.delimiter
         self._source, self._declared = source, declared
+        self._grid = grid
         self._table = table = Table(grid, options, findings, names_in(key))
         self._survey = Survey(table, options, findings, grid.delimiter)
         self._key = KEY if as_pairs and key is None and KEY in table.names and not options.generate_keys else None
@@ -60,6 +61,16 @@ class TableRows:
 
     def first_names(self) -> list[str]:
         return self._table.names
+
+    def start(self) -> tuple[TablePage | None, Evidence]:
+        """Return the first page with the types that it would have if the file ended there. Don't read any further."""
+        block = next(self._table.blocks(), None)
+        if block is None:
+            return None, self._survey.evidence()
+        self._survey.look_at(block)
+        self._grid.note()
+        columns = self._survey.columns(self._declared, self._key)
+        return TablePage(self._table, columns, block), self._survey.evidence()
 
     def _first_blocks(self) -> Iterator[Block]:
         for block in self._table.first_blocks(PIECE_LENGTH):

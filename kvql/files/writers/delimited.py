@@ -95,6 +95,8 @@ class Writer:
         if kinds == {str}:
             return self.texts(values)
         texts = iter(self.texts([value for value in values if type(value) is str]))
+        if kinds == {str, type(None)}:
+            return [self._null if value is None else next(texts) for value in values]
         others = iter(self._encoded([display(v) for v in values if v is not None and type(v) is not str]))
         return [self._null if v is None else next(texts if type(v) is str else others) for v in values]
 
@@ -107,12 +109,15 @@ class Writer:
 
     def _encoded(self, texts: Sequence[str], joined: str = "") -> Sequence[str]:
         joined = joined or "\0".join(texts)
-        is_special = any(mark in joined for mark in self._special)
+        special = [mark for mark in self._special if mark in joined]
         if not self._dialect.has_quotes:
-            return [text.translate(_ESCAPED) for text in texts] if is_special else texts
+            return [text.translate(_ESCAPED) for text in texts] if special else texts
         has_outer_space = " " in joined and "\0\0" in f"\0{joined}\0".replace(" ", "\0")  # or two inner ones
-        if not is_special and not has_outer_space and all(texts):
-            return texts
+        if not has_outer_space and all(texts):
+            if not special:
+                return texts
+            if special == [delimiter := self._dialect.delimiter]:
+                return [f'"{text}"' if delimiter in text else text for text in texts]
         needs_quotes = self._needs_quotes
         return ['"' + text.replace('"', '""') + '"' if needs_quotes(text) else text for text in texts]
 

@@ -10,13 +10,13 @@ from collections import defaultdict
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from itertools import chain, repeat
-from operator import attrgetter
 from typing import Any, Final, NamedTuple, TextIO
 
 import msgspec
 
 from kvql.files.spool import Batch, Spool
 from kvql.files.writers.delimited import Dialect, Formulas, Writer
+from kvql.files.writers.plain_cells import PlainCells
 from kvql.language.names import KEY, VALUE
 from kvql.values import Json, Type, type_of
 from kvql.values.json_text import is_object
@@ -31,7 +31,7 @@ _BY_START: Final = {
     '"': Type.TEXT, "[": Type.JSON, "{": Type.JSON, "t": Type.BOOLEAN, "f": Type.BOOLEAN, "n": Type.NULL,
 }  # fmt: skip
 
-Members = dict[str, list[Any]]
+Members = dict[str, Sequence[Any]]
 """For each field, its member in each row: a text, None, or JSON that is not decoded."""
 
 
@@ -58,6 +58,7 @@ class TableWriter:
     ) -> None:
         self.formulas = Formulas(escapes=True)
         self._file, self._writer = file, Writer(dialect, self.formulas if escapes else None)
+        self.plain = PlainCells(dialect.delimiter)
         self._fields: dict[str, None] = {}
         self._declared = tuple(declared)
         self._objects = self._others = 0
@@ -99,7 +100,7 @@ class TableWriter:
             with suppress(msgspec.ValidationError):
                 rows = self._decode_alike(f"[{','.join(batch.cells)}]")
                 self._objects += len(rows)
-                return {name: list(map(attrgetter(f"f{at}"), rows)) for at, name in enumerate(self._fields)}
+                return dict(zip(self._fields, zip(*map(msgspec.structs.astuple, rows), strict=True), strict=True))
         values = batch.values
         others = [value for value in values if not is_object(value)]
         self._others += len(others)
@@ -112,7 +113,7 @@ class TableWriter:
             self._may_flatten = False
             return {}
         self._is_regular &= set(map(len, rows)) == {len(self._fields)}
-        members = {name: list(map(dict.get, rows, repeat(name), repeat(_NULL))) for name in self._fields}
+        members: Members = {name: list(map(dict.get, rows, repeat(name), repeat(_NULL))) for name in self._fields}
         if len(self._fields) > known:
             self._decode_alike = _decoder_of_alike(members)
         return members
@@ -141,14 +142,22 @@ class TableWriter:
             self._types[VALUE] |= set(map(type_of, dict(zip(map(type, values), values, strict=True)).values()))
             self._is_regular &= not layout.fields and Type.DECIMAL not in self._types[VALUE]
         columns += [self._cells(members[name], self._types[name]) for name in layout.fields]
-        self._file.write(self._writer.lines(columns))
+        lines = self._writer.lines(columns)
+        self._file.write(lines)
+        if self._is_regular:
+            self.plain.look_at_lines(lines)
+            for name, cells in zip(layout.fields or [VALUE], columns[1:], strict=True):
+                self.plain.look_at_column(name, cells, self._types[name])
 
-    def _cells(self, members: list[Any], types: set[Type]) -> Sequence[str]:
+    def _cells(self, members: Sequence[Any], types: set[Type]) -> Sequence[str]:
         """Return the cells for the members of one field, and add their types to ``types``."""
         if type(members[0]) is msgspec.Raw:
             joined = _encode(members)
             if not joined.translate(None, b"0123456789.,-+eEnul")[1:-1]:  # numbers and null
                 types.add(Type.DECIMAL if joined.strip(b"[nul,]") else Type.NULL)
+                return joined[1:-1].decode().replace("null", "").split(",")
+            if not joined.translate(None, b"truefalsn,")[1:-1]:  # booleans and null
+                types.add(Type.BOOLEAN)
                 return joined[1:-1].decode().replace("null", "").split(",")
             try:
                 members = _decode_texts(joined)
