@@ -22,7 +22,7 @@ from kvql.files.host import STANDARD_INPUT, Host
 from kvql.files.reading import Active, DataFile
 from kvql.files.source_hints import in_source
 from kvql.files.used_columns import column_paths, readable_columns, string_columns, used_columns
-from kvql.language.names import VALUE, listed, quoted, short
+from kvql.language.names import VALUE, listed, quoted, short, sql_path
 from kvql.node import changed, found, replaced
 from kvql.protocol import phrases
 from kvql.protocol.inputs import Input, Piece
@@ -130,6 +130,7 @@ class Files:
         if opened.typed is None and not opened.source.is_described and _copies_columns(self._whole):
             notices.insert(0, (None, _UNTYPED))
         notices += [(opened.name, notice) for name, notice in opened.type_notices.items() if name in opened.used]
+        notices += [(opened.name, notice) for notice in _binary_notices(self._whole, opened)]
         habits = dict.fromkeys(habit_notices(self._whole, list(opened.files.values()), opened.used))
         notices += [(None, notice) for notice in habits if notice not in self.notices]
         is_obvious = self._is_one and list(opened.files) == [opened.name]
@@ -212,6 +213,18 @@ class Files:
             opened.rows = described(rows)
             opened.used = set(names)
         return opened
+
+
+def _binary_notices(statement: ast.Statement, opened: _Opened) -> list[Notice]:
+    """Return a notice if an INSERT may store the hexadecimal digits of a binary column instead of its bytes."""
+    if not isinstance(statement, ast.Insert) or any(call.name == "decode" for call in found(statement, ast.Call)):
+        return []
+    for file in opened.files.values():
+        for name, kind in file.types.items():
+            if kind == "bytes" and file.format == formats.PARQUET and name in opened.used:
+                message = f"the binary column {short(name)} is read as a string of hexadecimal digits"
+                return [Notice(message, f"to get its bytes, select decode({sql_path([name])}, 'hex'), or use IMPORT")]
+    return []
 
 
 def _copies_columns(statement: ast.Statement) -> bool:

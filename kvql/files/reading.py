@@ -56,7 +56,7 @@ def rows_of(
     if form == formats.PARQUET:
         from kvql.files.readers.parquet import ParquetRows
 
-        return ParquetRows(source, findings)
+        return ParquetRows(source, findings, declared)
     if form in formats.SETTINGS:
         from kvql.files.settings.rows import settings_rows
 

@@ -8,8 +8,9 @@ from typing import Final, TextIO
 from kvql.files import formats
 from kvql.files.options import Options
 from kvql.files.writers import Row, delimited, objects
+from kvql.language.names import listed, short, sql_path
 from kvql.result import Notice, ResultColumn
-from kvql.values import dates
+from kvql.values import Type, dates
 
 DIALECTS: Final = {formats.CSV: delimited.CSV, formats.TSV: delimited.QUOTED_TSV}
 OPTIONS: Final = {
@@ -37,6 +38,21 @@ def write(
 
     With ``declared_types``, the formats of text have dates without their midnights. The others always have.
     """
+    notices = _write(path, form, chosen, columns, rows, declared_types)
+    binary = [column.name for column in columns if column.type is Type.BYTES]
+    if binary and form != formats.PARQUET:
+        message = (
+            f"the bytes in {listed([short(name) for name in binary])} were written as text, which IMPORT won't decode"
+        )
+        spelled = f"'\\x' || encode({sql_path(binary[:1])}, 'hex')"
+        hint = f"to import them into a bytea column, export to a .parquet file, or select {spelled}"
+        notices.append(Notice(message, hint))
+    return notices
+
+
+def _write(
+    path: str, form: str, chosen: Options, columns: Sequence[ResultColumn], rows: Iterable[Row], declared_types: bool
+) -> list[Notice]:
     names = [column.name for column in columns]
     declared = [column.declared for column in columns]
     if form == formats.XLSX:

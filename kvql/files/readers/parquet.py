@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import os
 import re
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Container, Iterator, Mapping, Sequence
 from decimal import Decimal
 from functools import partial
 from typing import Any, Final
@@ -34,7 +34,7 @@ from kvql.files.source import Source
 from kvql.language.names import VALUE, short
 from kvql.result import WarningNotice
 from kvql.support.packages import install_hint
-from kvql.values import Json, as_json
+from kvql.values import Json, Type, as_json
 from kvql.values.date_texts import TimeForm
 from kvql.values.times import timestamp_or_infinity
 
@@ -63,7 +63,7 @@ _CHANGES: Final[dict[str, Callable[[str], Any]]] = {
 
 
 class ParquetRows:
-    def __init__(self, source: Source, findings: Findings) -> None:
+    def __init__(self, source: Source, findings: Findings, declared: Mapping[str, Type]) -> None:
         self._source, self._path = source, os.path.abspath(source.plain_path())
         self._stamp = self._stamp_now()
         self._file, package = opened(self._path, source.name)
@@ -77,6 +77,10 @@ class ParquetRows:
         self._kinds = findings.types = types
         if len(self._kinds) < len(self._file.columns):
             raise errors.error(errors.DUPLICATE_COLUMN, f"{source.name}: several columns have the same name")
+        of_table = {name.lower() for name, kind in declared.items() if kind is Type.BYTES}
+        self._for_bytea = {name for name, kind in types.items() if kind == "bytes" and name.lower() in of_table}
+        """The binary columns that go into ``bytea`` columns. Elsewhere, bytes become plain hexadecimal digits."""
+        self._for_bytea -= {name for name, kind in declared.items() if kind is not Type.BYTES}
 
     def _stamp_now(self) -> tuple[int, int] | None:
         found = os.stat(self._path) if os.path.exists(self._path) else None
@@ -91,7 +95,7 @@ class ParquetRows:
             for batch in self._file.batches(ROWS_MAX):
                 count, columns = len(batch[0]), dict(zip(self._kinds, batch, strict=True))
                 self._source.count(self._source.size * count // max(total, 1))
-                yield _Page(self._kinds, partial(_chosen, columns), done, count)
+                yield _Page(self._kinds, partial(_chosen, columns), done, count, self._for_bytea)
                 done += count
 
     def parts(self, reject: Reject) -> tuple[list[str], list[Part]]:
@@ -115,8 +119,11 @@ class _Page:
 
     failed: Sequence[tuple[Origin, Error]] = ()
 
-    def __init__(self, kinds: dict[str, str], read: Callable[..., Any], before: int, count: int) -> None:
+    def __init__(
+        self, kinds: dict[str, str], read: Callable[..., Any], before: int, count: int, for_bytea: Container[str] = ()
+    ) -> None:
         self._kinds, self._read, self._before, self._count = kinds, read, before, count
+        self._for_bytea = for_bytea
         self._columns: dict[str, Sequence[Any]] = {}
 
     def _raw(self, *names: str) -> list[Sequence[Any]]:
@@ -142,15 +149,23 @@ class _Page:
 
     def values(self, without: str | None) -> list[Any]:
         names = [name for name in self._kinds if name != without]
+        if self.names() == names == [VALUE] and VALUE in self._for_bytea:
+            return _bytea_texts(*self._raw(VALUE))
         if names == [VALUE] or not names:
             return self.cells(VALUE) if names else [None] * len(self)
         wrong: dict[int, Error] = {}
         # the server checks the texts and brings them into their normal form
-        written = [_written(self._kinds[name], self._raw(name)[0], wrong) for name in names]
+        written = [self._members(name, wrong) for name in names]
         values: list[Any] = objects(names, written, len(self))
         for at, error in wrong.items():
             values[at] = error
         return values
+
+    def _members(self, name: str, wrong: dict[int, Error]) -> Written:
+        [cells] = self._raw(name)
+        if name in self._for_bytea:
+            return written_texts(_bytea_texts(cells))
+        return _written(self._kinds[name], cells, wrong)
 
     def _checked(self, name: str, rows: Sequence[int] | None = None) -> Written:
         """Return a column for a query. The rows were counted unread, so a wrong cell is an error."""
@@ -190,6 +205,11 @@ class _Page:
         self._raw(*self._kinds)
         written = [self._checked(name, rows) for name in self._kinds]
         return objects(self._kinds, written, len(self) if rows is None else len(rows))
+
+
+def _bytea_texts(cells: Sequence[bytes | None]) -> list[str | None]:
+    """Return the strings from which a ``bytea`` column gets these bytes. It stores any other string as UTF-8."""
+    return [None if cell is None else "\\x" + cell.hex() for cell in cells]
 
 
 def _chosen(columns: dict[str, Any], names: Sequence[str], *, as_arrays: bool) -> list[Any]:

@@ -187,8 +187,8 @@ class Column:
     def values(self, block: Block) -> list[Any]:
         """Return the values of the cells, or errors."""
         kind = self.reading.kind
-        if kind is Type.TEXT:
-            return list(self.texts(block))
+        if kind is Type.TEXT or (kind is Type.BYTES and self.reading.is_declared and self.name == VALUE):
+            return list(self.texts(block))  # a bytea column parses the text itself
         if kind is Type.BYTES:
             return [None if text is None else text.encode() for text in self.texts(block)]
         texts = self.written(block).texts
