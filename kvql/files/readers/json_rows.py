@@ -18,6 +18,7 @@ import msgspec
 from kvql import errors
 from kvql.errors import Error
 from kvql.files import text as texts
+from kvql.files.columns import Written, objects
 from kvql.files.hints import add_option, with_option
 from kvql.files.options import Options
 from kvql.files.pages import (
@@ -35,6 +36,7 @@ from kvql.files.pages import (
     too_long,
     value_of,
 )
+from kvql.files.readers import uniform_rows
 from kvql.files.readers.json_scan import Scanner
 from kvql.files.readers.json_shape import Layout, Shape, has_lines, shape_of
 from kvql.files.readers.json_tables import Arrays, transposed
@@ -164,7 +166,7 @@ class JsonRows:
             total += len(page)
             unwrapped += page.unwrapped
             key_name = key_name or page.key_name
-            page.rows = []  # IMPORT keeps many pages, but only to report the origins of rejected rows
+            page.release()
         if 0 < unwrapped < total:
             message = f'in {unwrapped:,} of {total:,} rows, "value" is the only field, so it becomes the whole value'
             findings.note(message, self._how_to_keep_objects(key_name))
@@ -199,8 +201,9 @@ class JsonRows:
 
     def _surveyed(self) -> Iterator[_Objects]:
         with closing(self._texts(0)) as pages:
-            for page in map(self._page, pages):
-                self._times.look_at(page.rows, dict.fromkeys(chain.from_iterable(page.rows[:_HEADER_MAX])))
+            for texts in pages:
+                page = self._uniform_page(texts) or self._page(texts)
+                page.show_to(self._times)
                 yield page
 
     def first_names(self) -> list[str]:
@@ -319,6 +322,23 @@ class JsonRows:
         yield _Texts(lines, rows, names if has_names else None)
 
     # ── decoding them ─────────────────────────────────────────────────────────────────────────────────────────────
+
+    def _uniform_page(self, texts: _Texts) -> UniformPage | None:
+        """Return a page that holds columns, if the rows have the same members and need no change."""
+        if texts.names is not None or self._arrays is not None:
+            return None
+        columns = uniform_rows.columns_of(texts.rows)
+        if columns is None:
+            return None
+        may_be_wrapped = any(b"$" in column for column in (*columns.values(), "".join(columns).encode()))
+        if may_be_wrapped and _OF_MONGODB.search("".join(texts.rows)):
+            return None
+        for name in columns.keys() & self._text_fields:
+            lines = b"\n" + columns[name]
+            if lines.count(b'\n"') + lines.count(b"\nnull") < len(texts.rows):
+                return None
+        self._seen += len(texts.rows)
+        return UniformPage(texts.lines, texts.rows, columns)
 
     def _page(self, texts: _Texts) -> _Objects:
         lines, written, names, text = texts
@@ -475,8 +495,15 @@ class _Objects:
             if name in row and (raw := bytes(row[name]))[:1] not in b'"[{n':
                 row[name] = msgspec.Raw(b'"%s"' % raw)
 
+    def show_to(self, times: MemberTimes) -> None:
+        times.look_at(self.rows, dict.fromkeys(chain.from_iterable(self.rows[:_HEADER_MAX])))
+
     def convert(self, times: MemberTimes) -> None:
         times.convert(self.rows)
+
+    def release(self) -> None:
+        """Free the members. IMPORT keeps many pages, but only to report the origins of rejected rows."""
+        self.rows = []
 
     def __len__(self) -> int:
         return len(self._written)
@@ -496,15 +523,14 @@ class _Objects:
 
     def cells(self, name: str) -> list[Any]:
         members = [row.get(name) for row in self.rows]
-        for decode in (_decode_texts, _decode_integers):
-            with suppress(*_FAULTS):
-                values: list[Any] = decode(_encode(members))
-                if decode is _decode_texts or max(map(abs, values)) < 2**63:
-                    return values
+        if (values := _strings_or_integers(_encode(members))) is not None:
+            return values
         absent = errors.error(errors.INVALID, f"the row has no field {short(name)}")
         return [absent if raw is None else value_of(bytes(raw).decode()) for raw in members]
 
-    keys = cells
+    def keys(self, name: str) -> list[Any]:
+        cells = self.cells(name)
+        return list(map(str, cells)) if set(map(type, cells)) == {int} else cells
 
     def values(self, without: str | None) -> list[Any]:
         self.key_name = without
@@ -521,6 +547,57 @@ class _Objects:
                 values[at] = value_of(bytes(row[VALUE]).decode()) if row else None
                 self.unwrapped += len(row)
         return values
+
+
+def _strings_or_integers(array: bytes) -> list[Any] | None:
+    """Return the items of a JSON array if they are all strings, or all 64-bit integers."""
+    for decode in (_decode_texts, _decode_integers):
+        with suppress(*_FAULTS):
+            values: list[Any] = decode(array)
+            if decode is _decode_texts or max(map(abs, values)) < 2**63:
+                return values
+    return None
+
+
+class UniformPage(_Objects):
+    """Objects with the same members in the same order. ``columns`` have the JSON text of a member on each line."""
+
+    def __init__(self, lines: Sequence[int], written: list[str], columns: dict[str, bytes]) -> None:
+        super().__init__(lines, written)
+        self._columns = columns
+
+    def _members(self, name: str) -> list[bytes]:
+        return self._columns[name].split(b"\n")[:-1] if name in self._columns else [ABSENT] * len(self)
+
+    def _decode_rows(self) -> None:
+        self.rows = self.rows or list(map(_decode_row, self._written))
+
+    def show_to(self, times: MemberTimes) -> None:
+        times.look_at_columns(self._members, self._columns)
+
+    def release(self) -> None:
+        super().release()
+        self._columns = {}
+
+    def names(self) -> list[str]:
+        return list(self._columns)
+
+    def cells(self, name: str) -> list[Any]:
+        if name in self._columns:
+            array = b"[%s]" % self._columns[name][:-1].replace(b"\n", b",")
+            if (values := _strings_or_integers(array)) is not None:
+                return values
+        self._decode_rows()
+        return super().cells(name)
+
+    def values(self, without: str | None) -> list[Any]:
+        columns = {name: column for name, column in self._columns.items() if name != without}
+        if columns.keys() <= {VALUE}:
+            self._decode_rows()
+            return super().values(without)
+        self.key_name = without
+        written = [Written("", column.decode().split("\n")[:-1]) for column in columns.values()]
+        return objects(columns, written, len(self))
 
 
 class MemberPage(_Objects):

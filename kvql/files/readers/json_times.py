@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence
+from collections.abc import Callable, Collection, Sequence
 from contextlib import suppress
 from typing import Any, Final
 
@@ -50,16 +50,20 @@ class MemberTimes:
 
     def look_at(self, rows: Sequence[dict[str, Any]], names: Collection[str]) -> None:
         """Look at rows, which have the members ``names``."""
+        self.look_at_columns(lambda name: [row.get(name, ABSENT) for row in rows], names)
+
+    def look_at_columns(self, members_of: Callable[[str], Sequence[Any]], names: Collection[str]) -> None:
+        """Do the same with a function that returns the JSON text of one member in each row."""
         for name in names:
             if name not in self._surveys and name not in self._others and self._format(name) != "":
-                self._consider(name, rows)
+                self._consider(name, members_of(name))
         for name in self.watched():
-            self.look_at_member(name, [row.get(name, ABSENT) for row in rows])
+            self.look_at_member(name, members_of(name))
 
-    def _consider(self, name: str, rows: Sequence[dict[str, Any]]) -> None:
+    def _consider(self, name: str, members: Sequence[Any]) -> None:
         count = 0
         given = self._given(name)
-        for text in filter(None, (_text(row[name]) for row in rows if name in row)):
+        for text in filter(None, (_text(member) for member in members if member is not ABSENT)):
             if date_texts.parts_of(text) or (given and given(text)):
                 self._surveys[name] = TimeSurvey()
                 return

@@ -92,10 +92,12 @@ class Column:
         """Return the cells as texts, with None for NULL."""
         cells, reading = block.column(self.at), self.reading
         cells = cells if block.text is not None else list(map(str, cells))  # a sheet has a class for its texts
-        if not (self._is_text or reading.is_plain) or self._nulls or reading.date or self._unescapes:
+        joined = "".join(cells)
+        needs_trimming = not self._is_text and any(mark in joined for mark in numbers.SPACES + EMPTY_TEXT)
+        if needs_trimming or self._nulls or reading.date or self._unescapes:
             known = {cell: self._text(cell) for cell in set(cells)}
             return list(map(known.__getitem__, cells))
-        if EMPTY_TEXT in "".join(cells):
+        if EMPTY_TEXT in joined:
             return ["" if cell == EMPTY_TEXT else cell or None for cell in cells]
         return cells if all(cells) else [cell or None for cell in cells]
 
