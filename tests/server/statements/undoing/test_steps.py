@@ -116,6 +116,8 @@ def test_a_skipped_row_is_not_forgotten_by_a_later_step(subject: str, seed: int,
         pytest.param("rows", 7733, 968, Verdict.REPAIRED, id="the old key of a moved row is named"),
         pytest.param("rows", 1, 16, Verdict.REPAIRED, id="one transaction restores a row and deletes it again"),
         pytest.param("foreign keys", 3, 6274, Verdict.SAME, id="a reopened row is deleted but keeps a change"),
+        pytest.param("sets", 4, 9063, Verdict.REPAIRED, id="an undo wrote the row for another of its changes"),
+        pytest.param("sets", 4, 12948, Verdict.REPORTED, id="a set is removed between two selected changes"),
     ],
 )
 def test_scenarios_that_once_failed(subject: str, seed: int, number: int, verdict: Verdict) -> None:
@@ -239,6 +241,15 @@ def test_a_later_mistake_and_its_undo_do_not_hide_a_revived_change(
     store("ALTER TABLE t RENAME n TO number")
     assert f"t (id)=(1): it has the changes of revision {first} again" in doubts(undo(store, second))
     assert first not in undone(store)
+
+
+def test_a_write_for_a_newer_change_does_not_hide_a_revived_update(store: Store) -> None:
+    first, second, third = commit(store, HOLD, "UPDATE t SET state = 'lost'", "UPDATE t SET state = 'found'")
+    undo(store, first, third)
+    store("ALTER TABLE t RENAME n TO number")
+    assert f"t (id)=(1): it has the changes of revision {first} again" in doubts(undo(store, second))
+    undo(store, first, second, third)
+    assert store("SELECT DISTINCT state FROM t") == [("open",)]
 
 
 def test_a_deletion_is_revived_even_if_an_undo_has_reopened_its_row(store: Store) -> None:

@@ -129,6 +129,9 @@ class CollectionUndo:
         elif before is not None:
             self._transaction.put(self._name, key, before.value, before.expires_at, effect=None)
             is_changed = True
+        is_skipped = self._report.merges and life.removed_at > 0 and before is not None
+        if is_skipped:  # the changes before the removal aren't undone, even if those after it are
+            found.add(findings.REMOVED_LATER)
         if is_changed:
             found.add(reopening.finding)
             await self._count(key, now, found)
@@ -137,7 +140,7 @@ class CollectionUndo:
             self._report.show("SKIP", self._name, key, summary, summary, found.remark())
         if found or (is_merged and self._report.merges):
             self._report.add_pair(Conflict(self._name, "", key), found)
-        return not (self._report.merges and life.removed_at and before is not None)
+        return not is_skipped
 
     async def leave(self, key: str, episodes: Sequence[Episode]) -> None:
         """Note that a whole collection stays as it is, so that a later undo can retry it."""

@@ -405,14 +405,21 @@ class Reopener:
         found: Remainders = {}
         covering: Step | None = None
         covered: set[str] = set()
+        is_reset = False  # whether the row is still as the own changes left it, so it returns to ``covering.before``
+        has_other_work = False
         for step in reversed(trail.history):
             written = written_for.get(step.revision, set())
-            if step.after is None and covering is not None and not self._changed(trail, covering.after, now):
-                written = set()  # whatever an undo has written, reverting the insertion deletes the row again
+            # other work may have repeated an update that an undo has really reverted
+            if is_reset and not (has_other_work and step.before and step.after):
+                written = set()  # nothing is left of what the undos have written
             if step.revision in own:
+                current = covering.before if is_reset and covering is not None else now
+                is_reset = not self._changed(trail, step.after, current) or not self._changed(trail, step.after, now)
                 covering = step
                 covered |= self._fields_of(trail, [step])
-            elif step.revision in others and covering is not None and WHOLE not in written:
+            elif step.revision not in others:
+                has_other_work |= covering is None and step.revision not in self._earlier.by_revision
+            elif covering is not None and WHOLE not in written:
                 fields = self._fields_of(trail, [step]) - written
                 is_wrong = overlap(fields, self._changed(trail, step.before, covering.before))
                 was_covered = self._earlier.standing[step.revision][0].revision > covering.revision
