@@ -212,7 +212,7 @@ class ByteBlock(Block):
         """Return the cells of a column without their quotes, each followed by ``end``. If all are short, the array has
         a row for each, which is padded to a multiple of eight bytes."""
         cells, index = self._cells, self._firsts + at
-        starts: Array = cells.before.take(index, mode="clip") + 1
+        starts: Array = np.add(cells.before.take(index, mode="clip"), 1, dtype=np.intp)
         stops: Array = cells.stops.take(index, mode="clip")
         if at >= self._fewest:
             starts = np.where(self._counts > at, starts, stops := np.where(self._counts > at, stops, -1))
@@ -229,6 +229,8 @@ class ByteBlock(Block):
             windows = np.ndarray(len(cells.data) - width + 1, f"V{width}", cells.data, strides=(1,))
             out = windows[starts].view(np.uint8).reshape(-1, width)
             out &= _MASKS[:, :width].take(lengths, axis=0)
+            if end == _PADDING and is_empty is None:
+                return out
             ends = np.arange(0, out.size, width) + lengths
         else:
             slices = map(slice, starts.tolist(), (stops + 1).tolist())

@@ -33,6 +33,8 @@ _BY_DIGITS: Final = re.compile(r"\s*[\[{]|.*[0-9][eE][-+]?[0-9]{3}").match
 _PROTECTED: Final = re.compile(f"'['{re.escape(formulas.SIGNS)}]").search
 _SURELY_TEXT: Final = 200
 """A column is not looked at any more if it has so many texts, and they are most of its cells."""
+_EXAMPLE_ROWS: Final = 100
+"""Examples are usually among the first rows, so the other cells need not become strings."""
 
 
 class _Example(NamedTuple):
@@ -208,7 +210,14 @@ class Survey:
                 seen.of[sort] += count
                 if sort not in seen.examples or (unit is not None and unit not in seen.units):
                     new.add(found)
-        for cell in dict.fromkeys(column := block.column(at)) if new else ():
+        if new and len(block) > _EXAMPLE_ROWS:
+            self._find_examples(block.only(range(_EXAMPLE_ROWS)), at, seen, new)
+        if new:
+            self._find_examples(block, at, seen, new)
+
+    def _find_examples(self, block: Block, at: int, seen: _Counts, new: set[tuple[Hashable, str | None]]) -> None:
+        """Note the first cell for each of the ``new`` sorts and units, and remove those that were found."""
+        for cell in dict.fromkeys(column := block.column(at)):
             sort, unit = found = self._sort(cell, seen)
             if found in new:
                 example = _Example(block.row(column.index(cell)).line, cell)
