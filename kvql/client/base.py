@@ -130,10 +130,16 @@ class BaseClient:
             self._lane.call_id = outer
 
     def may_load(self) -> bool:
-        """Return whether the store is a folder that this process has opened, and nobody else is using it right now."""
+        """Return whether IMPORT should try a large commit now. An embedded store allows it while nobody else is using
+        it. A server decides for each one."""
         ask = getattr(self._transport, "may_load", None)
         with self.shielded():
             return ask is not None and bool(ask())
+
+    def takes_columns(self) -> bool:
+        """Return whether the store understands JSON objects that are sent column by column."""
+        ask = getattr(self._transport, "takes_columns", None)
+        return self.is_local if ask is None else bool(ask())
 
     def finish_load(self) -> None:
         """Tell a store in this process that a call with many writes has ended."""

@@ -84,7 +84,7 @@ class Call:
     def run(self, client: Client, is_cancelled: Callable[[], bool]) -> Result:
         host, self._is_local = self._host(client, is_cancelled), client.is_local
         if transfers(self._statement):
-            host.may_load = client.may_load
+            host.import_through(client)
             with client._in_call(new_call_id()):
                 result = self._transfer(host)
             client.finish_load()
@@ -111,7 +111,11 @@ class Call:
 
         bridge, self._is_local = _Bridge(client, asyncio.get_running_loop()), client.is_local
         function: Callable[[Host], Any] = self._transfer if transfers(self._statement) else self._open
-        work = asyncio.ensure_future(to_thread(function, self._host(bridge, lambda: bridge.is_cancelled)))
+        host = self._host(bridge, lambda: bridge.is_cancelled)
+        host.import_through(client)
+        if client.is_local:  # a load would block the event loop
+            host.may_load = bool
+        work = asyncio.ensure_future(to_thread(function, host))
         try:
             done = await asyncio.shield(work)
         except asyncio.CancelledError:

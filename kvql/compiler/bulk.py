@@ -7,10 +7,10 @@ does so for ``executemany``, which executes one statement with many rows of para
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from decimal import Decimal
 from itertools import islice
-from typing import Any, Final, NamedTuple, TypeGuard, cast
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeGuard, cast
 
 from kvql import ast
 from kvql.compiler.expressions import encode_constants
@@ -19,10 +19,14 @@ from kvql.compiler.parameters import Given, Parameters, encodable, key_of
 from kvql.compiler.statements import PairWrite, Prepared, compile_statement, pairs_of, write_request
 from kvql.errors import Error
 from kvql.node import found
+from kvql.protocol.codec import JSON, TEXT
 from kvql.protocol.handled import Handled
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json, check_decimal, sum_in
 from kvql.values.json_text import length_of
+
+if TYPE_CHECKING:
+    from kvql.protocol.object_columns import ObjectColumns
 
 PAIRS_MAX: Final = 2000
 """The maximum number of pairs that are written with one message.
@@ -164,29 +168,29 @@ def _is_exact(number: object) -> bool:
 
 
 def compiled_pairs(
-    model: ast.Put | ast.Upsert | ast.Insert,
-    keys: list[str] | None,
-    values: list[Any],
-    *,
-    has_built_json: bool = False,
-    is_load: bool = False,
+    model: ast.Put | ast.Upsert | ast.Insert, keys: list[str] | None, values: Sequence[Any]
 ) -> ast.Statement:
     """Return one statement that writes many pairs, without a node of the syntax tree for each. ``model`` has its other
-    clauses; an INSERT must have the columns key and value, or without ``keys`` only the value. ``kvql.proto``
-    explains ``has_built_json`` and ``is_load``."""
+    clauses; an INSERT must have the columns key and value, or without ``keys`` only the value. Unless ``values`` is a
+    list, it must be ``ObjectColumns``, and the store must understand these."""
 
     def request() -> pb.Request:
+        listed = values if isinstance(values, list) else []
         if not isinstance(model, ast.Insert):
             assert keys is not None
             encodable("".join(keys), None)
-            made = write_request(model, keys, values, Parameters())
+            made = write_request(model, keys, listed, Parameters())
         else:
             made = compile_statement(model)
             made.insert.values.Clear()
-            cells = values if keys is None else [one for pair in zip(keys, values, strict=True) for one in pair]
-            encode_constants(cells, made.insert.values)
-        made.has_built_json = has_built_json
-        made.is_load = is_load
+            cells = listed if keys is None else [one for pair in zip(keys, listed, strict=False) for one in pair]
+            encode_constants(cells if listed else keys or [], made.insert.values)
+        if listed is not values:
+            objects = cast("ObjectColumns", values)
+            into = made.insert.values if made.HasField("insert") else made.write.values
+            into.types = bytes([TEXT, JSON] if into.texts else [JSON]) * len(objects)
+            objects.encode(into)
+            made.has_built_json = objects.is_stored
         return made
 
     return cast(ast.Statement, Prepared(request))

@@ -19,6 +19,7 @@ from kvql.result import Result
 from kvql.support.redaction import redact
 
 if TYPE_CHECKING:
+    from kvql.client.base import BaseClient
     from kvql.files.skipped import SkippedFiles
 
 T = TypeVar("T")
@@ -135,6 +136,16 @@ class Host:
     """Takes the number of rows that were written since the last call, and the share of the work that is done."""
     may_load: Callable[[], bool] = bool
     """Returns whether IMPORT may make a large commit now (see ``loading``)."""
+    takes_columns: Callable[[], bool] = bool
+    """Returns whether the store understands ``ObjectColumns``."""
+    is_remote: bool = False
+    """Whether a load must fit into one message to a server."""
+
+    def import_through(self, client: BaseClient) -> None:
+        """Let IMPORT use the faster ways of writing that a client's store has."""
+        self.may_load = client.may_load
+        self.takes_columns = client.takes_columns
+        self.is_remote = not client.is_local
 
     def detach(self) -> None:
         """Stop reporting to the program. Call this when a file is open, and statements read it from now on."""

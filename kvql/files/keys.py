@@ -10,9 +10,10 @@ from kvql.errors import Error
 from kvql.files.column_notices import ColumnNotice
 from kvql.files.hints import add_key, add_option
 from kvql.files.options import Options
-from kvql.files.pages import NAME, BuiltObjects, Findings, Origin, Page
+from kvql.files.pages import NAME, Findings, Origin, Page
 from kvql.language.names import KEY, RESERVED, VALUE, exact, listed, nearest, quoted, short, sql_name
 from kvql.node import found, replaced
+from kvql.protocol.object_columns import ObjectColumns
 from kvql.result import Notice
 from kvql.values import Json, display
 
@@ -26,15 +27,13 @@ class Pairs(NamedTuple):
     """The pairs of some rows of a page. A key is a text or an expression. ``keys`` is None if they are generated."""
 
     keys: list[Any] | None
-    values: list[Any]
+    values: Sequence[Any]
     page: Page
     rows: Sequence[int]
     """The indexes that the rows have in the page."""
 
     def part(self, start: int, end: int) -> Pairs:
-        values = self.values[start:end]
-        if type(self.values) is BuiltObjects:
-            values = BuiltObjects(values)
+        values = self.values.part(start, end) if type(self.values) is ObjectColumns else self.values[start:end]
         return Pairs(self.keys and self.keys[start:end], values, self.page, self.rows[start:end])
 
     def origin(self, at: int) -> Origin:
@@ -172,7 +171,7 @@ class Keys:
         pairs = Pairs(keys, page.values(None if column is None or stays else column.name), page, range(len(page)))
         if VALUE in self._declared and page.names() == [VALUE]:
             pairs = pairs._replace(values=list(map(_as_row, pairs.values)))
-        kinds = {*map(type, pairs.values), *map(type, keys or ())}
+        kinds = {*map(type, () if type(pairs.values) is ObjectColumns else pairs.values), *map(type, keys or ())}
         return _without_errors(pairs) if any(issubclass(kind, Error) for kind in kinds) else (pairs, iter(()))
 
     def _computed(self, page: Page, key: ast.Expression) -> list[Any]:

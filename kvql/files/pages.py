@@ -58,13 +58,6 @@ Column: TypeAlias = Numbers | Texts | Fragments
 Reject: TypeAlias = Callable[[Origin, Error], None]
 
 
-class BuiltObjects(list[Any]):
-    """Values that are all JSON objects in the stored form, so that a store in this process needn't check them again.
-
-    Anything that is computed from them is a plain list, and is checked as usual.
-    """
-
-
 class Page(Protocol):
     """Some rows of a file. In the lists that its methods return, an ``Error`` stands for a row that is wrong."""
 
@@ -85,9 +78,10 @@ class Page(Protocol):
     def cells(self, name: str) -> list[Any]:
         """Return the values of a column."""
 
-    def values(self, without: str | None) -> list[Any]:
+    def values(self, without: str | None) -> Sequence[Any]:
         """Return the value of the pair for each row: a JSON object with all columns but ``without``. If only a column
-        called ``value`` is left, it is the value itself."""
+        called ``value`` is left, it is the value itself. Objects that all have the same members may be returned as
+        ``ObjectColumns``, which is much faster to send."""
 
 
 class QueryPage(Page, Protocol):

@@ -15,14 +15,16 @@ from typing import Any, Final, NamedTuple, cast
 
 from kvql import ast, errors
 from kvql.compiler.bulk import compiled_pairs
+from kvql.compiler.statements import Prepared, compile_statement
 from kvql.errors import Error, Reason
 from kvql.files import loading
 from kvql.files.host import Host
 from kvql.files.keys import Pairs
-from kvql.files.pages import ROWS_MAX, BuiltObjects, Origin, Reject
+from kvql.files.pages import ROWS_MAX, Origin, Reject
 from kvql.files.splitting import write_in_parts
 from kvql.files.target import GENERATED_DIGITS, Target
 from kvql.node import changed
+from kvql.protocol.object_columns import ObjectColumns
 from kvql.result import Notice, Result
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import KEY_BYTES_MAX, VALUE_BYTES_MAX, Json, encoded_size
@@ -84,19 +86,23 @@ class Writer:
     def write(self, items: Iterator[Pairs | Statement], *, is_large: bool = False) -> None:
         """Write all rows. An error of ``items`` is raised when the rows before it are written. If ``is_large``, the
         items must be ``Pairs``, and many batches may be committed together."""
-        batches = (batch for item in items for batch in self.batches_of(item))
-        conflict = self._statement.on_conflict
-        # DO UPDATE can read the rows of earlier batches
-        may_join = self._host.session.transaction_state == "none" and not (conflict and conflict.assignments)
-        if is_large and may_join and self._host.may_load():
-            self._write_loads(cast("Iterator[Pairs]", batches))
+        if is_large and self._host.session.transaction_state == "none" and self._host.may_load():
+            self._write_loads(self._parts_of_loads(cast("Iterator[Pairs]", items)))
         else:
-            self._write_batches(batches)
+            self._write_batches(items)
 
-    def _write_loads(self, batches: Iterator[Pairs]) -> None:
-        """Write all batches, in loads where possible. Stop trying after several loads in a row have been refused."""
+    def _parts_of_loads(self, pages: Iterator[Pairs]) -> Iterator[Pairs]:
+        """Yield the pages that have rows. Only a huge one must be split before it becomes part of a load."""
+        for page in pages:
+            if loading.is_huge(page, is_remote=self._host.is_remote):
+                yield from cast("Iterator[Pairs]", self.batches_of(page, self.unreadable.add))
+            elif page.values:
+                yield page
+
+    def _write_loads(self, pages: Iterator[Pairs]) -> None:
+        """Write all rows, in loads where possible. Stop trying after several loads in a row have been refused."""
         refusals = 0
-        for group in loading.groups_of(self.unreadable.holding(batches)):
+        for group in loading.groups_of(self.unreadable.holding(pages), is_remote=self._host.is_remote):
             may_try = refusals < _REFUSED_LOADS_MAX and self._host.may_load()
             if may_try and self._load(group):
                 refusals = 0
@@ -106,7 +112,7 @@ class Writer:
             group.clear()  # free these rows before the next ones are read
 
     def _load(self, group: list[Pairs]) -> bool:
-        """Write some batches with one statement. Return false, and write nothing, if that isn't possible."""
+        """Write some pages with one statement. Return false, and write nothing, if that isn't possible."""
         self._host.check()
         rows = loading.joined(group)
         if rows is None:
@@ -115,12 +121,8 @@ class Writer:
             self._target.prepare(rows.keys or ())
         next_key = self._next
         numbered = cast(Pairs, self._numbered(rows))
-        [(_, result)] = self._run([(self.statement_of(numbered, is_load=True), None)])
-        if isinstance(result, Error):
-            # small batches may meet a time limit that a load has exceeded
-            is_overdue = result.message == errors.overdue().message
-            if not (is_overdue or result.sqlstate.startswith(_OF_LOADS)):
-                raise result
+        result = self._send_load(numbered)
+        if result is None:
             self._next = next_key
             return False
         self._done(numbered, result, is_generated=numbered is not rows)
@@ -128,7 +130,22 @@ class Writer:
         self.unreadable.report_all()
         return True
 
-    def _write_batches(self, batches: Iterator[Pairs | Statement]) -> None:
+    def _send_load(self, rows: Pairs) -> Result | None:
+        """Return None if the load is refused, but small batches may succeed."""
+        try:
+            request = compile_statement(self.statement_of(rows))
+        except Error:  # a key or a value can't be sent
+            return None
+        request.is_load = True
+        if self._host.is_remote and request.ByteSize() > loading.MESSAGE_BYTES:
+            return None
+        [(_, result)] = self._run([(cast(ast.Statement, Prepared(lambda: request)), None)])
+        if isinstance(result, Error) and not result.sqlstate.startswith(_OF_LOADS):
+            raise result
+        return result if isinstance(result, Result) else None
+
+    def _write_batches(self, items: Iterator[Pairs | Statement]) -> None:
+        batches = (batch for item in items for batch in self.batches_of(item))
         waiting: deque[Pairs | Statement] = deque()
         window, mistake = 1, None
         while True:
@@ -165,14 +182,20 @@ class Writer:
             waiting.appendleft(Statement(joined, parts[-1].origin, [key for one in parts for key in one.keys], parts))
         return len(parts) > 1
 
-    def batches_of(self, item: Pairs | Statement) -> Iterator[Pairs | Statement]:
+    def batches_of(self, item: Pairs | Statement, reject: Reject | None = None) -> Iterator[Pairs | Statement]:
         """Yield parts that fit into a message. Reject rows that are too large for any."""
         if isinstance(item, Statement):
             yield item
             return
-        sizes = [len(v.text) if type(v) is Json else len(v) if type(v) in (str, bytes) else 8 for v in item.values]
+        values = item.values
         lengths = [len(key) if type(key) is str else 0 for key in item.keys or ()]
         most = 2 * ROWS_MAX if self._host.session.foreign is None else _FOREIGN_ROWS_MAX
+        if type(values) is ObjectColumns:
+            # the upper bound usually saves building the rows
+            fits = len(values) <= most and values.text_bytes + sum(lengths) <= _CHARACTERS_MAX
+            sizes = [0] if fits else list(map(len, values.texts))
+        else:
+            sizes = [len(v.text) if type(v) is Json else len(v) if type(v) in (str, bytes) else 8 for v in values]
         if len(sizes) <= most and sum(sizes) + sum(lengths) <= _CHARACTERS_MAX:
             yield from [item] if sizes else []
             return
@@ -187,7 +210,7 @@ class Writer:
                 start, size = at, 0
             size += own + length
             if wrong:
-                self.unreadable.add(item.origin(at), wrong)
+                (reject or self._reject)(item.origin(at), wrong)
                 start, size = at + 1, 0
         if start < len(sizes):
             yield item.part(start, len(sizes))
@@ -252,22 +275,22 @@ class Writer:
             )
         return batch._replace(keys=list(map(f"%0{GENERATED_DIGITS}d".__mod__, range(first, self._next))))
 
-    def statement_of(self, batch: Pairs | Statement, *, is_load: bool = False) -> ast.Statement:
+    def statement_of(self, batch: Pairs | Statement) -> ast.Statement:
         if isinstance(batch, Statement):
             return batch.statement
         ttl, conflict, comment = self._statement.ttl, self._statement.on_conflict, self._statement.comment
         columns, is_put = self._target.found.pair, conflict is None and not self._target.is_table
-        compiled = partial(compiled_pairs, has_built_json=type(batch.values) is BuiltObjects, is_load=is_load)
+        values = batch.values if self._host.takes_columns() else list(batch.values)
         if batch.keys is None:
             first = ast.Insert(None, columns[1:], ((ast.Literal(batch.values[0]),),), ttl, conflict, comment=comment)
-            return compiled(first, None, batch.values) if len(batch.values) > 1 else first
+            return compiled_pairs(first, None, values) if len(batch.values) > 1 else first
         are_texts = set(map(type, batch.keys)) == {str}
         if are_texts and len(batch.values) > 1:
             empty = ast.Put((), ttl, comment)
             if not is_put:
                 row = (ast.Literal(""), ast.Literal(None))
                 empty = cast(Any, ast.Insert(None, columns, (row,), ttl, conflict, comment=comment))
-            return compiled(empty, batch.keys, batch.values)
+            return compiled_pairs(empty, batch.keys, values)
         keys = [ast.Literal(key) if type(key) is str else key for key in batch.keys]
         rows = tuple(zip(keys, map(ast.Literal, batch.values), strict=True))
         if are_texts and is_put:

@@ -135,6 +135,9 @@ class Login:
         """The server's limit for a message, or 0 if it is not above the usual one."""
         return 0 if self._tokens is None else self._tokens.message_bytes_max
 
+    def has_feature(self, name: str) -> bool:
+        return self._tokens is not None and name in self._tokens.features
+
     def knows_language(self, number: int) -> bool:
         """Return whether the server understands requests with this ``Request.language``."""
         return self._tokens is None or f"language_{number}" in self._tokens.features

@@ -142,6 +142,12 @@ class WireTransport:
     def server_version(self) -> str:
         return self._login.server_version
 
+    def may_load(self) -> bool:
+        return self._login.has_feature("loads")
+
+    def takes_columns(self) -> bool:
+        return self._login.has_feature("member_columns")
+
     def check_known(self, request: pb.Request) -> None:
         if request.language and not self._login.knows_language(request.language):
             hint = "upgrade the server to use subqueries, WITH, UNION, windows, more kinds of joins, and JSON operators"

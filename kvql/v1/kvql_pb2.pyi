@@ -597,6 +597,8 @@ class Tokens(_message.Message):
           language_8   understand requests with Request.language = 8
           language_9   understand requests with Request.language = 9
           hand_over    honour Request.may_hand_over and Request.ticket
+          member_columns  understand Values.member_names and Values.member_columns
+          loads        honour Request.is_load, and accept messages of at least 4 MiB
           all_active   every server is active; a client with several addresses should choose one at random
         """
 
@@ -1003,8 +1005,9 @@ class Request(_message.Message):
     part of the call. Older servers ignore this field.
     """
     is_load: _builtins.bool
-    """Drivers don't need this field, and servers ignore it. IMPORT sets it on a write that joins many batches of rows. An
-    embedded store commits it in bulk if that disturbs nobody, and refuses it if the batches could have another result.
+    """Drivers don't need this field. IMPORT sets it on a write that joins many batches of rows, if the server has the loads
+    feature. The store commits the write in bulk. It refuses it with 0A000 or 40001 if that could disturb another
+    transaction, if the batches could have another result, or if the write exceeds its time limit.
     """
     prepared: _builtins.int
     """The number of the prepared statement to execute in a Session; see ClientBatch.prepare. The only other fields that
@@ -1428,6 +1431,8 @@ class Values(_message.Message):
     BLOBS_FIELD_NUMBER: _builtins.int
     EXPRESSIONS_FIELD_NUMBER: _builtins.int
     INFINITE_FIELD_NUMBER: _builtins.int
+    MEMBER_NAMES_FIELD_NUMBER: _builtins.int
+    MEMBER_COLUMNS_FIELD_NUMBER: _builtins.int
     types: _builtins.bytes
     @_builtins.property
     def integers(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]: ...
@@ -1446,6 +1451,19 @@ class Values(_message.Message):
         those finite times instead.
         """
 
+    @_builtins.property
+    def member_names(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """Drivers don't need these two fields. IMPORT uses them instead of `texts` for JSON objects that all have the same
+        members, if the server has the member_columns feature. They are only allowed in a WriteCommand whose values are all
+        JSON, and in an InsertCommand whose rows consist of a JSON value, or of a TEXT and a JSON value.
+        """
+
+    @_builtins.property
+    def member_columns(self) -> _containers.RepeatedScalarFieldContainer[_builtins.bytes]:
+        """The objects are split into pieces of a few thousand. For each piece, this has one column for each name: the JSON
+        text of that member in each object, followed by a line feed. The objects may take at most 64 MiB as texts.
+        """
+
     def __init__(
         self,
         *,
@@ -1456,10 +1474,12 @@ class Values(_message.Message):
         blobs: _abc.Iterable[_builtins.bytes] | None = ...,
         expressions: _abc.Iterable[Global___Expression] | None = ...,
         infinite: _abc.Iterable[_builtins.int] | None = ...,
+        member_names: _abc.Iterable[_builtins.str] | None = ...,
+        member_columns: _abc.Iterable[_builtins.bytes] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["blobs", b"blobs", "expressions", b"expressions", "floats", b"floats", "infinite", b"infinite", "integers", b"integers", "texts", b"texts", "types", b"types"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["blobs", b"blobs", "expressions", b"expressions", "floats", b"floats", "infinite", b"infinite", "integers", b"integers", "member_columns", b"member_columns", "member_names", b"member_names", "texts", b"texts", "types", b"types"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -36,7 +36,8 @@ def is_selected(test, file):
     ("server/kvql_server/executor/limits/quotas.py", "tests/server/executor/test_quotas.py"),
     ("server/kvql_server/statements/check_access.py", "tests/rights/test_check_access.py"),
     ("server/kvql_server/transaction/read_digest.py", "tests/server/statements/undoing/test_client_reads.py"),
-    ("server/kvql_server/sql/expressions/library/types/base.py", "tests/server/statements/write/test_copied_rows.py"),
+    ("server/kvql_server/sql/expressions/library/types/base.py",
+     "tests/server/frontends/postgres/test_copy_columns.py"),
     ("server/kvql_server/statements/admin/grants.py", "tests/rights/test_taken_away.py"),
 ])  # fmt: skip
 def test_a_module_selects_its_own_tests_in_other_folders(file, test):

@@ -18,7 +18,6 @@ import msgspec
 from kvql import errors
 from kvql.errors import Error
 from kvql.files import text as texts
-from kvql.files.columns import Written, objects
 from kvql.files.hints import add_option, with_option
 from kvql.files.options import Options
 from kvql.files.pages import (
@@ -45,6 +44,7 @@ from kvql.files.settings.json_members import remark_on_member
 from kvql.files.settings.remarks import Remarks
 from kvql.files.source import Source
 from kvql.language.names import KEY, VALUE, counted, listed, nearest, short, sql_name
+from kvql.protocol.object_columns import ObjectColumns
 from kvql.values import Json, Type, from_micros, quote, timestamp_text
 from kvql.values.json_text import too_deep
 
@@ -532,7 +532,7 @@ class _Objects:
         cells = self.cells(name)
         return list(map(str, cells)) if set(map(type, cells)) == {int} else cells
 
-    def values(self, without: str | None) -> list[Any]:
+    def values(self, without: str | None) -> Sequence[Any]:
         self.key_name = without
         self.unwrapped = 0
         rows = self.rows
@@ -590,14 +590,13 @@ class UniformPage(_Objects):
         self._decode_rows()
         return super().cells(name)
 
-    def values(self, without: str | None) -> list[Any]:
+    def values(self, without: str | None) -> Sequence[Any]:
         columns = {name: column for name, column in self._columns.items() if name != without}
         if columns.keys() <= {VALUE}:
             self._decode_rows()
             return super().values(without)
         self.key_name = without
-        written = [Written("", column.decode().split("\n")[:-1]) for column in columns.values()]
-        return objects(columns, written, len(self))
+        return ObjectColumns(columns, [list(columns.values())])
 
 
 class MemberPage(_Objects):
@@ -631,7 +630,7 @@ class MemberPage(_Objects):
     def keys(self, name: str) -> list[Any]:
         return list(self._names) if name == NAME else self.cells(name)
 
-    def values(self, without: str | None) -> list[Any]:
+    def values(self, without: str | None) -> Sequence[Any]:
         if without not in (None, NAME):
             return super().values(without)
         return [Json(text) if row else value_of(text) for text, row in zip(self._texts, self.rows, strict=True)]

@@ -18,7 +18,8 @@ from kvql.files.readers.blocks import EMPTY_TEXT, Block
 from kvql.files.readers.table import Table
 from kvql.files.types import numbers
 from kvql.language.names import VALUE, short
-from kvql.support.patterns import lazy_pattern
+from kvql.protocol import object_columns
+from kvql.protocol.object_columns import ObjectColumns, has_stored_scalars
 from kvql.values import Json, Type, quote, timestamp_text
 from kvql.values.date_texts import Converter
 from kvql.values.texts import NULL_MARKERS, shorten
@@ -36,11 +37,10 @@ _NOT_FINITE: Final = {
 _NUMBERS: Final = (Type.INTEGER, Type.DECIMAL, Type.FLOAT)
 _WHOLE: Final = re.compile("[-+]?[0-9]+").fullmatch
 _NUMBER: Final = re.compile(r"[-+]?(?:[0-9]+\.?[0-9]*|\.[0-9]+)(?:[eE][-+]?[0-9]{1,4})?").fullmatch
-_STORED_SCALARS: Final = lazy_pattern(
-    r"(?:(?:-?[1-9][0-9]{0,40}+(?:\.[0-9]{1,40}+)?|0(?:\.0{1,6}+)?|-?0\.0{0,5}+[1-9][0-9]{0,40}+"
-    r'|"[ !#-\[\]-~]*+"|true|false|null)\n|(?!))*+'
-)
-"""Lines of simple JSON values. A store respells or refuses other numbers, such as 1e5, -0 and 0.0000001."""
+_ESCAPED: Final = bytes(range(32)) + b'"\\'
+_RESPELT: Final = ("e", "E", "-0", "0.0000")
+"""A number with none of these parts is stored as it is spelt, unless it is very long."""
+_DIGITS_MAX: Final = 40
 
 
 class Reading(NamedTuple):
@@ -141,6 +141,26 @@ class Column:
             return Written("", cells if all(cells) else [cell or NULL for cell in cells])
         converted: dict[str, Any] = {cell: self._converted(cell) for cell in set(cells)}
         return Written("", list(map(converted.__getitem__, cells)))
+
+    def members(self, block: Block) -> tuple[bytes, bool] | None:
+        """Return the JSON texts of the cells with a line for each, and whether a store would certainly keep them as
+        they are. Return None if a cell is wrong. The usual columns need no object for each cell."""
+        reading = self.reading
+        if block.text is not None and not (self._nulls or reading.date or self._unescapes) and self._is_text:
+            lines = block.joined(self.at)
+            data = b"" if EMPTY_TEXT in lines else lines.encode()
+            if len(data) - len(data.translate(None, _ESCAPED)) == len(block):  # only the line ends would be escaped
+                quoted = b'"' + data.replace(b"\n", b'"\n"')[:-1]
+                return quoted.replace(b'""', NULL.encode()), True
+        if (digits := self._lines(block)) is not None:
+            digits = ("\n" + digits).replace("\n\n", f"\n{NULL}\n").replace("\n\n", f"\n{NULL}\n")[1:]
+            is_usual = not any(part in digits for part in _RESPELT) and max(block.lengths(self.at)) <= _DIGITS_MAX
+            return digits.encode(), is_usual or has_stored_scalars(digits)
+        quote, texts = self.written(block)
+        if self.can_fail and set(map(type, texts)) != {str}:
+            return None
+        lines = quote + f"{quote}\n{quote}".join(texts) + quote + "\n"
+        return lines.encode(), self._is_text or reading.kind is Type.BOOLEAN or has_stored_scalars(lines)
 
     def column(self, block: Block) -> pages.Column:
         if self._is_text:
@@ -243,10 +263,12 @@ class TablePage:
     def cells(self, name: str) -> list[Any]:
         return self._columns[name].values(self._block)
 
-    def values(self, without: str | None) -> list[Any]:
+    def values(self, without: str | None) -> Sequence[Any]:
         names = [name for name in self._columns if name != without]
         if names == [VALUE] or not names:
             return self.cells(VALUE) if names else [None] * len(self)
+        if len(self) >= object_columns.ROWS_MIN and (columns := self._as_columns(names)) is not None:
+            return columns
         written = [self._columns[name].written(self._block) for name in names]
         wrong: dict[int, Any] = {}
         for at in [at for at, name in enumerate(names) if self._columns[name].can_fail]:
@@ -257,8 +279,17 @@ class TablePage:
         values: list[Any] = objects(names, written, len(self))
         for at, error in wrong.items():
             values[at] = error
-        is_stored_form = not wrong and all(map(_is_stored_form, map(self._columns.__getitem__, names), written))
-        return pages.BuiltObjects(values) if is_stored_form else values
+        return values
+
+    def _as_columns(self, names: list[str]) -> ObjectColumns | None:
+        try:
+            found = [self._columns[name].members(self._block) for name in names]
+        except UnicodeEncodeError:  # a sheet can contain a lone surrogate
+            return None
+        if None in found:
+            return None
+        columns, are_stored = zip(*found, strict=True)
+        return ObjectColumns.of(names, columns, len(self), is_stored=all(are_stored))
 
     def wrong(self) -> dict[int, Error]:
         """Return the rows with a cell that does not have the type that the user has given."""
@@ -283,14 +314,6 @@ def _exact_number(text: str, kind: Type) -> str | None:
     """Return the JSON text of a number that PostgreSQL takes for a type, or None for any other text."""
     is_valid = _WHOLE(text) if kind is Type.INTEGER else _NUMBER(text)
     return str(Decimal(text)) if is_valid else None
-
-
-def _is_stored_form(column: Column, written: Written) -> bool:
-    """Return whether a store would certainly keep the JSON texts of these cells as they are."""
-    if column.reading.kind is Type.TEXT:
-        return True
-    lines = "\n".join(written.texts) + "\n"
-    return not written.quote and lines.count("\n") == len(written.texts) and bool(_STORED_SCALARS.fullmatch(lines))
 
 
 def _errors(written: Written) -> dict[int, Any]:

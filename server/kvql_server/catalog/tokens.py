@@ -60,6 +60,7 @@ FEATURES: Final = (
     "language_8",
     "language_9",
     "hand_over",
+    "member_columns",
 )
 """Names of abilities, by which clients recognize older servers. ``Tokens.features`` in ``kvql.proto`` explains them."""
 ISSUER: Final = "kvql"
@@ -167,6 +168,11 @@ class Tokens:
     ) -> None:
         self._message_bytes_max = message_bytes_max if message_bytes_max > Settings().message_bytes_max else 0
         self._engine = engine
+        self._features = list(FEATURES)
+        if not engine.abilities.is_only_server:
+            self._features.append("all_active")
+        if engine.abilities.commits_bulk and not 0 < message_bytes_max < Settings().message_bytes_max:
+            self._features.append("loads")
         self._catalog = catalog
         self._clock = clock or SystemClock()
         self._lifetime_s = lifetime_s
@@ -375,7 +381,7 @@ class Tokens:
             keeps_outcomes=True,
             message_bytes_max=self._message_bytes_max,
             server_version=__version__,
-            features=FEATURES if self._engine.abilities.is_only_server else (*FEATURES, "all_active"),
+            features=self._features,
         )
 
     async def _kept(self, transaction: Transaction, family: str) -> dict[str, Any] | None:

@@ -61,6 +61,7 @@ if TYPE_CHECKING:
     from kvql_server.statements.prepared import cached_plan as cached_plan
     from kvql_server.statements.prepared import plan_cache as plan_cache
     from kvql_server.statements.write import in_with as in_with
+    from kvql_server.statements.write import loads as loads
     from kvql_server.statements.write import own_commits as own_commits
     from kvql_server.statements.write import run_parts as run_parts
     from kvql_server.statements.write import sequences as sequences
@@ -117,6 +118,7 @@ PACKAGES: Final = {
     "plan_cache": "kvql_server.statements.prepared",
     "cached_plan": "kvql_server.statements.prepared",
     "in_with": "kvql_server.statements.write",
+    "loads": "kvql_server.statements.write",
     "own_commits": "kvql_server.statements.write",
     "run_parts": "kvql_server.statements.write",
     "sequences": "kvql_server.statements.write",

@@ -334,6 +334,8 @@ class ValueRule(NamedTuple):
 
 def _are_clearly_valid(values: Sequence[Any], words_only: bool, limit: ValueLimit) -> bool:
     """Return whether a quick look at the whole batch proves that ``_value_error`` would find nothing."""
+    if (objects := getattr(values, "texts", None)) is not None:  # ``ObjectColumns``, which are neither heads nor null
+        return max(map(len, objects)) * 4 <= VALUE_BYTES_MAX
     if len(values) > _PART:
         return all(
             _are_clearly_valid(values[at : at + _PART], words_only, limit) for at in range(0, len(values), _PART)

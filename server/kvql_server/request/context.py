@@ -194,7 +194,7 @@ class Call(Struct, eq=False):
             has_fewer = writes.writes_max < usual.transaction_writes_max
             writes.limits_spilled = has_fewer or writes.bytes_max < usual.transaction_bytes_max
         else:
-            writes.is_load = self.request.is_load and self.principal.local
+            writes.is_load = self.request.is_load and _has_only_values(self.request)
             writes.limits_spilled = writes.bytes_max < usual.statement_bytes_max and not self.principal.local
 
     def commit_time(self) -> int:
@@ -204,6 +204,12 @@ class Call(Struct, eq=False):
     def expires_at(self, ttl_ms: int) -> int | None:
         """Return when a pair that is written now expires, in microseconds since 1970; None if ``ttl_ms`` is 0."""
         return self.clock.statement_time() + ttl_ms * 1000 if ttl_ms else None
+
+
+def _has_only_values(request: pb.Request) -> bool:
+    """Return whether a request writes only the rows that it contains, so that its size limits its work."""
+    is_insert = request.HasField("insert") and not (request.insert.HasField("select") or request.insert.members)
+    return is_insert or (request.write.mode == pb.WRITE_MODE_PUT and not request.write.each)
 
 
 def engine_value_limit(call: Call) -> rules.ValueLimit | None:

@@ -35,8 +35,10 @@ def watched(client: Client, output: Output, interrupt: Interrupt) -> Iterator[Ho
         done[0] = int(share * _WHOLE)
         progress.step(rows) if rows else progress.read()
 
+    host = Host(client, check=interrupt.check, progress=step)
+    host.import_through(client)
     try:
-        yield Host(client, check=interrupt.check, progress=step, may_load=client.may_load)
+        yield host
     finally:
         progress.clear()
 

@@ -5,8 +5,8 @@ import csv
 import pytest
 
 import kvql
-from kvql.files import pages
 from kvql.files.types import columns
+from kvql.protocol.object_columns import ObjectColumns
 from kvql.values import Json
 
 CELLS = [
@@ -24,7 +24,7 @@ def built(monkeypatch):
 
     def recording(self, without):
         made = values(self, without)
-        found.extend(made if type(made) is pages.BuiltObjects else [])
+        found.extend(made if type(made) is ObjectColumns and made.is_stored else [])
         return made
 
     monkeypatch.setattr(columns.TablePage, "values", recording)
@@ -41,8 +41,8 @@ def import_cells(folder, cells):
 @pytest.mark.long
 def test_built_objects_are_in_the_stored_form(tmp_path, built):
     for cell in CELLS:
-        import_cells(tmp_path, [cell, cell, ""])
-    assert len(built) > 30
+        import_cells(tmp_path, [cell, cell, ""] * 6)
+    assert len(built) > 180
     assert [one.text for one in built] == [Json.parse(one.text).text for one in built]
 
 

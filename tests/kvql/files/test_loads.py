@@ -19,11 +19,15 @@ from kvql_server.transaction import bulk_writes, write_set
 
 import kvql
 from kvql.files import loading, writes
+from kvql.protocol import object_columns
+from kvql.transport.login import Login
+from tests.servers import ADMIN, PASSWORD
 
 pytestmark = pytest.mark.filterwarnings("ignore")
 
 ROWS = 300
 KEYED = "CREATE TABLE t (id bigint PRIMARY KEY, n int NOT NULL, note text); CREATE INDEX ON t (n)"
+OLD_ROWS = "INSERT INTO t SELECT 9 * i, i FROM generate_series(1, 30) i"
 EVERYTHING = "SELECT key, value::text, key.version, key.comment, key.expires_at IS NULL FROM t ORDER BY key"
 
 
@@ -40,8 +44,9 @@ def commits(monkeypatch):
     monkeypatch.setattr(bulk_writes, "commit", noted)
     monkeypatch.setattr(write_set, "DIRECT_WRITES", 8)
     monkeypatch.setattr(writes, "ROWS_MAX", 10)
+    monkeypatch.setattr(object_columns, "ROWS_MIN", 4)
     monkeypatch.setattr(loading, "FILE_BYTES_MIN", 0)
-    monkeypatch.setattr(loading, "LOAD_BYTES", 11_000)
+    monkeypatch.setattr(loading, "LOAD_BYTES", 14_500)
     monkeypatch.setattr(loading, "ROWS_MIN", 20)
     return outcomes
 
@@ -74,15 +79,20 @@ def sound(folder):
         ("", "KEY id COMMENT 'why'", {}, True),
         ("", "KEY id TTL 1h", {150: {"id": 5}, 151: {"id": 5}}, True),
         ("", "KEY id ON CONFLICT DO NOTHING", {7: {"id": 5}, 250: {"id": 5}}, True),
-        ("", "KEY id ON CONFLICT DO UPDATE SET value = EXCLUDED.value", {250: {"id": 5}}, False),
+        ("", "KEY id ON CONFLICT DO UPDATE SET value = EXCLUDED.value", {250: {"id": 5}}, True),
         ("CREATE NAMESPACE t; CREATE UNIQUE INDEX ON t (note)", "", {120: {"note": "x"}, 121: {"note": "x"}}, True),
         (KEYED, "", {}, True),
         (KEYED, "", {20: {"n": None}, 290: {"n": 2**40}}, True),
         (f"{KEYED}; INSERT INTO t VALUES (5, 0, 'old')", "", {}, True),
         ("CREATE TABLE t (id int, n int CHECK (n < 9), note text UNIQUE)", "", {130: {"n": 9}}, True),
         ("CREATE TABLE t (id serial PRIMARY KEY, n int NOT NULL, note text)", "", {130: {"n": None}}, True),
-        ("CREATE TABLE t (k serial PRIMARY KEY, id int, n int NOT NULL, note text)", "", {130: {"n": None}}, False),
+        ("CREATE TABLE t (k serial PRIMARY KEY, id int, n int NOT NULL, note text)", "", {130: {"n": None}}, True),
         ("CREATE TABLE t (id int PRIMARY KEY, n int REFERENCES t, note text)", "", {}, False),
+        (f"{KEYED}; {OLD_ROWS}", "ON CONFLICT (id) DO UPDATE SET n = t.n + EXCLUDED.n", {250: {"id": 5}}, True),
+        (f"{KEYED}; CREATE UNIQUE INDEX ON t (note)", "ON CONFLICT (id) DO UPDATE SET note = 'x'", {}, False),
+        (f"{KEYED}; {OLD_ROWS}", "ON CONFLICT (id) DO UPDATE SET id = t.id + 1", {}, False),
+        ("CREATE TABLE t (id int, n int, note text, twice int GENERATED ALWAYS AS (2 * n) STORED)", "", {}, True),
+        ("CREATE NAMESPACE t (n int NOT NULL, note text, state text DEFAULT 'new')", "KEY id", {9: {"n": None}}, True),
         (
             "CREATE TABLE p (n int PRIMARY KEY); INSERT INTO p SELECT * FROM generate_series(0, 6); "
             "CREATE TABLE t (id int PRIMARY KEY, n int REFERENCES p, note text)",
@@ -96,6 +106,8 @@ def sound(folder):
 def test_loads_store_what_small_batches_do(tmp_path, monkeypatch, commits, file, schema, clauses, changed, has_loads):
     write_rows(tmp_path / file, changed)
     rejected = tmp_path / f"{file}.rejected.jsonl"
+    if "DO UPDATE" in clauses:  # such rows are written one by one, and only spill when they are many
+        monkeypatch.setattr(write_set, "SPILL_BYTES", 8000)
     found = []
     for name in ("loaded", "batched"):
         with connect(tmp_path, name, schema) as con:
@@ -295,3 +307,74 @@ def test_unreadable_rows_are_rejected_in_their_turn(tmp_path, monkeypatch, commi
         con.execute("IMPORT FROM 'rows.jsonl' INTO t")
     rejected = (tmp_path / "rows.jsonl.rejected.jsonl").read_text(encoding="utf-8").splitlines()
     assert [json.loads(one)["line"] for one in rejected] == lines
+
+
+@pytest.fixture
+def remote(server_of, tmp_path, commits):
+    """Return a function that connects to a server without namespaces."""
+
+    def connect(engine="hashtable", **options):
+        server = server_of(engine)
+        url = f"kvql://{ADMIN}@localhost:{server.port}"
+        return kvql.connect(url, password=PASSWORD, ca=str(server.ca), files=tmp_path, **options)
+
+    for engine in ("hashtable", "memory"):
+        server_of(engine).drop_namespaces()
+    write_rows(tmp_path / "rows.csv")
+    return connect
+
+
+def commits_of_import(con, clauses=""):
+    assert con.execute(f"IMPORT FROM 'rows.csv' INTO t {clauses}").rowcount == ROWS
+    return con.execute("SELECT count(DISTINCT key.revision) FROM t WHERE note <> 'old'").fetchone()[0]
+
+
+@pytest.mark.parametrize(
+    ("schema", "clauses"),
+    [
+        ("", "KEY id TTL 1h"),
+        ("", ""),
+        (KEYED, ""),
+        ("CREATE TABLE t (k serial PRIMARY KEY, id int, n int, note text)", ""),
+    ],
+)
+def test_a_server_stores_the_same_rows_with_loads(remote, monkeypatch, schema, clauses):
+    found = []
+    counts = []
+    with remote(autocommit=True) as con:
+        for _ in ("a new server", "a server without loads and member columns"):
+            con.executescript(f"DROP TABLE IF EXISTS t; {schema}")
+            counts.append(commits_of_import(con, clauses))
+            found.append(con.execute(EVERYTHING).fetchall())
+            monkeypatch.setattr(Login, "has_feature", lambda *_: False)
+    assert found[0] == found[1]
+    assert counts[0] <= 4 < counts[1] == ROWS // 10
+
+
+def test_a_load_fits_into_a_message(remote, monkeypatch):
+    monkeypatch.setattr(loading, "MESSAGE_BYTES", 1000)
+    with remote(autocommit=True) as con:
+        assert 4 < commits_of_import(con, "KEY id") < ROWS // 10
+
+
+def test_a_server_in_memory_keeps_its_small_commits(remote):
+    with remote("memory", autocommit=True) as con:
+        assert commits_of_import(con, "KEY id") == ROWS // 10
+
+
+@pytest.mark.parametrize("first", ["SELECT * FROM t WHERE id = 0", "UPDATE t SET n = 1 WHERE id = 0"])
+def test_a_server_makes_small_commits_while_a_transaction_is_open(remote, first):
+    with remote(autocommit=True) as con, remote() as other:
+        con.executescript(f"{KEYED}; INSERT INTO t VALUES (0, 0, 'old')")
+        other.execute(first)
+        assert commits_of_import(con) == ROWS // 10
+        other.execute("UPDATE t SET n = 2 WHERE id = 0")
+        other.commit()
+
+
+def test_a_server_makes_small_commits_for_a_watch(remote):
+    with remote(autocommit=True) as con, remote(autocommit=True) as other:
+        con.executescript(KEYED)
+        with other.watch("WATCH t") as events:
+            assert commits_of_import(con) == ROWS // 10
+            assert len(list(itertools.islice(events, ROWS))) == ROWS

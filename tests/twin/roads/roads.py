@@ -12,7 +12,7 @@ from kvql_server.executor.prepared import bound_statements, cache_lookup, fast_p
 from kvql_server.executor.transactions import groups
 from kvql_server.frontends.grpc.prepared import SessionStatements
 from kvql_server.frontends.local.session import LocalSession
-from kvql_server.frontends.postgres import copy_formats, repeating
+from kvql_server.frontends.postgres import copy_columns, copy_formats, repeating
 from kvql_server.request import memory
 from kvql_server.sql.expressions import restrictions
 from kvql_server.sql.operators import awaited, leading, sources, spilling, spools, stopping, subqueries, tables
@@ -21,7 +21,7 @@ from kvql_server.sql.planning import access, dependent, narrowing, paging
 from kvql_server.sql.reading import index_choice, indexed, members
 from kvql_server.sql.vectors import stored
 from kvql_server.statements.prepared import codegen, plan_cache, policy
-from kvql_server.statements.write import copied_rows, run_parts
+from kvql_server.statements.write import insert_rows, run_parts
 from kvql_server.transaction import bulk_writes, write_set
 
 from kvql.compiler import bulk, inserts, templates
@@ -45,7 +45,7 @@ NO_FAST_PATH: Changes = {
     repeating.Repeated: {"of": _nothing},
     Frames: {"of": _nothing},
     dependent: {"columns_in": lambda *_: set()},
-    copied_rows.Speller: {"of": _nothing},
+    copy_columns.Speller: {"of": _nothing},
     copy_formats.Rows: {"take_many": lambda _: []},
 }
 """Every road begins with these changes, and turns on only what it is about."""
@@ -60,7 +60,7 @@ _COLUMNS: Changes = columns.SMALL | {Frames: {"of": Frames.of, "pairs_min": 0}}
 _KEPT_PLANS: Changes = _PREPARED | {policy: {"AFTER": policy.AFTER + 1}, plan_cache.Statement: {"prepare": _nothing}}
 """No function takes the place of a plan, and plans are made at the execution that has the special constants."""
 _COPY: Changes = {
-    copied_rows.Speller: {"of": vars(copied_rows.Speller)["of"]},
+    copy_columns.Speller: {"of": vars(copy_columns.Speller)["of"]},
     copy_formats.Rows: {"take_many": copy_formats.Rows.take_many},
 }
 _NO_INDEXES: Changes = {
@@ -273,7 +273,10 @@ ROADS = (
     *_STORING,
     _IN_LAYERS,
     Road(
-        "COPY, port", ((copied_rows.Copied, "__init__"), (copy_formats.Format, "_separated")), doors.Port, changes=_COPY
+        "COPY, port",
+        ((insert_rows.Converter, "members"), (copy_formats.Format, "_separated")),
+        doors.Port,
+        changes=_COPY,
     ),
     *_FIRST_AND_HOT,
     *_WITH_INDEXES,

@@ -269,9 +269,9 @@ class HashTableEngine:
             return replace(commit, statements=without_facts(commit.statements))
         return commit
 
-    def is_used_alone(self) -> bool:
+    def is_used_alone(self, own_snapshots: int = 0) -> bool:
         host: Host | None = self.runner.bulk_host()
-        return host is not None and host.is_alone(own_snapshots=0)
+        return host is not None and host.is_alone(own_snapshots)
 
     async def commit_bulk(self, bulk: Bulk) -> CommitOutcome | None:
         from kvql_server.engines.hashtable.upkeep.bulk import commit

@@ -74,7 +74,7 @@ def _look_up(cache: PlanCache, transaction: Transaction, call: Call) -> _Entry |
     request = call.request
     command = request.WhichOneof("command") or ""
     given = getattr(request, command)
-    if command in ("write", "insert") and len(given.values.types) > BYTES_MAX // 32:
+    if command in ("write", "insert") and (len(given.values.types) > BYTES_MAX // 32 or given.values.member_names):
         return None
     if (command == "write" and not given.values.expressions) or transaction.writes.cleared or request.export:
         return None

@@ -95,6 +95,8 @@ class Autocommit(Scope):
 
     async def recover(self, error: Error) -> Result | None:
         locks = self._locks
+        if self.transaction.writes.is_load:  # it never waits for a lock
+            return None
         if locks is not None and retry_policy.waits_after_error(error.sqlstate) and locks.has_others(self.call.lane):
             await self._lock(has_failed=True)
         return None
@@ -108,6 +110,9 @@ class Autocommit(Scope):
         # a small write needs no locks while nobody else has any
         asks_peers = self._has_peers and self.call.request.locks_rows
         self._takes_locks = bool(self._locks.lockers or transaction.is_large or asks_peers)
+        if transaction.writes.is_load:  # it gives way to other writers, instead of making them wait
+            on_demand.loads.check_locks(self.call)
+            self._takes_locks = False
         self._is_huge = self._takes_locks and transaction.writes.is_spilled
         if self._takes_locks:
             await self._lock(has_failed=False)
@@ -170,7 +175,7 @@ class Autocommit(Scope):
             yields=call.work.yields,
             has_peers=self._has_peers,
         )
-        if step is Next.FAIL:
+        if step is Next.FAIL or self.transaction.writes.is_load:  # IMPORT then sends small batches
             raise conflict_error(conflict, self.transaction)
         guard = conflict.guard
         # a statement that has read many pairs would meet the writers of another one next

@@ -22,7 +22,7 @@ These are the steps of ``INSERT INTO orders VALUES ($1, $2)``:
    within the user's rights. Prepared functions and runs that cannot cascade report their own number instead.
 
 COPY converts its cells while they arrive, a column at a time, to the texts that rows store
-(``statements.write.copied_rows``). Its INSERT then begins at the checks of step 4. A piece with a wrong cell becomes an
+(``copy_columns``). Its INSERT then begins at the checks of step 4. A piece with a wrong cell becomes an
 ordinary INSERT, which reports the error.
 
 ``plans`` turns the stages of EXPLAIN into PostgreSQL's tree of nodes, for the formats JSON, XML and YAML.

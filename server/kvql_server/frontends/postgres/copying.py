@@ -16,6 +16,7 @@ from kvql.v1 import kvql_pb2 as pb
 from kvql_server.executor import Steps
 from kvql_server.executor.handlers import function_of
 from kvql_server.frontends.postgres import values, wire
+from kvql_server.frontends.postgres.copy_columns import Piece, Speller
 from kvql_server.frontends.postgres.copy_filter import RowFilter
 from kvql_server.frontends.postgres.copy_formats import BINARY_END, BINARY_HEAD, Format, Rows
 from kvql_server.frontends.postgres.portals import ALL, Portal
@@ -24,7 +25,6 @@ from kvql_server.frontends.postgres.rows import Row
 from kvql_server.frontends.postgres.session import Session
 from kvql_server.frontends.shared.text import TextStatement
 from kvql_server.request.context import Call
-from kvql_server.statements.write.copied_rows import Piece, Speller
 from kvql_server.statements.write.insert_rows import source_of
 from kvql_server.system.accounts import Held
 from kvql_server.transaction import Transaction

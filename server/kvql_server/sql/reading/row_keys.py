@@ -6,6 +6,7 @@ import re
 from collections.abc import Iterable, Sequence
 from decimal import Decimal
 from hashlib import blake2b
+from itertools import repeat
 from typing import Any, Final
 
 from kvql.values import KEY_BYTES_MAX, Json
@@ -30,6 +31,15 @@ def keys_of(columns: Sequence[Sequence[Any]]) -> list[str]:
     if all(map(_are_padded, columns)) and len(columns) * 13 <= KEY_BYTES_MAX:
         return list(map(":".join(["%012d"] * len(columns)).__mod__, zip(*columns, strict=True)))
     return list(map(key_of, zip(*columns, strict=True)))
+
+
+def keys_of_digits(column: bytes) -> list[str] | None:
+    """Return the keys for the JSON texts of a primary key's only column, with a line for each, if all are natural
+    numbers. This is the usual case, and it needs no decoding."""
+    if column.translate(None, b"0123456789\n"):
+        return None
+    keys = list(map(str.zfill, column.decode().split(), repeat(12)))
+    return keys if max(map(len, keys)) <= KEY_BYTES_MAX else None
 
 
 def _are_padded(column: Sequence[Any]) -> bool:

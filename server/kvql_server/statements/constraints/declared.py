@@ -7,13 +7,11 @@ from collections.abc import Container, Iterable, Mapping, Sequence
 from decimal import Decimal
 from functools import lru_cache
 from json.encoder import encode_basestring
-from types import NoneType
-from typing import Any, Final
+from typing import Any
 
 from kvql import errors
 from kvql.errors import Error
 from kvql.language.names import listed, nearest
-from kvql.support.patterns import lazy_pattern
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json, Type, sql_types, type_of
 from kvql.values.json_text import is_read_as_json
@@ -21,21 +19,10 @@ from kvql_server.catalog.records import Field
 from kvql_server.model import common_errors
 from kvql_server.sql.expressions.fields import kvql, plain
 from kvql_server.sql.expressions.library import types
-from kvql_server.sql.expressions.library.assigning import assigned, assigned_all, of_member
+from kvql_server.sql.expressions.library.assigning import assigned, of_member
 from kvql_server.sql.expressions.library.environment import OWN, Rules
 from kvql_server.sql.expressions.library.ordering import json_python
 from kvql_server.statements.constraints import defaults
-
-_CONSTANTS: Final = {True: "true", False: "false", None: "null"}
-_SURROGATE: Final = lazy_pattern("[\ud800-\udfff]")
-
-
-class Members(list[str]):
-    """The JSON texts of a column's members, which have passed ``assigned`` already."""
-
-    def decoded(self) -> list[Any]:
-        members: list[Any] = json_python(Json(f"[{','.join(self)}]"))
-        return members
 
 
 def conform(
@@ -91,7 +78,7 @@ def build(
     error contains its position in ``given``, counted from 1.
 
     ``keeps_spellings`` is for whole values. They can come from an earlier release, and their key from its spelling."""
-    _check_names(fields, given)
+    check_names(fields, given)
     out: dict[str, Any] = {}
     for field in fields:
         name = field.name
@@ -126,7 +113,8 @@ def conform_member(field: Field, member: Any, rules: Rules, *, takes_scalars: bo
     return stored if stored is given else _as_spelt(field, given, stored)
 
 
-def _check_names(fields: Sequence[Field], given: Iterable[str]) -> None:
+def check_names(fields: Sequence[Field], given: Iterable[str]) -> None:
+    """Raise 42703 for the first name that isn't declared."""
     names = [f.name for f in fields]
     for name in given:
         if name not in names:
@@ -154,7 +142,7 @@ def dump_row(fields: Sequence[Field], row: Mapping[str, Any]) -> Json:
             is_float = type(piece) is Decimal and _is_float(field.type)
             out[field.name] = float(piece) if is_float else piece
     if len(out) < len(row):
-        _check_names(fields, row)
+        check_names(fields, row)
     return Json.dump(out)
 
 
@@ -166,45 +154,6 @@ def _is_float(type_name: str) -> bool:
 def default_of(field: Field, now: int, zone: str) -> Any:
     """Return the member for a field that gets its default, at the time ``now`` in the ``zone`` of the session."""
     return assigned(field, defaults.value_of(field, now, zone), defaults.declared_rules(field, zone))
-
-
-def build_all(
-    fields: Sequence[Field], given: Mapping[str, Sequence[Any]], now: int, rules: Rules
-) -> tuple[list[Json], dict[str, Any]]:
-    """Do the same as ``build`` for many rows, which are given column by column. Also return the converted columns.
-    ``Members`` stay as they are. Errors have no position."""
-    pieces: dict[str, Any] = {}
-    count, names, columns = len(next(iter(given.values()))), list[str](), list[Iterable[str]]()
-    for field in fields:
-        if field.generated or not (field.name in given or field.not_null or field.default):
-            continue
-        column = given.get(field.name)
-        names.append(member_text(field.name).replace("%", "%%") + ": %s")
-        if type(column) is Members:
-            pieces[field.name] = column
-            columns.append(column)
-            continue
-        if column is None:
-            column = [default_of(field, now, rules.zone) for _ in range(count)]
-        else:
-            column = assigned_all(field, column, rules)
-        pieces[field.name] = column
-        columns.append(_spelt(column))
-    return list(map(Json, map(f"{{{', '.join(names)}}}".__mod__, zip(*columns, strict=True)))), pieces
-
-
-def _spelt(column: list[Any]) -> Iterable[Any]:
-    """Return items that ``%s`` formats as ``member_text`` would."""
-    kinds = set(map(type, column))
-    has_nulls = NoneType in kinds
-    kinds.discard(NoneType)
-    if kinds == {bool}:
-        return map(_CONSTANTS.__getitem__, column)
-    if kinds == {int} or (kinds == {Decimal} and "E" not in "".join(map(str, column))):
-        return ["null" if one is None else one for one in column] if has_nulls else column
-    if kinds == {str} and ((text := "".join(filter(None, column))).isascii() or not _SURROGATE.search(text)):
-        return ["null" if one is None else encode_basestring(one) for one in column]
-    return map(member_text, column)
 
 
 def member_text(piece: Any) -> str:

@@ -5,8 +5,10 @@ from __future__ import annotations
 from collections.abc import Container, Sequence
 from typing import Any
 
+from kvql.protocol.object_columns import ObjectColumns
 from kvql_server.catalog.records import Namespace
 from kvql_server.engines.member_columns import member_columns
+from kvql_server.statements.constraints.columns import decoded
 from kvql_server.statements.constraints.rows import Turn, table_of
 from kvql_server.transaction import Transaction
 
@@ -35,12 +37,19 @@ def same_keys(record: Namespace, olds: Sequence[Any], values: Sequence[Any]) -> 
 
 async def new_rows_pass(transaction: Transaction, name: str, values: Sequence[Any], turn: Turn) -> bool:
     """Return whether new rows need no further check. They must have the right keys, and must not expire."""
+    members = values.members if type(values) is ObjectColumns else None
+
+    def columns_of(names: tuple[str, ...]) -> list[list[Any]] | None:
+        if members is None or not members.keys() >= set(names):
+            return member_columns(names, list(values))
+        return [decoded(members[name]) for name in names]
+
     with transaction.names.unrestricted():
         table = await table_of(transaction, name)
         if table is None or table.uniques:
             return False
         for key in table.foreign_keys:
-            parent, columns = await table_of(transaction, key.parent), member_columns(key.columns, values)
+            parent, columns = await table_of(transaction, key.parent), columns_of(key.columns)
             if parent is None or columns is None or key.match_full or key.parent == name:
                 return False
             if not all({int, str, type(None)}.issuperset(map(type, column)) for column in columns):

@@ -7,7 +7,7 @@ column as having 16 or 32 bits, so it can't send a larger number. The write succ
 from __future__ import annotations
 
 import re
-from collections.abc import Container, Sequence
+from collections.abc import Container, Mapping, Sequence
 from functools import lru_cache
 from operator import attrgetter
 from typing import Any, Final
@@ -15,6 +15,7 @@ from typing import Any, Final
 from kvql import errors
 from kvql.language.dialects import Dialect
 from kvql.language.names import sql_name, sql_table
+from kvql.protocol.object_columns import ObjectColumns
 from kvql.result import Notice
 from kvql.values import Json
 from kvql.values.sql_types import named
@@ -25,6 +26,7 @@ from kvql_server.statements.constraints.declared import member_text
 _BITS: Final = {"int2": 16, "int4": 32}
 _LARGE_DIGITS: Final = {16: "[3-9][0-9]{4}|[0-9]{6}", 32: "[2-9][0-9]{9}|[0-9]{11}"}
 """Patterns that match every number which needs more bits, and only a few that don't."""
+_ZEROS: Final = bytes.maketrans(b"123456789", b"0" * 9)
 _text: Final = attrgetter("text")
 
 
@@ -44,6 +46,8 @@ class NarrowColumns:
     def report(self, rows: Sequence[Json], kept: Container[str], notices: list[Notice]) -> None:
         """Add one notice for each column that has a wide number in these rows. Skip the ``kept`` columns, which the
         statement hasn't assigned."""
+        if type(rows) is ObjectColumns and not self._has_suspects(rows.members):
+            return
         suspects = list(filter(self._search, map(_text, rows)))
         if not suspects:
             return
@@ -54,6 +58,11 @@ class NarrowColumns:
             decoded = decoded or json_python(Json(f"[{', '.join(suspects)}]"))
             if any(_exceeds(row.get(field.name), bits) for row in decoded):
                 notices.append(notice)
+
+    def _has_suspects(self, members: Mapping[str, bytes]) -> bool:
+        columns = [(members.get(field.name, b""), bits) for field, bits, _ in self._columns]
+        # five digits are the fewest that need more than 16 bits, and ten for 32 bits
+        return any(b"0" * (bits // 16 * 5) in column.translate(_ZEROS) for column, bits in columns)
 
     def _notice(self, field: Field) -> Notice:
         sql = named(field.type)

@@ -155,6 +155,10 @@ class Watches:
         _one_less(self._of_group, id(watcher.group))
         _one_less(self._of_namespace, watcher.namespace)
 
+    def count(self, namespace: str) -> int:
+        """Return the number of watches of a namespace, including those of replicas."""
+        return self._of_namespace[namespace]
+
     def look_again(self, namespace: str) -> None:
         """Make the watches of a namespace check again whether their users may read it. Call this after the namespace
         was created, changed, dropped or restored."""

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Container, Sequence
+from collections.abc import Container, Mapping, Sequence
 from datetime import timedelta
 from typing import TYPE_CHECKING, Any
 
@@ -17,10 +17,13 @@ from kvql_server.model.key_ranges import denied
 from kvql_server.request.context import Call
 from kvql_server.request.key_rule import rule_of
 from kvql_server.request.value_rule import value_rule
+from kvql_server.system.cached import cached
 from kvql_server.transaction import Transaction
 
 if TYPE_CHECKING:
-    from kvql_server.statements.constraints.declared import Members
+    from kvql.protocol.object_columns import ObjectColumns
+    from kvql_server.sql.expressions.library.environment import Rules
+    from kvql_server.statements.constraints.columns import JsonConverter
     from kvql_server.statements.constraints.rules import Completer
     from kvql_server.statements.constraints.wide_integers import NarrowColumns
 
@@ -118,12 +121,57 @@ class Admission:
         self.check_values((value,), item, kept)
         return value
 
-    def members(self, values: Sequence[Any]) -> dict[str, Members] | None:
-        """Convert the members of many rows as ``value`` would, a column at a time. Return None if a row is wrong or
-        unusual. The caller must still build the rows, complete them and check them."""
-        from kvql_server.statements.constraints.whole_rows import conformed_columns
+    # The next three methods convert many rows a column at a time, for ``encoder``. Each returns the JSON texts of the
+    # members to store, with a line for each row. An error may be that of any wrong row.
 
-        return conformed_columns(self.fields, values, self._zone, takes_scalars=self._is_constrained)
+    def value_columns(self, given: Mapping[str, Sequence[Any]], rules: Rules) -> dict[str, bytes]:
+        """Convert the SQL values of some declared fields. A column that is ``bytes`` has been converted already."""
+        from kvql_server.statements.constraints import columns
+
+        fields = {field.name: field for field in self.fields if not field.generated}
+        return {
+            name: values if isinstance(values, bytes) else columns.of_values(fields[name], values, rules)
+            for name, values in given.items()
+            if name in fields
+        }
+
+    def json_columns(self, objects: ObjectColumns) -> dict[str, bytes]:
+        """Convert the members of whole values as ``value`` would. Unless they are ``is_stored``, validate them, too."""
+        from kvql.protocol.object_columns import stored_column
+
+        given = objects.members
+        if not self.fields:
+            return given if objects.is_stored else {name: stored_column(column) for name, column in given.items()}
+        from kvql_server.statements.constraints import columns, declared
+
+        declared.check_names(self.fields, given)
+        out = {}
+        for field in [one for one in self.fields if one.name in given]:
+            if field.generated:  # its member is ignored
+                stored_column(given[field.name])
+                continue
+            if field.name not in self._converters:
+                self._converters[field.name] = columns.JsonConverter(field, self._zone, self._is_constrained)
+            out[field.name] = self._converters[field.name].convert(given[field.name], is_stored=objects.is_stored)
+        return out
+
+    def with_defaults(self, given: dict[str, bytes], count: int, now: int) -> dict[str, bytes]:
+        """Put converted columns into the declared order, and add the defaults for the time ``now``."""
+        if not self.fields:
+            return given
+        from kvql_server.statements.constraints import columns, declared
+
+        out = {}
+        for field in self.fields:
+            if field.name in given:
+                out[field.name] = given[field.name]
+            elif not field.generated and (field.not_null or field.default or field.sequence):
+                out[field.name] = columns.spelt([declared.default_of(field, now, self._zone) for _ in range(count)])
+        return out
+
+    @cached
+    def _converters(self) -> dict[str, JsonConverter]:
+        return {}
 
     def pair(
         self, key: str, value: Any, now: int, is_new: bool, item: int = 0, kept: Container[str] = (), old: Any = None

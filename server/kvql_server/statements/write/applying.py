@@ -27,8 +27,8 @@ from kvql_server.sql.operators.batches import Batch
 from kvql_server.sql.planning.names import Pairs
 from kvql_server.statements.write.assignments import Assigned, Assignments
 from kvql_server.statements.write.conflicts import Conflicts
+from kvql_server.statements.write.encoder import EncodedRows, Proposed, are_new
 from kvql_server.statements.write.generated_keys import keys_for
-from kvql_server.statements.write.insert_rows import Proposed
 from kvql_server.statements.write.returning import Returning
 from kvql_server.transaction import Transaction, scratch
 from kvql_server.transaction.statement_writes import INSERTED, UPDATED
@@ -125,13 +125,23 @@ class Applier:
             await self.written(keys, olds, page)
 
     async def insert(
-        self, proposed: list[Proposed], conflicts: Conflicts, default: int | None
-    ) -> list[tuple[str, Entry | None]]:
+        self, proposed: Sequence[Proposed], conflicts: Conflicts, default: int | None
+    ) -> tuple[Sequence[str], list[Entry | None]]:
         """Write new rows, which expire at ``default`` unless they have their own time. Return the keys of the changed
-        pairs, each with its old version or None."""
-        changes = await _write_rows(self._transaction, self._call, self._namespace, conflicts, proposed, default)
-        await self.written([key for key, _ in changes], [old for _, old in changes], Batch({}, len(changes)))
-        return changes
+        pairs, and for each its old version or None."""
+        place = self._transaction, self._call, self._namespace
+        keys: Sequence[str]
+        if type(proposed) is EncodedRows:
+            keys = proposed.keys or await keys_for(*place, [None] * len(proposed))
+        else:
+            keys = await keys_for(*place, [row[0] for row in proposed])
+        olds: list[Entry | None] = [None] * len(keys)
+        if not (type(proposed) is EncodedRows and await _write_new(*place, conflicts, keys, proposed, default)):
+            changes = await _write_rows(*place, conflicts, keys, proposed, default)
+            keys = [key for key, _ in changes]
+            olds = [old for _, old in changes]
+        await self.written(keys, olds, Batch({}, len(keys)))
+        return keys, olds
 
     async def written(self, keys: Sequence[str], olds: Sequence[Entry | None], rows: Batch) -> None:
         """Finish written rows. ``keys`` are those that they had before, and ``rows`` has their other sources."""
@@ -150,20 +160,50 @@ async def make_room(transaction: Transaction, call: Call, count: int) -> None:
     transaction.writes.weigh(_OLD_ENTRY_BYTES * count)
 
 
+async def _write_new(
+    transaction: Transaction,
+    call: Call,
+    namespace: str,
+    conflicts: Conflicts,
+    keys: Sequence[str],
+    rows: EncodedRows,
+    default: int | None,
+) -> bool:
+    """Hand encoded rows to the transaction as they are. Return False, and write none, if any may have a conflict."""
+    # DO UPDATE and MERGE record more about each row
+    if len(keys) < 2 or conflicts.indexes or conflicts.updates is not None or conflicts.inserted is not None:
+        return False
+    if not rule_of(transaction, namespace, conflicts.record).admits(keys, is_derived=True):
+        return False
+    if not await are_new(transaction, call, namespace, keys):
+        return False
+    await transaction.writing.put_rows(
+        namespace,
+        keys,
+        rows.values.texts,
+        call.work,
+        members=rows.values.members,
+        ends=() if default is None else [default] * len(keys),
+        is_checked=default is None and await _pass(transaction, call, namespace, rows.values),
+        origin=NEW_KEY,
+    )
+    return True
+
+
 async def _write_rows(
     transaction: Transaction,
     call: Call,
     namespace: str,
     conflicts: Conflicts,
-    proposed: list[Proposed],
+    keys: Sequence[str],
+    proposed: Sequence[Proposed],
     default: int | None,
 ) -> list[tuple[str, Entry | None]]:
-    keys = await keys_for(transaction, call, namespace, [row[0] for row in proposed])
     rule = rule_of(transaction, namespace, conflicts.record)
     changes: list[tuple[str, Entry | None]] = []
     size = PIECE_ROWS if call.work.yields else 4096
     # one sorted batch needs no merge at the commit, but with ON CONFLICT, one existing key would slow down all its rows
-    if transaction.writes.is_load and not conflicts.ignores:
+    if transaction.writes.is_load and not (conflicts.by_key or call.work.yields):
         size = max(size, len(keys))
     for at in range(0, len(keys), size):
         await call.work.turn()
@@ -197,7 +237,7 @@ async def _write_rows(
     return changes
 
 
-async def _pass(transaction: Transaction, call: Call, namespace: str, values: list[Any]) -> bool:
+async def _pass(transaction: Transaction, call: Call, namespace: str, values: Sequence[Any]) -> bool:
     """Return whether many new rows clearly satisfy the constraints of their table."""
     if (
         len(values) < _MANY

@@ -14,12 +14,13 @@ from kvql import errors
 from kvql.errors import Error
 from kvql.language.dialects import KVQL, Dialect, dialect_of
 from kvql.language.names import counted, exact, is_slip, listed, quoted, sql_table
-from kvql.protocol.codec import decode_values
+from kvql.protocol.codec import JSON, TEXT, decode_values, in_parts
+from kvql.protocol.object_columns import ObjectColumns
 from kvql.result import Notice, Result
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json, literal, type_of
 from kvql_server.catalog.records import ALWAYS, ON_NULL, Field, Namespace
-from kvql_server.engines.sizes import run_bytes
+from kvql_server.engines.sizes import json_run_bytes, run_bytes
 from kvql_server.model import common_errors
 from kvql_server.request.context import Call
 from kvql_server.request.memory import Memory, Unwritten, weight
@@ -45,13 +46,15 @@ from kvql_server.sql.planning.targets import EXPIRES_AT, TTL
 from kvql_server.sql.planning.write_plans import ValuesPlan
 from kvql_server.sql.planning.writes import NO_COLUMNS
 from kvql_server.sql.reading.explain import Stage
-from kvql_server.sql.reading.row_keys import key_of, keys_of
+from kvql_server.sql.reading.row_keys import key_of
 from kvql_server.statements.constraints import declared, defaults
-from kvql_server.statements.constraints.declared import Members
+from kvql_server.statements.constraints.columns import decoded
 from kvql_server.statements.keys import many
 from kvql_server.statements.read import select
+from kvql_server.statements.write import encoder, loads
 from kvql_server.statements.write.admission import Admission
 from kvql_server.statements.write.assignments import end_of, for_column, time_of
+from kvql_server.statements.write.encoder import EncodedRows, Encoder, Proposed, joined
 from kvql_server.transaction import Transaction, write_set
 
 if TYPE_CHECKING:
@@ -69,10 +72,6 @@ _IN_JSON: Final = frozenset({str, bool, int, Decimal, dict, list, type(None)})
 _SEEN_BYTES: Final = 100
 """The estimated memory, in bytes, that an INSERT keeps for each row that it has written: its key in a set."""
 
-Proposed: TypeAlias = tuple[str | None, Any, int | None, bool]
-"""A row of an INSERT: its key (or None), its value, its expiry time, and whether the statement itself sets this expiry
-time."""
-
 
 class Source(Protocol):
     """The rows of an INSERT, after VALUES or from a SELECT."""
@@ -87,7 +86,7 @@ class Source(Protocol):
         """Read the rows before the first is written. So the statement never reads what it writes itself. If very many
         rows come from other namespaces, ``pages`` reads the rest."""
 
-    def pages(self) -> AsyncIterator[list[Proposed]]: ...
+    def pages(self) -> AsyncIterator[Sequence[Proposed]]: ...
 
     def close(self) -> None: ...
 
@@ -100,14 +99,28 @@ async def source_of(transaction: Transaction, call: Call, namespace: str, record
     if call.request.insert.HasField("select"):
         return await Selected.of(transaction, call, namespace, record)
     given = call.request.insert.values
+    if given.member_names:
+        return await _objects(transaction, call, namespace, record)
     decode = partial(decode_values, given, expressions=True, intervals=True, trusted=call.trusts_json)
     values = await many(call, len(given.types), decode)
     return Values(transaction, call, namespace, record, values)
 
 
-def not_a_load(reason: str) -> Error:
-    """Return the error that makes IMPORT send the batches of a load one by one."""
-    return errors.error(errors.NOT_SUPPORTED, f"this table can only be imported in small batches, because {reason}")
+async def _objects(transaction: Transaction, call: Call, namespace: str, record: Namespace) -> Source:
+    """Return the rows of an INSERT whose JSON values arrive as columns."""
+    command = call.request.insert
+    given = command.values
+    has_keys = command.width == 2
+    row = bytes([TEXT, JSON] if has_keys else [JSON])
+    count = len(given.types) // len(row)
+    if command.width != len(row) or given.types != row * count or len(given.texts) != count * has_keys:
+        raise errors.error(errors.INVALID, "with member columns, a row must be a JSON value, or a key and a JSON value")
+    convert = Converter(transaction, call, namespace, record, command.width)
+    if convert.named != [KEY, VALUE][-command.width :]:
+        raise errors.error(errors.INVALID, "member columns can only be inserted as whole values")
+    objects = await encoder.received(call, given, count)
+    keys = await many(call, count, in_parts, given.texts) if has_keys else None
+    return Columns(count, partial(convert.objects, transaction, call, objects, keys))
 
 
 def constant_keys(command: pb.InsertCommand, record: Namespace) -> list[str] | None:
@@ -154,6 +167,7 @@ class Converter:
         ]
         self.primary_key = record.primary_key if record.keyed else None
         self._rules = rules_of(call.statement)
+        self._encoder = Encoder(self.admission, transaction.time, self.primary_key)
         self._piece_rows = 2 * _MANY
         given = [field for field in record.fields if field.name in self.named]
         self._ignored = [f.name for f in given if f.identity and command.overriding == "USER"]
@@ -170,19 +184,21 @@ class Converter:
                 self._early[name] = [None]
                 await fill(transaction, call, field.sequence, self._early[name], None)
 
-    async def rows(self, transaction: Transaction, call: Call, rows: Sequence[Any], step: int = 0) -> list[Proposed]:
+    async def rows(
+        self, transaction: Transaction, call: Call, rows: Sequence[Any], step: int = 0
+    ) -> Sequence[Proposed]:
         """Convert rows with the ``named`` columns. With ``step`` 1, errors count them."""
-        out: list[Proposed] = []
+        pages: list[Sequence[Proposed]] = []
         with Unwritten(call.lane.account) as unwritten:
             async for page in self.pages(transaction, call, rows, step):
-                for row in page if out else ():  # one page is small
+                for row in page if pages and call.is_served else ():  # one page is small
                     unwritten.add(row)
-                out += page
-        return out
+                pages.append(page)
+        return joined(pages)
 
     async def pages(
         self, transaction: Transaction, call: Call, rows: Sequence[Any], step: int = 0
-    ) -> AsyncIterator[list[Proposed]]:
+    ) -> AsyncIterator[Sequence[Proposed]]:
         """Yield the result of ``rows`` in pages of limited size. Each row copies its defaults and any shared values,
         so only converted rows show how many fit."""
         for field in self.reserved:
@@ -192,50 +208,87 @@ class Converter:
                 raise only_default(field.name, is_identity=not field.generated)
         if self.counted and rows:
             rows = await self._numbered(transaction, call, rows)
-        out: list[Proposed] = []
+        pieces: list[Sequence[Proposed]] = []
         start = size = 0
         while some := rows[start : start + self._piece_rows]:
             await call.work.turn()
-            out += (done := self._plain_rows(some))
-            for number, row in enumerate(some[len(done) :], start + len(done)):
-                await call.work.turn()
-                out.append(self.row(1 + step * number, row, *self.times))
+            done = self._encoded(some) if len(some) >= _MANY else None
+            pieces.append(done or await self._one_by_one(call, some, 1 + step * start, step))
             start += len(some)
-            row_bytes = weight(out[-1][1])
+            row_bytes = weight(pieces[-1][-1][1])
             self._piece_rows = min(PIECE_ROWS if call.work.yields else 4096, 1 + BATCH_BYTES // row_bytes)
             size += row_bytes * len(some)
             if size > BATCH_BYTES or start == len(rows):
-                yield out
-                out = []
+                yield joined(pieces)
+                pieces = []
                 size = 0
 
-    async def members(self, transaction: Transaction, call: Call, columns: Sequence[Members]) -> list[Proposed]:
-        """Do the same as ``rows`` for the ``named`` columns of a COPY, whose values are converted already."""
-        count = len(columns[0])
-        numbers: dict[str, list[Any]] = {}
-        for field in self.counted:
-            if field.name not in self.named:
-                from kvql_server.statements.write.sequences import fill
+    async def objects(
+        self, transaction: Transaction, call: Call, objects: ObjectColumns, keys: list[str] | None
+    ) -> Sequence[Proposed]:
+        """Do the same as ``rows`` for the whole values that IMPORT sends as columns."""
+        values: Sequence[Json] = objects
+        uncounted = [field for field in self.counted if field.name not in objects.names]
+        if uncounted:  # invalid JSON must not use up any numbers
+            values = await encoder.validated(call, objects)
+        # an identity column may also take a number in the place of NULL
+        is_usual = all(field.identity != ON_NULL or field in uncounted for field in self.counted)
+        if isinstance(values, ObjectColumns) and is_usual:
+            objects = values
+            for name, numbers in (await self._numbers(transaction, call, uncounted, len(objects))).items():
+                objects = objects.with_numbers(name, numbers)
+            if (encoded := await self._encoded_pieces(call, objects, keys)) is not None:
+                return encoded
+        values = await encoder.validated(call, objects)
+        rows = list(zip(values) if keys is None else zip(keys, values, strict=True))
+        return await self.rows(transaction, call, rows, 1)
 
-                numbers[field.name] = [None] * count
-                await fill(transaction, call, field.sequence, numbers[field.name], None)
-        out: list[Proposed] = []
-        for start in range(0, count, PIECE_ROWS):
+    async def _encoded_pieces(
+        self, call: Call, objects: ObjectColumns, keys: list[str] | None
+    ) -> Sequence[Proposed] | None:
+        if keys is None and not self.admission.fields:
+            return None
+        pages = []
+        end = 0
+        for piece in objects.split():
+            start = end
+            end += len(piece)
+            page = await encoder.aside(call, piece, self._encoder.of_objects, piece, keys and keys[start:end])
+            if page is None:
+                return None
+            pages.append(page)
+        return joined(pages)
+
+    async def members(self, transaction: Transaction, call: Call, objects: ObjectColumns) -> Sequence[Proposed]:
+        """Do the same as ``rows`` for the ``named`` columns of a COPY, whose members are converted already."""
+        uncounted = [field for field in self.counted if field.name not in self.named]
+        numbers = await self._numbers(transaction, call, uncounted, len(objects))
+        given = {**objects.members, **numbers}
+        encoded = await encoder.aside(call, objects, self._encoder.of_values, given, len(objects), None, self._rules)
+        if encoded is not None:
+            return encoded
+        values = await encoder.aside(call, objects, values_of, list(filter(None, self.fields)), objects)
+        return await self._one_by_one(call, zip(*values, *numbers.values(), strict=True), 1, 1)
+
+    async def _one_by_one(self, call: Call, rows: Iterable[Any], number: int, step: int) -> list[Proposed]:
+        out = []
+        for row in rows:
             await call.work.turn()
-            within = slice(start, start + PIECE_ROWS)
-            own = [Members(column[within]) for column in columns]
-            filled = [column[within] for column in numbers.values()]
-            if done := self._built_rows(dict(zip(self.columns, [*own, *filled], strict=True))):
-                out += done
-                continue
-            values = [
-                [of_member(field, member) for member in column.decoded()]
-                for field, column in zip(filter(None, self.fields), own, strict=True)
-            ]
-            for row in zip(*values, *filled, strict=True):
-                await call.work.turn()
-                out.append(self.row(1 + len(out), row, *self.times))
+            out.append(self.row(number, row, *self.times))
+            number += step
         return out
+
+    async def _numbers(
+        self, transaction: Transaction, call: Call, fields: Sequence[Field], count: int
+    ) -> dict[str, list[Any]]:
+        """Take the next numbers from the sequences of some fields."""
+        columns: dict[str, list[Any]] = {}
+        for field in fields:
+            from kvql_server.statements.write.sequences import fill
+
+            columns[field.name] = [None] * count
+            await fill(transaction, call, field.sequence, columns[field.name], None)
+        return columns
 
     async def _numbered(self, transaction: Transaction, call: Call, rows: Sequence[Any]) -> list[Any]:
         """Return the rows with all ``columns``, and with the numbers from their sequences."""
@@ -259,8 +312,8 @@ class Converter:
             if field.name in self._early:
                 column[:] = self._early.pop(field.name)
             if missing in column:
-                if transaction.writes.is_load:
-                    raise not_a_load("an error would waste the numbers of a sequence")
+                if transaction.writes.is_load and column.count(missing) < len(column):
+                    raise loads.refusal("the numbers of a sequence depend on which other rows are stored")
                 await fill(transaction, call, field.sequence, column, missing)
                 for (at, whole), number in zip(wholes.items(), column, strict=False):
                     whole[field.name] = number
@@ -302,50 +355,22 @@ class Converter:
             raise
         return key, value, expires_at, timed
 
-    def _built_rows(self, given: Mapping[str, Sequence[Any]]) -> list[Proposed]:
-        admission = self.admission
-        try:
-            values, pieces = declared.build_all(admission.fields, given, self.times[0], self._rules)
-            values = values if admission.complete is None else list(map(admission.complete, values))
-        except Error:
-            return []
-        keys: Iterable[str | None] = repeat(None)
-        if self.primary_key is not None:
-            parts = [pieces.get(name, []) for name in self.primary_key.columns]
-            if not all(parts):  # a generated column
-                return []
-            keys = keys_of([part.decoded() if type(part) is Members else part for part in parts])
-        return list(zip(keys, values, repeat(None), repeat(False))) if admission.admits_values(values) else []
-
-    def _plain_rows(self, rows: Sequence[Sequence[Any]]) -> list[Proposed]:
-        """Return what ``row`` returns for many rows, but faster. Return nothing unless all is usual and well."""
-        if len(rows) < _MANY:
-            return []
-        if self.admission.fields and set(self.columns).isdisjoint(_SYSTEM_COLUMNS.values()):
-            given = {name: [row[at] for row in rows] for at, name in enumerate(self.columns)}
+    def _encoded(self, rows: Sequence[Sequence[Any]]) -> Sequence[Proposed] | None:
+        """Return what ``row`` returns for many rows, but faster. Return None if one is wrong or unusual."""
+        given = dict(zip(self.columns, zip(*rows, strict=True), strict=True))
+        keys = given.pop(KEY, None)
+        if not given or TTL in given or EXPIRES_AT in given:
+            return None
+        if self.admission.fields and VALUE in given:
+            return self._encoder.of_objects(given[VALUE], keys)
+        if self.admission.fields:
             has_default = any(object in set(map(type, column)) for column in given.values())
-            return self._built_rows(given) if given and not has_default else []
-        if self.admission.fields and self.columns in ([VALUE], [KEY, VALUE]):
-            return self._whole_rows(rows)
-        if self.columns != [KEY, VALUE]:
-            return []
-        keys, values = zip(*rows, strict=True)
-        is_plain = set(map(type, keys)) == {str} and not any(map(isinstance, values, repeat(timedelta)))
-        is_plain = is_plain and self.admission.takes_all(keys, values, True)
-        return list(zip(keys, values, repeat(None), repeat(False))) if is_plain else []
-
-    def _whole_rows(self, rows: Sequence[Sequence[Any]]) -> list[Proposed]:
-        """Do the work of ``_plain_rows`` for rows that are given as JSON objects, as IMPORT sends them."""
-        columns = self.admission.members([row[-1] for row in rows])
-        built = self._built_rows(columns) if columns else []
-        if not built or KEY not in self.columns:
-            return built
-        keys = [row[0] for row in rows]
-        if set(map(type, keys)) != {str} or not self.admission.rule.admits(keys, True):
-            return []
-        if self.primary_key is not None and keys != [row[0] for row in built]:
-            return []
-        return [(key, row[1], None, False) for key, row in zip(keys, built, strict=True)]
+            return None if has_default else self._encoder.of_values(given, len(rows), keys, self._rules)
+        values = given.get(VALUE, ())
+        if keys is None or list(given) != [VALUE] or any(map(isinstance, values, repeat(timedelta))):
+            return None
+        is_plain = set(map(type, keys)) == {str} and self.admission.takes_all(keys, values, True)
+        return list(zip(keys, values, repeat(None), repeat(False))) if is_plain else None
 
     def _blame(self, error: Error, number: int, column: str) -> None:
         """Add to an error which part of the INSERT is wrong: the number of the row if its key is wrong, otherwise the
@@ -355,6 +380,12 @@ class Converter:
         else:
             place = self.named.index(column) if column in self.named else 0
             error.item, error.part = (number - 1) * len(self.named) + place + 1, pb.PART_VALUE
+
+
+def values_of(fields: Sequence[Field], objects: ObjectColumns) -> list[list[Any]]:
+    """Turn the converted members of some fields back into columns of SQL values."""
+    columns = map(decoded, objects.members.values())
+    return [[of_member(field, member) for member in column] for field, column in zip(fields, columns, strict=True)]
 
 
 def translated(call: Call, now: int, value: pb.Expression, base: int, field: Field | None) -> tuple[Builder, str]:
@@ -383,6 +414,26 @@ def hole_step(call: Call, field: Field | None) -> Callable[[Any, int], Any] | No
     return partial(for_any_constant, field.type, rules_of(call.statement))
 
 
+class Columns:
+    """Rows that arrive as columns, from IMPORT or COPY. ``convert`` is a method of ``Converter`` with its arguments."""
+
+    def __init__(self, count: int, convert: Callable[[], Awaitable[Sequence[Proposed]]]) -> None:
+        self.shown = counted(count, "row")
+        self.stages: list[Stage] = []
+        self.notices: list[Notice] = []
+        self._convert = convert
+        self._rows: Sequence[Proposed] = ()
+
+    async def read(self) -> None:
+        self._rows = await self._convert()
+
+    async def pages(self) -> AsyncIterator[Sequence[Proposed]]:
+        yield self._rows
+
+    def close(self) -> None:
+        """Do nothing, because ``read`` leaves nothing open."""
+
+
 class Values:
     """The rows of ``INSERT … VALUES``."""
 
@@ -400,7 +451,7 @@ class Values:
         self._has_fields = bool(record.fields)
         self._declared = record.fields
         self._values = values
-        self._rows: list[Proposed] = []
+        self._rows: Sequence[Proposed] = ()
         self._planned: Mapping[int, Feed] = {}
         self._subqueries = ONE_ROW
         columns = len(self._convert.named)
@@ -458,6 +509,7 @@ class Values:
         convert, width = self._convert, len(self._convert.named)
         # PostgreSQL computes one row in the order of the table, and several in the order of the statement
         order = [field.name for field in self._declared] if len(values) == width else convert.named
+        done: list[Proposed] = []
         with Unwritten(self._call.lane.account) as unwritten:
             for start in range(0, len(values), width):
                 row = values[start : start + width]
@@ -466,7 +518,8 @@ class Values:
                     await self._work.turn()
                     if type(cell) is pb.Expression:
                         row[at] = unwritten.add(await self._computed(cell, at))
-                self._rows += await convert.rows(self._transaction, self._call, [tuple(row)], 1)
+                done += await convert.rows(self._transaction, self._call, [tuple(row)], 1)
+        self._rows = done
 
     async def _adapted(self) -> list[Any]:
         """Return the values, after the first step of the assignment for those that are constants."""
@@ -500,7 +553,7 @@ class Values:
         self.notices += [notice for notice in expressions.notices(builder) if notice not in self.notices]
         return computed
 
-    async def pages(self) -> AsyncIterator[list[Proposed]]:
+    async def pages(self) -> AsyncIterator[Sequence[Proposed]]:
         yield self._rows
 
     def close(self) -> None:
@@ -519,7 +572,7 @@ class Selected:
         self._result = result
         self._convert = convert
         self._memory = memory
-        self._pages: deque[list[Proposed]] = deque()
+        self._pages: deque[Sequence[Proposed]] = deque()
         self._unread = self._converted()
         self._new_file: Callable[[], TemporaryFile] | None = None
         """Makes a temporary file, if the transaction can take more rows than fit into memory."""
@@ -574,7 +627,7 @@ class Selected:
             _close(result)
             raise
 
-    async def _converted(self) -> AsyncIterator[list[Proposed]]:
+    async def _converted(self) -> AsyncIterator[Sequence[Proposed]]:
         async for page in pages_of(self._result):
             if self._may_meet_heads:
                 from kvql_server.statements.summaries import refuse_copy
@@ -590,7 +643,10 @@ class Selected:
         async for page in self._unread:
             self._memory.hold(page)
             self._pages.append(page)
-            size += run_bytes([row[0] or "" for row in page], [row[1] for row in page])
+            if type(page) is EncodedRows:
+                size += json_run_bytes(page.keys or [""] * len(page), page.values.texts)
+            else:
+                size += run_bytes([row[0] or "" for row in page], [row[1] for row in page])
             if size >= 2 * write_set.SPILL_BYTES and self._new_file is not None:
                 if self._reads_target:
                     await self._spill_rest(self._new_file())
@@ -601,10 +657,10 @@ class Selected:
 
         self._spilled = spill({}, file)
         async for page in self._unread:
-            self._spilled[f"{len(self._spilled):012d}"] = page
+            self._spilled[f"{len(self._spilled):012d}"] = list(page)
             self._spilled = self._spilled.flushed()
 
-    async def pages(self) -> AsyncIterator[list[Proposed]]:
+    async def pages(self) -> AsyncIterator[Sequence[Proposed]]:
         """Yield the rows. Free the memory of those that the statement has written."""
         while self._pages:
             page = self._pages.popleft()

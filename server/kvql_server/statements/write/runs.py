@@ -14,7 +14,7 @@ from typing import Any, Final
 from kvql import errors
 from kvql.errors import Error
 from kvql.language.names import exact, short
-from kvql.protocol.codec import decode_values, in_parts
+from kvql.protocol.codec import JSON, decode_values, in_parts
 from kvql.result import Notice
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json, literal, sum_in
@@ -43,7 +43,8 @@ class Run:
 
     mode: int
     keys: Sequence[str]
-    values: list[Any]
+    values: Any
+    """A list, or ``ObjectColumns`` for one PUT whose values have arrived in that form."""
     sizes: list[int] | None
     ttl_ms: int
     stop: bool
@@ -110,14 +111,25 @@ class Run:
 
 async def read(call: Call) -> Run:
     """Decode the PUT, UPDATE or UPSERT statements in the request. Raise 22023 if the request contradicts itself."""
-    return await many(call, len(call.request.write.keys), _read, call)
+    command = call.request.write
+    objects = None
+    if command.values.member_names:
+        from kvql_server.statements.write import encoder
+
+        if command.values.types.strip(bytes([JSON])) or command.values.expressions:
+            raise errors.error(errors.INVALID, "with member columns, all values must be JSON")
+        objects = await encoder.validated(call, await encoder.received(call, command.values, len(command.values.types)))
+    return await many(call, len(command.keys), _read, call, objects)
 
 
-def _read(call: Call) -> Run:
+def _read(call: Call, objects: Sequence[Json] | None) -> Run:
     command = call.request.write
     mode = command.mode
     keys = in_parts(command.keys)
-    values = decode_values(command.values, expressions=True, intervals=False, trusted=call.trusts_json)
+    if objects is None:
+        values: Any = decode_values(command.values, expressions=True, intervals=False, trusted=call.trusts_json)
+    else:
+        values = objects if mode == PUT and not is_run(command) else list(objects)
     if mode not in (PUT, UPDATE, UPSERT):
         raise errors.error(errors.INVALID, f"unknown write mode {mode}")
     if len(keys) != len(values):
@@ -180,6 +192,12 @@ def check(
     for each key, if a CHECK may need it."""
     admission, failures = Admission(transaction, call, namespace, record), run.not_computed.copy()
     has_twice = run.mode == PUT and run.sizes is not None and not _are_different(run.keys)
+    if type(run.values) is not list and admission.fields and admission.reach is None and not has_twice:
+        from kvql_server.statements.write.encoder import EncodedRows, Encoder
+
+        if type(encoded := Encoder(admission, transaction.time).of_objects(run.values, run.keys)) is EncodedRows:
+            run.values = encoded.values
+            return failures
     if failures or has_twice or not admission.takes_all(run.keys, run.values, run.mode != UPDATE):
         _admit(run, admission, transaction.time, failures, olds)
     return failures
@@ -194,6 +212,7 @@ def invalid_everywhere(run: Run) -> dict[int, Error]:
 
 def _admit(run: Run, admission: Admission, now: int, failures: dict[int, Error], olds: Sequence[Any] = ()) -> None:
     """Replace the values by those to store, and add the first error of each statement to ``failures``."""
+    run.values = run.values if type(run.values) is list else list(run.values)
     for index, (start, end) in enumerate(run.bounds()):
         seen: set[str] = set()
         for item, at in enumerate(range(start, end) if index not in failures else (), 1):

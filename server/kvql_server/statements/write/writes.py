@@ -7,7 +7,7 @@ from typing import Any, Final
 from kvql.errors import Error
 from kvql.result import Notice, Result
 from kvql_server.catalog.records import CHECK, NAMESPACE, Namespace, encode
-from kvql_server.engines.base import SYSTEM_NAMESPACE
+from kvql_server.engines.base import NEW_KEY, SYSTEM_NAMESPACE
 from kvql_server.model.rules import head_error, is_head
 from kvql_server.request.context import Call
 from kvql_server.request.key_rule import padded
@@ -35,6 +35,10 @@ async def carry_out(transaction: Transaction, call: Call, run: Run) -> Result:
     """Carry out PUT, UPDATE or UPSERT statements of a message as if the client had sent only these."""
     namespace = call.namespace()
     record, new = await access(transaction, call, run, namespace)
+    if transaction.writes.is_load:
+        from kvql_server.statements.write import loads
+
+        loads.check(transaction, call, namespace, record)
     run.keys = padded(record, run.keys)
     if new:
         transaction.put(SYSTEM_NAMESPACE, NAMESPACE + namespace, encode(record), None)
@@ -88,13 +92,29 @@ async def _write_all(
     return slips
 
 
+async def _put_objects(transaction: Transaction, call: Call, run: Run, namespace: str, expires_at: int | None) -> bool:
+    """Write a PUT whose values are columns. Return False, and write nothing, if a key exists."""
+    from kvql_server.statements.write.encoder import are_new
+
+    if len(run.keys) < _MANY or not await are_new(transaction, call, namespace, run.keys):
+        return False
+    ends = () if expires_at is None else [expires_at] * len(run.keys)
+    objects = run.values
+    await transaction.writing.put_rows(
+        namespace, run.keys, objects.texts, call.work, members=objects.members, ends=ends, origin=NEW_KEY
+    )
+    return True
+
+
 async def _write_statement(
     transaction: Transaction, call: Call, run: Run, namespace: str, start: int, end: int, slips: list[Notice]
 ) -> None:
     expires_at = call.expires_at(run.ttl_ms)
+    if type(run.values) is not list and await _put_objects(transaction, call, run, namespace, expires_at):
+        return
     first = start
     size = AT_ONCE_MAX if call.work.yields else _PAGE
-    if transaction.writes.is_load:  # one sorted batch needs no merge at the commit
+    if transaction.writes.is_load and not call.work.yields:  # one sorted batch needs no merge at the commit
         size = end - start
     while run.mode != UPDATE and end - first >= _MANY:
         last = min(end, first + size)

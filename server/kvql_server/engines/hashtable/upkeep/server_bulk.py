@@ -55,7 +55,7 @@ class ServerHost:
             yield
 
     def is_alone(self, own_snapshots: int) -> bool:
-        return False
+        return len(self._store.readers) <= own_snapshots
 
     def early(self, bulk: Bulk) -> list[SortedWrites]:
         return [one for one in bulk.namespaces if not one.is_small]
@@ -101,6 +101,8 @@ class ServerHost:
         # from here on, no other request runs until the commit has ended
         self._wal.check()
         bulk.check()
+        if bulk.must_be_alone and not self.is_alone(own_snapshots=1):
+            raise GivenUp
         if (conflict := guards.conflict()) is not None:
             return conflict
         time = self._wal.commit_time(bulk.transaction.began)

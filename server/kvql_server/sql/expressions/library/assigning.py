@@ -134,6 +134,14 @@ def _are_stored_decimals(field: Field, values: Sequence[Decimal], rules: Rules) 
 
 
 @lru_cache(maxsize=4096)
+def unconverted_type(name: str, arguments: tuple[int, ...], rules: Rules) -> type | None:
+    """Return the Python type whose values a column of this type stores as they are, if there is one."""
+    sql = named(name, arguments)
+    is_plain = not arguments and not types.of(sql, rules).narrows
+    return {Type.TEXT: str, Type.INTEGER: int, Type.BOOLEAN: bool}.get(sql.stored) if is_plain else None
+
+
+@lru_cache(maxsize=4096)
 def storer(column: str, name: str, arguments: tuple[int, ...] = (), rules: Rules = OWN) -> Callable[[Any], Any]:
     """Return the function that converts a value other than NULL for a column of this type, so that ``Json.dump`` can
     write it. It raises 42804 for a value of another type, 22001 for a long text, and the errors of a cast."""
@@ -142,8 +150,7 @@ def storer(column: str, name: str, arguments: tuple[int, ...] = (), rules: Rules
     cast, taken = casts.caster(name, () if has_length else arguments, rules), _taken(sql, rules)
     if sql.name in _JSON:
         cast = partial(_json_member, casts.json_value if rules.dialect.has_json_scalars else cast)
-    is_plain = not arguments and not types.of(sql, rules).narrows
-    as_it_is = {Type.TEXT: str, Type.INTEGER: int, Type.BOOLEAN: bool}.get(target) if is_plain else None
+    as_it_is = unconverted_type(name, arguments, rules)
 
     def stored(value: Any) -> Any:
         if type(value) is as_it_is:

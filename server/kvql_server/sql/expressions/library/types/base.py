@@ -240,7 +240,7 @@ class DataType:
     @property
     def member_pattern(self) -> str | None:
         """A regular expression for JSON texts that a column of this type stores unchanged. It needn't match all of
-        them, and must not match a line break."""
+        them, and must match neither a line break nor invalid JSON."""
         return None
 
     def text_forms(self, cells: Sequence[bytes]) -> Sequence[bytes] | None:

@@ -37,6 +37,10 @@ class Boolean(DataType):
             raise refused(value, "BOOLEAN")
         return bool(value)
 
+    @property
+    def member_pattern(self) -> str:
+        return "true|false"
+
     def format(self, value: bool) -> str:
         return "t" if value else "f"
 

@@ -62,8 +62,8 @@ class Text(DataType):
         if self.sql.name not in ("text", "varchar"):  # other types of strings pad, trim or cut their values
             return None
         if self.sql.arguments:
-            return f'"[^"\\\\\\n]{{0,{self.sql.arguments[0]}}}+"' if self.sql.arguments[0] > 0 else None
-        return r'"[^"\\\n]*+(?:\\["\\nrt][^"\\\n]*+|(?!))*+"'
+            return f'"[^"\\\\\\x00-\\x1f]{{0,{self.sql.arguments[0]}}}+"' if self.sql.arguments[0] > 0 else None
+        return r'"[^"\\\x00-\x1f]*+(?:\\["\\nrt][^"\\\x00-\x1f]*+|(?!))*+"'
 
     def member_texts(self, cells: Sequence[bytes]) -> Sequence[bytes] | None:
         joined = b" ".join(cells)

@@ -4,9 +4,10 @@ import random
 from decimal import Decimal
 
 import pytest
-from kvql_server.statements.write import insert_rows
+from kvql_server.statements.write import encoder, insert_rows
 
 import kvql
+from kvql.client.base import BaseClient
 from kvql.files.types import survey
 
 MEMBERS = {
@@ -66,24 +67,25 @@ def imported(folder, table, file):
 @pytest.mark.parametrize("kind", MEMBERS)
 def test_columns_store_what_single_rows_do(tmp_path, monkeypatch, kind):
     choices = random.Random(kind)
-    whole_rows = insert_rows.Converter._whole_rows
+    of_objects = encoder.Encoder.of_objects
     converted = []
 
-    def counted(self, rows):
-        converted.extend(found := whole_rows(self, rows))
+    def counted(self, objects, keys):
+        converted.extend((found := of_objects(self, objects, keys)) or ())
         return found
 
-    monkeypatch.setattr(insert_rows.Converter, "_whole_rows", counted)
+    monkeypatch.setattr(encoder.Encoder, "of_objects", counted)
     for member in [*MEMBERS[kind], "null", None]:
         table = f"CREATE TABLE t (id bigint, a {kind}{choices.choice(RULES)}{choices.choice(EXTRAS)})"
-        odd = "" if member is None else f'"a": {member}, '
-        lines = [f'{{"id": {n}, "a": {MEMBERS[kind][0]}}}' if n % 3 else f'{{{odd}"id": {n}}}' for n in range(20)]
+        odd = "" if member is None else f', "a": {member}'
+        lines = [f'{{"id": {n}, "a": {MEMBERS[kind][0]}}}' if n % 3 else f'{{"id": {n}{odd}}}' for n in range(20)]
         (tmp_path / "rows.jsonl").write_text("\n".join(lines), encoding="utf-8")
         found = []
-        for many in (2, 10**9):
+        for sends_columns, many in ((True, 2), (False, 2), (False, 10**9)):
+            monkeypatch.setattr(BaseClient, "takes_columns", lambda _, answer=sends_columns: answer)
             monkeypatch.setattr(insert_rows, "_MANY", many)
             found.append(imported(tmp_path, table, "rows.jsonl"))
-        assert found[0] == found[1], (table, member)
+        assert found[0] == found[1] == found[2], (table, member)
     assert converted
 
 

@@ -1,4 +1,4 @@
-"""Convert the cells of COPY to the JSON texts that rows store, a column at a time, and give these rows to INSERT.
+"""Convert the cells of COPY to the JSON texts that rows store, a column at a time, for ``write.encoder``.
 
 Cells are converted while they arrive, before the statement has a transaction. ``Speller`` accepts only pieces whose
 cells all fit their columns. Other pieces become the values of an ordinary INSERT, which reports the error.
@@ -7,27 +7,27 @@ cells all fit their columns. Other pieces become the values of an ordinary INSER
 from __future__ import annotations
 
 import zlib
-from collections.abc import AsyncIterator, Callable, Sequence
+from collections.abc import Callable, Sequence
+from functools import partial
+from itertools import chain
 from typing import Any, Final, NamedTuple
 
 from kvql.errors import Error
-from kvql.result import Notice
+from kvql.protocol.object_columns import ObjectColumns
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values.sql_types import SqlType, named
 from kvql_server.catalog.records import Field, Namespace
 from kvql_server.request.context import Call
 from kvql_server.sql.expressions.library import types
-from kvql_server.sql.expressions.library.assigning import assigned_all, of_member
+from kvql_server.sql.expressions.library.assigning import assigned_all
 from kvql_server.sql.expressions.library.environment import rules_of
 from kvql_server.sql.expressions.postgres.assignments import for_any_constant
-from kvql_server.sql.reading.explain import Stage
-from kvql_server.statements.constraints.declared import Members, member_text
-from kvql_server.statements.write.insert_rows import Converter, Proposed, Source, Values, named_fields
+from kvql_server.statements.constraints.declared import member_text
+from kvql_server.statements.write.insert_rows import Columns, Converter, Source, Values, named_fields, values_of
 from kvql_server.transaction import Transaction
 
-_AFTER_CELL: Final = b"\n"
 _AFTER_COLUMN: Final = b"\t"
-"""The JSON text of a member contains neither of these."""
+"""The JSON text of a member never contains this character."""
 
 
 class Piece(NamedTuple):
@@ -44,18 +44,13 @@ class Piece(NamedTuple):
     async def source(self, transaction: Transaction, call: Call, namespace: str, record: Namespace) -> Source:
         """Take the place of ``insert_rows.source_of``."""
         text = await call.work.aside(zlib.decompress, self.text) if self.is_compressed else self.text
-        columns = []
-        for column in text.split(_AFTER_COLUMN):
-            await call.work.turn()
-            columns.append(Members(column.decode().split(_AFTER_CELL.decode())))
+        objects = ObjectColumns([field.name for field in self.fields], [text.split(_AFTER_COLUMN)], is_stored=True)
         if named_fields(call.request, record) == self.fields:
-            return Copied(transaction, call, Converter(transaction, call, namespace, record, len(columns)), columns)
+            convert = Converter(transaction, call, namespace, record, len(self.fields))
+            return Columns(self.rows, partial(convert.members, transaction, call, objects))
         # the table was altered while the rows arrived
-        values: list[Any] = [None] * (self.rows * len(columns))
-        for at, (field, members) in enumerate(zip(self.fields, columns, strict=True)):
-            await call.work.turn()
-            values[at :: len(columns)] = [of_member(field, member) for member in members.decoded()]
-        return Values(transaction, call, namespace, record, values)
+        columns = await call.work.aside(values_of, self.fields, objects)
+        return Values(transaction, call, namespace, record, list(chain.from_iterable(zip(*columns, strict=True))))
 
 
 class Speller:
@@ -88,7 +83,7 @@ class Speller:
         """Convert the cells of whole rows. Return None if one is wrong."""
         width = len(self._fields)
         try:
-            columns = [_AFTER_CELL.join(self._column(at, cells[at::width])) for at in range(width)]
+            columns = [b"\n".join(self._column(at, cells[at::width])) + b"\n" for at in range(width)]
         except Error:
             return None
         return Piece(self._fields, len(cells) // width, _AFTER_COLUMN.join(columns))
@@ -120,26 +115,3 @@ class Speller:
         members = assigned_all(field, values, self._rules)
         texts = dict(zip(distinct, map(str.encode, map(member_text, members)), strict=True))
         return list(map(texts.__getitem__, cells))
-
-
-class Copied:
-    """The rows of a piece. Implements ``insert_rows.Source``."""
-
-    def __init__(self, transaction: Transaction, call: Call, convert: Converter, columns: list[Members]) -> None:
-        self.shown = ""
-        self.stages: list[Stage] = []
-        self.notices: list[Notice] = []
-        self._transaction = transaction
-        self._call = call
-        self._convert = convert
-        self._columns = columns
-        self._rows: list[Proposed] = []
-
-    async def read(self) -> None:
-        self._rows = await self._convert.members(self._transaction, self._call, self._columns)
-
-    async def pages(self) -> AsyncIterator[list[Proposed]]:
-        yield self._rows
-
-    def close(self) -> None:
-        """Do nothing, because ``read`` leaves nothing open."""
