@@ -9,6 +9,7 @@ from typing import Any
 
 import pytest
 from kvql_server.engines.hashtable.layers import old_pairs, sorting
+from kvql_server.sql.planning import write_plans
 from kvql_server.transaction import batches, bulk_writes, guards, index_use, scratch, spilled, write_set
 
 SERVER_PREFIX = ("env", f"PYTHONPATH={Path(__file__).parents[1]}", sys.executable, "-m", "tests.spilling")
@@ -33,6 +34,7 @@ def spill_early(monkeypatch: pytest.MonkeyPatch, size: int) -> list[int]:
     monkeypatch.setattr(write_set, "SPILL_BYTES", size)
     monkeypatch.setattr(write_set, "DIRECT_WRITES", 8)
     monkeypatch.setattr(write_set, "AHEAD_WRITES", 10)
+    monkeypatch.setattr(write_plans, "BULK_PAIRS", 20)
     monkeypatch.setattr(guards, "DROPPED_READS", 10)
     monkeypatch.setattr(scratch, "SCRATCH_KEYS", 20)
     monkeypatch.setattr(index_use, "UNBUILT_WRITES", 50)

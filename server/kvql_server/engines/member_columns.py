@@ -2,17 +2,22 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+import re
+from collections.abc import Callable, Mapping, Sequence
 from decimal import Decimal
 from functools import lru_cache
 from operator import attrgetter
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
 
 from kvql.values import Json
 
+if TYPE_CHECKING:
+    from kvql_server.engines.columns.pieces import Lines
+
 _UNUSUAL: Final = (msgspec.MsgspecError, ValueError, ArithmeticError, RecursionError)
+_MISSING: Final = re.compile(rb"^~$", re.MULTILINE)
 _decode_lines: Final = msgspec.json.Decoder(float_hook=Decimal).decode_lines
 
 
@@ -46,9 +51,37 @@ def members_of_texts(
     return [list(map(attrgetter(f"m{at}"), rows)) for at in range(len(names))]
 
 
-def decoded_members(column: list[Any]) -> list[Any] | None:
-    """Decode a column that was read with ``raw``. Return None if a member is unusual."""
+def decoded_members(lines: bytes) -> list[Any] | None:
+    """Decode the texts of a member, each in a line. Return None if one is unusual."""
     try:
-        return _decode_lines(b"\n".join([member or b"null" for member in column]))
+        return _decode_lines(_MISSING.sub(b"null", lines) if b"~" in lines else lines)
     except _UNUSUAL:
         return None
+
+
+def member_lines(column: list[Any]) -> bytes:
+    """Join a column that was read with ``raw``. A missing member becomes ``~``."""
+    return b"\n".join([member or b"~" for member in column])
+
+
+class MemberRows:
+    """Divides the lines of some members, which may also be put in another ``order``."""
+
+    def __init__(self, members: Mapping[str, bytes] | None, count: int, order: list[int] | None = None) -> None:
+        self._members = members
+        self._count = count
+        self._order = order
+        self._lines: dict[str, Lines] = {}
+
+    def part(self, start: int, end: int) -> Mapping[str, bytes] | None:
+        """Return the lines of some rows, or None if they aren't known."""
+        if not self._members or (self._order is None and end - start == self._count):
+            return self._members
+        try:
+            from kvql_server.engines.columns.pieces import Lines, picked
+        except ImportError:  # numpy is missing
+            return None
+        self._lines = self._lines or {name: Lines(text) for name, text in self._members.items()}
+        if self._order is None:
+            return {name: lines.between(start, end) for name, lines in self._lines.items()}
+        return picked(self._lines, self._order[start:end])

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from decimal import Decimal
-from itertools import filterfalse
+from itertools import filterfalse, repeat
+from operator import add
 from sys import getsizeof
 from typing import Any, Final
 
@@ -68,5 +69,7 @@ def json_run_bytes(keys: Sequence[str], texts: Sequence[str]) -> int:
     """Do the same as ``run_bytes`` for the texts of JSON values."""
     size = PAIR_BYTES * len(keys) + sum(map(len, keys)) + _ASCII_BYTES * len(texts) + sum(map(len, texts))
     if others := list(filterfalse(str.isascii, texts)):
-        size += sum(map(_other_text_bytes, others)) - _ASCII_BYTES * len(others) - sum(map(len, others))
+        # this is the sum of ``_other_text_bytes``, without a Python call for each text
+        size += sum(map(getsizeof, map(add, others, repeat(" ")))) + len("".join(others).encode(errors="replace"))
+        size += (_TEXT_CORRECTION - _ASCII_BYTES) * len(others) - sum(map(len, others))
     return size

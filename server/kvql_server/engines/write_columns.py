@@ -15,9 +15,9 @@ import msgspec
 from msgspec.structs import astuple
 
 from kvql.values import Json, Type
-from kvql_server.engines.base import Delete, Origin, Put
+from kvql.values.json_text import length_of
+from kvql_server.engines.base import Delete, Put
 from kvql_server.engines.entries import plain_value, type_code, typed
-from kvql_server.engines.sizes import json_run_bytes, run_bytes
 
 ABSENT: Final = 255
 """The type of a write that deletes its key, and of a pair that doesn't exist."""
@@ -65,8 +65,9 @@ class Columns(msgspec.Struct, gc=False):
 
     def present(self) -> Self:
         """Return the rows that have a value."""
-        if ABSENT not in self.types:
-            return self
+        absent = self.types.count(ABSENT)
+        if absent in (0, len(self)):
+            return self.part(absent)
         return self.take([at for at, code in enumerate(self.types) if code != ABSENT])
 
     @property
@@ -76,18 +77,27 @@ class Columns(msgspec.Struct, gc=False):
 
     def typed_values(self) -> list[Any]:
         """Return the values as the query language has them, with None for absent ones."""
+        if self.types.count(ABSENT) == len(self):
+            return self.values
         return list(map(Json, self.values) if self.are_json else map(typed, self.types, self.values))
 
-    def memory_bytes(self) -> int:
-        """Return the result of ``sizes.run_bytes``. All rows must be present."""
-        return json_run_bytes(self.keys, self.values) if self.are_json else run_bytes(self.keys, self.typed_values())
+    def lengths(self) -> list[int]:
+        """Return the length of each value that is a text, bytes or JSON, and 0 for the others."""
+        if self.are_json:
+            return list(map(len, self.values))
+        return [0] * len(self) if self.values.count(None) == len(self) else list(map(length_of, self.values))
 
 
 def stored_form(values: Sequence[Any]) -> tuple[list[int], list[Any]]:
     """Return the ``types`` and ``values`` for some values of the query language."""
     if set(map(type, values)) == {Json}:
-        return [_JSON] * len(values), [value.text for value in values]
+        return json_form([value.text for value in values])
     return list(map(type_code, values)), list(map(plain_value, values))
+
+
+def json_form(texts: Sequence[str]) -> tuple[list[int], list[Any]]:
+    """Return the ``types`` and ``values`` for some JSON texts."""
+    return [_JSON] * len(texts), list(texts)
 
 
 class WriteColumns(Columns, gc=False):
@@ -98,8 +108,8 @@ class WriteColumns(Columns, gc=False):
     facts: list[str]
     are_new: list[bool]
     """Whether each write makes a new pair, with version 1, even if its key exists."""
-    origins: list[Origin]
-    """These save work if the namespace hasn't changed by the time of the commit. Otherwise they are ignored."""
+    were_absent: list[bool]
+    """Whether the snapshot is known to lack each key. This saves a search, unless the namespace changes."""
 
     @classmethod
     def of(cls, keys: list[str], writes: Sequence[Any]) -> Self:
@@ -115,33 +125,26 @@ class WriteColumns(Columns, gc=False):
             types = [ABSENT if kind is Delete else code for kind, code in zip(kinds, types, strict=True)]
             are_new = [kind not in (Put, Delete) for kind in kinds]
         ends = [put.expires_at for put in puts]
-        return cls(keys, types, values, ends, [put.facts for put in puts], are_new, [None] * len(keys))
+        return cls(keys, types, values, ends, [put.facts for put in puts], are_new, [False] * len(keys))
 
     @classmethod
     def putting(
         cls,
         keys: Sequence[str],
-        values: Sequence[Any],
-        ends: Sequence[int | None],
-        facts: Sequence[str],
-        origin: Origin,
+        stored: tuple[list[int], list[Any]],
+        ends: Sequence[int | None] = (),
+        facts: Sequence[str] = (),
+        *,
+        were_absent: bool = False,
     ) -> Self:
-        """Return plain puts. ``facts`` may be empty."""
+        """Return plain puts of values in their ``stored_form``. ``ends`` and ``facts`` may be empty."""
         count = len(keys)
-        described = list(facts) or [""] * count
-        return cls(list(keys), *stored_form(values), list(ends), described, [False] * count, [origin] * count)
+        times = list(ends) or [None] * count
+        return cls(list(keys), *stored, times, list(facts) or [""] * count, [False] * count, [were_absent] * count)
 
     @classmethod
-    def deleting(cls, keys: list[str]) -> Self:
-        count = len(keys)
-        nothing: list[Any] = [None] * count
-        return cls(keys, [ABSENT] * count, nothing, nothing, [""] * count, [False] * count, nothing)
-
-    @property
-    def origin(self) -> Origin:
-        """The origin that all these writes share, or None."""
-        origins = self.origins
-        return origins[0] if origins and origins.count(origins[0]) == len(origins) else None
+    def deleting(cls, keys: Sequence[str]) -> Self:
+        return cls.putting(keys, ([ABSENT] * len(keys), [None] * len(keys)))
 
     def writes(self, namespace: str, new_put: type[Put]) -> list[Put | Delete]:
         """Undo ``of``. ``new_put`` is the class for the writes that make a new pair."""

@@ -61,6 +61,10 @@ class TemporaryFile:
             )
         quota.files += 1
 
+    def has_room_for(self, size: int) -> bool:
+        """Return whether the quota and the disk would now allow so many more bytes."""
+        return self._quota.bytes + size <= self._quota.bytes_max and has_room(size)
+
     def reserve(self, size: int) -> int:
         """Charge the user for so many more bytes, and return their offset. Raises 53400 above the quota."""
         quota = self._quota

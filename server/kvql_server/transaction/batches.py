@@ -63,17 +63,13 @@ class Batches:
         self._cache: dict[int, tuple[int, dict[str, Any]]] = {}
         """The last block that was read of some batches. So ascending look-ups read each block once."""
 
-    def pack(self, values: Any, start: int, end: int) -> Any:
-        """Return what a block stores for some of the values of a batch."""
-        return values[start:end]
-
-    def unpack(self, keys: list[str], packed: Any) -> list[Any]:
-        values: list[Any] = packed
-        return values
+    def decode(self, block: bytes) -> Page:
+        page: Page = pickle.loads(block)  # noqa: S301 - only this process has the file
+        return page
 
     def add(self, keys: list[str], values: Any) -> Batch:
         """Write sorted keys with their values. Raise 53100 or 53400 if the file cannot grow."""
-        firsts, blocks = zip(*self._encode(keys, values), strict=True)
+        firsts, blocks = zip(*self.encode(keys, values), strict=True)
         offsets = [self.file.reserve(sum(map(len, blocks)))]
         self.file.write(offsets[0], b"".join(blocks))
         for block in blocks:
@@ -89,10 +85,11 @@ class Batches:
         self.highest = max(self.highest, keys[-1])
         return batch
 
-    def _encode(self, keys: list[str], values: Any) -> Iterator[tuple[str, bytes]]:
+    def encode(self, keys: list[str], values: Any) -> Iterator[tuple[str, bytes]]:
+        """Yield the first key and the content of each block."""
         at = 0
         while some := keys[at : at + self._block_keys]:
-            block = pickle.dumps((some, self.pack(values, at, at + len(some))), pickle.HIGHEST_PROTOCOL)
+            block = pickle.dumps((some, values[at : at + len(some)]), pickle.HIGHEST_PROTOCOL)
             self._block_keys = max(1, min(BLOCK_KEYS, len(some) * _BLOCK_BYTES // len(block)))
             if len(block) <= 2 * _BLOCK_BYTES or len(some) == 1:
                 yield some[0], block
@@ -156,14 +153,12 @@ class Batches:
         return block
 
     def _read(self, batch: Batch, at: int) -> Page:
-        keys, packed = self.read_packed(batch, at)
-        return keys, self.unpack(keys, packed)
+        return self.decode(self.read_block(batch, at))
 
-    def read_packed(self, batch: Batch, at: int) -> tuple[list[str], Any]:
-        """Return the keys of a block, and the result of :meth:`pack` for its values. Any thread may call this."""
+    def read_block(self, batch: Batch, at: int) -> bytes:
+        """Return the content of a block. Any thread may call this."""
         start, end = batch.offsets[at : at + 2]
-        keys, packed = pickle.loads(self.file.read(start, end - start))  # noqa: S301 - only this process has the file
-        return keys, packed
+        return self.file.read(start, end - start)
 
     def pages(
         self, run: Sequence[Batch], start: str = "", end: str | None = None, reverse: bool = False

@@ -4,13 +4,15 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import AbstractAsyncContextManager
-from typing import Protocol, TypeAlias
+from typing import Protocol, TypeAlias, TypeVar
 
 from kvql.support.records import NamedTuple
 from kvql_server.engines import base
 from kvql_server.engines.base import Delete, Entry, Order, Page, Put, Snapshot
 from kvql_server.engines.row_layouts import Conversion
 from kvql_server.transaction.write_set import Own, WriteSet
+
+T = TypeVar("T")
 
 
 class FullDisk(Protocol):
@@ -49,6 +51,9 @@ class Work(Protocol):
 
     async def pause(self) -> None:
         """Let other requests run if this one has computed for a millisecond. Ignores cancellation."""
+
+    async def aside(self, function: Callable[[], T]) -> T:
+        """Call a function that takes long. On a server, a thread does this."""
 
     def check(self) -> None:
         """Raise an error if the request was cancelled or its deadline has passed."""

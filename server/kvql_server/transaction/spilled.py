@@ -7,11 +7,8 @@ from copy import copy
 from itertools import chain
 from typing import TYPE_CHECKING, Any, TypeVar
 
-from msgspec.structs import astuple
-
-from kvql_server.engines.base import PutNew
-from kvql_server.engines.write_columns import WriteColumns
 from kvql_server.transaction.batches import Batch, Batches, Page, merged, runs_of
+from kvql_server.transaction.sealed_parts import WriteBatches
 from kvql_server.transaction.steps import finished
 
 if TYPE_CHECKING:
@@ -72,6 +69,10 @@ class SpilledDict(MutableMapping[str, V]):
         self.batches[batch.number] = batch
         self.stored_keys += len(keys)
         self.stored_bytes += batch.offsets[-1] - batch.offsets[0]
+
+    @property
+    def newest_batch(self) -> Batch:
+        return next(reversed(self.batches.values()))
 
     def get(self, key: str, default: Any = None) -> Any:
         if key in self.recent:
@@ -163,29 +164,12 @@ class _Values(ValuesView[V]):
         return chain.from_iterable(values for _, values in self._mapping.pages())
 
 
-class _WriteBatches(Batches):
-    """The writes to one namespace. They are stored as columns, because ``pickle`` is slow for objects."""
-
-    def __init__(self, file: TemporaryFile, namespace: str) -> None:
-        super().__init__(file)
-        self._namespace = namespace
-
-    def add(self, keys: list[str], values: list[Any] | WriteColumns) -> Batch:
-        return super().add(keys, values if isinstance(values, WriteColumns) else WriteColumns.of(keys, values))
-
-    def pack(self, values: WriteColumns, start: int, end: int) -> Any:
-        return [column[start:end] for column in astuple(values)[1:]]
-
-    def unpack(self, keys: list[str], packed: Any) -> list[Any]:
-        return WriteColumns(keys, *packed).writes(self._namespace, PutNew)
-
-
 def spilling(
     items: Mapping[str, V], file: TemporaryFile, namespace: str | None = None
 ) -> Generator[None, None, SpilledDict[V]]:
     """Return, in steps, a copy that has all items in the file. Pass a ``namespace`` if the values are writes to it."""
     if not isinstance(items, SpilledDict):
-        items = SpilledDict(Batches(file) if namespace is None else _WriteBatches(file, namespace), dict(items))
+        items = SpilledDict(Batches(file) if namespace is None else WriteBatches(file, namespace), dict(items))
     return items.flushing()
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Generator, Iterable, Mapping, MutableMapping, Sequence
 from functools import partial
 from itertools import repeat
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Final, cast
 
 from kvql import errors
 from kvql.changes import Changes
@@ -19,8 +19,17 @@ from kvql_server.transaction.statement_writes import DELETED, INSERTED, UPDATED,
 from kvql_server.transaction.write_set import PAGE_WRITES, NewBatch, has_none
 
 if TYPE_CHECKING:
+    from kvql_server.engines.bulk import BulkEngine
+    from kvql_server.engines.pair_columns import PairColumns
+    from kvql_server.engines.write_blocks import Blocks
+    from kvql_server.engines.write_columns import WriteColumns
+    from kvql_server.transaction.batch_writes import KnownWrites
+    from kvql_server.transaction.batches import Batch
     from kvql_server.transaction.checks import Checks
     from kvql_server.transaction.head_watch import HeadWatch
+    from kvql_server.transaction.spilled import SpilledDict
+
+_FEW_BYTES: Final = 256 << 10
 
 
 class Writing:
@@ -126,16 +135,24 @@ class Writing:
         size = len("".join(texts).encode()) if texts else sum(map(encoded_size, values))
         facts = () if storage in self._writes.cleared else facts
         if self._takes_batch(storage, keys):
-            from kvql_server.engines.write_columns import WriteColumns
+            from kvql_server.engines.write_columns import WriteColumns, stored_form
 
-            self._spill(NewBatch(storage, WriteColumns.putting(keys, values, ends, facts, origin).in_order(), size))
-        else:
-            before = self._writes.bytes
-            self._writes.add_new(list(map(Put, repeat(storage), keys, values, ends, facts or repeat(""))), keys, size)
-            if effect == INSERTED and self._is_block and self._writes.held is None:
-                # a program commits new pairs faster to the log, so they count a quarter
-                self._writes.weigh((before - self._writes.bytes) * 3 // 4)
+            writes = WriteColumns.putting(keys, stored_form(values), ends, facts, were_absent=origin == NEW_KEY)
+            if self._add_batch(namespace, is_checked, effect, writes.in_order(), size=size):
+                return
+        before = self._writes.bytes
+        self._writes.add_new(list(map(Put, repeat(storage), keys, values, ends, facts or repeat(""))), keys, size)
+        if effect == INSERTED and self._prefers_log():
+            self._writes.weigh((before - self._writes.bytes) * 3 // 4)
         self._note_page(namespace, keys, is_checked, effect)
+
+    def _prefers_log(self) -> bool:
+        """Return whether new pairs count only a quarter toward a spill. A program's bulk commit can make the other
+        transactions on the store fail, so it should be rare between BEGIN and COMMIT unless there are none."""
+        writes = self._writes
+        if not self._is_block or writes.held is not None or writes.new_file is None:
+            return False
+        return writes.bytes < _FEW_BYTES or not cast("BulkEngine", self._snapshots.engine).is_used_alone(1)
 
     async def put_rows(
         self,
@@ -150,15 +167,31 @@ class Writing:
         effect: int = INSERTED,
         facts: Sequence[str] = (),
         origin: Origin = None,
+        olds: PairColumns | None = None,
     ) -> None:
         """Do the same as ``put_many`` for any number of JSON values, given as their texts. Other requests can run
         meanwhile.
 
         If all values are objects, pass their ``members`` so that nothing has to parse the texts again. For each name
         that occurs at the top level, give the member's exact text in every row, followed by a newline. ``~`` stands for
-        a missing member.
+        a missing member. If the ``origin`` has names, give only these members.
+
+        ``olds`` are the pairs that these keys have in the snapshot. A large batch is sealed at once if they are known,
+        or if the keys are new.
         """
-        size = PAGE_WRITES if work.yields and not self._writes.is_load else max(1, len(keys))
+        storage = self._names.storage(namespace)
+        if len(keys) > PAGE_WRITES and not self._writes.is_spilled and not (effect == INSERTED and self._prefers_log()):
+            self._writes.foresee(len(keys), sum(map(len, texts)))
+        if self._takes_batch(storage, keys) and self._takes_page(storage, keys):
+            from kvql_server.engines.write_columns import WriteColumns, json_form
+            from kvql_server.transaction.batch_writes import KnownWrites
+
+            own_facts = () if storage in self._writes.cleared else facts
+            writes = WriteColumns.putting(keys, json_form(texts), ends, own_facts, were_absent=origin == NEW_KEY)
+            known = KnownWrites(writes, olds, origin or (), members)
+            if await self._add_batches(namespace, known, is_checked, effect, work):
+                return
+        size = PAGE_WRITES if work.yields else max(1, len(keys))
         for at in range(0, len(keys), size):
             page = slice(at, at + size)
             values = list(map(Json, texts[page]))
@@ -166,6 +199,20 @@ class Writing:
             await self.spill_ahead(len(values), work)
             times = ends[page] or [None] * len(values)
             self.put_many(namespace, keys[page], values, times, is_checked, effect, facts[page], origin)
+
+    async def delete_rows(self, namespace: str, olds: PairColumns, work: Work, *, is_checked: bool) -> None:
+        """Do the same as ``delete_many`` for any number of pairs that were read. A large batch is sealed at once."""
+        storage = self._names.storage(namespace)
+        if self._takes_batch(storage, olds.keys) and self._takes_page(storage, olds.keys):
+            from kvql_server.engines.write_columns import WriteColumns
+            from kvql_server.transaction.batch_writes import KnownWrites
+
+            known = KnownWrites(WriteColumns.deleting(olds.keys), olds)
+            if await self._add_batches(namespace, known, is_checked, DELETED, work):
+                return
+        for at in range(0, len(olds), PAGE_WRITES):
+            await work.turn()
+            self.delete_many(namespace, olds.keys[at : at + PAGE_WRITES], is_checked)
 
     def delete_many(
         self, namespace: str, keys: Sequence[str], is_checked: bool = False, effect: int | None = DELETED
@@ -179,9 +226,9 @@ class Writing:
         if self._takes_batch(storage, keys):
             from kvql_server.engines.write_columns import WriteColumns
 
-            self._spill(NewBatch(storage, WriteColumns.deleting(sorted(keys)), 0))
-        else:
-            self._writes.add_new(list(map(Delete, repeat(storage), keys)), keys, 0)
+            if self._add_batch(namespace, is_checked, effect, WriteColumns.deleting(sorted(keys))):
+                return
+        self._writes.add_new(list(map(Delete, repeat(storage), keys)), keys, 0)
         self._note_page(namespace, keys, is_checked, effect)
 
     def _takes_batch(self, storage: str, keys: Sequence[str]) -> bool:
@@ -320,6 +367,48 @@ class Writing:
             self.unchecked.setdefault(self._names.storage(namespace), {}).update(dict.fromkeys(keys))
 
     # ── large transactions ────────────────────────────────────────────────────────────────────────────────────
+
+    async def _add_batches(self, namespace: str, known: KnownWrites, is_checked: bool, effect: int, work: Work) -> bool:
+        """Write first writes to the file, and seal them if possible. Return False, and write none, if the transaction
+        turns out to have no file."""
+        from kvql_server.transaction import batch_writes
+
+        storage = self._names.storage(namespace)
+        await self.spill_ahead(len(known.writes), work)
+        if self._writes.new_file is None:
+            return False
+        # stored rows may have an earlier layout than those that were read
+        has_olds = known.olds is not None and self._snapshots.conversion(storage) is None
+        sealing = None
+        if has_olds or known.writes.were_absent[0]:
+            sealing = batch_writes.sealing_for(self._writes, self._snapshots.engine, storage)
+        return await batch_writes.write(known, sealing, partial(self._add_batch, namespace, is_checked, effect), work)
+
+    def _add_batch(
+        self,
+        namespace: str,
+        is_checked: bool,
+        effect: int | None,
+        writes: WriteColumns,
+        blocks: Blocks | None = None,
+        size: int | None = None,
+    ) -> Batch | None:
+        """Write sorted first writes to the file. Return None if the transaction turns out to have no file. Pass the
+        ``size`` of the values unless they are JSON."""
+        from kvql_server.engines import write_blocks
+
+        storage = self._names.storage(namespace)
+        if size is None:
+            size = len("".join(writes.values).encode()) if writes.are_json else 0
+        self._spill(NewBatch(storage, writes.keys, blocks or write_blocks.encode(writes), size))
+        if self._writes.new_file is None:
+            return None
+        own = cast("SpilledDict[Any]", self._writes.of(storage))
+        batch = own.newest_batch
+        if effect is not None and self.statement_writes is not None:
+            self.statement_writes.add_batch(namespace, writes.keys, effect, own.stored, batch)
+        self._note_page(namespace, writes.keys, is_checked, None)
+        return batch
 
     async def spill_ahead(self, count: int, work: Work) -> None:
         """Call this before a page of ``count`` writes. If they would spill, a server does this now, in turns."""

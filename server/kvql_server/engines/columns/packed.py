@@ -6,7 +6,7 @@ code reads it as reads the documents.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from itertools import count
 from typing import Any, Final, NamedTuple, TypeAlias
 
@@ -167,10 +167,12 @@ def plain_pieces(values: Sequence[Any]) -> Sequence[bytes] | None:
     return _json_lines([{} if type(one) is Json else one for one in values] if Json in kinds else values).splitlines()
 
 
-def columns_of(values: Sequence[Any], complete: list[Steps]) -> Iterator[tuple[Steps, Packed | None]]:
+def columns_of(
+    values: Sequence[Any], complete: list[Steps], known: Mapping[str, bytes] | None = None
+) -> Iterator[tuple[Steps, Packed | None]]:
     """Yield the columns for the values of some pairs, and for their frequent fields. Wide columns may together take a
     third of the size of the values; further ones are None. Add to ``complete`` the objects all of whose members
-    were yielded."""
+    were yielded. If the lines of all members of the values are ``known``, the values aren't parsed."""
     texts, left = texts_of(values), COLUMNS_MAX
     bytes_max = max(sum(map(len, texts)) // 3, 48 * len(values))
     wide_bytes = 0
@@ -193,7 +195,10 @@ def columns_of(values: Sequence[Any], complete: list[Steps]) -> Iterator[tuple[S
     yield (), None if own is None else worthwhile(Lines.of(own))
     objects: list[tuple[Steps, Sequence[Any]]] = [((), texts)]
     for steps, pieces in objects:
-        found, has_all = members(pieces, most)
+        if known and not steps and len(known) <= most(0):
+            found, has_all = {name: Lines(lines) for name, lines in known.items()}, True
+        else:
+            found, has_all = members(pieces, most)
         left -= len(found)
         complete += [steps] if has_all else ()
         for name, lines in found.items():

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import re
 from collections import Counter
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from functools import lru_cache
 from itertools import chain
@@ -150,6 +150,10 @@ class Lines:
     def split(self) -> list[bytes]:
         return self.text[:-1].split(b"\n")
 
+    def between(self, start: int, end: int) -> bytes:
+        """Return some successive lines."""
+        return self.text[self.starts.item(start) : self.ends.item(end - 1) + 1]
+
     def words(self, rows: Array, most: int) -> list[Array] | None:
         """Return some pieces as columns of 64-bit integers, or None if this needs more than ``most`` of them."""
         starts = self.starts.take(rows)
@@ -185,6 +189,19 @@ class Lines:
 
     def only(self, is_kept: Array) -> bytes:
         return self.text if is_kept.all() else self.letters[is_kept.repeat(self.ends + 1 - self.starts)].tobytes()
+
+
+def picked(columns: Mapping[str, Lines], rows: Sequence[int]) -> dict[str, bytes]:
+    """Return the lines that some columns have in these rows."""
+    numbers = np.array(rows, np.intp)
+    found = {}
+    for name, lines in columns.items():
+        starts = lines.starts.take(numbers)
+        lengths = lines.ends.take(numbers) + 1 - starts
+        ends = lengths.cumsum()
+        places = (starts + lengths - ends).repeat(lengths) + np.arange(ends[-1])
+        found[name] = lines.letters.take(places).tobytes()
+    return found
 
 
 def mixed(words: Sequence[Array]) -> Array:

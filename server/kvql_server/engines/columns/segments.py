@@ -12,6 +12,7 @@ import numpy as np
 from kvql_server.engines.columns.growing import Array
 from kvql_server.engines.columns.packed import Packed, Steps
 from kvql_server.engines.entries import Entry
+from kvql_server.engines.pair_columns import PairColumns
 
 T = TypeVar("T")
 CACHE_BYTES = 12 << 20
@@ -37,6 +38,9 @@ class Segment(Keyed, Protocol):
     """Rows in a file. They never change, and any thread may read them."""
 
     def entries(self, rows: Array) -> list[Entry]: ...
+
+    def pairs(self, rows: Array) -> PairColumns:
+        """Return the same as ``entries`` with the keys, but without an object for each pair."""
 
     def fetch(self, rows: Array) -> None:
         """Read what the next call of ``entries`` with these rows returns."""

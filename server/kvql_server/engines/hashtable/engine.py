@@ -19,7 +19,7 @@ from kvql_server.model.statement_lines import without_facts
 from kvql_server.system.cached import cached
 
 if TYPE_CHECKING:
-    from kvql_server.engines.bulk import Bulk
+    from kvql_server.engines.bulk import Bulk, Sealer
     from kvql_server.engines.hashtable.direct import Direct
     from kvql_server.engines.hashtable.fetching import Fetcher
     from kvql_server.engines.hashtable.history_meter import HistoryMeter
@@ -272,6 +272,11 @@ class HashTableEngine:
     def is_used_alone(self, own_snapshots: int = 0) -> bool:
         host: Host | None = self.runner.bulk_host()
         return host is not None and host.is_alone(own_snapshots)
+
+    def sealer(self, namespace: str) -> Sealer:
+        from kvql_server.engines.hashtable.layers import sealing
+
+        return sealing.Sealer(self._store, namespace)
 
     async def commit_bulk(self, bulk: Bulk) -> CommitOutcome | None:
         from kvql_server.engines.hashtable.upkeep.bulk import commit

@@ -98,6 +98,13 @@ class Effects:
         self._texts: dict[Hashable, str] = {}
         self._last: tuple[object, str] = None, ""
 
+    @property
+    def probed_nodes(self) -> list[Node] | None:
+        """The expressions whose values :meth:`text` takes, or None if a probe needs more than such a value."""
+        if any(probe.test or probe.equal_to or probe.node not in self._bindings for probe in self._probes):
+            return None
+        return [probe.node for probe in self._probes]
+
     def probe_code(self, builder: Builder) -> str:
         """Return the code of a tuple, which :meth:`text` takes."""
         items = []

@@ -12,7 +12,8 @@ from kvql_server.sql.expressions.generated import row_cells
 from kvql_server.sql.expressions.library.operand_types import ANY_TYPE, NULL_TYPE
 from kvql_server.sql.expressions.metering import may_be_long
 from kvql_server.sql.expressions.trees import Node, Slot
-from kvql_server.sql.operators.base import Batches, Operator
+from kvql_server.sql.expressions.typed_tree import Bindings
+from kvql_server.sql.operators.base import Batches, Operator, columnar
 from kvql_server.sql.operators.batches import Batch
 from kvql_server.sql.operators.evaluation import Evaluator
 from kvql_server.sql.operators.sources import Given
@@ -39,7 +40,7 @@ class Projection(Evaluator):
     """Adds the slot ``added``, which has a tuple with the values of ``items``. It has None unless ``condition`` holds.
 
     The caller translates the items, because a value for a column needs that column's conversions. Vectors lack these,
-    so only the code for single rows runs."""
+    so ``batches`` runs only the code for single rows."""
 
     def __init__(self, feed: Feed, items: Sequence[Item], condition: Item | None = None) -> None:
         context = feed.first.context
@@ -74,6 +75,17 @@ class Projection(Evaluator):
                 async for batch, (values,) in self.values(listed):
                     yield batch.beside({self.added: values})
         first.rows = ()
+
+    async def vectors(self, rows: Batch, nodes: Sequence[Node], bindings: Bindings) -> list[list[Any]] | None:
+        """Compute expressions that need no conversion for a columnar batch, and return a list of values for each.
+        Return None if any row needs the code for single rows. Always pass the same expressions."""
+        if self._terms is None:
+            with self._context.under(self.rules):
+                self._terms = columnar().evaluation.Terms(self._context, nodes, bindings, self.slow)
+        found = await self._terms.values(rows)
+        if found is None or len(found[1]):
+            return None
+        return [(await vector.for_lists(self._work)).tolist() for vector in found[0]]
 
     async def of_row(self, cells: dict[Slot, Sequence[Any]]) -> Any:
         """Return the values for a single row, or None if a condition rejects it."""

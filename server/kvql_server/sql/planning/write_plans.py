@@ -37,6 +37,9 @@ from kvql_server.sql.planning.queries import Planner
 from kvql_server.sql.planning.sources import Plan
 from kvql_server.sql.planning.writes import Assignment, Returned, When, WriteBinder, inserts
 
+BULK_PAIRS = 16_000
+"""From this size on, a table is read by columns even if all its rows are changed."""
+
 
 class SetPlan(NamedTuple):
     """SET, for the rows of ``old`` that satisfy ``condition``."""
@@ -158,7 +161,8 @@ def change(planner: Planner, command: pb.UpdateRowsCommand | pb.DeleteRowsComman
     binder.check_rivalries(conditions)
 
     scan.given = Page((), ()) if is_given else None
-    scan.is_plain = is_given or not (conditions or command.sources)
+    is_bulk = context.transaction.abilities.commits_bulk and scan.table.size >= BULK_PAIRS and not command.returning
+    scan.is_plain = is_given or not (conditions or command.sources or is_bulk)
     builder.defers = None if len(planner.queries) > 1 or command.sources else False
     flow = Joiner(context, planner.top).plan(Group(binder.group.units, conditions), has_outer=False)
     builder.defers = None

@@ -20,6 +20,7 @@ from kvql.values import Json
 from kvql_server.engines.columns.frame import Frame, as_array
 from kvql_server.engines.columns.growing import Array, Growing
 from kvql_server.engines.columns.pieces import NO_PIECE, inside, items_in
+from kvql_server.engines.pair_columns import PairColumns
 from kvql_server.engines.row_layouts import Conversion
 from kvql_server.request.work import PIECE_ROWS, Work
 from kvql_server.sql.expressions import runtime
@@ -92,6 +93,10 @@ class Source(ABC):
     @abstractmethod
     def objects(self, head: str, rows: range | Array) -> list[Any]:
         """Return the values of a path with one step."""
+
+    def pairs(self, rows: range | Array) -> PairColumns | None:
+        """Return the rows of a frame, or None if one is a write of the transaction. Any thread may call this."""
+        return PairColumns.of_committed(self.objects("key", rows), self.objects("", rows))
 
     def texts(self, head: str, rows: range | Array) -> Sequence[Any]:
         """Return the pieces of the JSON values of a path with one step."""

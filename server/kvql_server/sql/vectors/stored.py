@@ -22,6 +22,7 @@ from kvql_server.engines.columns.packed import Packed, texts_of
 from kvql_server.engines.columns.pieces import NO_PIECE, NUMBER, Lines, inside, mixed
 from kvql_server.engines.columns.segments import Segment
 from kvql_server.engines.columns.stored_frame import StoredFrame
+from kvql_server.engines.pair_columns import PairColumns
 from kvql_server.engines.row_layouts import Conversion
 from kvql_server.request.work import Work
 from kvql_server.sql.vectors import decoding
@@ -118,6 +119,18 @@ class Stored(Source):
 
     def objects(self, head: str, rows: range | Array) -> list[Any]:
         return self._read(self._objects, head, rows, keeps=head in ("", "key"))
+
+    def pairs(self, rows: range | Array) -> PairColumns | None:
+        if self._conversion is not None:
+            return super().pairs(rows)
+        parts, back = self._frame.split(rows)
+        found = []
+        for segment, own in parts:
+            if (pairs := self._listed.pairs(own) if segment is None else segment.pairs(own)) is None:
+                return None
+            found.append(pairs)
+        joined = PairColumns.joined(found)
+        return joined if back is None else joined.take(back.tolist())
 
     def _read(self, reader: Callable[..., Sequence[Any]], what: Any, rows: range | Array, *, keeps: bool) -> list[Any]:
         def read() -> tuple[list[Any], int]:

@@ -6,10 +6,10 @@ at the end of the statement; only then does a row with a changed primary key mov
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import AsyncIterator, Sequence
 from itertools import repeat
 from operator import itemgetter
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from kvql import errors
 from kvql.result import Result
@@ -17,7 +17,7 @@ from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json
 from kvql_server.catalog.records import Namespace
 from kvql_server.engines.base import NEW_KEY, Entry, Put, WholeEntry
-from kvql_server.engines.sizes import entries_bytes, run_bytes
+from kvql_server.engines.sizes import PAIR_BYTES, entries_bytes, run_bytes
 from kvql_server.request import lock_modes
 from kvql_server.request.context import Call
 from kvql_server.request.key_rule import rule_of
@@ -34,6 +34,9 @@ from kvql_server.transaction import Transaction, scratch
 from kvql_server.transaction.statement_writes import INSERTED, UPDATED
 from kvql_server.transaction.write_set import has_none
 
+if TYPE_CHECKING:
+    from kvql_server.engines.pair_columns import PairColumns
+
 _LONG_JSON: Final = 65_536
 _OLD_ENTRY_BYTES: Final = 100
 """An ordinary commit also keeps the old entry of each pair in memory."""
@@ -41,6 +44,10 @@ _KEY_BYTES: Final = 80
 _PAGE_ROWS: Final = 64
 """On a server, so many rows are updated together."""
 _MANY: Final = 32
+_COLUMN_ROWS: Final = 4096
+_SERVED_COLUMN_ROWS: Final = 1024
+_COLUMN_BYTES: Final = 2 << 20
+"""The limits for a page of rows that are changed as columns."""
 
 
 class Applier:
@@ -69,21 +76,94 @@ class Applier:
             return Result(row_count=self.count)
         return Result(self.returning.columns, self.returning.rows, self.count)
 
+    async def change_columns(self, rows: Batch, target: Pairs, assignments: Assignments | None) -> AsyncIterator[Batch]:
+        """Update the rows of a large scan, or delete them if there are no ``assignments``, without creating an object
+        for each. Yield the rows for which this isn't possible. The caller must change those before it goes on."""
+        transaction = self._transaction
+        work = self._call.work
+        size = rows.is_columnar and transaction.snapshot.page_keys(transaction.storage(self._namespace), _COLUMN_BYTES)
+        if not size:
+            yield rows
+            return
+        from kvql_server.sql.vectors.documents import Documents
+
+        row_bytes = max(0, _COLUMN_BYTES // size - PAIR_BYTES)
+        transaction.writes.foresee(rows.size, rows.size * (row_bytes + _OLD_ENTRY_BYTES // 2))
+        size = min(size, _SERVED_COLUMN_ROWS if work.yields else _COLUMN_ROWS)
+        if not (isinstance(rows[target.entries], Documents) and transaction.writes.takes_batch(min(size, rows.size))):
+            yield rows
+            return
+        size = -(-rows.size // -(-rows.size // size))  # so that the last page isn't tiny
+        for start in range(0, rows.size, size):
+            page = rows.part(start, start + size)
+            await work.turn()
+            found: Any = page[target.entries]
+            is_possible = assignments is None or assignments.has_vectors
+            olds = await work.aside(found.source.pairs, found.rows) if is_possible else None
+            if olds is None or not await self._change_page(page, olds, assignments):
+                yield page
+
+    async def _change_page(self, page: Batch, olds: PairColumns, assignments: Assignments | None) -> bool:
+        transaction = self._transaction
+        if assignments is None:
+            self._before_deletion(sum(olds.lengths()))
+            await transaction.writing.delete_rows(
+                self._namespace, olds, self._call.work, is_checked=not self._record.children
+            )
+        elif (computed := await assignments.apply_vectors(page, olds)) is not None:
+            edited, facts = computed
+            assigned = Assigned(edited, olds.ends, edited.origin, edited.members)
+            await self._put_texts(olds, edited.texts, assigned, facts, assignments)
+        else:
+            return False
+        await self.written(olds.keys, (), page)
+        return True
+
+    async def _put_texts(
+        self, olds: PairColumns, texts: list[str], assigned: Assigned, facts: list[str], assignments: Assignments
+    ) -> None:
+        await self._transaction.writing.put_rows(
+            self._namespace,
+            olds.keys,
+            texts,
+            self._call.work,
+            members=assigned.members,
+            ends=assigned.ends,
+            is_checked=self._keeps_keys(assignments),
+            effect=UPDATED,
+            facts=facts,
+            origin=assigned.origin,
+            olds=olds,
+        )
+
+    def _keeps_keys(self, assignments: Assignments) -> bool:
+        return bool(self._record.fields) and assignments.keeps_keys(self._record)
+
+    def _pairs(self, keys: Sequence[str], entries: Sequence[Entry]) -> PairColumns | None:
+        """Return rows that were read as columns, if their writes can be sealed at once."""
+        if not self._transaction.writes.takes_batch(len(keys)):
+            return None
+        from kvql_server.engines.pair_columns import PairColumns
+
+        return PairColumns.of_committed(keys, entries)
+
     async def update(self, rows: Batch, assignments: Assignments) -> None:
         """Store the new values of some rows from ``assignments.projection``."""
-        record, old = self._record, assignments.plan.old
-        is_checked = bool(record.fields) and assignments.keeps_keys(record)
+        old = assignments.plan.old
+        is_checked = self._keeps_keys(assignments)
         size = _PAGE_ROWS if self._call.work.yields else 4096
         for start in range(0, rows.size, size):
             page = rows.part(start, start + size)
             keys, olds = page[old.keys], page[old.entries]
             await make_room(self._transaction, self._call, page.size)
-            values, ends, origin = await self._assigned(assignments, keys, olds, page[assignments.projection.added])
-            if self._transaction.conversion(self._namespace) is not None:
-                origin = None  # the stored rows may have an earlier layout than those that were read
+            assigned = await self._assigned(assignments, keys, olds, page[assignments.projection.added])
             facts = assignments.facts(page[assignments.projection.added])
-            writing = self._transaction.writing
-            writing.put_many(self._namespace, keys, values, ends, is_checked, facts=facts, origin=origin)
+            values = list(assigned.values)
+            if (pairs := self._pairs(keys, olds)) is not None and set(map(type, values)) == {Json}:
+                await self._put_texts(pairs, [value.text for value in values], assigned, facts, assignments)
+            else:
+                writing = self._transaction.writing
+                writing.put_many(self._namespace, keys, values, assigned.ends, is_checked, facts=facts)
             await self.written(keys, olds, page)
 
     async def _assigned(
@@ -109,20 +189,26 @@ class Applier:
     async def delete(self, rows: Batch, target: Pairs) -> None:
         transaction = self._transaction
         call = self._call
-        record = self._record
-        if record.children and call.dialect.acts_on_replaced_parents:
-            transaction.checks.watch_replacements()
+        is_checked = not self._record.children
         size = PIECE_ROWS if call.work.yields else 4096
         for start in range(0, rows.size, size):
             page = rows.part(start, start + size)
             keys, olds = page[target.keys], page[target.entries]
             await make_room(self._transaction, self._call, page.size)
-            if transaction.abilities.commits_bulk:
-                storage = transaction.storage(self._namespace)
-                transaction.writes.weigh_removed(storage, entries_bytes(olds), by_scan=True)
-            async for piece in call.work.pieces(list(keys)):
-                transaction.writing.delete_many(self._namespace, piece, not record.children)
+            self._before_deletion(entries_bytes(olds) if transaction.abilities.commits_bulk else 0)
+            if (pairs := self._pairs(keys, olds)) is not None:
+                await transaction.writing.delete_rows(self._namespace, pairs, call.work, is_checked=is_checked)
+            else:
+                async for piece in call.work.pieces(list(keys)):
+                    transaction.writing.delete_many(self._namespace, piece, is_checked)
             await self.written(keys, olds, page)
+
+    def _before_deletion(self, value_bytes: int) -> None:
+        transaction = self._transaction
+        if self._record.children and self._call.dialect.acts_on_replaced_parents:
+            transaction.checks.watch_replacements()
+        if value_bytes:
+            transaction.writes.weigh_removed(transaction.storage(self._namespace), value_bytes, by_scan=True)
 
     async def insert(
         self, proposed: Sequence[Proposed], conflicts: Conflicts, default: int | None

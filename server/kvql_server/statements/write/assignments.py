@@ -8,7 +8,6 @@ from contextlib import suppress
 from datetime import datetime, timedelta
 from functools import partial
 from itertools import chain, compress
-from operator import is_not
 from types import NoneType
 from typing import TYPE_CHECKING, Any, NamedTuple
 
@@ -33,9 +32,10 @@ from kvql_server.sql.expressions.library.assigning import assigned, assigned_all
 from kvql_server.sql.expressions.library.glue import Glued, unglued
 from kvql_server.sql.expressions.library.ordering import json_python
 from kvql_server.sql.expressions.runtime import ttl_of
-from kvql_server.sql.expressions.trees import Node
+from kvql_server.sql.expressions.trees import EFFECT, Node
 from kvql_server.sql.expressions.typed_tree import Bindings
 from kvql_server.sql.history.effects import Effects
+from kvql_server.sql.operators.batches import Batch
 from kvql_server.sql.operators.projection import Projection
 from kvql_server.sql.planning.facts import path_in, write_of
 from kvql_server.sql.planning.targets import EXPIRES_AT, TTL, Path, Target, from_one, not_removable, position
@@ -49,11 +49,15 @@ from kvql_server.statements.write.time_forms import MAY_HOLD_TIME, changed_forms
 from kvql_server.transaction import Transaction
 
 if TYPE_CHECKING:
+    from kvql_server.engines.pair_columns import PairColumns
     from kvql_server.sql.expressions.slips.assigned import AssignmentCheck
     from kvql_server.statements.write.edits import Editor
+    from kvql_server.statements.write.members import Edited
 
 ONLY_DOCUMENTS = "to update only JSON values, add WHERE key.type = 'JSON'"
 _MANY = 32
+_FAILURES_MAX = 4
+"""After so many batches in a row that vectors couldn't compute, a statement stops trying."""
 _SUBSCRIPT_ERROR = "2202E"
 _INDEX = re.compile(r"-?[0-9]{1,18}")
 
@@ -64,6 +68,8 @@ class Assigned(NamedTuple):
     values: Sequence[Any]
     ends: Sequence[int | None]
     origin: Origin = None
+    members: dict[str, bytes] | None = None
+    """The lines of the members that ``origin`` names, if they are known."""
 
 
 class Assignments:
@@ -81,10 +87,15 @@ class Assignments:
         self.targets = [one.target for one in plan.assignments]
         items: list[Item] = []
         bindings: Bindings = {}
+        plain_nodes: list[Node] = []
+        self._may_glue = False
         for assignment in plan.assignments:
             builder.takes_changes = assignment.target.in_item is not None
             item = _translated(builder, assignment, bindings)
             builder.takes_changes = False
+            if assignment.value in bindings and item is bindings[assignment.value].item:  # it has no conversion
+                plain_nodes.append(assignment.value)
+                self._may_glue |= builder.has_glue
             if assignment.subscripts:
                 # the value of this assignment is a tuple: the new value, and then the rest of the path
                 item = Item(cells(builder, [item, *map(builder.translate, assignment.subscripts)]))
@@ -112,6 +123,9 @@ class Assignments:
         self.begin(now)
         condition = None if plan.condition is None else builder.translate(plan.condition)
         self.projection = Projection(plan.feed, items, condition)
+        self._bindings = bindings
+        self._plain_nodes = plain_nodes
+        self._failures = 0
 
     def keeps_keys(self, record: Namespace) -> bool:
         """Return whether the assignments cannot break a primary, unique or foreign key."""
@@ -152,7 +166,7 @@ class Assignments:
     def apply_all(self, entries: Sequence[Entry], rows: Sequence[Sequence[Any]]) -> Assigned | None:
         """Return what ``apply`` returns for many pairs, five times as fast. Return None unless this only replaces or
         adds members of objects, and all is well."""
-        targets, fields = self.targets, self._admission.fields
+        fields = self._admission.fields
         if len(entries) < _MANY or not self.new_fields.has_compared or (fields and not self._sets_declared):
             return None
         if self._admission.has_collections and any(rules.is_head(entry.value) for entry in entries):
@@ -161,39 +175,95 @@ class Assignments:
             rows = [row[:-1] for row in rows]
         if self._editor is not None:
             return self._edit_all(entries, rows) if self._editor.is_plain and not fields else None
-        if any(one.column or one.rest or int in map(type, one.path) for one in targets):
+        if not self._sets_members or {type(entry.value) for entry in entries} != {Json}:
             return None
+        columns = self._converted(list(zip(*rows, strict=True)))
+        edited = columns and self._with_members([entry.value.text for entry in entries], columns)
+        if not edited:
+            return None
+        if self._may_have_slips(columns):
+            self._count_slips(entries, rows)
+        self._check_times(entries, rows, edited)
+        return Assigned(edited, [entry.expires_at for entry in entries], edited.origin, edited.members)
+
+    @property
+    def has_vectors(self) -> bool:
+        """Whether ``apply_vectors`` is worth trying."""
+        nodes = self._plain_nodes
+        if len(nodes) < len(self.targets) or any(node.contains & EFFECT for node in nodes):
+            return False
+        is_known = self.effects.probed_nodes is not None and (self._sets_declared or not self._admission.fields)
+        return is_known and self._sets_members and not self._is_suspect and self._failures < _FAILURES_MAX
+
+    async def apply_vectors(self, rows: Batch, olds: PairColumns) -> tuple[Edited, list[str]] | None:
+        """Do the work of ``projection``, ``apply_all`` and ``facts`` for a columnar batch. Return None, and change
+        nothing, if a row needs the code for single rows, for example because of an error or a notice."""
+        self._failures += 1
+        nodes = [*self._plain_nodes, *(self.effects.probed_nodes or ())]
+        found = await self.projection.vectors(rows, nodes, self._bindings) if olds.are_json else None
+        if found is None:
+            return None
+        computed = await self.plan.feed.first.work.aside(self._apply_columns, olds.values, found)
+        if computed is not None:
+            self._failures = 0
+        return computed
+
+    def _apply_columns(self, texts: list[str], found: list[list[Any]]) -> tuple[Edited, list[str]] | None:
+        given = found[: len(self.targets)]
+        probed = found[len(self.targets) :]
+        if not (self._sets_declared or MAY_HOLD_TIME.isdisjoint(map(type, chain.from_iterable(given)))):
+            return None
+        if not (columns := self._converted(given)) or self._may_have_slips(columns):
+            return None
+        # Vectors don't mark the texts that must not replace an object. And only ``apply`` reports a misspelt name.
+        may_glue = self._may_glue or any(typed.item.is_glued for typed in self._bindings.values())
+        edited = self._with_members(texts, columns, only_scalars=may_glue or not self.new_fields.has_compared)
+        if edited is None:
+            return None
+        facts = self.effects.text
+        return edited, list(map(facts, zip(*probed, strict=True))) if probed else [facts()] * len(texts)
+
+    @property
+    def _sets_members(self) -> bool:
+        """Whether each assignment sets a member of an object, under a name that is the same for all rows."""
+        return not any(one.is_edit or one.column or one.rest or int in map(type, one.path) for one in self.targets)
+
+    def _converted(self, given: Sequence[Sequence[Any]]) -> list[Sequence[Any]]:
+        """Return the new values of each target as members. Return an empty list if one is wrong or unusual."""
+        if not all({Glued, type(defaults.DEFAULT)}.isdisjoint(map(type, column)) for column in given):
+            return []
         try:
-            columns = [
+            return [
                 column if target.field is None else assigned_all(target.field, column, self._rules)
-                for target, column in zip(targets, zip(*rows, strict=True), strict=True)
-                if {Glued, type(defaults.DEFAULT)}.isdisjoint(map(type, column))
+                for target, column in zip(self.targets, given, strict=True)
             ]
         except Error:
-            return None
-        if len(columns) < len(targets):
-            return None
-        from kvql_server.statements.write.members import with_members
+            return []
 
-        paths = [one.path for one in targets]
-        order = [field.name for field in fields]
-        values, had, origin = with_members([entry.value for entry in entries], paths, columns, order) or ([], [], None)
-        try:
-            if (complete := self._admission.complete) is not None:
-                completed = [complete(value, self._kept) for value in values]
-                if any(map(is_not, completed, values)):
-                    values, origin = completed, None
-        except Error:
+    def _may_have_slips(self, columns: Sequence[Sequence[Any]]) -> bool:
+        pairs = zip(self.targets, columns, strict=True)
+        return self._is_suspect or any(one.holds_json and NoneType in map(type, new) for one, new in pairs)
+
+    def _with_members(
+        self, texts: Sequence[str], columns: Sequence[Sequence[Any]], *, only_scalars: bool = False
+    ) -> Edited | None:
+        """Set the members of many objects, and check the results. Return None unless all is well."""
+        from kvql_server.statements.write.members import Edited, with_members
+
+        paths = [one.path for one in self.targets]
+        order = [field.name for field in self._admission.fields]
+        edited = with_members(texts, paths, columns, order, only_scalars=only_scalars)
+        if edited is not None and (complete := self._admission.complete) is not None:
+            try:
+                completed = [complete(value, self._kept).text for value in edited]
+            except Error:
+                return None
+            if completed != edited.texts:
+                edited = Edited(completed, edited.had, None)
+        if edited is None or not self._admission.admits_values(edited, self._kept):
             return None
-        if not values or not self._admission.admits_values(values, self._kept):
-            return None
-        if self._is_suspect or any(
-            one.holds_json and NoneType in map(type, new) for one, new in zip(targets, columns, strict=True)
-        ):
-            self._count_slips(entries, rows)
-        self._check_times(entries, rows, values)
-        self.new_fields.found(list(compress(paths, had)))
-        return Assigned(values, [entry.expires_at for entry in entries], origin)
+        self.new_fields.found(list(compress(paths, edited.had)))
+        return edited
 
     def _edit_all(self, entries: Sequence[Entry], rows: Sequence[Sequence[Any]]) -> Assigned | None:
         """Do the work of ``apply_all`` for a clause with FOR or REMOVE."""

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterable, Sequence
+import sys
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from decimal import Decimal
 from functools import lru_cache
-from itertools import chain, compress
+from itertools import chain, compress, repeat
 from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
@@ -15,6 +16,7 @@ from kvql.errors import Error
 from kvql.values import Json
 from kvql_server.engines.base import Origin
 from kvql_server.engines.errors import Unusual
+from kvql_server.model.rules import HEAD_MARK
 from kvql_server.sql.expressions.fields import plain
 from kvql_server.sql.expressions.library.glue import Glued
 from kvql_server.sql.planning.targets import Path, Target
@@ -29,10 +31,12 @@ _ESCAPE: Final = re.compile(rb"\\[u/]")
 _SHAPES: Final = bytes.maketrans(b"123456789E]}", b"000000000e,,")
 _EXPONENT: Final = re.compile(rb"e0(?<=0e0)0*,")
 """Finds an exponent in a text that was translated with ``_SHAPES``, and has no signs."""
-_ZEROS: Final = re.compile(rb"\.000000")
 _MINUS_ZERO: Final = re.compile(rb"-0[],}]")
-_SPLICED_MAX: Final = 2
+_SPLICED_MAX: Final = 4
 """For more members, it is faster to build the objects again."""
+_SCALAR: Final = rb'(?:"(?:[^"\\]++|\\.)*+"|[^,}\[{"]++)'
+_VECTOR_BYTES: Final = 1 << 15
+"""From this length on, numpy searches a text faster than a pattern does."""
 _LONG: Final = re.compile(rb"[0-9.]{200}|[0-9]E")
 _BETWEEN: Final[Any] = "\0"
 _SHOWN_BETWEEN: Final = ', "\\u0000", '
@@ -42,29 +46,62 @@ _decode_whole: Final = msgspec.json.Decoder(float_hook=Decimal).decode_lines
 _encode: Final = msgspec.json.Encoder(decimal_format="number").encode
 
 
+class Edited(Sequence[Json]):
+    """Objects in which some members were set. None of them is the head of a collection."""
+
+    def __init__(
+        self, texts: list[str], had: list[int], origin: Origin, members: dict[str, bytes] | None = None
+    ) -> None:
+        self.texts = texts
+        self.had = had
+        """For each path, the number of objects that had it before."""
+        self.origin = origin
+        self.members = members
+        """The lines of the new members, as ``Writing.put_rows`` takes them."""
+
+    def __len__(self) -> int:
+        return len(self.texts)
+
+    def __getitem__(self, at: Any) -> Any:
+        return list(map(Json, self.texts[at])) if type(at) is slice else Json(self.texts[at])
+
+    def __iter__(self) -> Iterator[Json]:
+        return map(Json, self.texts)
+
+
 def with_members(
-    values: Sequence[Any], paths: Sequence[Path], columns: Sequence[Sequence[Any]], order: Sequence[str] = ()
-) -> tuple[list[Json], list[int], Origin] | None:
-    """Return the objects with the values of each column at its path, for each path how many had it before, and the
-    ``Origin`` of the objects. Return None if anything is unusual, such as a value that is no object. Rows with new
-    members get this ``order``."""
-    if set(map(type, values)) != {Json}:
-        return None
-    text = "\n".join([value.text for value in values]).encode(errors="surrogatepass")
-    if _is_rewritten(text):
+    texts: Sequence[str],
+    paths: Sequence[Path],
+    columns: Sequence[Sequence[Any]],
+    order: Sequence[str] = (),
+    *,
+    only_scalars: bool = False,
+) -> Edited | None:
+    """Return the objects with the values of each column at its path. Return None if anything is unusual, such as a
+    value that is no object. Rows with new members get this ``order``. With ``only_scalars``, also return None unless
+    each object has a scalar at each path."""
+    lines = "\n".join(texts).encode(errors="surrogatepass")
+    if _is_rewritten(lines):
         return None
     try:
-        if (spliced := _spliced(text, paths, columns)) is not None:
-            names = tuple([str(name) for (name,) in paths])
-            return list(map(Json, spliced.decode().split("\n"))), [len(values)] * len(paths), names
-        objects = _decode(text)
-        counts = [_set(objects, path, _pieces(one, len(path))) for path, one in zip(paths, columns, strict=True)]
-        if order and min(counts) < len(objects):
-            objects = [{name: one[name] for name in order if name in one} for one in objects]
-        texts = _formatted(objects).decode().split(_SHOWN_BETWEEN)
+        edited = _spliced(lines, paths, columns)
+        if edited is None and not only_scalars:
+            edited = _rebuilt(lines, paths, columns, order)
     except (msgspec.MsgspecError, UnicodeError, Error, RecursionError):
         return None
-    return (list(map(Json, texts)), counts, None) if len(texts) == len(values) else None
+    if edited is None or len(edited) != len(texts) or any(map(str.startswith, edited.texts, repeat(HEAD_MARK))):
+        return None
+    return edited
+
+
+def _rebuilt(lines: bytes, paths: Sequence[Path], columns: Sequence[Sequence[Any]], order: Sequence[str]) -> Edited:
+    objects = _decode(lines)
+    counts = [_set(objects, path, _pieces(one, len(path))) for path, one in zip(paths, columns, strict=True)]
+    origin: Origin = tuple(dict.fromkeys([str(path[0]) for path in paths]))
+    if order and min(counts) < len(objects):
+        objects = [{name: one[name] for name in order if name in one} for one in objects]
+        origin = None
+    return Edited(_formatted(objects).decode().split(_SHOWN_BETWEEN), counts, origin)
 
 
 def with_items(values: Sequence[Any], targets: Sequence[Target], rows: Sequence[Sequence[Any]]) -> list[Json] | None:
@@ -147,41 +184,67 @@ def _member_reader(name: str) -> Callable[[bytes], list[Any]]:
     return msgspec.json.Decoder(msgspec.defstruct("Member", fields, gc=False)).decode_lines
 
 
-def _spliced(lines: bytes, paths: Sequence[Path], columns: Sequence[Sequence[Any]]) -> bytes | None:
-    """Replace a few top-level members in the text of each object, and leave the rest of the text as it is."""
+def _spliced(lines: bytes, paths: Sequence[Path], columns: Sequence[Sequence[Any]]) -> Edited | None:
+    """Replace a few top-level scalars in the text of each object, and leave the rest of the text as it is."""
     if len(paths) > _SPLICED_MAX or any(len(path) != 1 for path in paths):
         return None
+    members = {}
     for (name,), column in zip(paths, columns, strict=True):
-        if (replaced := _replaced(lines, name, _pieces(column, 1))) is None:
+        if not (isinstance(name, str) and name.isascii() and name.isidentifier()):
+            return None
+        pieces = _formatted(_pieces(column, 1)).split(_SHOWN_BETWEEN.encode())
+        if len(pieces) != len(column) or (replaced := _replaced(lines, name, pieces)) is None:
             return None
         lines = replaced
-    return lines
+        members[name] = b"\n".join([*pieces, b""])
+    return Edited(lines.decode().split("\n"), [len(columns[0])] * len(paths), tuple(members), members)
 
 
-def _replaced(lines: bytes, name: str | int, column: Sequence[Any]) -> bytes | None:
-    """Replace one member in the text of each object, which takes half as long as building the objects again. Return
-    None unless each object has the member, and its name occurs nowhere else."""
-    if not (isinstance(name, str) and name.isascii() and name.isidentifier()):
-        return None
+def _replaced(lines: bytes, name: str, pieces: list[bytes]) -> bytes | None:
+    """Replace one member in the text of each object. Return None unless it is a scalar in each, and its name occurs
+    nowhere else."""
     label = f'"{name}": '.encode()
-    first, *rests = lines.split(label)
-    new = _formatted(column).split(_SHOWN_BETWEEN.encode())
-    if not len(rests) == len(new) == len(column):
+    rests = re.split(label + _SCALAR, lines)
+    if len(rests) != len(pieces) + 1:
         return None
+    # if nothing is nested or escaped, a match can only be the member itself, and no object has it twice
+    is_flat = lines.count(b"{") == len(pieces) and not (b"[" in lines or b"\\" in lines)
+    if not is_flat and not (lines.count(label) == len(pieces) and _all_have(name, lines)):
+        return None
+    parts = [label] * (3 * len(pieces) + 1)
+    parts[::3] = rests
+    parts[2::3] = pieces
+    return b"".join(parts)
+
+
+def _all_have(name: str, lines: bytes) -> bool:
     try:
-        olds = _member_reader(name)(lines)
+        _member_reader(name)(lines)
     except msgspec.ValidationError:
-        return None
-    rests = [piece + rest[len(old.piece) :] for piece, rest, old in zip(new, rests, olds, strict=True)]
-    return label.join([first, *rests])
+        return False
+    return True
 
 
 def _is_rewritten(text: bytes) -> bool:
     """Return whether an escape or a number would get another form if the whole value were decoded."""
     # the search for each alternative of the pattern is many times as fast as that for the whole pattern
-    shapes = text.translate(_SHAPES, b"+-")
-    may_be = (b"\\" in text and _ESCAPE.search(text)) or _EXPONENT.search(shapes) or _ZEROS.search(text)
-    return bool((may_be or _MINUS_ZERO.search(text)) and _REWRITTEN.search(text))
+    may_be = (b"\\" in text and _ESCAPE.search(text)) or b".000000" in text
+    if not may_be and _may_have_odd_numbers(text):
+        may_be = _EXPONENT.search(text.translate(_SHAPES, b"+-")) or _MINUS_ZERO.search(text)
+    return bool(may_be and _REWRITTEN.search(text))
+
+
+def _may_have_odd_numbers(text: bytes) -> bool:
+    """Return False if it is quickly seen that a text has neither an exponent nor a negative zero."""
+    if len(text) < _VECTOR_BYTES or "numpy" not in sys.modules:
+        return True
+    import numpy as np
+
+    letters = np.frombuffer(text, np.uint8)
+    is_digit = letters - np.uint8(ord("0")) < 10
+    if (is_digit[:-1] & (letters[1:] | 32 == ord("e"))).any():
+        return True
+    return bool(((letters[:-2] == ord("-")) & (letters[1:-1] == ord("0")) & ~is_digit[2:]).any())
 
 
 def _pieces(column: Sequence[Any], depth: int) -> Sequence[Any]:

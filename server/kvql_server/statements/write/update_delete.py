@@ -128,18 +128,37 @@ class Change:
 
     async def write(self, given: Page | None = None) -> int:
         """Change the pairs that ``found`` yields, and return their number."""
-        transaction, target, applier = self.transaction, self.plan.target, self.applier
-        before = applier.count
-        async for rows in self.found(given):
-            if given is not None or not transaction.abilities.has_snapshots:
-                chosen = list(zip(rows[target.keys], rows[target.entries], repeat(None)))
-                transaction.reading.choose(self.namespace, chosen)
-            if self.assignments is None:
-                await applier.delete(rows, target)
-                continue
-            async for batch in self.assignments.projection.batches(rows):
-                await applier.update(batch, self.assignments)
-        return applier.count - before
+        before = self.applier.count
+        if given is None and self._may_use_columns():
+            await self._write_columns()
+        else:
+            async for rows in self.found(given):
+                await self._write_rows(rows, is_chosen=given is not None)
+        return self.applier.count - before
+
+    async def _write_rows(self, rows: Batch, *, is_chosen: bool = False) -> None:
+        target = self.plan.target
+        if is_chosen or not self.transaction.abilities.has_snapshots:
+            chosen = list(zip(rows[target.keys], rows[target.entries], repeat(None)))
+            self.transaction.reading.choose(self.namespace, chosen)
+        if self.assignments is None:
+            await self.applier.delete(rows, target)
+            return
+        async for batch in self.assignments.projection.batches(rows):
+            await self.applier.update(batch, self.assignments)
+
+    def _may_use_columns(self) -> bool:
+        is_plain = self._is_alone and self.plan.returning is None and not self.record.has_collections
+        return is_plain and self.transaction.writes.new_file is not None
+
+    async def _write_columns(self) -> None:
+        """Do the same as ``write``, but create no object for a row wherever the scan has vectors."""
+        last = self.plan.last
+        self.plan.scan.given = None
+        async for whole in last.batches():
+            async for rest in self.applier.change_columns(whole, self.plan.target, self.assignments):
+                async for rows in rest.listed(self.plan.slots, last.work):
+                    await self._write_rows(rows)
 
     def result(self) -> Result:
         return self.applier.result()

@@ -5,7 +5,7 @@ from __future__ import annotations
 import errno
 import os
 from bisect import bisect_left
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator
 from contextlib import closing, suppress
 from itertools import accumulate, islice
 from typing import TYPE_CHECKING, Final
@@ -17,13 +17,12 @@ from kvql_server.engines.disk import manifest
 from kvql_server.engines.disk.files import Files, write_all
 from kvql_server.engines.disk.log import FULL
 from kvql_server.engines.hashtable.archive import FLOOR_BYTES, MAGIC
-from kvql_server.engines.hashtable.archive.encoding import BulkVolume, encode, sizes_of
+from kvql_server.engines.hashtable.archive.encoding import BulkVolume, StepBlock, encode, sizes_of
 from kvql_server.engines.hashtable.layers.file import Damaged
 from kvql_server.engines.journal_records import Step
 
 if TYPE_CHECKING:
     from kvql_server.engines.hashtable.archive.space import Space
-    from kvql_server.engines.hashtable.pair_columns import PairColumns
 
 VOLUME_BYTES = 3 << 20
 SMALL_BYTES = 16 << 10
@@ -78,16 +77,11 @@ class BulkBinder:
         self._now = now
         self._scrubbed = scrubbed
         self._volume = BulkVolume()
-        self._block_steps = 1
 
-    def add(self, olds: PairColumns, kinds: bytes, facts: Sequence[str]) -> Iterator[tuple[manifest.Volume, bytes]]:
-        """Take the old state, the kind and the facts of some steps. Yield the volumes that become full."""
-        at = 0
-        while at < len(kinds):
-            rows = range(at, min(len(kinds), at + self._block_steps))
-            is_added, self._block_steps = self._volume.add_block(olds, kinds, facts, rows)
-            if is_added:
-                at = rows.stop
+    def add(self, blocks: Iterable[StepBlock]) -> Iterator[tuple[manifest.Volume, bytes]]:
+        """Yield the volumes that become full."""
+        for block in blocks:
+            self._volume.add(block)
             if self._volume.size >= VOLUME_BYTES:
                 yield self._take()
 

@@ -27,7 +27,7 @@ from kvql_server.engines.hashtable.archive.draft import (
     BulkBinder,
     Draft,
 )
-from kvql_server.engines.hashtable.archive.volume import DELETED, INSERTED, UPDATED, GivenUp, read_bytes
+from kvql_server.engines.hashtable.archive.volume import GivenUp, read_bytes
 from kvql_server.engines.hashtable.layers.file import Damaged
 from kvql_server.engines.journal_records import Record, Step, steps_in
 from kvql_server.engines.row_layouts import Scrub
@@ -35,8 +35,9 @@ from kvql_server.system.logs import logger
 
 if TYPE_CHECKING:
     from kvql_server.engines.erasures import Erasures
+    from kvql_server.engines.hashtable.archive.encoding import StepBlock
     from kvql_server.engines.hashtable.archive.keeper import Keeper, Unsaved
-    from kvql_server.engines.hashtable.pair_columns import PairColumns
+    from kvql_server.engines.pair_columns import PairColumns
 
 MERGE_BYTES = 2 << 20
 """The most that one save writes again in order to merge volumes. Its layers use up to three quarters of this."""
@@ -310,15 +311,6 @@ def _stripped(old: Any, scrubs: list[Scrub]) -> Any:
     return old
 
 
-def _kinds_of(olds: PairColumns, news: PairColumns) -> bytes:
-    kinds = bytearray([UPDATED]) * len(olds)
-    for at in olds.absent_rows():
-        kinds[at] = INSERTED
-    for at in news.absent_rows():
-        kinds[at] = DELETED
-    return bytes(kinds)
-
-
 class BulkHistory:
     """The history of one bulk commit. It is written before the revision and time are known. Close it after use."""
 
@@ -331,16 +323,24 @@ class BulkHistory:
         self._binders: dict[str, BulkBinder] = {}
         self._system: list[Step] = []
 
-    def add(self, namespace: str, olds: PairColumns, news: PairColumns, facts: Sequence[str]) -> None:
+    def has_scrubs(self, namespace: str) -> bool:
+        """Return whether the values of dropped columns must be left out of the old states."""
+        return bool(self._keeper.scrubs(namespace, self._now))
+
+    def scrubbed(self, namespace: str, olds: PairColumns) -> PairColumns:
+        scrubs = self._keeper.scrubs(namespace, self._now)
+        return olds.of(olds.keys, [_stripped(old, scrubs) for old in olds.entries()])
+
+    def add_system(self, olds: PairColumns, news: PairColumns) -> None:
+        self._system += map(Step, repeat(0), repeat(self._UNKNOWN), news.keys, news.entries(), olds.entries())
+
+    def add(self, namespace: str, blocks: Iterable[StepBlock]) -> None:
         """Add changes, whose keys must ascend over all calls for a namespace."""
-        if namespace == SYSTEM_NAMESPACE:
-            self._system += map(Step, repeat(0), repeat(self._UNKNOWN), news.keys, news.entries(), olds.entries())
-        elif namespace not in self.draft.lost:
-            if namespace not in self._binders:
-                self._binders[namespace] = BulkBinder(self._now, self._keeper.scrubbed(namespace, self._now))
-            if scrubs := self._keeper.scrubs(namespace, self._now):
-                olds = olds.of(olds.keys, [_stripped(old, scrubs) for old in olds.entries()])
-            self.draft.add(namespace, self._binders[namespace].add(olds, _kinds_of(olds, news), facts))
+        if namespace in self.draft.lost or namespace == SYSTEM_NAMESPACE:
+            return
+        if namespace not in self._binders:
+            self._binders[namespace] = BulkBinder(self._now, self._keeper.scrubbed(namespace, self._now))
+        self.draft.add(namespace, self._binders[namespace].add(blocks))
 
     def flush(self) -> None:
         """Write all changes that were added."""

@@ -8,13 +8,13 @@ from bisect import bisect_right
 from collections.abc import Iterator, Sequence
 from itertools import accumulate, compress
 from operator import itemgetter
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 from zlib import crc32
 
 import msgspec
 from msgspec.structs import replace
 
-from kvql_server.engines import threads
+from kvql_server.engines import threads, write_blocks
 from kvql_server.engines.disk import manifest
 from kvql_server.engines.hashtable.archive.volume import (
     DELETED,
@@ -30,11 +30,10 @@ from kvql_server.engines.hashtable.archive.volume import (
 from kvql_server.engines.hashtable.checkpoint_columns import encode_metas, encode_states, numbers_bytes
 from kvql_server.engines.hashtable.checkpoint_history import FactColumn
 from kvql_server.engines.journal_records import Erased, Step
+from kvql_server.engines.pair_columns import PairColumns
 from kvql_server.engines.sizes import value_bytes
+from kvql_server.engines.write_columns import ABSENT, WriteColumns
 from kvql_server.model import digests, statement_lines
-
-if TYPE_CHECKING:
-    from kvql_server.engines.hashtable.pair_columns import PairColumns
 
 BLOCK_BYTES = 12 << 10
 """The usual size of a block. A look-up reads one block of each volume."""
@@ -175,9 +174,78 @@ def _compressed(piece: bytes) -> bytes:
     return zlib.compress(piece, 1)
 
 
+class StepBlock(msgspec.Struct, array_like=True):
+    """An encoded block with steps of a commit whose revision and time are not known yet."""
+
+    payload: bytes
+    first: str
+    last: str
+    oldest: int
+    """The lowest revision of its old states."""
+    kinds: bytes
+    size: int
+    """An estimate as that of :func:`sizes_of`."""
+
+
+def encode_steps(olds: PairColumns, writes: WriteColumns) -> list[StepBlock]:
+    """Return the blocks for writes with ascending keys, which replace these pairs."""
+    kinds = _kinds_of(olds, writes)
+    previous = olds.present()  # an insertion has no old state
+    places: Sequence[int] = range(len(olds) + 1)
+    if len(previous) < len(olds):
+        places = list(accumulate(map(bool, kinds), initial=0)) if len(previous) else bytes(len(olds) + 1)
+    facts = writes.facts
+    shared = FactColumn.of(facts[:1])
+    are_shared = facts.count(facts[0]) == len(facts)
+
+    def block(start: int, end: int) -> tuple[bytes, int]:
+        own = kinds[start:end]
+        removals = own.count(DELETED)
+        commits = [(0, "", "")] if removals else []
+        described = shared if are_shared else FactColumn.of(facts[start:end])
+        states = _stored_states(previous, places[start], places[end]), commits, bytes(2 * removals), described
+        payload = _encode((olds.keys[start:end], own, bytes(8 * len(own)), states))
+        return payload, size_of(payload, start, end)
+
+    def size_of(payload: bytes, start: int, end: int) -> int:
+        return len(payload) + _STEP_BYTES * (end - start + places[end] - places[start])
+
+    offsets = write_blocks.row_offsets(olds, _STEP_BYTES * (2 if len(previous) else 1))
+    blocks = []
+    for payload, start, end in write_blocks.split(offsets, block, BLOCK_BYTES, len(olds)):
+        oldest = min(previous.revisions[places[start] : places[end]], default=NO_STATE)
+        ends = olds.keys[start], olds.keys[end - 1]
+        blocks.append(StepBlock(payload, *ends, oldest, kinds[start:end], size_of(payload, start, end)))
+    return blocks
+
+
+def _kinds_of(olds: PairColumns, writes: WriteColumns) -> bytes:
+    for rows, kind in ((writes, DELETED), (olds, INSERTED)):
+        if rows.types.count(ABSENT) == len(rows):
+            return bytes([kind]) * len(rows)
+    kinds = bytearray([UPDATED]) * len(olds)
+    for at in olds.absent_rows():
+        kinds[at] = INSERTED
+    for at in writes.absent_rows():
+        kinds[at] = DELETED
+    return bytes(kinds)
+
+
+def _stored_states(pairs: PairColumns, start: int, end: int) -> tuple[Any, ...]:
+    """Return what ``encode_states`` does, for some of the rows."""
+    metas, which = encode_metas(pairs.metas[start:end])
+    return (
+        write_blocks.stored_types(pairs.types[start:end]),
+        pairs.values[start:end],
+        numbers_bytes(array("q", pairs.revisions[start:end])),
+        [(meta.time, meta.user, meta.comment) for meta in metas],
+        which,
+        pairs.extras(start, end),
+    )
+
+
 class BulkVolume:
-    """A volume of a commit whose revision and time are not known yet. Its keys ascend, so each block is encoded at
-    once, while its old states are in the CPU's cache."""
+    """A volume of a commit whose revision and time are not known yet. Its keys ascend."""
 
     def __init__(self) -> None:
         self.size = 0
@@ -189,32 +257,14 @@ class BulkVolume:
         self._kinds = bytearray()
         self._numbers = array("H")
 
-    def add_block(self, olds: PairColumns, kinds: bytes, facts: Sequence[str], rows: range) -> tuple[bool, int]:
-        """Add some of the changes as a block, unless they are far too large for one. Return whether they were added,
-        and how many changes of their size fit into a block."""
-        threads.pace()
-        start, end = rows.start, rows.stop
-        keys = olds.keys[start:end]
-        kinds = kinds[start:end]
-        if INSERTED in kinds:  # these have no old state
-            olds = olds.take(list(compress(rows, kinds)) if any(kinds) else ())
-            start, end = 0, len(olds)
-        removals = kinds.count(DELETED)
-        commits = [(0, "", "")] if removals else []
-        described = FactColumn.of(facts[rows.start : rows.stop])
-        states = _encode((olds.states(start, end), commits, bytes(2 * removals), described))
-        block = _encode(Block(keys, kinds, bytes(8 * len(keys)), msgspec.Raw(states)))
-        size = len(block) + _STEP_BYTES * (len(keys) + end - start)
-        fits = size <= 2 * BLOCK_BYTES or len(keys) == 1
-        if fits:
-            self._numbers += array("H", [len(self._blocks)]) * len(keys)
-            self._blocks.append(block)
-            self._firsts.append(keys[0])
-            self._last = keys[-1]
-            self._oldest.append(min(olds.revisions[start:end], default=NO_STATE))
-            self._kinds += kinds
-            self.size += size
-        return fits, max(1, len(keys) * BLOCK_BYTES // size)
+    def add(self, block: StepBlock) -> None:
+        self._numbers += array("H", [len(self._blocks)]) * len(block.kinds)
+        self._blocks.append(block.payload)
+        self._firsts.append(block.first)
+        self._last = block.last
+        self._oldest.append(block.oldest)
+        self._kinds += block.kinds
+        self.size += block.size
 
     def finish(self, now: int) -> tuple[manifest.Volume, bytes]:
         """Return the same as :func:`encode`."""

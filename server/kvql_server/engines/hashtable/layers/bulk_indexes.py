@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 from bisect import bisect_left
-from collections.abc import Container, Iterator, Sequence
+from collections.abc import Container, Iterator, Mapping, Sequence
 from functools import cached_property
 from itertools import compress
 from operator import ne
-from typing import Any, Final
+from typing import Any, Final, cast
+
+import msgspec
 
 from kvql.values import Type
 from kvql_server.engines.entries import Entry
@@ -15,7 +17,6 @@ from kvql_server.engines.hashtable.layers.file import NO_PAIRS, Section, Totals
 from kvql_server.engines.hashtable.layers.sorting import Sorter
 from kvql_server.engines.hashtable.layers.stack import Stack, look_up, stored_pages
 from kvql_server.engines.hashtable.layers.stored_index import section_name
-from kvql_server.engines.hashtable.pair_columns import PairColumns
 from kvql_server.engines.index_entries import (
     AFTER,
     END,
@@ -29,8 +30,10 @@ from kvql_server.engines.index_entries import (
     unescaped,
 )
 from kvql_server.engines.index_guards import sharing
-from kvql_server.engines.member_columns import decoded_members, members_of_texts
-from kvql_server.engines.write_columns import ABSENT
+from kvql_server.engines.member_columns import decoded_members, member_lines, members_of_texts
+from kvql_server.engines.pair_columns import PairColumns
+from kvql_server.engines.threads import pace
+from kvql_server.engines.write_columns import ABSENT, WriteColumns
 
 _REMOVED: Final = "\0\1"
 _EXPIRED: Final = "\0\2"
@@ -44,22 +47,35 @@ class Twins(Exception):
     """A unique index forbids a write. The arguments are the index and the keys of two pairs with the same term."""
 
 
+class Entries(msgspec.Struct, array_like=True):
+    """Entries that are added to an index or removed from it, and by how much this changes its totals."""
+
+    texts: list[str]
+    pairs: int
+    bytes: int
+
+
 class Indexed:
-    """Some pairs, whose JSON is parsed only once for all indexes. ``names`` has the members that these may need."""
+    """Some stored pairs or writes, whose JSON is parsed at most once for all indexes.
 
-    def __init__(self, pairs: PairColumns, names: tuple[str, ...]) -> None:
+    ``names`` has the members that the indexes may need. ``known`` has the lines of some members.
+    """
+
+    def __init__(
+        self, pairs: PairColumns | WriteColumns, names: tuple[str, ...], known: Mapping[str, bytes] | None = None
+    ) -> None:
         self.pairs = pairs
+        self.present = pairs.present()
         self._names = names
+        self._known = known or {}
 
     @cached_property
-    def present(self) -> PairColumns:
-        return self.pairs.present()
-
-    @cached_property
-    def _members(self) -> dict[str, list[Any]]:
-        """The JSON texts of each member in the ``present`` pairs. This is empty unless they are all objects."""
+    def _members(self) -> Mapping[str, bytes]:
+        """The lines of each member in the ``present`` pairs. This is empty unless they are all objects."""
+        if self._known.keys() >= set(self._names):
+            return {name: self._known[name][:-1] for name in self._names}
         columns = members_of_texts(self._names, self.present.values, raw=True) if self.present.are_json else None
-        return {} if columns is None else dict(zip(self._names, columns, strict=True))
+        return {} if columns is None else dict(zip(self._names, map(member_lines, columns), strict=True))
 
     def has_same(self, other: Indexed, names: Sequence[str]) -> bool:
         """Return whether all pairs exist on both sides, and these members have the same texts."""
@@ -67,24 +83,73 @@ class Indexed:
             return False
         return all(name in self._members and self._members[name] == other._members.get(name) for name in names)
 
-    def terms(self, index: Index, *, is_stored: bool) -> list[str | None]:
-        """Return the term of each pair, or None. Pairs that are ``is_stored`` may have an earlier layout."""
-        terms = self._present_terms(index, is_stored=is_stored) if len(self.present) else []
+    def terms(self, index: Index) -> list[str | None]:
+        """Return the term of each pair, or None. Stored pairs may have an earlier layout."""
+        terms = self._present_terms(index) if len(self.present) else []
         if len(terms) == len(self.pairs):
             return terms
         found = iter(terms)
         return [None if code == ABSENT else next(found) for code in self.pairs.types]
 
-    def _present_terms(self, index: Index, *, is_stored: bool) -> list[str | None]:
+    def _present_terms(self, index: Index) -> list[str | None]:
         pairs = self.present
         definition = index.definition
-        if is_stored and index.conversion is not None:
+        if isinstance(pairs, PairColumns) and index.conversion is not None:
             return list(map(index.term_at, pairs.keys, pairs.entries()))
         if definition.many_terms is not None and self._members:
             columns: list[Any] = [decoded_members(self._members[name]) for name in definition.members]
             if all(columns):
                 return definition.many_terms(columns)
         return list(map(definition.term, pairs.keys, pairs.typed_values()))
+
+
+def ignores(index: Index, members: Sequence[str]) -> bool:
+    """Return whether no entry changes if these members of stored objects get other values."""
+    own = index.definition.members
+    return bool(own) and not index.conversion and set(own).isdisjoint(members)
+
+
+def changed_entries(index: Index, olds: Indexed | None, news: Indexed, now: int) -> Entries:
+    """Return the changes of an index if ``news`` replace ``olds``. Without ``olds``, return all entries of ``news``."""
+    pace()
+    keys = news.pairs.keys
+    ends = news.pairs.ends
+    if olds is None or not len(olds.present):
+        return _added(index, keys, ends, news.terms(index), now)
+    if not index.conversion and olds.has_same(news, index.definition.members):
+        return Entries([], 0, 0)
+    before = olds.terms(index)
+    if not len(news.present):
+        return _removed(index, keys, before)
+    terms = news.terms(index)
+    differ = list(map(ne, before, terms))
+    keys, ends, terms, before = (list(compress(cast("list[Any]", one), differ)) for one in (keys, ends, terms, before))
+    if index.definition.has_several:
+        before, terms = list(map(_without, before, terms)), list(map(_without, terms, before))
+    removed = _removed(index, keys, before)
+    added = _added(index, keys, ends, terms, now)
+    return Entries(removed.texts + added.texts, removed.pairs + added.pairs, removed.bytes + added.bytes)
+
+
+def _entries(index: Index, keys: Sequence[str], terms: list[str | None]) -> Entries:
+    """Return the entries of some pairs as layers store them."""
+    texts = index.definition.entries(terms, keys)
+    joined = "".join(texts)
+    size = len(joined) + ENTRY_BYTES * len(texts)
+    return Entries(texts if joined.isascii() else list(map(escaped, texts)), len(texts), size)
+
+
+def _added(index: Index, keys: Sequence[str], ends: list[int | None], terms: list[str | None], now: int) -> Entries:
+    entries = _entries(index, keys, terms)
+    if index.unique and ends.count(None) < len(ends):
+        pairs = zip(entries.texts, compress(ends, terms), strict=True)
+        entries.texts = [text + _EXPIRED if end is not None and end <= now else text for text, end in pairs]
+    return entries
+
+
+def _removed(index: Index, keys: Sequence[str], terms: list[str | None]) -> Entries:
+    entries = _entries(index, keys, terms)
+    return Entries([text + _REMOVED for text in entries.texts], -entries.pairs, -entries.bytes)
 
 
 class IndexChanges:
@@ -106,55 +171,20 @@ class IndexChanges:
         self._now = now
         self._removed = removed
 
-    def ignores(self, members: Sequence[str]) -> bool:
-        """Return whether no entry changes if these members of stored objects get other values."""
-        own = self.index.definition.members
-        return bool(own) and not (self.is_whole or self.index.conversion) and set(own).isdisjoint(members)
+    def add(self, entries: Entries) -> None:
+        totals = self.section.totals
+        self.section.totals = Totals(totals.pairs + entries.pairs, totals.bytes + entries.bytes, 0, (), 0)
+        self._sorter.add(entries.texts)
 
-    def add(self, olds: Indexed, news: Indexed) -> None:
-        """Record changes of pairs."""
-        keys = news.pairs.keys
-        has_olds = not self.is_whole and len(olds.present) > 0
-        if has_olds and not self.index.conversion and olds.has_same(news, self.index.definition.members):
-            return
-        terms = news.terms(self.index, is_stored=False)
-        ends = news.pairs.ends
-        if has_olds:
-            before = olds.terms(self.index, is_stored=True)
-            differ = list(map(ne, before, terms))
-            keys = list(compress(keys, differ))
-            ends = list(compress(ends, differ))
-            terms, before = (list(compress(one, differ)) for one in (terms, before))
-            if self.index.definition.has_several:
-                before, terms = list(map(_without, before, terms)), list(map(_without, terms, before))
-            self._sorter.add([text + _REMOVED for text in self._counted(keys, before, -1)])
-        self._add_entries(keys, ends, terms)
-
-    def keep(self, olds: Indexed) -> None:
-        """Record pairs that stay as they are."""
-        if self.is_whole:
-            self._add_entries(olds.pairs.keys, olds.pairs.ends, olds.terms(self.index, is_stored=True))
-
-    def _add_entries(self, keys: Sequence[str], ends: list[int | None], terms: list[str | None]) -> None:
-        texts = self._counted(keys, terms, 1)
-        if self.index.unique and ends.count(None) < len(ends):
-            pairs = zip(texts, compress(ends, terms), strict=True)
-            texts = [text + _EXPIRED if end is not None and end <= self._now else text for text, end in pairs]
-        self._sorter.add(texts)
+    def add_all(self, pairs: Indexed) -> None:
+        """Add the entries of pairs to an index that ``is_whole``."""
+        self.add(changed_entries(self.index, None, pairs, self._now))
 
     def _has_expired(self, entry: Entry) -> bool:
         return entry.expires_at is not None and entry.expires_at <= self._now
 
-    def _counted(self, keys: Sequence[str], terms: list[str | None], sign: int) -> list[str]:
-        """Return entries as layers store them, and add them to the totals or subtract them."""
-        texts = self.index.definition.entries(terms, keys)
-        totals = self.section.totals
-        size = sum(map(len, texts)) + ENTRY_BYTES * len(texts)
-        self.section.totals = Totals(totals.pairs + sign * len(texts), totals.bytes + sign * size, 0, (), 0)
-        return texts if all(map(str.isascii, texts)) else list(map(escaped, texts))
-
-    def pages(self) -> Iterator[PairColumns]:
-        """Yield the sorted entries as pairs for a layer. Raises :class:`Twins`."""
+    def pages(self) -> Iterator[WriteColumns]:
+        """Yield the sorted entries as writes to the index's section. Raises :class:`Twins`."""
         waiting: list[str] = []
         for page in self._sorter.pages():
             if self.index.unique:
@@ -164,7 +194,7 @@ class IndexChanges:
                 end = len(waiting) if is_null(last) else bisect_left(waiting, last)
                 self._check(waiting[:end])
                 del waiting[:end]
-            yield _as_pairs(page)
+            yield _as_writes(page)
         self._check(waiting)
 
     def _check(self, texts: list[str]) -> None:
@@ -224,14 +254,10 @@ def _are_plain(texts: list[str]) -> bool:
     return "".join(texts).count(END) == len(texts)
 
 
-def _as_pairs(texts: list[str]) -> PairColumns:
-    """Return the pairs that a layer stores for some sorted entries."""
-    pairs = PairColumns.absent(texts)
-    if _are_plain(texts):
-        pairs.types = [Type.NULL] * len(texts)
-        pairs.revisions = [1] * len(texts)
-    else:
-        pairs.keys = [text.removesuffix(_REMOVED).removesuffix(_EXPIRED) for text in texts]
-        pairs.revisions = [0 if text.endswith(_REMOVED) else 1 for text in texts]
-        pairs.types = [Type.NULL if revision else ABSENT for revision in pairs.revisions]
-    return pairs
+def _as_writes(texts: list[str]) -> WriteColumns:
+    """Return the keys that a layer stores for some sorted entries."""
+    types = [int(Type.NULL)] * len(texts)
+    if not _are_plain(texts):
+        types = [ABSENT if text.endswith(_REMOVED) else code for text, code in zip(texts, types, strict=True)]
+        texts = [text.removesuffix(_REMOVED).removesuffix(_EXPIRED) for text in texts]
+    return WriteColumns.putting(texts, (types, [None] * len(texts)))

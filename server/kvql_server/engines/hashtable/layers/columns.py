@@ -5,7 +5,7 @@ The columns follow from the pairs. If one is missing or damaged, the pairs are r
 
 from __future__ import annotations
 
-from collections.abc import Callable, Hashable, Sequence
+from collections.abc import Callable, Hashable, Mapping, Sequence
 from functools import partial
 from itertools import chain
 from typing import TYPE_CHECKING, Any, Final, TypeVar, cast
@@ -30,6 +30,9 @@ from kvql_server.engines.columns.stored_frame import StoredFrame
 from kvql_server.engines.entries import Entry
 from kvql_server.engines.hashtable.layers.file import GONE, Damaged, Layer, Part, entry_at
 from kvql_server.engines.hashtable.layers.levels import Slice
+from kvql_server.engines.hashtable.layers.old_pairs import BlockReader
+from kvql_server.engines.hashtable.layers.writer import StoredColumns
+from kvql_server.engines.pair_columns import PairColumns
 from kvql_server.system.logs import logger
 
 if TYPE_CHECKING:
@@ -68,48 +71,42 @@ class _Metadata(msgspec.Struct, array_like=True):
     extras: list[tuple[int, int, int, int | None]]
 
 
-_encode: Final = msgspec.msgpack.encode
 _decode_listing: Final = msgspec.msgpack.Decoder(Listing).decode
 _decode_metadata: Final = msgspec.msgpack.Decoder(_Metadata).decode
 
 
-def write(
-    add_piece: Callable[[bytes], int], keys: Sequence[str], values: Sequence[Any], counts: bytes, gone: Sequence[int]
-) -> int:
-    """Append the columns for the pairs of a part, and return the offset of their list."""
+def encode(
+    keys: Sequence[str], values: Sequence[Any], gone: Sequence[int], known: Mapping[str, bytes] | None = None
+) -> StoredColumns:
+    """Return the columns for the pairs of a part. ``known`` has the lines of all their members, if these are known."""
     complete: list[Steps] = []
-    columns = [(steps, add_piece(one.encode()) if one else 0) for steps, one in columns_of(values, complete)]
-    return add_piece(_encode(Listing(add_piece(joined_keys(keys)), counts, _bits(gone, len(keys)), columns, complete)))
+    columns = [(steps, one.encode() if one else b"") for steps, one in columns_of(values, complete, known)]
+    return StoredColumns(joined_keys(keys), _bits(gone, len(keys)), columns, complete)
 
 
 def rewrite(
-    add_piece: Callable[[bytes], int],
-    old: Slice,
-    assigned: tuple[str, ...],
-    keys: Sequence[str],
-    texts: JsonTexts,
-    counts: bytes,
-) -> int:
-    """Do the same as ``write`` for objects that differ from those of an old part only in the ``assigned`` members, by
-    copying its other columns. Return 0, and append nothing, if that isn't possible."""
+    old: Slice, assigned: tuple[str, ...], keys: Sequence[str], texts: JsonTexts, known: Mapping[str, bytes] | None
+) -> StoredColumns | None:
+    """Do the same as ``encode`` for objects that differ from those of an old part only in the ``assigned`` members, by
+    copying its other columns. ``known`` needs only these members. Return None if that isn't possible."""
     layer = old.layer
     joined = joined_keys(keys)
     try:
         listing = layer.decoded(old.part.columns, _decode_listing)
         if listing.gone or bytes(layer.piece(listing.keys)) != joined:
-            return 0
+            return None
         kept = [(steps, at) for steps, at in listing.columns if not steps or steps[0] not in assigned]
         encoded = {steps: bytes(layer.piece(at)) if at else b"" for steps, at in kept}
     except Damaged:
-        return 0
+        return None
     paths = [(name,) for name in assigned]
-    for steps, pieces in zip(paths, inside(texts, paths), strict=True):
-        if (column := narrow_column(Lines.of(pieces))) is None:
-            return 0
+    new = [Lines(known[name]) for name in assigned] if known else map(Lines.of, inside(texts, paths))
+    for steps, lines in zip(paths, new, strict=True):
+        if (column := narrow_column(lines)) is None:
+            return None
         encoded[steps] = column.encode()
-    columns = [(steps, add_piece(data) if data else 0) for steps, data in encoded.items()]
     complete = [steps for steps in listing.complete if not steps or steps[0] not in assigned]
-    return add_piece(_encode(Listing(add_piece(joined), counts, b"", columns, complete)))
+    return StoredColumns(joined, b"", list(encoded.items()), complete)
 
 
 def _bits(rows: Sequence[int], size: int) -> bytes:
@@ -229,6 +226,24 @@ class PartRows:
         for block in blocks.tolist():
             read += self._layer.block(offsets[block])[1]
         return list(map(read.__getitem__, (rows + (counts[blocks].cumsum() - ends[blocks])[index]).tolist()))
+
+    def pairs(self, rows: Array) -> PairColumns:
+        """Read the blocks that have these rows, and keep nothing."""
+        if (listing := self._listing()) is None:
+            keys, entries = self._pairs()
+            return PairColumns.of(*[list(map(one.__getitem__, rows.tolist())) for one in (keys, entries)])
+        counts = np.frombuffer(listing.counts, np.uint8).astype(np.intp)
+        ends = counts.cumsum()
+        numbers = ends.searchsorted(rows, "right")
+        blocks, index = np.unique(numbers, return_inverse=True)
+        offsets = self._offsets()
+        reader = BlockReader()
+        for block in blocks.tolist():
+            reader.read(self._layer, offsets[block], offsets[block + 1] - offsets[block])
+        places = rows + (counts[blocks].cumsum() - ends[blocks])[index]
+        if (np.diff(places) == 1).all():
+            return reader.columns.part(int(places[0]), int(places[-1]) + 1)
+        return reader.columns.take(places.tolist())
 
     def numbers(self, name: str) -> Array:
         if name == "revision" and self._layer.stamp is not None:

@@ -33,6 +33,14 @@ class Hashes:
         return list(compress(keys, is_known.tolist()))
 
 
+def sorted_slots(hashes: Sequence[int], offsets: list[int], counts: bytes) -> bytes:
+    """Return the slots of a hash table for blocks with these offsets and numbers of keys, in the machine's order."""
+    places = np.array(offsets, np.uint64).repeat(np.frombuffer(counts, np.uint8))
+    slots = np.asarray(hashes).astype(np.uint64) << np.uint64(32) | places
+    slots.sort()
+    return slots.tobytes()
+
+
 def _of_part(layer: Layer, part: Part) -> Array:
     size = part.bucket_bytes
     buckets = [layer.piece(part.buckets_at + number * size, size) for number in range(part.buckets)]

@@ -5,15 +5,17 @@ from __future__ import annotations
 from bisect import bisect_left
 from collections.abc import Iterator
 from functools import partial
-from operator import attrgetter, itemgetter
+from operator import attrgetter
 from typing import NamedTuple
+
+from msgspec.structs import astuple
 
 from kvql_server.engines.entries import Entry, Meta
 from kvql_server.engines.hashtable.checkpoint_columns import numbers_of
-from kvql_server.engines.hashtable.layers.file import Recent, Stamp, block_in, span
+from kvql_server.engines.hashtable.layers.file import Layer, Recent, Stamp, block_in, span
 from kvql_server.engines.hashtable.layers.levels import Levels, Slice
 from kvql_server.engines.hashtable.layers.stack import look_up
-from kvql_server.engines.hashtable.pair_columns import PairColumns
+from kvql_server.engines.pair_columns import PairColumns
 from kvql_server.engines.sizes import value_bytes
 from kvql_server.engines.write_columns import ABSENT
 
@@ -51,20 +53,6 @@ def old_pairs(levels: Levels, keys: list[str]) -> Iterator[PairColumns]:
     yield PairColumns.absent(keys)
 
 
-def whole_parts(levels: Levels, keys: list[str]) -> list[tuple[int, Slice]]:
-    """Find the parts with columns that begin with one of some sorted keys, and whose rows are all current. Return the
-    index of that key for each."""
-    found = []
-    for depth, level in enumerate(levels):
-        for number in level.within(keys[0], keys[-1] + "\0"):
-            one = level.slices[number]
-            at = bisect_left(keys, one.first)
-            is_whole = one.part.columns and one.keys == one.part.keys and keys[at : at + 1] == [one.first]
-            if is_whole and not any(above.within(one.first, one.end) for above in levels[:depth]):
-                found.append((at, one))
-    return sorted(found, key=itemgetter(0))
-
-
 def _blocks_for(levels: Levels, keys: list[str]) -> Iterator[_Block]:
     for depth, level in enumerate(levels):
         for first, one, offset, length in level.blocks_for(keys):
@@ -97,13 +85,15 @@ def _looked_up(levels: Levels, keys: list[str]) -> Iterator[PairColumns]:
 
 
 def _read(blocks: list[_Block], keys: list[str]) -> PairColumns:
-    rows = _Reader()
+    rows = BlockReader()
     for block in sorted(blocks, key=attrgetter("depth"), reverse=True):  # newer rows come later, and so they win
-        rows.read(block, keys[0], keys[-1] + "\0")
+        one = block.slice
+        within = max(keys[0], one.first), min(keys[-1] + "\0", one.end)
+        rows.read(one.layer, block.offset, block.length, within)
     return rows.columns.spread(keys)
 
 
-class _Reader:
+class BlockReader:
     """Appends the rows of blocks to one set of columns."""
 
     def __init__(self) -> None:
@@ -111,13 +101,11 @@ class _Reader:
         self._metas: list[Meta] = []
         """The commits of the last block. Reusing these objects makes them quick to compare."""
 
-    def read(self, block: _Block, start: str, end: str) -> None:
-        """Append the rows in [start, end), as far as the slice of the block still has them."""
-        one = block.slice
-        append = partial(self._append, one.layer.stamp, max(start, one.first), min(end, one.end))
-        one.layer.decoded(block.offset, append, block.length)
+    def read(self, layer: Layer, offset: int, length: int, within: tuple[str, str] | None = None) -> None:
+        """Append the rows of a block, or only those ``within`` a range of keys."""
+        layer.decoded(offset, partial(self._append, layer.stamp, within), length)
 
-    def _append(self, stamp: Stamp | None, start: str, end: str, payload: memoryview) -> None:
+    def _append(self, stamp: Stamp | None, within: tuple[str, str] | None, payload: memoryview) -> None:
         block = block_in(payload, stamp)
         size = len(block.keys)
         types = list(block.types) or [0] * size
@@ -129,7 +117,7 @@ class _Reader:
         revisions = numbers_of("q", block.revisions)
         if not 0 < size == len(types) == len(block.values) == len(revisions) == len(which):
             raise ValueError("the columns have different lengths")
-        if len(self._metas) == 1 and not any(block.which):
+        if len(self._metas) == 1 and block.which.count(0) == len(block.which):
             metas = self._metas * size
             created = [metas[0].time] * size
         else:
@@ -141,13 +129,8 @@ class _Reader:
             versions[at] = version
             created[at] = created_at
             ends[at] = expires_at
-        rows = slice(*span(block.keys, start, end))
-        columns = self.columns
-        columns.keys += block.keys[rows]
-        columns.types += types[rows]
-        columns.values += block.values[rows]
-        columns.revisions += revisions[rows]
-        columns.metas += metas[rows]
-        columns.versions += versions[rows]
-        columns.created += created[rows]
-        columns.ends += ends[rows]
+        rows = PairColumns(block.keys, types, block.values, revisions.tolist(), metas, versions, created, ends)
+        if within is not None:
+            rows = rows.part(*span(block.keys, *within))
+        for column, more in zip(astuple(self.columns), astuple(rows), strict=True):
+            column += more

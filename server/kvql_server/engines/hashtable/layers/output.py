@@ -16,14 +16,12 @@ from msgspec.structs import replace
 from kvql_server.engines.base import SYSTEM_NAMESPACE
 from kvql_server.engines.disk import manifest
 from kvql_server.engines.disk.files import NewFiles
-from kvql_server.engines.entries import Entry, Tombstone
+from kvql_server.engines.entries import Entry, Meta, Tombstone
 from kvql_server.engines.hashtable.layers.file import NO_PAIRS, Directory, Layer, Section, Stamp, namespace_of
 from kvql_server.engines.hashtable.layers.stack import BEFORE_ALL, Stack
-from kvql_server.engines.hashtable.layers.writer import UNLIMITED, Writer
+from kvql_server.engines.hashtable.layers.writer import UNLIMITED, SealedPart, Writer
 
 if TYPE_CHECKING:
-    from kvql_server.engines.hashtable.layers.levels import Slice
-    from kvql_server.engines.hashtable.pair_columns import PairColumns
     from kvql_server.engines.row_layouts import Scrub
 
 FILE_BYTES = 2 << 20
@@ -91,23 +89,21 @@ class Output:
                 self.end_file()
         return done
 
-    def add_columns(self, section: Section, pairs: PairColumns, assigned: tuple[str, ...] = ()) -> None:
-        """Do the same as :meth:`add_pairs` for a bulk commit, which has neither ``scrubs`` nor a ``limit``. If the
-        pairs differ from the stored ones only in some members, pass their names as ``assigned``."""
-        done = 0
-        while done < len(pairs):
-            writer, own, ends_at = self._open_for(section)
-            done = writer.add_columns(own, pairs, done, ends_at, assigned)
-            if writer.offset >= ends_at and not writer.replaces_part:
-                self.end_part(section)
-                self.end_file()
-
-    def replace_part(self, section: Section, old: Slice, assigned: tuple[str, ...]) -> None:
-        """Begin a part that may get the same keys as an old one, with new values for the ``assigned`` members."""
-        self.end_part(section)
-        if self._writer is not None and self._writer.offset >= self._file_bytes():
+    def add_sealed(
+        self, section: Section, part: SealedPart, blocks: Sequence[bytes | memoryview], revision: int, meta: Meta
+    ) -> None:
+        """Do the same as ``Writer.add_sealed``, for a bulk commit. It has neither ``scrubs`` nor a ``limit``."""
+        self.expect(section.namespace, sum(map(len, blocks)))
+        writer, own, ends_at = self._open_for(section)
+        writer.add_sealed(own, part, blocks, revision, meta)
+        if writer.offset >= ends_at:
             self.end_file()
-        self._open_for(section)[0].replace_part(old, assigned)
+
+    def is_large(self, section: Section) -> bool:
+        """Return whether even the small parts of a section should get columns."""
+        # a program that writes little must not import numpy for the columns
+        has_numpy = "numpy" in sys.modules or self.written >= FILE_BYTES // SHARED // 2
+        return has_numpy and section.totals.bytes >= FILE_BYTES
 
     def _open_for(self, section: Section) -> tuple[Writer, Section, int]:
         """Return the layer for the next pairs of a section, its own copy of the section, and where it should end."""
@@ -126,9 +122,7 @@ class Output:
 
     def end_part(self, section: Section) -> None:
         if self._writer is not None and section.namespace in self._sections:
-            # a program that writes little must not import numpy for the columns
-            has_numpy = "numpy" in sys.modules or self.written >= FILE_BYTES // SHARED // 2
-            self._writer.is_large = has_numpy and section.totals.bytes >= FILE_BYTES
+            self._writer.is_large = self.is_large(section)
             self._writer.end_part(self._sections[section.namespace])
 
     def _open(self) -> Writer:

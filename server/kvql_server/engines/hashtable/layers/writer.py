@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import os
+import sys
 from array import array
-from bisect import bisect_left, bisect_right
+from bisect import bisect_left
 from collections.abc import Callable, Sequence
-from itertools import chain, pairwise
-from typing import TYPE_CHECKING, Any, Final, Self
+from contextlib import suppress
+from itertools import chain, pairwise, repeat
+from typing import Any, Final, Self
 from zlib import crc32
 
 import msgspec
@@ -15,7 +17,7 @@ import msgspec
 from kvql.values.json_text import length_of
 from kvql_server.engines.base import SYSTEM_NAMESPACE
 from kvql_server.engines.disk.files import File, NewFiles, write_all
-from kvql_server.engines.entries import Entry, Tombstone
+from kvql_server.engines.entries import Entry, Meta, Tombstone
 from kvql_server.engines.hashtable.checkpoint_columns import encode_states, numbers_bytes
 from kvql_server.engines.hashtable.layers.file import (
     EMPTY_SLOT,
@@ -32,10 +34,6 @@ from kvql_server.engines.hashtable.layers.file import (
     layer_name,
 )
 from kvql_server.engines.threads import pace
-
-if TYPE_CHECKING:
-    from kvql_server.engines.hashtable.layers.levels import Slice
-    from kvql_server.engines.hashtable.pair_columns import PairColumns
 
 BLOCK_BYTES = 6 << 10
 BLOCK_PAIRS = 96
@@ -54,6 +52,42 @@ _SORT_SLOTS: Final = 2048
 _BUFFER_BYTES: Final = 1 << 20
 
 encode: Final = msgspec.msgpack.Encoder().encode
+
+
+class StoredColumns(msgspec.Struct, array_like=True):
+    """The encoded columns of a part. ``columns.Listing`` describes the fields. A column that is left out is empty."""
+
+    keys: bytes
+    gone: bytes
+    columns: list[tuple[tuple[str, ...], bytes]]
+    complete: list[tuple[str, ...]]
+
+
+class SealedPart(msgspec.Struct, array_like=True):
+    """All that a part needs besides its blocks (see ``write_blocks``), its revision and its time."""
+
+    firsts: list[str]
+    last: str
+    counts: bytes
+    """The number of keys in each block."""
+    extras: list[msgspec.Raw]
+    """The last item of each block. It lacks the time of creation for the pairs with version 1."""
+    hashes: bytes
+    """The hash of each key, as an ``array`` of the type ``I``."""
+    expiring: list[tuple[int, str]]
+    columns: StoredColumns | None
+
+
+class _BlockHead(msgspec.Struct, array_like=True):
+    """The items that a block of ``write_blocks`` shares with that of a layer."""
+
+    keys: msgspec.Raw
+    gone: list[int]
+    types: bytes
+    values: msgspec.Raw
+
+
+_decode_head: Final = msgspec.msgpack.Decoder(_BlockHead).decode
 
 
 class Writer:
@@ -149,45 +183,27 @@ class Writer:
                 self.end_part(section)
         return at
 
-    def replace_part(self, old: Slice, assigned: tuple[str, ...]) -> None:
-        """See ``Output.replace_part``. Call :meth:`end_part` first."""
-        self._part.replaced = old
-        self._part.assigned = assigned
-
-    @property
-    def replaces_part(self) -> bool:
-        """Whether the open part should go on until it has all keys of an old one."""
-        return self._part.replaced is not None
-
-    def add_columns(
-        self, section: Section, pairs: PairColumns, start: int, ends_at: int, assigned: tuple[str, ...]
-    ) -> int:
-        """Do the same as :meth:`add_pairs` for the rows from ``start`` on, but also stop at the end of a part. Return
-        the index of the first row that is left. ``Output.add_columns`` explains ``assigned``."""
-        part = self._part
-        if assigned != part.assigned:
-            part.replaced = None
-        stop = len(pairs)
-        if part.replaced is not None:
-            stop = max(start + 1, bisect_right(pairs.keys, part.replaced.last))
-            ends_at = UNLIMITED
-        at = start
-        while True:
-            end = min(at + self._block_pairs, stop)
-            if self._measures_values:
-                end = at + _fitting(pairs.values[at:end])
-            keys, gone, *_ = block = pairs.block(at, end)
-            payload = encode(block)
-            if not self._accepts(payload, len(keys)):
-                continue
-            part.add_block(self.add_piece(payload), keys, gone)
-            at = end
-            if at == stop or self.offset >= ends_at or self._is_part_full:
-                break
-        part.add_columns(pairs.part(start, at))
-        if self._is_part_full:
-            self.end_part(section)
-        return at
+    def add_sealed(
+        self, section: Section, part: SealedPart, blocks: Sequence[bytes | memoryview], revision: int, meta: Meta
+    ) -> None:
+        """Append a whole part, and give its pairs this revision and commit. No other part may be open."""
+        stamp = revision.to_bytes(8, "little")
+        metas = [(meta.time, meta.user, meta.comment)]
+        offsets = []
+        newest = 0
+        for block, count, stored_extras in zip(blocks, part.counts, part.extras, strict=True):
+            head = _decode_head(block)
+            revisions = _revisions(stamp, count, head.gone)
+            extras = _with_time(stored_extras, meta.time) if part.expiring else stored_extras
+            has_pairs = len(head.gone) < count
+            commits = metas if has_pairs else [(0, "", "")]
+            items = head.keys, head.gone, head.types, head.values, revisions, commits, bytes(2 * count), extras
+            offsets.append(self.add_piece(encode(items)))
+            newest = revision if has_pairs else newest
+        slots = _sorted_slots(array("I", part.hashes), offsets, part.counts)
+        place, expiry = self._add_lists(part.firsts, offsets, _buckets(slots), part.expiring)
+        columns = 0 if part.columns is None else self._add_columns(part.columns, part.counts)
+        section.parts.append(Part(part.firsts[0], part.last, len(slots), newest, *place, expiry, columns))
 
     def _accepts(self, payload: bytes, count: int) -> bool:
         """Choose the number of pairs for the next block. Return False if this one must be encoded again with fewer."""
@@ -198,48 +214,61 @@ class Writer:
 
     @property
     def _is_part_full(self) -> bool:
-        part = self._part
-        size = self.offset - part.offsets[0]
-        if part.replaced is not None:  # the rows may have grown, so allow for some more bytes
-            is_too_large = 2 * size >= 3 * PART_BYTES or len(part.slots) >= PART_PAIRS + BLOCK_PAIRS
-            return is_too_large or part.keys[-1] >= part.replaced.last
-        return len(part.slots) >= PART_PAIRS or size >= PART_BYTES
+        return len(self._part.slots) >= PART_PAIRS or self.offset - self._part.offsets[0] >= PART_BYTES
 
     def end_part(self, section: Section) -> None:
         """Append the hash table and the lists for the blocks since the last part."""
         part, self._part = self._part, _OpenPart()
         if not part.slots:
             return
-        buckets_at, buckets = self.offset, hash_table(part.slots)
-        for bucket in buckets:
-            self.add_piece(bucket)
-        self.add_piece(encode((part.firsts, part.offsets)))
-        part.expiring.sort()
-        lists = [part.expiring[at : at + EXPIRY_PAIRS] for at in range(0, len(part.expiring), EXPIRY_PAIRS)]
-        expiry = tuple(ExpiryBlock(self.add_piece(encode(some)), some[0], some[-1]) for some in lists)
-        place = part.offsets[0], buckets_at, len(buckets), len(buckets[0]) // 8
-        is_large = self.is_large or section.parts or part.replaced or buckets_at - part.offsets[0] >= PART_BYTES
-        least = COLUMN_PAIRS // (32 if is_large else 1)
-        has_columns = (
-            len(part.keys) >= least and INDEX not in section.namespace and section.namespace != SYSTEM_NAMESPACE
-        )
-        columns = self._add_columns(part) if has_columns else 0
+        is_large = self.is_large or section.parts or self.offset - part.offsets[0] >= PART_BYTES
+        place, expiry = self._add_lists(part.firsts, part.offsets, hash_table(part.slots), part.expiring)
+        columns = 0
+        if has_columns(section.namespace, len(part.keys), is_large=bool(is_large)):
+            with suppress(ImportError):  # queries need numpy too
+                from kvql_server.engines.hashtable.layers.columns import encode as encode_columns
+
+                columns = self._add_columns(encode_columns(part.keys, part.values, part.gone), bytes(part.counts))
         section.parts.append(Part(part.keys[0], part.keys[-1], len(part.keys), part.newest, *place, expiry, columns))
 
-    def _add_columns(self, part: _OpenPart) -> int:
-        try:
-            from kvql_server.engines.columns.packed import JsonTexts
-            from kvql_server.engines.hashtable.layers import columns
-        except ImportError:  # queries need numpy too
-            return 0
-        counts = bytes(part.counts)
-        if not part.pages or not all(page.are_json for page in part.pages):
-            values = part.values or [value for page in part.pages for value in page.typed_values()]
-            return columns.write(self.add_piece, part.keys, values, counts, part.gone)
-        texts = JsonTexts(chain.from_iterable([page.values for page in part.pages]))
-        old = part.replaced
-        copied = old and columns.rewrite(self.add_piece, old, part.assigned, part.keys, texts, counts)
-        return copied or columns.write(self.add_piece, part.keys, texts, counts, ())
+    def _add_lists(
+        self, firsts: list[str], offsets: list[int], buckets: list[bytes], expiring: list[tuple[int, str]]
+    ) -> tuple[tuple[int, int, int, int], tuple[ExpiryBlock, ...]]:
+        """Append what follows the blocks of a part. Return the fields of ``Part`` from ``offset`` to ``expiry``."""
+        buckets_at = self.offset
+        for bucket in buckets:
+            self.add_piece(bucket)
+        self.add_piece(encode((firsts, offsets)))
+        expiring.sort()
+        lists = [expiring[at : at + EXPIRY_PAIRS] for at in range(0, len(expiring), EXPIRY_PAIRS)]
+        expiry = tuple(ExpiryBlock(self.add_piece(encode(some)), some[0], some[-1]) for some in lists)
+        return (offsets[0], buckets_at, len(buckets), len(buckets[0]) // 8), expiry
+
+    def _add_columns(self, stored: StoredColumns, counts: bytes) -> int:
+        """Append the columns of a part, and return the offset of their list (see ``columns.Listing``)."""
+        columns = [(steps, self.add_piece(data) if data else 0) for steps, data in stored.columns]
+        return self.add_piece(encode((self.add_piece(stored.keys), counts, stored.gone, columns, stored.complete)))
+
+
+def has_columns(section: str, keys: int, *, is_large: bool) -> bool:
+    """Return whether a part with so many keys gets columns."""
+    return keys >= COLUMN_PAIRS // (32 if is_large else 1) and INDEX not in section and section != SYSTEM_NAMESPACE
+
+
+def _revisions(stamp: bytes, count: int, gone: list[int]) -> bytes:
+    """Return the revisions for a block in which all pairs have the same one. A removed key has the revision 0."""
+    if len(gone) in (0, count):
+        return bytes(8 * count) if gone else stamp * count
+    revisions = [stamp] * count
+    for at in gone:
+        revisions[at] = bytes(8)
+    return b"".join(revisions)
+
+
+def _with_time(extras: msgspec.Raw, time: int) -> list[tuple[int, int, int, int | None]]:
+    """Give the new pairs of a block their time of creation. Only those that expire are listed in its extras."""
+    rows = msgspec.msgpack.decode(extras)
+    return [(at, version, time if version == 1 else created, end) for at, version, created, end in rows]
 
 
 def _fitting(values: Sequence[Any]) -> int:
@@ -274,36 +303,21 @@ class _OpenPart:
         self.expiring: list[tuple[int, str]] = []
         self.keys: list[str] = []
         self.values: list[Any] = []
-        self.pages: list[PairColumns] = []
-        """In a bulk commit, these have the values instead."""
-        self.replaced: Slice | None = None
-        """An old part, if the pairs so far differ from its own only in the ``assigned`` members."""
-        self.assigned: tuple[str, ...] = ()
         self.counts: list[int] = []
         self.gone: list[int] = []
         self.newest = 0
 
     def add(self, offset: int, keys: Sequence[str], entries: list[Any], gone: list[int], *, may_expire: bool) -> None:
-        self.add_block(offset, keys, gone)
-        self.values += [entry.value for entry in entries]
-        self.newest = max(self.newest, *[entry.revision for entry in entries])
-        if may_expire:
-            self.expiring += expiring_of(keys, entries)
-
-    def add_block(self, offset: int, keys: Sequence[str], gone: list[int]) -> None:
         self.firsts.append(keys[0])
         self.offsets.append(offset)
         self.slots += slots_of(keys, offset - self.offsets[0])
         self.gone += [len(self.keys) + at for at in gone]
         self.keys += keys
         self.counts.append(len(keys))
-
-    def add_columns(self, pairs: PairColumns) -> None:
-        """Add the values and metadata for earlier calls of :meth:`add_block`."""
-        self.pages.append(pairs)
-        self.newest = max(self.newest, max(pairs.revisions))
-        if pairs.ends.count(None) < len(pairs):
-            self.expiring += [(end, key) for end, key in zip(pairs.ends, pairs.keys, strict=True) if end is not None]
+        self.values += [entry.value for entry in entries]
+        self.newest = max(self.newest, *[entry.revision for entry in entries])
+        if may_expire:
+            self.expiring += expiring_of(keys, entries)
 
 
 def slots_of(keys: Sequence[str], offset: int) -> list[int]:
@@ -317,16 +331,35 @@ def expiring_of(keys: Sequence[str], entries: Sequence[Entry]) -> list[tuple[int
 
 def hash_table(slots: list[int], count: int = 0) -> list[bytes]:
     """Sort the slots, and return ``count`` buckets of equal length, or a suitable number of them."""
+    return _buckets(_sorted(slots), count)
+
+
+def _sorted_slots(hashes: array[int], offsets: list[int], counts: bytes) -> array[int]:
+    """Return the slots for the keys of some blocks."""
+    distances = [offset - offsets[0] for offset in offsets]
+    if len(hashes) >= _SORT_SLOTS and "numpy" in sys.modules:
+        from kvql_server.engines.hashtable.layers.hashes import sorted_slots
+
+        return array("Q", sorted_slots(hashes, distances, counts))
+    places = chain.from_iterable(map(repeat, distances, counts))
+    return _sorted([hashed << 32 | place for hashed, place in zip(hashes, places, strict=True)])
+
+
+def _sorted(slots: list[int]) -> array[int]:
     for at in range(0, len(slots), _SORT_SLOTS):  # one long sort would keep Python's lock from the event loop
         slots[at : at + _SORT_SLOTS] = sorted(slots[at : at + _SORT_SLOTS])
         pace()
     slots.sort()
     pace()
+    return array("Q", slots)
+
+
+def _buckets(slots: array[int], count: int = 0) -> list[bytes]:
     wanted = count or -(-len(slots) // BUCKET_SLOTS)
     # the lowest hash of bucket n is n * 2**32 / wanted, rounded up
     borders = [bisect_left(slots, -(-(n << 32) // wanted) << 32) for n in range(wanted + 1)]
     size = max(high - low for low, high in pairwise(borders))
     if not count and size * wanted > 4 * len(slots):  # keys with equal hashes must not make all buckets large
-        return hash_table(slots, max(1, len(slots) // size))
-    data = numbers_bytes(array("Q", slots))
+        return _buckets(slots, max(1, len(slots) // size))
+    data = numbers_bytes(slots)
     return [data[8 * low : 8 * high] + EMPTY_SLOT * (size - high + low) for low, high in pairwise(borders)]

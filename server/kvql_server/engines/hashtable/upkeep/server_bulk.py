@@ -173,7 +173,7 @@ class ServerHost:
 
 def _listed(namespaces: Sequence[SortedWrites]) -> Iterator[base.Write]:
     for one in namespaces:
-        for page in one.pages():
+        for page in one.decoded():
             for write, is_new in zip(page.writes(one.namespace, base.Put), page.are_new, strict=True):
                 if is_new:
                     yield base.Delete(write.namespace, write.key)

@@ -2,20 +2,16 @@
 
 from __future__ import annotations
 
-from array import array
 from collections.abc import Iterator, Sequence
 from itertools import compress, repeat
 from typing import Any, Final, Self
 
 from msgspec.structs import astuple
 
-from kvql.values import Type
 from kvql_server.engines.entries import ChangedEntry, Entry, Meta
-from kvql_server.engines.hashtable.checkpoint_columns import encode_metas, numbers_bytes
 from kvql_server.engines.write_columns import ABSENT, Columns, WriteColumns, stored_form
 
 _NO_META: Final = Meta(0, "", "")
-_ABSENT_AS_NULL: Final = bytes.maketrans(bytes([ABSENT]), bytes([Type.NULL]))
 
 
 class PairColumns(Columns, gc=False):
@@ -48,6 +44,11 @@ class PairColumns(Columns, gc=False):
             [entry.created_at for entry in found],
             [entry.expires_at for entry in found],
         )
+
+    @classmethod
+    def of_committed(cls, keys: Sequence[str], entries: Sequence[Any]) -> Self | None:
+        """Do the same as ``of`` for pairs that a transaction has read. Return None if one is its own write."""
+        return cls.of(list(keys), entries) if set(map(type, entries)) <= {Entry, ChangedEntry} else None
 
     def entries(self) -> Iterator[Entry | None]:
         """Undo ``of``."""
@@ -95,26 +96,10 @@ class PairColumns(Columns, gc=False):
             metas[at] = _NO_META
         return PairColumns(writes.keys, writes.types, writes.values, revisions, metas, versions, created, writes.ends)
 
-    def states(self, start: int, end: int) -> tuple[Any, ...]:
-        """Return what ``checkpoint_columns.encode_states`` does, for some of the rows."""
-        types = bytes(self.types[start:end]).translate(_ABSENT_AS_NULL)
-        metas, which = encode_metas(self.metas[start:end])
+    def extras(self, start: int, end: int) -> list[tuple[int, int, int, int | None]]:
+        """Return what a block with some of the rows stores for those that aren't plain entries."""
         versions = self.versions[start:end]
-        extras = []
-        if any(versions):
-            rows = zip(range(len(versions)), versions, self.created[start:end], self.ends[start:end], strict=True)
-            extras = list(compress(rows, versions))
-        return (
-            types if any(types) else b"",
-            self.values[start:end],
-            numbers_bytes(array("q", self.revisions[start:end])),
-            [(meta.time, meta.user, meta.comment) for meta in metas],
-            which,
-            extras,
-        )
-
-    def block(self, start: int, end: int) -> tuple[Any, ...]:
-        """Return the items of a layer's block with some of the rows."""
-        types = self.types[start:end]
-        gone = [at for at, code in enumerate(types) if code == ABSENT] if ABSENT in types else []
-        return self.keys[start:end], gone, *self.states(start, end)
+        if not any(versions):
+            return []
+        rows = zip(range(len(versions)), versions, self.created[start:end], self.ends[start:end], strict=True)
+        return list(compress(rows, versions))

@@ -1,0 +1,98 @@
+"""Write large batches straight to the transaction's temporary file, and seal them on the way (``sealed_parts``).
+
+No object is created for a single write. On a server, a thread does the encoding, a piece at a time.
+"""
+
+from __future__ import annotations
+
+import heapq
+from collections.abc import Callable, Mapping
+from functools import partial
+from typing import Final, NamedTuple, cast
+
+from kvql import errors
+from kvql_server.engines import write_blocks
+from kvql_server.engines.base import Engine
+from kvql_server.engines.bulk import BulkEngine
+from kvql_server.engines.member_columns import MemberRows
+from kvql_server.engines.pair_columns import PairColumns
+from kvql_server.engines.write_columns import WriteColumns
+from kvql_server.transaction.batches import Batch
+from kvql_server.transaction.interfaces import Work
+from kvql_server.transaction.sealed_parts import Sealing
+from kvql_server.transaction.write_set import WriteSet
+
+_PIECE_WRITES: Final = 4096
+_SERVED_PIECE_WRITES: Final = 1024
+"""So many writes are sealed at a time, in a program and on a server."""
+_SEALED_NAMESPACES: Final = 8
+"""The number of namespaces for which a transaction seals parts. Each keeps an open part in memory."""
+
+
+class KnownWrites(NamedTuple):
+    """Writes to different keys, with all that their producer knows about them (see ``Writing.put_rows``)."""
+
+    writes: WriteColumns
+    olds: PairColumns | None = None
+    assigned: tuple[str, ...] = ()
+    members: Mapping[str, bytes] | None = None
+
+
+async def write(
+    known: KnownWrites,
+    sealing: Sealing | None,
+    store: Callable[[WriteColumns, write_blocks.Blocks], Batch | None],
+    work: Work,
+) -> bool:
+    """Sort and encode the writes, and pass them to ``store``. Return False if that refuses the first ones."""
+    writes, olds, assigned, _ = known
+    order = None
+    if not writes.ascends:
+        order = await work.aside(partial(_order_of, writes.keys, in_steps=work.yields))
+        writes = await work.aside(partial(writes.take, order))
+        olds = olds and olds.take(order)
+    members = MemberRows(known.members, len(writes), order)
+    size = _SERVED_PIECE_WRITES if work.yields else _PIECE_WRITES
+    start = 0
+    while sealing is not None and start < len(writes):
+        await work.turn()
+        piece = writes.part(start, start + size)
+        if not (count := await sealing.fitting(piece, assigned, work)):
+            break
+        piece = piece.part(0, count)
+        pairs = PairColumns.absent(piece.keys) if olds is None else olds.part(start, start + count)
+        if not await sealing.add(piece, pairs, assigned, members.part(start, start + count), store, work):
+            return False
+        start += count
+    for at in range(start, len(writes), _PIECE_WRITES):
+        await work.turn()
+        piece = writes.part(at, at + _PIECE_WRITES)
+        if store(piece, await work.aside(partial(write_blocks.encode, piece))) is None:
+            return False
+    return True
+
+
+def _order_of(keys: list[str], *, in_steps: bool) -> list[int]:
+    """Return the indexes of keys in their order. One long call of ``sorted`` would keep other threads from running."""
+    size = _SERVED_PIECE_WRITES if in_steps else len(keys)
+    rows = range(len(keys))
+    runs = [sorted(rows[at : at + size], key=keys.__getitem__) for at in rows[::size]]
+    return runs[0] if len(runs) == 1 else list(heapq.merge(*runs, key=keys.__getitem__))
+
+
+def sealing_for(writes: WriteSet, engine: Engine, storage: str) -> Sealing | None:
+    """Return what seals the next batches for a storage, or None if they must wait for the commit."""
+    assert writes.new_file is not None
+    earlier = writes.sealing.get(storage)
+    own = writes.of(storage)
+    if earlier is not None and not isinstance(own, dict) and earlier.goes_on(own.batches):
+        return earlier
+    if earlier is None and len(writes.sealing) >= _SEALED_NAMESPACES:
+        return None
+    try:
+        file = writes.file = writes.file or writes.new_file()
+    except errors.Error:  # the writes can still stay in memory
+        return None
+    # after a rollback, begin again; the commit seals the earlier batches that are left
+    writes.sealing[storage] = Sealing(cast(BulkEngine, engine).sealer(storage), file)
+    return writes.sealing[storage]
