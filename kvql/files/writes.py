@@ -282,8 +282,9 @@ class Writer:
         columns, is_put = self._target.found.pair, conflict is None and not self._target.is_table
         values = batch.values if self._host.takes_columns() else list(batch.values)
         if batch.keys is None:
-            first = ast.Insert(None, columns[1:], ((ast.Literal(batch.values[0]),),), ttl, conflict, comment=comment)
-            return compiled_pairs(first, None, values) if len(batch.values) > 1 else first
+            only = ast.Literal(values[0] if len(values) == 1 else None)
+            first = ast.Insert(None, columns[1:], ((only,),), ttl, conflict, comment=comment)
+            return compiled_pairs(first, None, values) if len(values) > 1 else first
         are_texts = set(map(type, batch.keys)) == {str}
         if are_texts and len(batch.values) > 1:
             empty = ast.Put((), ttl, comment)

@@ -10,7 +10,8 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from datetime import datetime, timedelta
 from decimal import Decimal
 from functools import lru_cache
-from itertools import repeat
+from itertools import compress, repeat
+from operator import is_, itemgetter
 from typing import Any, Final
 from zlib import crc32
 
@@ -46,6 +47,7 @@ _CODES: Final[dict[type, int]] = {
     type(None): NULL, int: INTEGER, Decimal: DECIMAL, float: FLOAT, str: TEXT, bytes: BYTES, datetime: TIMESTAMP,
     Json: JSON, timedelta: INTERVAL, SplitInterval: INTERVAL, pb.Expression: EXPRESSION,
 }  # fmt: skip
+_SCALAR_CODES: Final = {type(None): NULL, bool: TRUE, int: INTEGER, Decimal: DECIMAL, float: FLOAT, str: TEXT}
 
 
 def encode_values(values: Sequence[Any], into: pb.Values | None = None) -> pb.Values:
@@ -71,10 +73,8 @@ def encode_values(values: Sequence[Any], into: pb.Values | None = None) -> pb.Va
         out.types += b"\x09" * len(values)
         out.texts.extend(documents)
         return out
-    if len(values) >= _MANY and kinds <= {int, str, type(None)}:
-        out.types += bytes(map(_CODES.__getitem__, map(type, values)))
-        out.integers.extend([value for value in values if type(value) is int])
-        out.texts.extend([value for value in values if type(value) is str])
+    if len(values) >= _MANY and kinds <= _SCALAR_CODES.keys():
+        _encode_scalars(values, kinds, out)
         return out
     types = bytearray()
     integers: list[int] = []
@@ -121,6 +121,29 @@ def encode_values(values: Sequence[Any], into: pb.Values | None = None) -> pb.Va
     return out
 
 
+def _encode_scalars(values: Sequence[Any], kinds: set[type], out: pb.Values) -> None:
+    """Encode many values of the usual types, with a pass for each field instead of a step for each value."""
+    types = bytearray(map(_SCALAR_CODES.__getitem__, map(type, values)))
+    if bool in kinds:
+        for at in compress(range(len(values)), map(is_, values, repeat(False))):
+            types[at] = FALSE
+    out.types += bytes(types)
+    if int in kinds:
+        out.integers.extend(list(compress(values, _marks(types, INTEGER))))
+    if float in kinds:
+        out.floats.extend(list(compress(values, _marks(types, FLOAT))))
+    texts = list(compress(values, _marks(types, TEXT, DECIMAL)))
+    out.texts.extend([one if type(one) is str else format(one, "f") for one in texts] if Decimal in kinds else texts)
+
+
+def _marks(types: bytes | bytearray, *codes: int) -> bytes | bytearray:
+    """Return a byte for each type, which is 1 if it is one of the codes, and otherwise 0."""
+    table = bytearray(256)
+    for code in codes:
+        table[code] = 1
+    return types.translate(table)
+
+
 def encode_rows(rows: Sequence[tuple[Any, ...]], width: int, into: pb.Rows | None = None) -> pb.Rows:
     """Encode some rows of a result as a protobuf message, column by column. Each row has ``width`` values."""
     out = pb.Rows() if into is None else into
@@ -149,6 +172,8 @@ def _malformed(why: str) -> Error:
 
 
 _DIGITS: Final = lazy_pattern(r"[+-]?(?:[0-9]+(?:\.[0-9]*)?|\.[0-9]+)")
+_SHORT_DECIMALS: Final = lazy_pattern(r"(?:-?[0-9]{1,100}+(?:\.[0-9]{1,100}+)?\n|(?!))*+")
+"""Lines of decimals that need no further check. ``(?!)`` works around a bug in Python before 3.11.5."""
 
 
 def _decimal(text: str) -> Decimal:
@@ -204,14 +229,10 @@ def decode_values(
     if count < _MANY and not types.translate(None, _COMMON) and (few := _decode_few(values, trusted)):
         return few
     kinds = set(types)
-    if count >= _MANY and kinds <= {INTEGER, TEXT, *_CONSTANTS}:
-        sources: dict[int, Iterator[Any]] = {kind: repeat(value) for kind, value in _CONSTANTS.items()}
-        sources |= {INTEGER: iter(values.integers), TEXT: iter(values.texts)}
-        out = [value for value in map(next, map(sources.__getitem__, types))]  # noqa: C416 - other threads must run
-        if len(out) < count:
-            raise _malformed("fewer payloads than types")
-    else:
-        out = list(_decode_mixed(values, kinds, trusted))
+    sources = _sources(values, kinds, trusted)
+    out = [value for value in map(next, map(sources.__getitem__, types))]  # noqa: C416 - other threads must run
+    if len(out) < count:
+        raise _malformed("fewer payloads than types")
     used = dict.fromkeys(("integers", "texts", "floats", "blobs", "expressions"), 0)
     for kind in kinds:
         if kind in _READERS:
@@ -259,36 +280,30 @@ def in_parts(items: Sequence[Any]) -> list[Any]:
     return out
 
 
-def _decode_mixed(values: pb.Values, kinds: set[int], trusted: bool) -> Iterator[Any]:
-    sources = {
-        "integers": iter(values.integers),
-        "texts": iter(values.texts),
-        "floats": iter(values.floats),
-        "blobs": iter(values.blobs),
-        "expressions": iter(values.expressions),
-    }
-    readers: dict[int, tuple[Iterator[Any], Callable[[Any], Any] | None]] = {}
+def _sources(values: pb.Values, kinds: set[int], trusted: bool) -> dict[int, Iterator[Any]]:
+    """Return an iterator over the values of each type. Types with the same field take turns with its payloads."""
+    payloads: dict[str, Iterator[Any]] = {}
+    sources: dict[int, Iterator[Any]] = {}
     for kind in kinds:
-        if kind in _READERS:
-            name, convert = _READERS[kind]
-            readers[kind] = (sources[name], convert)
-        elif kind not in _CONSTANTS:
-            raise _malformed(f"unknown type {kind}")
-    if trusted:
-        readers[JSON] = (sources["texts"], Json)
-    elif JSON in kinds and values.types.count(JSON) >= _MANY:
-        codes = values.types.translate(None, _WITHOUT_TEXT)
-        documents = Json.parse_many([text for text, code in zip(values.texts, codes, strict=False) if code == JSON])
-        readers[JSON] = (sources["texts"], lambda _: next(documents))
-    for kind in values.types:
-        reader = readers.get(kind)
-        if reader is None:
-            yield _CONSTANTS[kind]
+        if kind in _CONSTANTS:
+            sources[kind] = repeat(_CONSTANTS[kind])
             continue
-        payload = next(reader[0], reader)
-        if payload is reader:
-            raise _malformed("fewer payloads than types")
-        yield payload if reader[1] is None else reader[1](payload)
+        if kind not in _READERS:
+            raise _malformed(f"unknown type {kind}")
+        name, convert = _READERS[kind]
+        if name not in payloads:
+            payloads[name] = iter(getattr(values, name))
+        if kind == JSON and trusted:
+            convert = Json
+        elif kind in (JSON, DECIMAL) and values.types.count(kind) >= _MANY:
+            own = list(compress(values.texts, _marks(values.types.translate(None, _WITHOUT_TEXT), kind)))
+            if kind == JSON:
+                sources[kind] = map(itemgetter(1), zip(payloads[name], Json.parse_many(own), strict=False))
+                continue
+            if _SHORT_DECIMALS.fullmatch(lines := "\n".join(own) + "\n") and lines.count("\n") == len(own):
+                convert = Decimal
+        sources[kind] = payloads[name] if convert is None else map(convert, payloads[name])
+    return sources
 
 
 _HEADERS_MAX: Final = 64

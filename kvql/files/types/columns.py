@@ -38,9 +38,9 @@ _NUMBERS: Final = (Type.INTEGER, Type.DECIMAL, Type.FLOAT)
 _WHOLE: Final = re.compile("[-+]?[0-9]+").fullmatch
 _NUMBER: Final = re.compile(r"[-+]?(?:[0-9]+\.?[0-9]*|\.[0-9]+)(?:[eE][-+]?[0-9]{1,4})?").fullmatch
 _ESCAPED: Final = bytes(range(32)) + b'"\\'
-_RESPELT: Final = ("e", "E", "-0", "0.0000")
-"""A number with none of these parts is stored as it is spelt, unless it is very long."""
-_DIGITS_MAX: Final = 40
+_ONES: Final = bytes.maketrans(b"023456789E", b"111111111e")
+_UNUSUAL_SHAPES: Final = (b"e", b"-", b".1111111", b"1" * 40)
+"""With 1 for each digit, a number that has none of these parts is certainly stored as it is spelt."""
 
 
 class Reading(NamedTuple):
@@ -152,10 +152,11 @@ class Column:
             if len(data) - len(data.translate(None, _ESCAPED)) == len(block):  # only the line ends would be escaped
                 quoted = b'"' + data.replace(b"\n", b'"\n"')[:-1]
                 return quoted.replace(b'""', NULL.encode()), True
-        if (digits := self._lines(block)) is not None:
-            digits = ("\n" + digits).replace("\n\n", f"\n{NULL}\n").replace("\n\n", f"\n{NULL}\n")[1:]
-            is_usual = not any(part in digits for part in _RESPELT) and max(block.lengths(self.at)) <= _DIGITS_MAX
-            return digits.encode(), is_usual or has_stored_scalars(digits)
+        if (figures := self._lines(block)) is not None:
+            figures = ("\n" + figures).replace("\n\n", f"\n{NULL}\n").replace("\n\n", f"\n{NULL}\n")[1:]
+            data = figures.encode()
+            shapes = data.translate(_ONES)
+            return data, not any(part in shapes for part in _UNUSUAL_SHAPES) or has_stored_scalars(figures)
         quote, texts = self.written(block)
         if self.can_fail and set(map(type, texts)) != {str}:
             return None

@@ -8,6 +8,7 @@ from kvql_server.statements.write import encoder, insert_rows
 
 import kvql
 from kvql.client.base import BaseClient
+from kvql.compiler import inserts
 from kvql.files.types import survey
 
 MEMBERS = {
@@ -119,3 +120,32 @@ def test_columns_of_parameters_store_what_single_rows_do(monkeypatch, kind, rule
             found.append((outcomes, con.execute("SELECT key, value::text FROM t").fetchall()))
     assert found[0] == found[1]
     assert found[0][1]
+
+
+@pytest.mark.parametrize("is_named", [False, True])
+@pytest.mark.parametrize(
+    "odd",
+    [
+        *map(Decimal, ["-0.50", "1E+3", "1E-9", "NaN", "-Infinity", "1E+99999999", "9" * 1001]),
+        2**70,
+        float("nan"),
+        0.5,
+        "x",
+    ],
+    ids=lambda value: repr(value)[:20],
+)
+def test_merged_rows_of_executemany_store_what_single_rows_do(monkeypatch, odd, is_named):
+    rows = [(n, odd if n == 35 else Decimal(n) / 4, n % 3 == 0, None if n % 5 else f"é{n}", n / 8) for n in range(40)]
+    marks = [f":{name}" for name in "abcde"] if is_named else "?" * 5
+    found = []
+    for rows_min in (inserts.ROWS_MIN, 10**6):
+        monkeypatch.setattr(inserts, "ROWS_MIN", rows_min)
+        with kvql.connect(":memory:") as con:
+            con.execute("CREATE TABLE t (a int PRIMARY KEY, b numeric, c boolean, d text, e float)")
+            try:
+                given = [dict(zip("abcde", row, strict=True)) for row in rows] if is_named else rows
+                con.executemany(f"INSERT INTO t VALUES ({', '.join(marks)})", given)
+                found.append(con.execute("SELECT key, value::text FROM t").fetchall())
+            except kvql.Error as e:
+                found.append((e.sqlstate, e.message, e.statement))
+    assert found[0] == found[1]
