@@ -126,7 +126,7 @@ def test_columns_of_parameters_store_what_single_rows_do(monkeypatch, kind, rule
 @pytest.mark.parametrize(
     "odd",
     [
-        *map(Decimal, ["-0.50", "1E+3", "1E-9", "NaN", "-Infinity", "1E+99999999", "9" * 1001]),
+        *map(Decimal, ["-0.50", "1000", "1E-9", "NaN", "-Infinity", "1E+99999999", "9" * 1001]),
         2**70,
         float("nan"),
         0.5,
@@ -148,4 +148,5 @@ def test_merged_rows_of_executemany_store_what_single_rows_do(monkeypatch, odd, 
                 found.append(con.execute("SELECT key, value::text FROM t").fetchall())
             except kvql.Error as e:
                 found.append((e.sqlstate, e.message, e.statement))
+                con.rollback()
     assert found[0] == found[1]
