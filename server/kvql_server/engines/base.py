@@ -459,6 +459,10 @@ class Snapshot(Protocol):
         written in an ordinary commit."""
         return False
 
+    async def files_lack(self, namespace: str, keys: Sequence[str]) -> bool:
+        """Do the same as ``lacks`` where that declines because a server must read files in another thread."""
+        return False
+
     def changed(self, namespace: str) -> int | None:
         """Return the revision of the last commit that changed the namespace, or None if it is not known. Two snapshots
         with the same number show the same pairs, apart from those that have expired."""

@@ -351,11 +351,24 @@ class Reading:
         uses_log = not (self.writes.is_spilled or self.writes.is_load)  # only such a commit looks the keys up again
         if not self.snapshots.current.lacks(storage, keys, remembers=uses_log):
             return False
+        self._guard_absent(namespace, keys)
+        return True
+
+    async def files_lack(self, namespace: str, keys: Sequence[str]) -> bool:
+        """Do the same as ``lacks`` for many keys, where that has declined because a server must read files."""
+        storage = self.names.storage(namespace)
+        if storage in self.names.reaches or not has_none(self.writes.of(storage), keys):
+            return False
+        if not await self.snapshots.current.files_lack(storage, keys):
+            return False
+        self._guard_absent(namespace, keys)
+        return True
+
+    def _guard_absent(self, namespace: str, keys: Sequence[str]) -> None:
         if self.writes.is_load:  # it is the only writer, so it can't lose anything by a wider guard
             self.guards.add_range(namespace)
         elif self.guards.is_tracked:
-            self.guards.reads.keys.update(dict.fromkeys(zip(repeat(storage), keys), 0))
-        return True
+            self.guards.reads.keys.update(dict.fromkeys(zip(repeat(self.names.storage(namespace)), keys), 0))
 
     async def changes(
         self, namespace: str, mark: Mark, turn: Callable[[], Awaitable[None]]

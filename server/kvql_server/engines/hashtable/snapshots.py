@@ -117,6 +117,16 @@ class Snapshot(base.Snapshot):
         is_newest = table.changed <= self.revision and not table.unapplied
         return may_read and is_newest and table.lacks(keys, remembers=remembers)
 
+    async def files_lack(self, namespace: str, keys: Sequence[str]) -> bool:
+        table = self.table(namespace)
+        threads = self._store.threads
+        if table is None or (in_layers := table.in_layers) is None or not threads.may_wait:
+            return False
+        if not table.entries.keys().isdisjoint(keys) or not await threads.read(partial(in_layers.lacks, keys)):
+            return False
+        # the answer is about the newest pairs, and other commits may have come meanwhile
+        return table.changed <= self.revision and not table.unapplied and table.in_layers is in_layers
+
     async def scan(
         self, namespace: str, start: str = "", end: str | None = None, order: Order = "key"
     ) -> AsyncIterator[Page]:

@@ -36,7 +36,8 @@ time."""
 
 T = TypeVar("T")
 
-_LOOKED_UP_ROWS: Final = 4096
+_SERVED_KEYS: Final = 2048
+"""The number of keys that a server looks for in one time slice."""
 _INLINE_BYTES: Final = 65_536
 
 
@@ -168,13 +169,17 @@ async def validated(call: Call, objects: ObjectColumns) -> Sequence[Json]:
 
 async def are_new(transaction: Transaction, call: Call, namespace: str, keys: Sequence[str]) -> bool:
     """Return whether some keys are distinct, and none of them exists."""
-    if not call.work.yields and transaction.reading.lacks(namespace, keys):
-        return len(set(keys)) == len(keys)
+    reading = transaction.reading
     seen: set[str] = set()
-    size = PIECE_ROWS if call.work.yields else _LOOKED_UP_ROWS
+    size = _SERVED_KEYS if call.work.yields else len(keys)
     for start in range(0, len(keys), size):
         await call.work.turn()
         seen.update(some := keys[start : start + size])
-        if not transaction.reading.lacks(namespace, some) and any(await transaction.get_many(namespace, some)):
-            return False
+        # an ordinary commit needs each key in the cache, where only ``get_many`` puts it on a server
+        is_bulk = transaction.writes.is_load or transaction.writes.is_spilled
+        if reading.lacks(namespace, some) or (is_bulk and await reading.files_lack(namespace, some)):
+            continue
+        async for piece in call.work.pieces(list(some), PIECE_ROWS if call.work.yields else _SERVED_KEYS):
+            if any(await transaction.get_many(namespace, piece)):
+                return False
     return len(seen) == len(keys)

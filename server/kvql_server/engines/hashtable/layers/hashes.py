@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from itertools import compress
+from threading import Lock
 from zlib import crc32
 
 import numpy as np
@@ -19,17 +20,20 @@ class Hashes:
     def __init__(self) -> None:
         self._hashes: Array = np.zeros(1, np.uint32)
         self._revision = 0
+        self._lock = Lock()
 
     def among(self, layers: Levels, keys: Sequence[str]) -> list[str]:
         """Return those keys that the layers may have. Later calls must pass the same layers, or their successors."""
-        if new := {(one.layer, one.part) for one in slices_of(layers) if one.part.newest > self._revision}:
-            hashes = np.concatenate([self._hashes, *[_of_part(*one) for one in new]])
-            hashes.sort()
-            self._hashes, self._revision = hashes, max(part.newest for _, part in new)
+        with self._lock:  # a server calls this in several threads
+            if new := {(one.layer, one.part) for one in slices_of(layers) if one.part.newest > self._revision}:
+                self._hashes = np.concatenate([self._hashes, *[_of_part(*one) for one in new]])
+                self._hashes.sort()
+                self._revision = max(part.newest for _, part in new)
+            hashes = self._hashes
         wanted = np.fromiter(map(crc32, map(str.encode, keys)), np.uint32, len(keys))
         order, is_known = wanted.argsort(), np.empty(len(keys), np.bool_)
         wanted = wanted[order]
-        is_known[order] = self._hashes.take(self._hashes.searchsorted(wanted), mode="clip") == wanted
+        is_known[order] = hashes.take(hashes.searchsorted(wanted), mode="clip") == wanted
         return list(compress(keys, is_known.tolist()))
 
 

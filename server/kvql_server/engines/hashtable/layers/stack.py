@@ -455,7 +455,8 @@ class LayerPairs:
         self._hashes = None
 
     def lacks(self, keys: Sequence[str], *, remembers: bool = False) -> bool:
-        """Return whether none of these keys exists. If it ``remembers``, the cache knows this afterwards."""
+        """Return whether none of these keys exists. If it ``remembers``, the cache knows this afterwards.
+        Otherwise any thread may call this."""
         self.check_whole()
         if set(map(type, map(self.cache.get, keys))) == {Tombstone}:
             return True
@@ -468,8 +469,8 @@ class LayerPairs:
                     from kvql_server.engines.hashtable.layers.hashes import Hashes
 
                     self._hashes = Hashes()
-            if self._hashes is not None:
-                doubtful = self._hashes.among(self.layers, keys)
+            if (hashes := self._hashes) is not None:
+                doubtful = hashes.among(self.layers, keys)
         self.read += LOOK_UP_PAIRS * len(doubtful) * len(near)
         if near and any(look_up(near, key) for key in doubtful if self.cache.get(key) is not GONE):
             return False
