@@ -41,6 +41,7 @@ from kvql_server.transaction import Transaction
 from kvql_server.transaction.statement_writes import DELETED
 
 _NAMED_MAX: Final = 5
+_COMMITTING_MODES: Final = (pb.MODE_RUN, pb.MODE_EXPLAIN_ANALYZE)
 _LOOK: Final = "inspect these rows with AS OF REVISION; to erase one, run PURGE with a condition on its values"
 
 
@@ -61,8 +62,11 @@ async def purge(transaction: Transaction, call: Call) -> Result:
         call.principal = replace(call.principal, writes_into=name)
     started = time.perf_counter()
     statement = _Purge(transaction, call, name, _engine(transaction, call))
-    # a bulk commit has no record in the log, where the marks must be
-    with ExitStack() as closing, transaction.writes.without_spills():
+    if request.mode in _COMMITTING_MODES:
+        # A bulk commit has no record in the log, where the marks must be. Spills stay off after the statement too,
+        # because a server then adds another write, which stores the result.
+        transaction.writes.new_file = None
+    with ExitStack() as closing:
         stages = await statement.prepare(closing)
         if request.mode == pb.MODE_EXPLAIN:
             return explained(stages)
@@ -79,7 +83,7 @@ def _engine(transaction: Transaction, call: Call) -> management.Erasing:
             "PURGE FROM is not supported on this store, because the underlying database keeps old copies of the data"
         )
         raise errors.error(errors.NOT_SUPPORTED, message, hint="use DELETE, and wait for the table's history to expire")
-    if call.request.mode in (pb.MODE_RUN, pb.MODE_EXPLAIN_ANALYZE):
+    if call.request.mode in _COMMITTING_MODES:
         if transaction.is_block:
             hint = "PURGE cannot be rolled back; end the transaction first, or connect with autocommit"
             raise errors.error(errors.ACTIVE_TRANSACTION, "PURGE cannot run inside a transaction block", hint=hint)

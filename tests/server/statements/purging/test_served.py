@@ -44,6 +44,18 @@ def test_the_rows_have_left_the_files_when_the_statement_returns(server, con, tm
         assert copy.execute("SELECT name FROM HISTORY OF people").fetchall() == [("Bob",), ("Bob2",)]
 
 
+@pytest.mark.parametrize("prefix", ["", "EXPLAIN ANALYZE "])
+def test_a_purge_of_many_megabytes_erases_its_rows(server, con, prefix):
+    """A DELETE of these rows would get a bulk commit, which can't erase anything."""
+    con.execute("""
+        CREATE TABLE notes AS
+        SELECT i, 'large-secret-' || repeat('x', 100000) AS note FROM generate_series(1, 80) i
+    """)
+    con.execute(f"{prefix}PURGE FROM notes WHERE i > 0")
+    assert con.execute("SELECT count(*) FROM HISTORY OF notes").fetchall() == [(0,)]
+    assert not holders(server.data, "large-secret-")
+
+
 def test_a_repeated_request_is_not_carried_out_again(server, con):
     hers = "UPDATE people SET name = name || '2' WHERE id > 'c' RETURNING name"
     his = "UPDATE people SET name = name || '2' WHERE id < 'c' RETURNING name"
