@@ -9,12 +9,13 @@ pairs, a ``TRUNCATE`` and its events, the check of a unique index inside ``BEGIN
 
 from __future__ import annotations
 
-import heapq
 import threading
 import time
+from bisect import bisect_right
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
-from itertools import islice
+from itertools import chain
+from operator import getitem
 from typing import TYPE_CHECKING, Any, Final, Protocol, TypeVar
 
 from kvql.hosts import signals
@@ -31,6 +32,8 @@ SLICE_S: Final = 0.0003
 """The time for which a thread computes before it lets the event loop run. Python would switch later."""
 _REST_MAX_S: Final = 0.01
 _SORT_TEXTS: Final = 1024
+_SAMPLE_STEP: Final = 32
+_RUNS_MAX: Final = 64
 _POLL_S: Final = 0.001
 FEW_KEYS: Final = 4
 """The number of keys, or of ranges of an index, that :meth:`Threads.read_cached` may look up."""
@@ -96,17 +99,25 @@ def read_at(file: ReadableFile, length: int, offset: int) -> bytes:
 def sort(items: list[T], key: Callable[[T], Any] | None = None) -> list[T]:
     """Sort a list, perhaps in place. In a thread, do it in pieces: one call of ``sorted`` keeps Python's lock."""
     by: Any = key
-    if _own.threads is None:
+    if _own.threads is None or len(items) <= _SORT_TEXTS:
         items.sort(key=by)
         return items
-    runs, out = [], list[T]()
-    for at in range(0, len(items), _SORT_TEXTS):
-        runs.append(sorted(items[at : at + _SORT_TEXTS], key=by))
+    size = max(_SORT_TEXTS, -(-len(items) // _RUNS_MAX))
+    runs = []
+    for at in range(0, len(items), size):
+        runs.append(sort(items[at : at + size], key))
         pace()
-    merged = heapq.merge(*runs, key=by)
-    while len(out) < len(items):
-        out += islice(merged, _SORT_TEXTS // 8)
+    # Merge the runs as a sample sort does: a sample gives the limits of small buckets, and ``sorted`` merges each.
+    sample = sort([item for run in runs for item in run[_SAMPLE_STEP - 1 :: _SAMPLE_STEP]], key)
+    limits = sample[_SORT_TEXTS // _SAMPLE_STEP :: _SORT_TEXTS // _SAMPLE_STEP]
+    starts = [0] * len(runs)
+    out: list[T] = []
+    for limit in limits if key is None else map(key, limits):
+        ends = [bisect_right(run, limit, start, key=by) for run, start in zip(runs, starts, strict=True)]
+        out += sorted(chain.from_iterable(map(getitem, runs, map(slice, starts, ends))), key=by)
+        starts = ends
         pace()
+    out += sorted(chain.from_iterable([run[start:] for run, start in zip(runs, starts, strict=True)]), key=by)
     return out
 
 

@@ -90,15 +90,16 @@ class Speller:
 
     def _column(self, at: int, cells: Sequence[Any]) -> Sequence[bytes]:
         field = self._fields[at]
-        present = [cell for cell in cells if cell is not None] if None in cells else cells
-        if not present or (field.not_null and present is not cells):
+        present = cells if all(cells) else [cell for cell in cells if cell is not None]
+        has_nulls = len(present) < len(cells)
+        if not present or (field.not_null and has_nulls):
             return self._one_by_one(at, cells)
         record = types.of(named(field.type, field.arguments), self._rules)
         forms = record.text_forms(present) if self._is_binary else present
         texts = None if forms is None else record.member_texts(forms)
         if texts is None:
             return self._one_by_one(at, cells)
-        if present is cells:
+        if not has_nulls:
             return texts
         rest = iter(texts)
         return [b"null" if cell is None else next(rest) for cell in cells]

@@ -111,6 +111,8 @@ class Format:
         first, *between, last = bare.split(quote)
         parts[::2] = [first, *[part or quote for part in between], last]  # an empty part comes from a doubled quote
         fields: list[Any] = b"".join(parts)[:-1].split(b"\0")
+        if not null and all(parts[1::2]):  # no field is an empty string in quotes
+            return [field or None for field in fields]
         if null not in fields:
             return fields
         pairs = zip(bare[:-1].split(b"\0"), fields, strict=True)

@@ -197,6 +197,9 @@ class _Load:
     async def _insert(self, transaction: Transaction, call: Call) -> Result:
         count = 0
         insert: Callable[..., Awaitable[Result]] = function_of("insert")
+        converted = [piece for piece in self._pieces if isinstance(piece, Piece)]
+        if not transaction.writes.is_spilled:
+            transaction.writes.foresee(sum([piece.rows for piece in converted]), self._bytes)
         for piece in self._pieces:
             if not piece:
                 continue
