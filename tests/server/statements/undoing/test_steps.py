@@ -118,6 +118,7 @@ def test_a_skipped_row_is_not_forgotten_by_a_later_step(subject: str, seed: int,
         pytest.param("foreign keys", 3, 6274, Verdict.SAME, id="a reopened row is deleted but keeps a change"),
         pytest.param("sets", 4, 9063, Verdict.REPAIRED, id="an undo wrote the row for another of its changes"),
         pytest.param("sets", 4, 12948, Verdict.REPORTED, id="a set is removed between two selected changes"),
+        pytest.param("lists", 50104, 919, Verdict.REPAIRED, id="the removal between two selected changes is undone"),
     ],
 )
 def test_scenarios_that_once_failed(subject: str, seed: int, number: int, verdict: Verdict) -> None:
@@ -267,6 +268,26 @@ def test_a_set_is_the_last_copy_of_another_only_if_it_has_its_members(store: Sto
     copy, _, delete, _ = commit(store, insert, HOLD, "DELETE s", "PUT s 7")
     undo(store, copy, delete)
     assert bool(store("SELECT key FROM main WHERE key = 'c'")) is stays
+
+
+@pytest.mark.parametrize("is_retried", [False, True])
+def test_a_change_before_a_removal_is_not_marked_as_undone(store: Store, is_retried: bool) -> None:
+    before = data(store)
+    add = ADD.replace("ann", "eve")
+    first, added, removal, _, last = commit(store, "DELETE s", add, "DELETE s", add, ADD.replace("ann", "zoe"))
+    assert "key s: it was removed later" in undo(store, first, last)[0].message
+    assert undone(store) == [last]
+    undo(store, added, removal, *[first] * is_retried)
+    assert data(store) == [*before, ("eve",)]
+    assert undone(store) == [first, added, removal, last]
+
+
+def test_a_deletion_is_merged_again_after_a_transient_row_is_undone(store: Store) -> None:
+    increment = "INSERT VALUES ('n', 1) ON CONFLICT DO UPDATE SET value = value + 1"
+    _, first, insert, delete, _ = commit(store, "PUT n 1", "DELETE n", "PUT n 5", "DELETE n", increment)
+    undo(store, first)
+    undo(store, insert, delete)
+    assert store("SELECT value FROM main WHERE key = 'n'") == [(2,)]
 
 
 def test_a_skipped_change_is_remembered_if_the_undo_deletes_its_row(store: Store) -> None:

@@ -129,9 +129,12 @@ class CollectionUndo:
         elif before is not None:
             self._transaction.put(self._name, key, before.value, before.expires_at, effect=None)
             is_changed = True
-        is_skipped = self._report.merges and life.removed_at > 0 and before is not None
-        if is_skipped:  # the changes before the removal aren't undone, even if those after it are
+        # the changes before a removal aren't undone, even if those after it are
+        removed = [one for one in episodes if self._report.merges and one.until < life.removed_at]
+        is_skipped = any(one.before is not None for one in removed)
+        if is_skipped and len(removed) < len(episodes):
             found.add(findings.REMOVED_LATER)
+            await self._leave_removed(key, removed)
         if is_changed:
             found.add(reopening.finding)
             await self._count(key, now, found)
@@ -150,6 +153,13 @@ class CollectionUndo:
         revisions = {step.revision for step in trail}
         unreverted.add_commits(self._storage, [one for one in revisions if self._heads.reverts(key, one)])
         unreverted.add_commits(self._storage, revisions & self._commits.earlier.in_transaction)
+
+    async def _leave_removed(self, key: str, episodes: Sequence[Episode]) -> None:
+        """Note that the oldest episodes of a collection stay in effect, so that a later undo can retry them."""
+        unreverted = self._report.unreverted
+        unreverted.add_row(self._storage.removesuffix(MEMBERS), key, episodes)
+        revisions = [step.revision for step in await self._heads.of(key) if step.revision <= episodes[-1].until]
+        unreverted.add_commits(self._storage, [one for one in revisions if self._heads.reverts(key, one)])
 
     async def _life(self, key: str, episodes: Sequence[Episode], now: Entry | None) -> _Life:
         first = episodes[0]
@@ -245,6 +255,9 @@ class CollectionUndo:
             present = await collection.entries_at([place for place, _ in page])
             for (place, recorded), now in zip(page, present, strict=True):
                 changes = [self._as_seen(collection, one, episodes) for one in recorded if one.until > since]
+                if changes and recorded[0].until <= since:  # a write must not mark the older changes as reverted
+                    removed = [one for one in recorded if one.until <= since]
+                    self._report.unreverted.add_row(self._storage, collection.key + layout.SEPARATOR + place, removed)
                 changes = [one for one in changes if not is_same(one.before, one.after)]
                 if not changes:
                     continue

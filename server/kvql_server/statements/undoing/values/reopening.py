@@ -141,23 +141,40 @@ class Reopener:
         return False
 
     async def transient_keys(self) -> AsyncIterator[str]:
-        """Yield the rows that the chosen commits have inserted and deleted again, if an undo may have skipped them.
+        """Yield the rows that the chosen commits have inserted and deleted again, if that may have misled an undo.
 
-        The commits have made no net change to these rows, so nothing else looks at them.
+        The commits have made no net change to these rows, so nothing else looks at them. They can only have been in the
+        way of a change that was skipped, or of an older deletion.
         """
         commits = self._commits
         if not self._earlier.oldest or commits.last == commits.before + 1:
             return
         await self._earlier.read_selected()
         skipped = {revision for revision in self._earlier.skipped if not commits.is_chosen(revision)}
-        if not (skipped and await self._inserts_and_deletes()):
+        if not ((skipped or self._earlier.oldest < commits.last) and await self._inserts_and_deletes()):
+            return
+        deleters = await self._undone_deletions()
+        if not (skipped or deleters):
             return
         trails = Trails(commits, self._storage, self._trails.since)
         async for key, steps in trails.of_range("", None):
             if self.is_reopened(key):
                 continue
-            if any(step.revision in skipped for step in steps) and trails.cancel_out(key, steps):
+            is_shared = any(
+                one.revision in skipped or (one.revision in deleters and one.after is None) for one in steps
+            )
+            if is_shared and trails.cancel_out(key, steps):
                 yield key
+
+    async def _undone_deletions(self) -> set[int]:
+        """Return the commits before the last chosen one that have deleted rows, and that an undo has selected."""
+        commits = self._commits
+        after = max(self._trails.since, self._earlier.oldest - 1)
+        found: set[int] = set()
+        async for page in commits.transaction.snapshot.commits(self._storage, after, max(after, commits.last)):
+            await self._work.turn()
+            found.update([one.revision for one in page if one.deleted and one.revision in self._earlier.selected])
+        return {revision for revision in found if not commits.is_chosen(revision)}
 
     async def _inserts_and_deletes(self) -> bool:
         commits = self._commits
@@ -406,11 +423,12 @@ class Reopener:
         covering: Step | None = None
         covered: set[str] = set()
         is_reset = False  # whether the row is still as the own changes left it, so it returns to ``covering.before``
-        has_other_work = False
+        of_other_work: set[str] = set()
         for step in reversed(trail.history):
             written = written_for.get(step.revision, set())
             # other work may have repeated an update that an undo has really reverted
-            if is_reset and not (has_other_work and step.before and step.after):
+            is_update = step.before is not None and step.after is not None
+            if is_reset and not (is_update and overlap(of_other_work, written)):
                 written = set()  # nothing is left of what the undos have written
             if step.revision in own:
                 current = covering.before if is_reset and covering is not None else now
@@ -418,7 +436,8 @@ class Reopener:
                 covering = step
                 covered |= self._fields_of(trail, [step])
             elif step.revision not in others:
-                has_other_work |= covering is None and step.revision not in self._earlier.by_revision
+                if covering is None and step.revision not in self._earlier.by_revision:
+                    of_other_work |= self._fields_of(trail, [step])
             elif covering is not None and WHOLE not in written:
                 fields = self._fields_of(trail, [step]) - written
                 is_wrong = overlap(fields, self._changed(trail, step.before, covering.before))
