@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from bisect import bisect_right
 from collections.abc import Callable, Iterator, Sequence
-from itertools import accumulate
+from itertools import accumulate, compress
 from operator import add
 from typing import Any, Final, NamedTuple
 
@@ -22,6 +22,7 @@ from kvql_server.engines.write_columns import ABSENT, Columns, WriteColumns
 ROW_BYTES: Final = 20
 """The approximate size of a pair's metadata in a layer."""
 _ABSENT_AS_NULL: Final = bytes.maketrans(bytes([ABSENT]), bytes([Type.NULL]))
+_IS_ABSENT: Final = bytes([code == ABSENT for code in range(256)])
 _SHORT_SHARE: Final = 8
 """If no row takes more than this fraction of a block, all rows count as equally long."""
 
@@ -97,7 +98,7 @@ def encode(writes: WriteColumns) -> Blocks:
 
     def block(start: int, end: int) -> tuple[bytes, int]:
         codes = types[start:end]
-        gone = [at for at, code in enumerate(codes) if code == ABSENT] if ABSENT in codes else []
+        gone = list(compress(range(len(codes)), codes.translate(_IS_ABSENT))) if ABSENT in codes else []
         stored = keys[start:end], gone, stored_types(codes), values[start:end]
         rest = others if are_uniform else [one if len(one) == 1 else one[start:end] for one in others]
         payload = _encode((*stored, *rest))

@@ -14,7 +14,7 @@ from kvql import errors
 from kvql_server.engines import write_blocks
 from kvql_server.engines.base import Engine
 from kvql_server.engines.bulk import BulkEngine
-from kvql_server.engines.member_columns import MemberRows
+from kvql_server.engines.member_columns import MemberRows, changed_members
 from kvql_server.engines.pair_columns import PairColumns
 from kvql_server.engines.write_columns import WriteColumns
 from kvql_server.transaction.batches import Batch
@@ -45,6 +45,8 @@ async def write(
     work: Work,
 ) -> bool:
     """Sort and encode the writes, and pass them to ``store``. Return False if that refuses the first ones."""
+    if sealing is not None and known.olds is not None and not (known.assigned or known.members):
+        known = await work.aside(partial(_with_changed_members, known, known.olds))
     writes, olds, assigned, _ = known
     order = None
     if not writes.ascends:
@@ -70,6 +72,12 @@ async def write(
         if store(piece, await work.aside(partial(write_blocks.encode, piece))) is None:
             return False
     return True
+
+
+def _with_changed_members(known: KnownWrites, olds: PairColumns) -> KnownWrites:
+    """Find out whether the writes replace only a few members, as the undo of an UPDATE does."""
+    members = changed_members(olds.values, known.writes.values) if olds.are_json and known.writes.are_json else None
+    return known._replace(assigned=tuple(members), members=members) if members else known
 
 
 def _order_of(keys: list[str], *, in_steps: bool) -> list[int]:

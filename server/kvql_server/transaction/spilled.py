@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Collection, Generator, ItemsView, Iterator, Mapping, MutableMapping, ValuesView
 from copy import copy
-from itertools import chain
-from typing import TYPE_CHECKING, Any, TypeVar
+from itertools import chain, islice
+from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from kvql_server.transaction.batches import Batch, Batches, Page, merged, runs_of
 from kvql_server.transaction.sealed_parts import WriteBatches
@@ -17,6 +17,9 @@ if TYPE_CHECKING:
 V = TypeVar("V")
 
 BATCH_KEYS = 4096
+_PAGE_KEYS: Final = 384
+_PAGE_BYTES: Final = 64 << 10
+_PAGE_BLOCKS: Final = 12
 _MISSING: Any = object()
 
 
@@ -102,11 +105,11 @@ class SpilledDict(MutableMapping[str, V]):
         """Return the items with keys in [start, end), as they are now."""
         sources = [self.stored.pages(run, start, end, reverse) for run in runs_of(self.batches.values())]
         keys = sorted([key for key in self.recent if key >= start and (end is None or key < end)], reverse=reverse)
-        size = max(1, self.stored_keys // max(1, sum(len(batch.firsts) for batch in self.batches.values())))
+        size = max(1, min(_PAGE_KEYS, _PAGE_BYTES * self.stored_keys // max(1, self.stored_bytes)))
         pieces = [keys[at : at + size] for at in range(0, len(keys), size)]
         recent = iter([(some, list(map(self.recent.__getitem__, some))) for some in pieces])
         if len(sources) == 1 and (not keys or (not reverse and keys[0] > self.stored.highest)):
-            return chain(sources[0], recent)
+            return chain(_joined(sources[0]), recent)
         return merged([*sources, recent], size, reverse)
 
     def __getitem__(self, key: str) -> V:
@@ -148,6 +151,19 @@ class SpilledDict(MutableMapping[str, V]):
     def __eq__(self, other: object) -> bool:
         """Return whether one is a copy of the other, and neither has changed since."""
         return isinstance(other, SpilledDict) and self.batches is other.batches and self.recent == other.recent
+
+
+def _joined(blocks: Iterator[Page]) -> Iterator[Page]:
+    """Join blocks into larger pages. The first pages stay small, because the reader may need only a few items."""
+    most = 1
+    for keys, values in blocks:
+        for more_keys, more_values in islice(blocks, most - 1):
+            keys += more_keys
+            values += more_values
+            if len(keys) >= _PAGE_KEYS:
+                break
+        yield keys, values
+        most = min(2 * most, _PAGE_BLOCKS)
 
 
 class _Items(ItemsView[str, V]):

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Generator, Iterable, Mapping, MutableMapping, Sequence
 from functools import partial
 from itertools import repeat
-from typing import TYPE_CHECKING, Any, Final, cast
+from typing import TYPE_CHECKING, Any, cast
 
 from kvql import errors
 from kvql.changes import Changes
@@ -28,8 +28,6 @@ if TYPE_CHECKING:
     from kvql_server.transaction.checks import Checks
     from kvql_server.transaction.head_watch import HeadWatch
     from kvql_server.transaction.spilled import SpilledDict
-
-_FEW_BYTES: Final = 256 << 10
 
 
 class Writing:
@@ -142,17 +140,18 @@ class Writing:
                 return
         before = self._writes.bytes
         self._writes.add_new(list(map(Put, repeat(storage), keys, values, ends, facts or repeat(""))), keys, size)
-        if effect == INSERTED and self._prefers_log():
+        if effect == INSERTED and self._prefers_log(len(keys)):
             self._writes.weigh((before - self._writes.bytes) * 3 // 4)
         self._note_page(namespace, keys, is_checked, effect)
 
-    def _prefers_log(self) -> bool:
+    def _prefers_log(self, count: int) -> bool:
         """Return whether new pairs count only a quarter toward a spill. A program's bulk commit can make the other
         transactions on the store fail, so it should be rare between BEGIN and COMMIT unless there are none."""
         writes = self._writes
         if not self._is_block or writes.held is not None or writes.new_file is None:
             return False
-        return writes.bytes < _FEW_BYTES or not cast("BulkEngine", self._snapshots.engine).is_used_alone(1)
+        is_small = count <= PAGE_WRITES and not writes.is_large  # so a short transaction asks nobody
+        return is_small or not cast("BulkEngine", self._snapshots.engine).is_used_alone(1)
 
     async def put_rows(
         self,
@@ -180,9 +179,13 @@ class Writing:
         or if the keys are new.
         """
         storage = self._names.storage(namespace)
-        if len(keys) > PAGE_WRITES and not self._writes.is_spilled and not (effect == INSERTED and self._prefers_log()):
+        if (
+            len(keys) > PAGE_WRITES
+            and not self._writes.is_spilled
+            and not (effect == INSERTED and self._prefers_log(len(keys)))
+        ):
             self._writes.foresee(len(keys), sum(map(len, texts)))
-        if self._takes_batch(storage, keys) and self._takes_page(storage, keys):
+        if self._takes_sealed(storage, keys):
             from kvql_server.engines.write_columns import WriteColumns, json_form
             from kvql_server.transaction.batch_writes import KnownWrites
 
@@ -203,7 +206,7 @@ class Writing:
     async def delete_rows(self, namespace: str, olds: PairColumns, work: Work, *, is_checked: bool) -> None:
         """Do the same as ``delete_many`` for any number of pairs that were read. A large batch is sealed at once."""
         storage = self._names.storage(namespace)
-        if self._takes_batch(storage, olds.keys) and self._takes_page(storage, olds.keys):
+        if self._takes_sealed(storage, olds.keys):
             from kvql_server.engines.write_columns import WriteColumns
             from kvql_server.transaction.batch_writes import KnownWrites
 
@@ -213,6 +216,32 @@ class Writing:
         for at in range(0, len(olds), PAGE_WRITES):
             await work.turn()
             self.delete_many(namespace, olds.keys[at : at + PAGE_WRITES], is_checked)
+
+    def pairs_to_seal(self, namespace: str, keys: Sequence[str], entries: Sequence[Any]) -> PairColumns | None:
+        """Return pairs that were read as ``olds`` for ``put_rows`` or ``delete_rows``, if this is worthwhile."""
+        if not self._writes.takes_sealed(self._names.storage(namespace), keys):
+            return None
+        from kvql_server.engines.pair_columns import PairColumns
+
+        return PairColumns.of_committed(keys, entries)
+
+    async def replace_many(
+        self,
+        namespace: str,
+        keys: Sequence[str],
+        entries: Sequence[Any],
+        values: Sequence[Any],
+        work: Work,
+        *,
+        is_checked: bool,
+    ) -> None:
+        """Give pairs that were read new values, which don't expire. A large batch is sealed at once."""
+        olds = self.pairs_to_seal(namespace, keys, entries)
+        if olds is not None and set(map(type, values)) == {Json}:
+            texts = [value.text for value in values]
+            await self.put_rows(namespace, keys, texts, work, is_checked=is_checked, effect=UPDATED, olds=olds)
+        else:
+            self.put_many(namespace, keys, values, [None] * len(keys), is_checked)
 
     def delete_many(
         self, namespace: str, keys: Sequence[str], is_checked: bool = False, effect: int | None = DELETED
@@ -233,6 +262,10 @@ class Writing:
 
     def _takes_batch(self, storage: str, keys: Sequence[str]) -> bool:
         return storage != SYSTEM_NAMESPACE and self._writes.takes_batch(len(keys))
+
+    def _takes_sealed(self, storage: str, keys: Sequence[str]) -> bool:
+        is_large = storage != SYSTEM_NAMESPACE and self._writes.takes_sealed(storage, keys)
+        return is_large and self._takes_page(storage, keys)
 
     def _takes_page(self, storage: str, keys: Sequence[str]) -> bool:
         """Return whether these are the first writes to several keys, and the user may make them all."""
@@ -399,7 +432,9 @@ class Writing:
 
         storage = self._names.storage(namespace)
         if size is None:
-            size = len("".join(writes.values).encode()) if writes.are_json else 0
+            texts = writes.values if writes.are_json else []
+            # counting characters is faster, and close enough unless a limit depends on it
+            size = len("".join(texts).encode()) if self._writes.limits_spilled else sum(map(len, texts))
         self._spill(NewBatch(storage, writes.keys, blocks or write_blocks.encode(writes), size))
         if self._writes.new_file is None:
             return None

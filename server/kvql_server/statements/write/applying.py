@@ -90,7 +90,7 @@ class Applier:
         row_bytes = max(0, _COLUMN_BYTES // size - PAIR_BYTES)
         transaction.writes.foresee(rows.size, rows.size * (row_bytes + _OLD_ENTRY_BYTES // 2))
         size = min(size, _SERVED_COLUMN_ROWS if work.yields else _COLUMN_ROWS)
-        if not (isinstance(rows[target.entries], Documents) and transaction.writes.takes_batch(min(size, rows.size))):
+        if not (isinstance(rows[target.entries], Documents) and transaction.writes.takes_batch(rows.size)):
             yield rows
             return
         size = -(-rows.size // -(-rows.size // size))  # so that the last page isn't tiny
@@ -139,32 +139,41 @@ class Applier:
     def _keeps_keys(self, assignments: Assignments) -> bool:
         return bool(self._record.fields) and assignments.keeps_keys(self._record)
 
-    def _pairs(self, keys: Sequence[str], entries: Sequence[Entry]) -> PairColumns | None:
-        """Return rows that were read as columns, if their writes can be sealed at once."""
-        if not self._transaction.writes.takes_batch(len(keys)):
-            return None
-        from kvql_server.engines.pair_columns import PairColumns
-
-        return PairColumns.of_committed(keys, entries)
-
     async def update(self, rows: Batch, assignments: Assignments) -> None:
         """Store the new values of some rows from ``assignments.projection``."""
+        transaction = self._transaction
         old = assignments.plan.old
-        is_checked = self._keeps_keys(assignments)
-        size = _PAGE_ROWS if self._call.work.yields else 4096
+        size = PIECE_ROWS if self._call.work.yields else 4096
         for start in range(0, rows.size, size):
             page = rows.part(start, start + size)
             keys, olds = page[old.keys], page[old.entries]
-            await make_room(self._transaction, self._call, page.size)
-            assigned = await self._assigned(assignments, keys, olds, page[assignments.projection.added])
+            await make_room(transaction, self._call, page.size)
+            assigned = await self._assigned_in_steps(assignments, keys, olds, page[assignments.projection.added])
             facts = assignments.facts(page[assignments.projection.added])
-            values = list(assigned.values)
-            if (pairs := self._pairs(keys, olds)) is not None and set(map(type, values)) == {Json}:
-                await self._put_texts(pairs, [value.text for value in values], assigned, facts, assignments)
+            pairs = transaction.writing.pairs_to_seal(self._namespace, keys, olds)
+            if pairs is not None and (texts := assigned.texts) is not None:
+                await self._put_texts(pairs, texts, assigned, facts, assignments)
             else:
-                writing = self._transaction.writing
-                writing.put_many(self._namespace, keys, values, assigned.ends, is_checked, facts=facts)
+                is_checked = self._keeps_keys(assignments)
+                transaction.writing.put_many(
+                    self._namespace, keys, list(assigned.values), assigned.ends, is_checked, facts=facts
+                )
             await self.written(keys, olds, page)
+
+    async def _assigned_in_steps(
+        self, assignments: Assignments, keys: Sequence[str], olds: Sequence[Entry], rows: Sequence[Any]
+    ) -> Assigned:
+        if not self._call.work.yields or len(keys) <= _PAGE_ROWS:
+            return await self._assigned(assignments, keys, olds, rows)
+        steps = []
+        for at in range(0, len(keys), _PAGE_ROWS):
+            await self._call.work.turn()
+            some = slice(at, at + _PAGE_ROWS)
+            steps.append(await self._assigned(assignments, keys[some], olds[some], rows[some]))
+        origins = {step.origin for step in steps}
+        values = [value for step in steps for value in step.values]
+        ends = [end for step in steps for end in step.ends]
+        return Assigned(values, ends, origins.pop() if len(origins) == 1 else None)
 
     async def _assigned(
         self, assignments: Assignments, keys: Sequence[str], olds: Sequence[Entry], rows: Sequence[Any]
@@ -196,7 +205,7 @@ class Applier:
             keys, olds = page[target.keys], page[target.entries]
             await make_room(self._transaction, self._call, page.size)
             self._before_deletion(entries_bytes(olds) if transaction.abilities.commits_bulk else 0)
-            if (pairs := self._pairs(keys, olds)) is not None:
+            if (pairs := transaction.writing.pairs_to_seal(self._namespace, keys, olds)) is not None:
                 await transaction.writing.delete_rows(self._namespace, pairs, call.work, is_checked=is_checked)
             else:
                 async for piece in call.work.pieces(list(keys)):

@@ -65,11 +65,18 @@ _INDEX = re.compile(r"-?[0-9]{1,18}")
 class Assigned(NamedTuple):
     """The new values and times of expiry of some pairs."""
 
-    values: Sequence[Any]
+    values: list[Any] | Edited
     ends: Sequence[int | None]
     origin: Origin = None
     members: dict[str, bytes] | None = None
     """The lines of the members that ``origin`` names, if they are known."""
+
+    @property
+    def texts(self) -> list[str] | None:
+        """The texts of the values, or None unless all are JSON."""
+        if not isinstance(self.values, list):
+            return self.values.texts
+        return [value.text for value in self.values] if set(map(type, self.values)) == {Json} else None
 
 
 class Assignments:

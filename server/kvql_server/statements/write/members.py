@@ -4,9 +4,8 @@ from __future__ import annotations
 
 import re
 import sys
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from decimal import Decimal
-from functools import lru_cache
 from itertools import chain, compress, repeat
 from typing import TYPE_CHECKING, Any, Final
 
@@ -16,6 +15,7 @@ from kvql.errors import Error
 from kvql.values import Json
 from kvql_server.engines.base import Origin
 from kvql_server.engines.errors import Unusual
+from kvql_server.engines.member_columns import SPLIT_MEMBERS_MAX, label_of, split_at
 from kvql_server.model.rules import HEAD_MARK
 from kvql_server.sql.expressions.fields import plain
 from kvql_server.sql.expressions.library.glue import Glued
@@ -32,9 +32,6 @@ _SHAPES: Final = bytes.maketrans(b"123456789E]}", b"000000000e,,")
 _EXPONENT: Final = re.compile(rb"e0(?<=0e0)0*,")
 """Finds an exponent in a text that was translated with ``_SHAPES``, and has no signs."""
 _MINUS_ZERO: Final = re.compile(rb"-0[],}]")
-_SPLICED_MAX: Final = 4
-"""For more members, it is faster to build the objects again."""
-_SCALAR: Final = rb'(?:"(?:[^"\\]++|\\.)*+"|[^,}\[{"]++)'
 _VECTOR_BYTES: Final = 1 << 15
 """From this length on, numpy searches a text faster than a pattern does."""
 _LONG: Final = re.compile(rb"[0-9.]{200}|[0-9]E")
@@ -44,6 +41,7 @@ _SHOWN_BETWEEN: Final = ', "\\u0000", '
 _decode: Final = msgspec.json.Decoder(dict[str, msgspec.Raw]).decode_lines
 _decode_whole: Final = msgspec.json.Decoder(float_hook=Decimal).decode_lines
 _encode: Final = msgspec.json.Encoder(decimal_format="number").encode
+_encode_lines: Final = msgspec.json.Encoder(decimal_format="number").encode_lines
 
 
 class Edited(Sequence[Json]):
@@ -178,51 +176,29 @@ def _formatted(values: Sequence[Any]) -> bytes:
     return msgspec.json.format(_encode(between), indent=0)[1:-1]
 
 
-@lru_cache(maxsize=64)
-def _member_reader(name: str) -> Callable[[bytes], list[Any]]:
-    fields = [("piece", msgspec.Raw, msgspec.field(name=name))]
-    return msgspec.json.Decoder(msgspec.defstruct("Member", fields, gc=False)).decode_lines
-
-
 def _spliced(lines: bytes, paths: Sequence[Path], columns: Sequence[Sequence[Any]]) -> Edited | None:
     """Replace a few top-level scalars in the text of each object, and leave the rest of the text as it is."""
-    if len(paths) > _SPLICED_MAX or any(len(path) != 1 for path in paths):
+    if len(paths) > SPLIT_MEMBERS_MAX or any(len(path) != 1 for path in paths):
         return None
     members = {}
     for (name,), column in zip(paths, columns, strict=True):
-        if not (isinstance(name, str) and name.isascii() and name.isidentifier()):
+        if not isinstance(name, str) or (items := split_at(lines, len(column), name)) is None:
             return None
-        pieces = _formatted(_pieces(column, 1)).split(_SHOWN_BETWEEN.encode())
-        if len(pieces) != len(column) or (replaced := _replaced(lines, name, pieces)) is None:
-            return None
-        lines = replaced
-        members[name] = b"\n".join([*pieces, b""])
+        pieces = _lines_of(column)
+        label = label_of(name)
+        labelled = (label + pieces.replace(b"\n", b"\n" + label)).split(b"\n")
+        items[1::2] = labelled[:-1]
+        lines = b"".join(items)
+        members[name] = pieces
     return Edited(lines.decode().split("\n"), [len(columns[0])] * len(paths), tuple(members), members)
 
 
-def _replaced(lines: bytes, name: str, pieces: list[bytes]) -> bytes | None:
-    """Replace one member in the text of each object. Return None unless it is a scalar in each, and its name occurs
-    nowhere else."""
-    label = f'"{name}": '.encode()
-    rests = re.split(label + _SCALAR, lines)
-    if len(rests) != len(pieces) + 1:
-        return None
-    # if nothing is nested or escaped, a match can only be the member itself, and no object has it twice
-    is_flat = lines.count(b"{") == len(pieces) and not (b"[" in lines or b"\\" in lines)
-    if not is_flat and not (lines.count(label) == len(pieces) and _all_have(name, lines)):
-        return None
-    parts = [label] * (3 * len(pieces) + 1)
-    parts[::3] = rests
-    parts[2::3] = pieces
-    return b"".join(parts)
-
-
-def _all_have(name: str, lines: bytes) -> bool:
-    try:
-        _member_reader(name)(lines)
-    except msgspec.ValidationError:
-        return False
-    return True
+def _lines_of(column: Sequence[Any]) -> bytes:
+    """Return the texts of values as they are stored, each in a line."""
+    pieces = _pieces(column, 1)
+    if pieces is column:
+        return _encode_lines(column)
+    return b"\n".join([*pieces, b""])
 
 
 def _is_rewritten(text: bytes) -> bool:
@@ -249,9 +225,10 @@ def _may_have_odd_numbers(text: bytes) -> bool:
 
 def _pieces(column: Sequence[Any], depth: int) -> Sequence[Any]:
     """Return values that msgspec writes as ``Json.dump`` does."""
-    if _SIMPLE.issuperset(map(type, column)) and not _LONG.search(
-        _encode([one for one in column if type(one) is not str])
-    ):
+    kinds = set(map(type, column))
+    if kinds == {int} and max(-min(column), max(column)) < 2**63:
+        return column
+    if kinds <= _SIMPLE and not _LONG.search(_encode([one for one in column if type(one) is not str])):
         return column
     # the values for a declared column are decoded JSON already
     nested: Iterable[Any] = (one if type(one) in (list, dict) else plain(one) for one in column)

@@ -55,7 +55,7 @@ from kvql_server.transaction import Transaction
 from kvql_server.transaction.statement_writes import INSERTED, UPDATED
 
 _GUARDED: Final = 250
-_PIECE: Final = 128
+_PIECE: Final = 256
 
 
 class Difference(NamedTuple):
@@ -340,7 +340,7 @@ class _Restoring:
             found = found if wanted is None else [one for one in found if one.key in wanted]
             found = await self._without_erased(found)
             if some is None and self.record.fields:
-                async for piece in self.call.work.pieces(found, _PIECE):
+                async for piece in self.call.work.pieces(found, _PIECE if self.call.work.yields else len(found) or 1):
                     await transaction.writing.spill_ahead(len(piece), self.call.work)
                     await self._write_rows(piece)
                 continue
@@ -387,9 +387,10 @@ class _Restoring:
                 await self._write(difference, 0)
         if is_plain:
             is_checked = same_keys(self.record, [one.now.value for one in found], values)
-            self.transaction.writing.put_many(
-                self.namespace, [one.key for one in found], values, [None] * len(found), is_checked
-            )
+            keys = [one.key for one in found]
+            entries = [one.now for one in found]
+            writing = self.transaction.writing
+            await writing.replace_many(self.namespace, keys, entries, values, self.call.work, is_checked=is_checked)
             self.count += len(found)
 
     async def _write(self, difference: Difference, item: int) -> None:

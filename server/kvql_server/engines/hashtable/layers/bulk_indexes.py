@@ -5,7 +5,7 @@ from __future__ import annotations
 from bisect import bisect_left
 from collections.abc import Container, Iterator, Mapping, Sequence
 from functools import cached_property
-from itertools import compress
+from itertools import compress, repeat
 from operator import ne
 from typing import Any, Final, cast
 
@@ -258,6 +258,6 @@ def _as_writes(texts: list[str]) -> WriteColumns:
     """Return the keys that a layer stores for some sorted entries."""
     types = [int(Type.NULL)] * len(texts)
     if not _are_plain(texts):
-        types = [ABSENT if text.endswith(_REMOVED) else code for text, code in zip(texts, types, strict=True)]
-        texts = [text.removesuffix(_REMOVED).removesuffix(_EXPIRED) for text in texts]
+        types = list(map((int(Type.NULL), ABSENT).__getitem__, map(str.endswith, texts, repeat(_REMOVED))))
+        texts = list(map(str.removesuffix, map(str.removesuffix, texts, repeat(_REMOVED)), repeat(_EXPIRED)))
     return WriteColumns.putting(texts, (types, [None] * len(texts)))

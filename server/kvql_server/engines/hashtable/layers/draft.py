@@ -6,6 +6,7 @@ from collections import Counter
 from collections.abc import Container, Generator, Iterator
 from contextlib import suppress
 from itertools import accumulate, groupby
+from operator import sub
 from typing import NamedTuple
 
 from msgspec.structs import replace
@@ -128,8 +129,10 @@ class Draft:
     def streaks(self, one: Slice) -> Iterator[list[str]]:
         """For each long sequence of removed keys in a part, yield the keys at which to look for a gap."""
         keys, gone, _ = self._rows_of(one)
-        for _, group in groupby(enumerate(gone), lambda pair: pair[1] - pair[0]):
-            rows = [row for _, row in group]
+        start = 0
+        for _, group in groupby(map(sub, gone, range(len(gone)))):
+            rows = gone[start : start + len(list(group))]
+            start += len(rows)
             if len(rows) >= GAP_KEYS:
                 yield [keys[row] for row in rows[:: 4 * GAP_KEYS]]
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import AsyncIterator, Collection
 from contextlib import AbstractContextManager, closing
 from itertools import compress
@@ -19,6 +20,7 @@ from kvql_server.engines.base import MEMBERS, SYSTEM_NAMESPACE, Change, Removed,
 from kvql_server.engines.definitions import ERASED_KEY
 from kvql_server.model import statement_lines
 from kvql_server.request.context import Call
+from kvql_server.request.work import PIECE_ROWS
 from kvql_server.sql.history import erased, retention
 from kvql_server.statements.timeline.undone import Reverted
 from kvql_server.statements.undoing.catalog import catalogs
@@ -76,6 +78,8 @@ class Commits:
         self.title = "the matching commits" if command.whole_history else whole.title
         self.written: list[Id] = []
         """The namespaces whose pairs the commits changed."""
+        self.updated = Counter[str]()
+        """For each storage, the number of pairs that the commits have replaced."""
         self.needed_names: set[str] = set()
         """The names of new namespaces that an older part needs, because it restores another one of that name."""
         self.renamed_before: Renamings = {}
@@ -285,6 +289,7 @@ class Commits:
                 self.began_at = min(self.began_at, commit.meta.time)
                 if not commit.expired:
                     is_written = True
+                    self.updated[storage] += commit.updated
                     self._erased += commit.erased
                     self.has_undo |= statement_lines.UNDO_RECORD in commit.meta.statements
                     if storage == SYSTEM_NAMESPACE:
@@ -358,7 +363,7 @@ class Commits:
                 page = [change for change in page if change.key not in self.staying[storage]]
             if self.last in self.reverted.partly:  # then all commits of this part are retried
                 page = [change for change in page if self._remains(storage, change.key)]
-            async for piece in self.call.work.pieces(page):
+            async for piece in self.call.work.pieces(page, PIECE_ROWS if self.call.work.yields else len(page) or 1):
                 yield piece
 
     def _remains(self, storage: str, key: str) -> bool:

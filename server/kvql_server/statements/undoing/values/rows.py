@@ -12,6 +12,7 @@ from kvql import errors
 from kvql.errors import Error
 from kvql.language.names import counted, listed
 from kvql.result import Notice
+from kvql.values.json_text import length_of
 from kvql_server.catalog import layouts
 from kvql_server.catalog.records import Namespace
 from kvql_server.engines.base import Change, Entry
@@ -20,6 +21,7 @@ from kvql_server.model.facts import Kind
 from kvql_server.model.sameness import is_same_value
 from kvql_server.request.key_rule import rule_of
 from kvql_server.request.value_rule import value_rule
+from kvql_server.request.work import PIECE_ROWS
 from kvql_server.statements.admin.tables.schema import Schema
 from kvql_server.statements.jobs import RevivedJobs
 from kvql_server.statements.undoing import findings
@@ -222,7 +224,7 @@ class PairUndo:
             recreated = {key for key in deleted if await later.of(key)} if may_return else set()
             self._absent = set(deleted) - recreated
             shared = await self._reopener.candidates(page)
-            for key, before, after, now in self._write_plain(page, recreated | shared):
+            for key, before, after, now in await self._write_plain(page, recreated | shared):
                 await self._schema.call.work.turn()
                 episode = Episode(before, after, commits.before, commits.last, commits.began_at)
                 merges = [(episode, self.values)]
@@ -256,7 +258,7 @@ class PairUndo:
                 is_plain = is_last and first.since >= starts[-1]  # ``values`` has the columns of the last epoch
                 (plain if is_plain else others).append((key, first.before, first.after, now))
             shared = await self._reopener.candidates(plain + others)
-            for key, _, _, now in sorted(self._write_plain(plain, shared) + others, key=itemgetter(0)):
+            for key, _, _, now in sorted(await self._write_plain(plain, shared) + others, key=itemgetter(0)):
                 await self._undo(key, [(one, await merger(one)) for one in found[key]], now, may_reopen=key in shared)
             self.returned.update([self._absent_since(key, found[key][-1].until) for key in self._returned_keys()])
             await self._count_jobs()
@@ -298,19 +300,28 @@ class PairUndo:
 
     async def _changed_rows(self) -> AsyncIterator[list[States]]:
         async for page in self._commits.changes(self.id[0]):
-            present = await self._present(list(map(_key, page)))
+            present = await self._present(list(map(_key, page)), [one.entry for one in page])
             yield [(one.key, one.previous, one.entry, now) for one, now in zip(page, present, strict=True)]
 
-    async def _present(self, keys: list[str]) -> list[Entry | None]:
-        """Read the next pairs. At READ COMMITTED, the executor locks and guards only the written ones."""
+    async def _present(self, keys: list[str], afters: list[Entry | None] | None = None) -> list[Entry | None]:
+        """Read the next pairs. ``afters`` has their states after the commits, if these are known. At READ COMMITTED,
+        the executor locks and guards only the written ones."""
         transaction = self._transaction
         self._read_count += len(keys)
         if keys and self._read_count > _GUARDED_KEYS and self._is_unwritten:
             if not transaction.reads_committed:
                 transaction.guard(self.name)
+            if afters is not None and self._is_unchanged() and not any(one and one.expires_at for one in afters):
+                return afters
             return await stored_entries(transaction.snapshot, self.id[0], keys)
         with unguarded(transaction):
             return await transaction.get_many(self.name, keys)
+
+    def _is_unchanged(self) -> bool:
+        """Return whether the pairs are still stored as the commits have left them, and are read without conversion."""
+        changed = self._transaction.snapshot.changed(self.id[0])
+        is_converted = self._transaction.conversion(self.name) is not None
+        return changed is not None and changed <= self._commits.last and not is_converted
 
     async def last_change(self, key: str) -> int:
         """Return the last commit that has changed a pair since the undone ones began, and that stays, or 0."""
@@ -563,7 +574,7 @@ class PairUndo:
 
     # ── writing ───────────────────────────────────────────────────────────────────────────────────────────────
 
-    def _write_plain(self, page: list[States], excepted: Collection[str]) -> list[States]:
+    async def _write_plain(self, page: list[States], excepted: Collection[str]) -> list[States]:
         """Undo the pairs that need no merge, because nobody has written them since. Return the others."""
         report = self._report
         if not self._is_verbatim or report.withdrawn or report.lists or self.is_held:
@@ -571,6 +582,7 @@ class PairUndo:
         earlier = self.values.earlier
         inserts, updates, deletes = [dict[str, Written]() for _ in range(3)]
         others = []
+        replaced = []
         for states in page:
             key, before, after, now = states
             is_collection = self._collections is not None and any(
@@ -588,10 +600,17 @@ class PairUndo:
                 others.append(states)
             elif not is_same_value(value := earlier(before), now.value):
                 updates[key] = now.value, value, False
-        self._transaction.writing.delete_many(self.name, list(deletes), is_checked=True)
-        for writes, effect in ((inserts, INSERTED), (updates, UPDATED)):
-            values = [write[1] for write in writes.values()]
-            self._transaction.writing.put_many(self.name, list(writes), values, [None] * len(values), True, effect)
+                replaced.append(now)
+        writing = self._transaction.writing
+        writing.delete_many(self.name, list(deletes), is_checked=True)
+        values = [write[1] for write in inserts.values()]
+        writing.put_many(self.name, list(inserts), values, [None] * len(values), True, INSERTED)
+        values = [write[1] for write in updates.values()]
+        if len(values) >= PIECE_ROWS and not self._commits.is_mixed and not self._transaction.writes.of(self.id[0]):
+            # the commits may have replaced the same pairs, so expect only their average
+            count = self._commits.updated[self.id[0]] // (self._commits.last - self._commits.before)
+            self._transaction.writes.foresee(count, count * sum(map(length_of, values)) // len(values))
+        await writing.replace_many(self.name, list(updates), replaced, values, self._schema.call.work, is_checked=True)
         self.removes |= bool(deletes)
         report.pairs += len(inserts) + len(updates) + len(deletes)
         self._recent = inserts | updates | deletes
