@@ -13,6 +13,9 @@ from kvql_server.system import temporary
 from kvql_server.tools.examine import examine
 
 import kvql
+from tests.repetitions import enough
+from tests.soak.column_statements import Statements
+from tests.soak.columns import answer, without
 from tests.spilling import spill_early
 
 SCHEMA = """
@@ -174,6 +177,33 @@ def test_set_on_vectors_has_the_values_errors_and_notices_of_single_rows(tmp_pat
     for text, found in outcomes(tmp_path / "vectors", ASSIGNMENTS).items():
         assert found == expected[text], text
     assert seen["vectors"] >= 8
+
+
+@pytest.mark.long
+@pytest.mark.filterwarnings("ignore")
+@pytest.mark.parametrize("seed", range(enough(1, soak=20)))
+def test_random_assignments_on_vectors(tmp_path, seen, seed):
+    def outcome(text):
+        con.execute("BEGIN")
+        found = answer(con, text), answer(con, STATE.format("t"))
+        con.execute("ROLLBACK")
+        return found
+
+    choices = random.Random(seed)
+    statements = Statements(choices)
+    with kvql.connect(tmp_path, autocommit=True) as con:
+        con.executescript("CREATE NAMESPACE t; USE t")
+        documents = [statements.document(seed % 3 // 2 * 0.02) for _ in range(60)]
+        con.executemany("UPSERT ? ?", [(f"k{at}", one) for at, one in enumerate(documents)])
+        # members are only set in place if no number in the page has an exponent
+        con.execute("UPDATE t SET f = round(f, 3) WHERE json_typeof(f) = 'number'")
+        for _ in range(150):
+            target = choices.choice([*"ab" * 6, "c", "at", "d", "d.n", "tags", "new"])
+            text = f"UPDATE t SET {target} = {statements['any']} WHERE a IS NOT MISSING AND b IS NOT MISSING"
+            with without():
+                expected = outcome(text)
+            assert outcome(text) == expected, text
+    assert seen["vectors"] > 10
 
 
 def test_changed_members_never_overlooks_a_difference():

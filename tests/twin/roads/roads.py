@@ -17,8 +17,7 @@ from kvql_server.request import memory
 from kvql_server.sql.expressions import restrictions
 from kvql_server.sql.operators import awaited, leading, sources, spilling, spools, stopping, subqueries, tables
 from kvql_server.sql.operators.columnar import evaluation
-from kvql_server.sql.operators.projection import Projection
-from kvql_server.sql.planning import access, dependent, narrowing, paging, write_plans
+from kvql_server.sql.planning import access, dependent, narrowing, paging
 from kvql_server.sql.reading import index_choice, indexed, members
 from kvql_server.sql.vectors import stored
 from kvql_server.statements.prepared import codegen, plan_cache, policy
@@ -71,7 +70,6 @@ _NO_INDEXES: Changes = {
 _SPILLED_WRITES: Changes = {
     write_set: {"SPILL_BYTES": 1, "AHEAD_WRITES": 2, "DIRECT_WRITES": 2},
     bulk_writes: {"SMALL_WRITES": 1},
-    write_plans: {"BULK_PAIRS": 2},
 }
 _SPILLED_ROWS: Changes = {
     memory: {"_ROOM_MIN": 200},
@@ -172,7 +170,6 @@ _STORING = (
     Road("kept plans, columns", (_VECTORS, _KEPT_PLAN), changes=_KEPT_PLANS | _COLUMNS),
     Road("no indexes", (), changes=_NO_INDEXES, reads_others=True),
     Road("spilled writes", ((bulk_writes, "commit"),), changes=_SPILLED_WRITES, in_folder=True),
-    Road("sealed parts", ((Projection, "vectors"),), changes=_SPILLED_WRITES | _COLUMNS, in_folder=True),
     Road("spilled rows", ((spilling.Spill, "__init__"),), changes=_SPILLED_ROWS, in_folder=True),
     Road("restarted", (_INDEX,), in_folder=True, restarts=True, adds_indexes=True, reads_others=True),
 )

@@ -13,9 +13,7 @@ from tests.twin.roads import comparing, generating, searching
 from tests.twin.roads.cases import PAUSE, Case, Sent
 from tests.twin.roads.roads import ROADS
 
-REPEATED = {
-    f"{name}, port" for name in ("columns", "indexes", "kept plans", "no indexes", "spilled writes", "sealed parts")
-}
+REPEATED = {f"{name}, port" for name in ("columns", "indexes", "kept plans", "no indexes", "spilled writes")}
 """These also run in process, and other roads take columns, indexes, kept plans and a folder through the port."""
 
 

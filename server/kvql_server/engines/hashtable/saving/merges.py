@@ -16,6 +16,8 @@ if TYPE_CHECKING:
 
 MANY_LEVELS: Final = 16
 """From this number of levels on, merging is far behind, and keeps pace even with a bulk load."""
+BULK_LEVELS: Final = 32
+"""The same after a program's bulk commit. Each load of an import adds a level, half as large as that of a save."""
 
 
 def next_merge(saver: LayerSaver, *, is_quiet: bool = False) -> Job | None:
@@ -64,8 +66,8 @@ def end_gradual(saver: LayerSaver) -> None:
     keep_room(saver)
 
 
-def is_far_behind(saver: LayerSaver) -> bool:
-    return saver.stack.depth >= MANY_LEVELS or saver.stack.is_mostly_dead
+def is_far_behind(saver: LayerSaver, levels: int = MANY_LEVELS) -> bool:
+    return saver.stack.depth >= levels or saver.stack.is_mostly_dead
 
 
 def save_and_merge(saver: LayerSaver, budget: int) -> None:
@@ -81,11 +83,11 @@ def _volumes(saver: LayerSaver) -> set[Volume]:
     return {volume for history in saver.folder.manifest.history or () for volume in history.volumes}
 
 
-def merge_after(saver: LayerSaver, saved: int, budget: int, archived: int = 0) -> None:
+def merge_after(saver: LayerSaver, saved: int, budget: int, archived: int = 0, levels: int = MANY_LEVELS) -> None:
     """Merge after ``saved`` bytes of new layers and ``archived`` bytes of history."""
     left = budget - max(0, archived - saved)  # a save writes about as much history, unless it also merges volumes
     saver.release_replaced()
-    if is_far_behind(saver) and (saved > budget or not budget):
+    if is_far_behind(saver, levels) and (saved > budget or not budget):
         merge(saver, 4 * saved)  # a large write pays for its share, whatever the budget is
     elif is_far_behind(saver):
         merge(saver, max(left - saved // 2, budget // 4))

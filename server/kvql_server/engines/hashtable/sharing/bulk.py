@@ -78,7 +78,8 @@ class ProgramHost:
             is_committed = self.saver.revision >= layer.revision
             if is_committed and self.saver.wal.failed is None:
                 with self._optional():
-                    merges.merge_after(self.saver, layer.writer.written, self.saver.merger.budget)
+                    budget = self.saver.merger.budget
+                    merges.merge_after(self.saver, layer.writer.written, budget, levels=merges.BULK_LEVELS)
         finally:
             self._access.unlock()
 
