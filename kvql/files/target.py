@@ -121,6 +121,8 @@ class Target:
             )
 
     def _needs_text(self, keys: Sequence[Any]) -> bool:
+        if set(map(type, keys)) == {str}:
+            return _has_marks(keys)
         texts = [key for key in keys if type(key) is str]
         if len(texts) < len(keys):
             doubtful = [ast.Item(key) for key in keys if type(key) is not str and _has_marks(_constants(key))]

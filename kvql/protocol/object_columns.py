@@ -144,7 +144,7 @@ class ObjectColumns(Sequence[Json]):
         if len(set(names)) < len(names) or not columns or len(columns) % len(names):
             raise _malformed("each piece must have one column for each distinct name")
         pieces = [columns[at : at + len(names)] for at in range(0, len(columns), len(names))]
-        for piece in pieces:
+        for piece in () if trusted else pieces:
             if cls.of(names, piece, piece[0].count(b"\n")) is None or not all(map(_is_utf8, piece)):
                 raise _malformed("the columns of a piece must have the same number of lines, in UTF-8")
         made = cls(names, pieces, is_stored=trusted)

@@ -146,14 +146,18 @@ class Column:
         """Return the JSON texts of the cells with a line for each, and whether a store would certainly keep them as
         they are. Return None if a cell is wrong. The usual columns need no object for each cell."""
         reading = self.reading
-        if block.text is not None and not (self._nulls or reading.date or self._unescapes) and self._is_text:
+        is_as_written = block.text is not None and not (self._nulls or reading.date or self._unescapes)
+        if is_as_written and (self._is_text or reading.kind is Type.BOOLEAN):
             lines = block.joined(self.at)
             data = b"" if EMPTY_TEXT in lines else lines.encode()
             if len(data) - len(data.translate(None, _ESCAPED)) == len(block):  # only the line ends would be escaped
-                quoted = b'"' + data.replace(b"\n", b'"\n"')[:-1]
-                return quoted.replace(b'""', NULL.encode()), True
+                if self._is_text:
+                    return (b'"' + data.replace(b"\n", b'"\n"')[:-1]).replace(b'""', b"null"), True
+                if sum([len(word) * data.count(word) for word in (b"true\n", b"false\n")]) == len(data):
+                    return data, True
         if (figures := self._lines(block)) is not None:
-            figures = ("\n" + figures).replace("\n\n", f"\n{NULL}\n").replace("\n\n", f"\n{NULL}\n")[1:]
+            if figures[0] == "\n" or "\n\n" in figures:  # a second pass gets the empty lines that the first has skipped
+                figures = ("\n" + figures).replace("\n\n", "\nnull\n").replace("\n\n", "\nnull\n")[1:]
             data = figures.encode()
             shapes = data.translate(_ONES)
             return data, not any(part in shapes for part in _UNUSUAL_SHAPES) or has_stored_scalars(figures)

@@ -572,6 +572,8 @@ class Selected:
         self._result = result
         self._convert = convert
         self._memory = memory
+        self.held_rows = self.held_bytes = 0
+        """The number of encoded rows that ``read`` has kept in memory, and the length of their JSON."""
         self._pages: deque[Sequence[Proposed]] = deque()
         self._unread = self._converted()
         self._new_file: Callable[[], TemporaryFile] | None = None
@@ -645,6 +647,8 @@ class Selected:
             self._pages.append(page)
             if type(page) is EncodedRows:
                 size += json_run_bytes(page.keys or [""] * len(page), page.values.texts)
+                self.held_rows += len(page)
+                self.held_bytes += page.values.text_bytes
             else:
                 size += run_bytes([row[0] or "" for row in page], [row[1] for row in page])
             if size >= 2 * write_set.SPILL_BYTES and self._new_file is not None:
