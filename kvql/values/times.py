@@ -117,6 +117,15 @@ def clock_text(clock: time) -> str:
     return clock.isoformat().rstrip("0") if clock.microsecond else clock.isoformat()
 
 
+DATE_PATTERN: Final = (
+    r"(?!0000)[0-9]{4}-(?:(?:0[1-9]|1[0-2])-(?:0[1-9]|1[0-9]|2[0-8])|(?:0[13-9]|1[0-2])-(?:29|30)|(?:0[13578]|1[02])-31"
+    r"|(?:(?<=0[48]-|[2468][048]-|[13579][26]-)|(?<=[02468][048]00-|[13579][26]00-))02-29)"
+)
+"""A regular expression for exactly the valid dates in the form 2026-01-02."""
+TIME_PATTERN: Final = r"(?:[01][0-9]|2[0-3]):[0-5][0-9]:[0-5][0-9](?:\.(?!0{6})[0-9]{6})?"
+"""The same for a time of day as ``timestamp_text`` spells it."""
+
+
 def timestamp_text(value: datetime) -> str:
     """Return the text of a time in ISO 8601, in UTC with a ``Z`` at the end. Leave out a fraction of zero."""
     if is_infinite(value):

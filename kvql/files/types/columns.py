@@ -20,10 +20,11 @@ from kvql.files.types import numbers
 from kvql.language.names import VALUE, short
 from kvql.protocol import object_columns
 from kvql.protocol.object_columns import ObjectColumns, has_stored_scalars
+from kvql.support.patterns import lazy_pattern
 from kvql.values import Json, Type, quote, timestamp_text
 from kvql.values.date_texts import Converter
 from kvql.values.texts import NULL_MARKERS, shorten
-from kvql.values.times import timestamp_or_infinity
+from kvql.values.times import DATE_PATTERN, TIME_PATTERN, timestamp_or_infinity
 
 _BOOLEANS: Final = {
     **dict.fromkeys(("true", "t", "yes", "y", "on", "1"), "true"),
@@ -38,6 +39,8 @@ _NUMBERS: Final = (Type.INTEGER, Type.DECIMAL, Type.FLOAT)
 _WHOLE: Final = re.compile("[-+]?[0-9]+").fullmatch
 _NUMBER: Final = re.compile(r"[-+]?(?:[0-9]+\.?[0-9]*|\.[0-9]+)(?:[eE][-+]?[0-9]{1,4})?").fullmatch
 _ESCAPED: Final = bytes(range(32)) + b'"\\'
+_DATES: Final = lazy_pattern(rf"(?:(?:{DATE_PATTERN})?\n|(?!))*+")
+_UTC_TIMES: Final = lazy_pattern(rf"(?:(?:{DATE_PATTERN}[ T]{TIME_PATTERN}(?:Z|\+00(?::00)?)?)?\n|(?!))*+")
 _ONES: Final = bytes.maketrans(b"023456789E", b"111111111e")
 _UNUSUAL_SHAPES: Final = (b"e", b"-", b".1111111", b"1" * 40)
 """With 1 for each digit, a number that has none of these parts is certainly stored as it is spelt."""
@@ -72,6 +75,28 @@ def _keeps(reading: Reading, types: set[Type]) -> bool:
     if types & {Type.INTEGER, Type.DECIMAL}:
         return len(types) == 1 and reading.kind in _NUMBERS and reading.is_plain
     return types <= {reading.kind}
+
+
+def _strings(lines: bytes, ending: bytes = b"") -> bytes:
+    """Put cells into quotes, each with an ending. An empty cell is NULL."""
+    quoted = b'"' + lines.replace(b"\n", ending + b'"\n"')[:-1]
+    return quoted.replace(b'"%b"' % ending, b"null")
+
+
+def _booleans(lines: bytes) -> bytes | None:
+    return lines if sum([len(word) * lines.count(word) for word in (b"true\n", b"false\n")]) == len(lines) else None
+
+
+def _timestamps(lines: bytes) -> bytes | None:
+    if _DATES.fullmatch(text := lines.decode()):
+        return _strings(lines, b"T00:00:00Z")
+    if _UTC_TIMES.fullmatch(text):
+        return _strings(lines.replace(b"+00:00", b"").replace(b"+00", b"").replace(b"Z", b"").replace(b" ", b"T"), b"Z")
+    return None
+
+
+_FROM_LINES: Final = {Type.TEXT: _strings, Type.BOOLEAN: _booleans, Type.TIMESTAMP: _timestamps}
+"""Each function turns the usual cells of a type, with a line for each, into JSON. It returns None for other cells."""
 
 
 class Column:
@@ -147,14 +172,12 @@ class Column:
         they are. Return None if a cell is wrong. The usual columns need no object for each cell."""
         reading = self.reading
         is_as_written = block.text is not None and not (self._nulls or reading.date or self._unescapes)
-        if is_as_written and (self._is_text or reading.kind is Type.BOOLEAN):
+        if is_as_written and reading.kind in _FROM_LINES:
             lines = block.joined(self.at)
             data = b"" if EMPTY_TEXT in lines else lines.encode()
-            if len(data) - len(data.translate(None, _ESCAPED)) == len(block):  # only the line ends would be escaped
-                if self._is_text:
-                    return (b'"' + data.replace(b"\n", b'"\n"')[:-1]).replace(b'""', b"null"), True
-                if sum([len(word) * data.count(word) for word in (b"true\n", b"false\n")]) == len(data):
-                    return data, True
+            is_plain = len(data) - len(data.translate(None, _ESCAPED)) == len(block)  # only line ends need an escape
+            if is_plain and (column := _FROM_LINES[reading.kind](data)) is not None:
+                return column, True
         if (figures := self._lines(block)) is not None:
             if figures[0] == "\n" or "\n\n" in figures:  # a second pass gets the empty lines that the first has skipped
                 figures = ("\n" + figures).replace("\n\n", "\nnull\n").replace("\n\n", "\nnull\n")[1:]

@@ -575,8 +575,8 @@ def _fits_as_spelt(seen: _Counts, reading: Reading) -> bool:
     if not seen.is_plain or reading.date is not None or seen.rules.options.cells:
         return False
     if seen.spellings == {Spelling.WHOLE}:
-        return reading.kind in (Type.INTEGER, Type.DECIMAL)
-    return reading.kind is Type.DECIMAL and reading.mark == "."
+        return reading.kind in (Type.INTEGER, Type.DECIMAL, Type.FLOAT)
+    return reading.kind in (Type.DECIMAL, Type.FLOAT) and reading.mark == "."
 
 
 def _given(

@@ -19,6 +19,7 @@ from kvql.protocol.object_columns import stored_column
 from kvql.values import Json
 from kvql.values.sql_types import named
 from kvql_server.catalog.records import Field
+from kvql_server.model import common_errors
 from kvql_server.sql.expressions.library import types
 from kvql_server.sql.expressions.library.assigning import assigned_all, unconverted_type
 from kvql_server.sql.expressions.library.environment import Rules
@@ -27,6 +28,8 @@ from kvql_server.sql.reading.row_keys import keys_of, keys_of_digits
 from kvql_server.statements.constraints.declared import conform_member, member_text
 
 _KNOWN_MAX: Final = 4096
+_PLAIN_NUMBERS: Final = re.compile(rb"(?:(?:(?!-0\n)-?(?:[1-9][0-9]{0,30}+|0)(?:\.[0-9]{1,30}+)?|null)\n|(?!))*+")
+"""Lines of numbers that are well within the range of a float, or null."""
 _encode_lines: Final = msgspec.json.Encoder(decimal_format="number").encode_lines
 
 
@@ -72,14 +75,19 @@ class JsonConverter:
         self._rules = Rules(zone=zone)
         self._takes_scalars = takes_scalars
         self._stored_form = _stored_form(field, self._rules)
+        self._is_double = named(field.type).name == "float8" and not field.arguments
         self._known: dict[bytes, bytes] = {}
         """The members of earlier columns, each with the line that the field stores for it."""
 
     def convert(self, column: bytes, *, is_stored: bool) -> bytes:
         """Convert a column. Unless it ``is_stored``, its lines needn't be valid JSON."""
+        if self._field.not_null and b"\nnull\n" in b"\n" + column:
+            raise common_errors.null_value(self._field.name)
         if self._stored_form is not None and self._stored_form.fullmatch(column.decode()):
             return column
         cells = column[:-1].split(b"\n")
+        if self._is_double and _PLAIN_NUMBERS.fullmatch(column):
+            return "".join(["null\n" if cell == b"null" else f"{float(cell)!r}\n" for cell in cells]).encode()
         if len(self._known) > _KNOWN_MAX:
             self._known.clear()
         if new := list(set(cells).difference(self._known)):
@@ -98,10 +106,8 @@ def _stored_form(field: Field, rules: Rules) -> re.Pattern[str] | None:
     pattern = types.of(named(field.type, field.arguments), rules).member_pattern
     if pattern is None:
         return None
-    if not field.not_null:
-        pattern = f"{pattern}|null"
     # the alternative that never matches works around a bug in possessive repeats before Python 3.11.5
-    return re.compile(f"(?:(?:{pattern})\n|(?!))*+")
+    return re.compile(f"(?:(?:{pattern}|null)\n|(?!))*+")
 
 
 def keys_from(members: Mapping[str, bytes], primary_key: Sequence[str]) -> list[str] | None:

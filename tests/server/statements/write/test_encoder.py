@@ -1,22 +1,29 @@
 """Rows that arrive as JSON objects are converted a column at a time, with the same results as one by one."""
 
 import random
+import re
+from calendar import monthrange
 from decimal import Decimal
 
 import pytest
+from kvql_server.catalog.records import Field
+from kvql_server.sql.expressions.library.environment import Rules
+from kvql_server.statements.constraints import columns, declared
 from kvql_server.statements.write import encoder, insert_rows
 
 import kvql
 from kvql.client.base import BaseClient
 from kvql.compiler import inserts
 from kvql.files.types import survey
+from kvql.protocol import object_columns
+from kvql.values.times import DATE_PATTERN
 
 MEMBERS = {
     "smallint": ["1", "-7", "0", "40000", '"12"', "1.0", "1.5", "true"],
     "bigint": ["5", "9223372036854775807", "9223372036854775808", "-0", "1e3", '"x"'],
     "numeric(6, 2)": ["1.50", "0.00", "1.5", "7", "-0.00", "-0.001", "9999.995", '"2.25"'],
     "numeric": ["1", "2.500", "1e2", "0.0000001", "-0.0", "1" * 120],
-    "float": ["0.5", "2", "1e300", "1e999", '"NaN"', "0.10"],
+    "float": ["0.5", "2", "1e300", "1e999", '"NaN"', "0.10", "-0", "-0.0", "0.00001", "12345678901234567890.5"],
     "text": [
         '"a"',
         '"é, \\"b\\"\\n"',
@@ -31,7 +38,8 @@ MEMBERS = {
     "varchar(3)": ['"abc"', '"äöü"', '"abcd"', '"ab   "', '"\\n\\n\\n"'],
     "char(3)": ['"a"', '"a  "', '"abcd"'],
     "boolean": ["true", "false", "1", '"yes"', "2"],
-    "date": ['"2024-02-29"', '"2024-02-29T00:00:00Z"', '"2023-02-29"', "5"],
+    "timestamp": ['"2024-02-29T23:59:59.000010Z"', '"1900-02-29T00:00:00Z"', '"9999-12-31T23:59:59.999999Z"'],
+    "date": ['"2024-02-29T00:00:00Z"', '"2024-02-29"', '"2024-02-29T01:00:00Z"', '"2023-02-29"', "5"],
     "timestamptz": ['"2024-01-01T10:00:00Z"', '"2024-01-01 10:00+02"', '"infinity"', '"soon"'],
     "interval": ['"1 day"', '"PT1H"', '"long"'],
     "jsonb": ['{"b": 1, "a": [1.50]}', "[]", '"{\\"a\\": 1}"', '"word"', "5"],
@@ -91,7 +99,7 @@ def test_columns_store_what_single_rows_do(tmp_path, monkeypatch, kind):
 
 
 @pytest.mark.filterwarnings("ignore")
-@pytest.mark.parametrize("kind", ["integer", "numeric", "numeric(5, 1)"])
+@pytest.mark.parametrize("kind", ["integer", "numeric", "numeric(5, 1)", "float"])
 @pytest.mark.parametrize("cell", ["7", "", "-0", "-0.0", "1.0", "1.25", "1.200", "0.0000001", "9" * 30])
 def test_plain_cells_of_declared_columns_need_no_conversion(tmp_path, monkeypatch, kind, cell):
     (tmp_path / "rows.csv").write_text(f"id;a\n1;5\n2;{cell}\n")
@@ -150,3 +158,48 @@ def test_merged_rows_of_executemany_store_what_single_rows_do(monkeypatch, odd, 
                 found.append((e.sqlstate, e.message, e.statement))
                 con.rollback()
     assert found[0] == found[1]
+
+
+CELLS = {
+    "text": ["a", "", '""', "é", '"x,""y"""', '"1\n2"', "\\", "\t", "null"],
+    "boolean": ["true", "", "false", "t", "untrue", "TRUE"],
+    "bigint": ["5", "", "-0", "-7", "007", "9" * 50, "1e3", "x"],
+    "numeric": ["1.50", "", "-0.0", "0.0000001", "1E5", "0.000000"],
+    "date": ["2024-02-29", "", "2023-02-29", "2024-01-02 03:04:05", "0000-01-01", "infinity"],
+    "timestamptz": [
+        *["2024-01-02 03:04:05", "", "2024-01-02T03:04:05Z", "2024-01-02 03:04:05+00", "2024-01-02 03:04:05+00:30"],
+        *["2024-01-02 03:04:05.120000+00:00", "2024-01-02 03:04:05.000000", "2024-01-02 24:00:00", "2024-01-02"],
+    ],
+}
+
+
+@pytest.mark.filterwarnings("ignore")
+@pytest.mark.parametrize("kind", CELLS)
+@pytest.mark.parametrize("is_declared", [False, True])
+def test_cells_become_the_same_members_as_columns_and_as_rows(tmp_path, monkeypatch, kind, is_declared):
+    table = f"CREATE TABLE t (id bigint PRIMARY KEY, a {kind})" if is_declared else "CREATE NAMESPACE t"
+    for cell in CELLS[kind]:
+        cells = [cell, cell, CELLS[kind][0], cell]
+        (tmp_path / "rows.csv").write_text("id,a\n" + "".join([f"{n},{one}\n" for n, one in enumerate(cells)]), "utf-8")
+        found = []
+        for rows_min in (2, 10**9):
+            monkeypatch.setattr(object_columns, "ROWS_MIN", rows_min)
+            found.append(imported(tmp_path, table, "rows.csv"))
+        assert found[0] == found[1], cell
+
+
+@pytest.mark.parametrize("zone", ["", "America/New_York"])
+@pytest.mark.parametrize("kind", ["date", "timestamp", "timestamptz"])
+def test_times_that_need_no_conversion_do_not_depend_on_the_zone(kind, zone):
+    field = Field("a", kind, ())
+    for text in ("2024-03-10T00:00:00Z", "2024-03-10T02:30:00.000001Z", "0001-01-01T00:00:00Z"):
+        member = declared.conform_member(field, text, Rules(zone=zone), takes_scalars=True)
+        column = columns.JsonConverter(field, zone, True).convert(f'"{text}"\n'.encode(), is_stored=False)
+        assert column == columns.spelt([member])
+
+
+def test_the_pattern_for_dates_knows_the_calendar():
+    for year in (1, 4, 100, 400, 1600, 1900, 1996, 2000, 2008, 2023, 2024, 2100, 2400, 9999):
+        for month in range(14):
+            days = [day for day in range(33) if re.fullmatch(DATE_PATTERN, f"{year:04}-{month:02}-{day:02}")]
+            assert days == list(range(1, monthrange(year, month)[1] + 1) if 1 <= month <= 12 else ())

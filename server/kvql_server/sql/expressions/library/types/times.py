@@ -20,7 +20,16 @@ from kvql.support.patterns import lazy_pattern
 from kvql.values import Type, from_micros, quote, to_micros, utc
 from kvql.values.literals import spelt_timestamp
 from kvql.values.sql_types import Modifier
-from kvql.values.times import INFINITIES, INFINITY, MINUS_INFINITY, clock_text, infinity_text, is_infinite
+from kvql.values.times import (
+    DATE_PATTERN,
+    INFINITIES,
+    INFINITY,
+    MINUS_INFINITY,
+    TIME_PATTERN,
+    clock_text,
+    infinity_text,
+    is_infinite,
+)
 from kvql_server.sql.expressions.library.types.base import (
     INT32,
     Conversion,
@@ -137,6 +146,10 @@ class Dated(Temporal):
         # a datetime would count as a moment, and be moved into the zone
         return self.format(value) if self.rules.zone and not self.is_moment else value
 
+    @property
+    def member_pattern(self) -> str | None:
+        return None if self.sql.arguments else f'"{DATE_PATTERN}T{TIME_PATTERN}Z"'
+
     def member_texts(self, cells: Sequence[bytes]) -> Sequence[bytes] | None:
         is_plain = all_match(self._plain_spelling, cells)
         if not is_plain and not all_match(_COPIED, cells):
@@ -196,6 +209,10 @@ class Date(Dated):
     @property
     def narrows(self) -> bool:
         return True
+
+    @property
+    def member_pattern(self) -> str:
+        return f'"{DATE_PATTERN}T00:00:00Z"'
 
     def member_texts(self, cells: Sequence[bytes]) -> Sequence[bytes] | None:
         distinct = list(set(cells))

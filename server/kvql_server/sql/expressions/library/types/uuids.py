@@ -4,8 +4,11 @@ from __future__ import annotations
 
 import re
 from collections.abc import Sequence
+from typing import Final
 
 from kvql_server.sql.expressions.library.types.base import Spelt, all_match, define, encoded_lines, in_quotes
+
+_STORED: Final = "[0-9a-f]{8}-(?:[0-9a-f]{4}-){3}[0-9a-f]{12}"
 
 
 @define("uuid", oid=2950, array_oid=2951, size=16)
@@ -19,8 +22,12 @@ class Uuid(Spelt):
         digits = digits.replace("-", "").lower()
         return f"{digits[:8]}-{digits[8:12]}-{digits[12:16]}-{digits[16:20]}-{digits[20:]}"
 
+    @property
+    def member_pattern(self) -> str:
+        return f'"{_STORED}"'
+
     def member_texts(self, cells: Sequence[bytes]) -> Sequence[bytes] | None:
-        if all_match(b"[0-9a-f]{8}-(?:[0-9a-f]{4}-){3}[0-9a-f]{12}", cells):
+        if all_match(_STORED.encode(), cells):
             return in_quotes(cells)
         digits = b"[0-9a-fA-F]{4}(?:-?[0-9a-fA-F]{4}){7}"
         if not all_match(rb"(?:%b|\{%b\})" % (digits, digits), cells):
