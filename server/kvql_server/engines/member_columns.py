@@ -20,6 +20,8 @@ _UNUSUAL: Final = (msgspec.MsgspecError, ValueError, ArithmeticError, RecursionE
 _MISSING: Final = re.compile(rb"^~$", re.MULTILINE)
 _SCALAR: Final = rb'("(?:[^"\\]++|\\.)*+"|[^,}\[{"]++)'
 _SAMPLES: Final = 8
+FEW_ROWS = 256
+"""So many rows are sealed within about a millisecond."""
 SPLIT_MEMBERS_MAX: Final = 4
 """For more members, it is faster to parse the objects than to call :func:`split_at` for each."""
 _decode_object: Final = msgspec.json.Decoder(dict[str, msgspec.Raw]).decode
@@ -136,6 +138,8 @@ class MemberRows:
         """Return the lines of some rows, or None if they aren't known."""
         if not self._members or (self._order is None and end - start == self._count):
             return self._members
+        if self._count <= FEW_ROWS:  # they aren't worth the import of numpy
+            return None
         try:
             from kvql_server.engines.columns.pieces import Lines, picked
         except ImportError:  # numpy is missing

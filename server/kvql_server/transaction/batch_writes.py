@@ -8,10 +8,10 @@ from __future__ import annotations
 import heapq
 from collections.abc import Callable, Mapping
 from functools import partial
-from typing import Final, NamedTuple, cast
+from typing import Final, NamedTuple, TypeVar, cast
 
 from kvql import errors
-from kvql_server.engines import write_blocks
+from kvql_server.engines import member_columns, write_blocks
 from kvql_server.engines.base import Engine
 from kvql_server.engines.bulk import BulkEngine
 from kvql_server.engines.member_columns import MemberRows, changed_members
@@ -19,8 +19,10 @@ from kvql_server.engines.pair_columns import PairColumns
 from kvql_server.engines.write_columns import WriteColumns
 from kvql_server.transaction.batches import Batch
 from kvql_server.transaction.interfaces import Work
-from kvql_server.transaction.sealed_parts import Sealing
+from kvql_server.transaction.sealed_parts import Piece, Sealing
 from kvql_server.transaction.write_set import WriteSet
+
+T = TypeVar("T")
 
 _PIECE_WRITES: Final = 4096
 _SERVED_PIECE_WRITES: Final = 1024
@@ -45,13 +47,16 @@ async def write(
     work: Work,
 ) -> bool:
     """Sort and encode the writes, and pass them to ``store``. Return False if that refuses the first ones."""
+    compute = (
+        work.aside if len(known.writes) > member_columns.FEW_ROWS else _at_once
+    )  # to wake a thread would take longer
     if sealing is not None and known.olds is not None and not (known.assigned or known.members):
-        known = await work.aside(partial(_with_changed_members, known, known.olds))
+        known = await compute(partial(_with_changed_members, known, known.olds))
     writes, olds, assigned, _ = known
     order = None
     if not writes.ascends:
-        order = await work.aside(partial(_order_of, writes.keys, in_steps=work.yields))
-        writes = await work.aside(partial(writes.take, order))
+        order = await compute(partial(_order_of, writes.keys, in_steps=work.yields))
+        writes = await compute(partial(writes.take, order))
         olds = olds and olds.take(order)
     members = MemberRows(known.members, len(writes), order)
     size = _SERVED_PIECE_WRITES if work.yields else _PIECE_WRITES
@@ -63,15 +68,20 @@ async def write(
             break
         piece = piece.part(0, count)
         pairs = PairColumns.absent(piece.keys) if olds is None else olds.part(start, start + count)
-        if not await sealing.add(piece, pairs, assigned, members.part(start, start + count), store, work):
+        lines = partial(members.part, start, start + count)
+        if not await sealing.add(Piece(piece, pairs, assigned, lines), store, compute):
             return False
         start += count
     for at in range(start, len(writes), _PIECE_WRITES):
         await work.turn()
         piece = writes.part(at, at + _PIECE_WRITES)
-        if store(piece, await work.aside(partial(write_blocks.encode, piece))) is None:
+        if store(piece, await compute(partial(write_blocks.encode, piece))) is None:
             return False
     return True
+
+
+async def _at_once(function: Callable[[], T]) -> T:
+    return function()
 
 
 def _with_changed_members(known: KnownWrites, olds: PairColumns) -> KnownWrites:

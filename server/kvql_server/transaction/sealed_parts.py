@@ -7,7 +7,7 @@ commit ignores it if one of its batches was rolled back, or if another write has
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from functools import partial
 from itertools import accumulate, pairwise
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
@@ -58,6 +58,15 @@ class WriteBatches(Batches):
         return writes.keys, writes.writes(self._namespace, PutNew)
 
 
+class Piece(NamedTuple):
+    """The arguments of ``Sealer.add``."""
+
+    writes: WriteColumns
+    olds: PairColumns
+    assigned: tuple[str, ...]
+    members: Callable[[], Mapping[str, bytes] | None]
+
+
 class Sealing:
     """Seals the batches for one namespace, as long as their keys ascend."""
 
@@ -82,30 +91,29 @@ class Sealing:
         """Return how many of the first writes to pass to :meth:`add`, or 0 if they can't be sealed."""
         if self.sealer is None or (self.last is not None and writes.keys[0] <= self.last.last):
             return 0
-        if not (count := self.sealer.fitting(writes, assigned)):
+        if (self._batches and self.sealer.is_full) or not (count := self.sealer.fitting(writes, assigned)):
             await self.end_part(work)
             return await self.fitting(writes, assigned, work)
         return count
 
     async def add(
         self,
-        writes: WriteColumns,
-        olds: PairColumns,
-        assigned: tuple[str, ...],
-        members: Mapping[str, bytes] | None,
+        piece: Piece,
         store: Callable[[WriteColumns, write_blocks.Blocks], Batch | None],
-        work: Work,
+        compute: Callable[[Callable[[], Any]], Awaitable[Any]],
     ) -> bool:
-        """Add writes to the open part, and pass their blocks to ``store``. Return False if that refuses them."""
+        """Add writes to the open part, and pass their blocks to ``store``. Return False if that refuses them.
+        ``compute`` calls the function that does the encoding."""
+        writes, olds, assigned, members = piece
         sealer = self.sealer
         assert sealer is not None
         self.sealer = None  # if the statement fails below, the open part has writes that don't exist
 
         def encoded() -> tuple[write_blocks.Blocks, bytes]:
             blocks = write_blocks.encode(writes)
-            return blocks, sealer.add(writes, olds, blocks, assigned, members)
+            return blocks, sealer.add(writes, olds, blocks, assigned, members())
 
-        blocks, changes = await work.aside(encoded)
+        blocks, changes = await compute(encoded)
         if (batch := store(writes, blocks)) is None:
             return False
         absent = olds.types.count(ABSENT)
@@ -115,8 +123,6 @@ class Sealing:
         self._batches.append(batch)
         if self._store(changes):
             self.sealer = sealer
-            if sealer.is_full:
-                await self.end_part(work)
         return True
 
     async def end_part(self, work: Work) -> None:

@@ -265,12 +265,15 @@ class Writing:
 
     def _takes_sealed(self, storage: str, keys: Sequence[str]) -> bool:
         is_large = storage != SYSTEM_NAMESPACE and self._writes.takes_sealed(storage, keys)
-        return is_large and self._takes_page(storage, keys)
+        return is_large and self._are_first_writes(storage, keys)
 
     def _takes_page(self, storage: str, keys: Sequence[str]) -> bool:
-        """Return whether these are the first writes to several keys, and the user may make them all."""
+        return len(keys) > 1 and self._are_first_writes(storage, keys)
+
+    def _are_first_writes(self, storage: str, keys: Sequence[str]) -> bool:
+        """Return whether these are the first writes to some keys, and the user may make them all."""
         may_write = not self.read_only and storage not in self._names.reaches
-        return may_write and len(keys) > 1 and has_none(self._writes.of(storage), keys)
+        return may_write and has_none(self._writes.of(storage), keys)
 
     def _note_page(self, namespace: str, keys: Sequence[str], is_checked: bool, effect: int | None) -> None:
         storage = self._names.storage(namespace)

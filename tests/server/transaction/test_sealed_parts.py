@@ -68,8 +68,7 @@ def test_an_update_and_its_undo_copy_the_other_columns(con, seen):
     assert seen == {"appended": 6, "copied": 6}
     seen.clear()
     con.execute(f"RESTORE REVISION {revision}")
-    assert seen["appended"] == 6
-    assert seen["copied"] >= 5  # the undo writes its last row apart
+    assert seen == {"appended": 6, "copied": 6}
     assert con.execute("SELECT value::text FROM t").fetchall() == before
 
 
