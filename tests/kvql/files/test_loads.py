@@ -351,10 +351,11 @@ def test_a_server_stores_the_same_rows_with_loads(remote, monkeypatch, schema, c
     assert counts[0] <= 4 < counts[1] == ROWS // 10
 
 
-def test_a_load_fits_into_a_message(remote, monkeypatch):
-    monkeypatch.setattr(loading, "MESSAGE_BYTES", 1000)
+@pytest.mark.parametrize("clauses", ["KEY id", ""])
+def test_a_load_fits_into_a_message(remote, monkeypatch, clauses):
+    monkeypatch.setattr(loading, "MESSAGE_BYTES", 1200)
     with remote(autocommit=True) as con:
-        assert 4 < commits_of_import(con, "KEY id") < ROWS // 10
+        assert 4 < commits_of_import(con, clauses) <= 15
 
 
 def test_a_server_in_memory_keeps_its_small_commits(remote):
