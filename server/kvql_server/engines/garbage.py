@@ -93,6 +93,14 @@ def without_collector() -> Iterator[None]:
             gc.enable()
 
 
+def reuse_buffers() -> None:
+    """Let glibc reuse the memory of buffers with a few megabytes, instead of asking the system for new pages each time.
+
+    It does so once a larger block has been freed (see ``M_MMAP_THRESHOLD`` in mallopt(3)). The block is never touched.
+    """
+    bytes(8 << 20)
+
+
 def give_back() -> None:
     """Return unused memory to the operating system. This takes some milliseconds, and works only with glibc.
 

@@ -76,11 +76,11 @@ class PairColumns(Columns, gc=False):
     def after(self, writes: WriteColumns, revision: int, meta: Meta) -> PairColumns:
         """Return what these pairs become in a commit. ``writes`` must have the same keys."""
         count = len(writes)
-        if writes.types.count(ABSENT) == count:
+        if writes.count_absent() == count:
             return PairColumns.absent(writes.keys)
         revisions = [revision] * count
         metas = [meta] * count
-        if self.types.count(ABSENT) == count:
+        if self.count_absent() == count:
             restarted: Sequence[int] = range(count) if writes.ends.count(None) < count else ()
             versions = [0] * count
             created = [meta.time] * count

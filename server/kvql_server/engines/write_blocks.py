@@ -82,9 +82,9 @@ def split(
             start = end
 
 
-def stored_types(types: Sequence[int]) -> bytes:
+def stored_types(types: bytes) -> bytes:
     """Return the types of some rows as a layer or the history stores them."""
-    codes = bytes(types).translate(_ABSENT_AS_NULL)
+    codes = types.translate(_ABSENT_AS_NULL)
     return codes if codes.strip(b"\0") else b""
 
 

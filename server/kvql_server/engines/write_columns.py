@@ -60,12 +60,16 @@ class Columns(msgspec.Struct, gc=False):
         """Return the rows sorted by their keys."""
         return self if self.ascends else self.take(sorted(range(len(self)), key=self.keys.__getitem__))
 
+    def count_absent(self) -> int:
+        # a list counts the items that are there five times as fast as those that aren't
+        return 0 if self.are_json else self.types.count(ABSENT)
+
     def absent_rows(self) -> list[int]:
-        return [at for at, code in enumerate(self.types) if code == ABSENT] if ABSENT in self.types else []
+        return [at for at, code in enumerate(self.types) if code == ABSENT] if self.count_absent() else []
 
     def present(self) -> Self:
         """Return the rows that have a value."""
-        absent = self.types.count(ABSENT)
+        absent = self.count_absent()
         if absent in (0, len(self)):
             return self.part(absent)
         return self.take([at for at, code in enumerate(self.types) if code != ABSENT])
@@ -73,11 +77,11 @@ class Columns(msgspec.Struct, gc=False):
     @property
     def are_json(self) -> bool:
         """Whether all values are JSON texts."""
-        return self.types.count(_JSON) == len(self.types)
+        return self.types[:1] in ([], [_JSON]) and self.types.count(_JSON) == len(self.types)
 
     def typed_values(self) -> list[Any]:
         """Return the values as the query language has them, with None for absent ones."""
-        if self.types.count(ABSENT) == len(self):
+        if self.count_absent() == len(self):
             return self.values
         return list(map(Json, self.values) if self.are_json else map(typed, self.types, self.values))
 

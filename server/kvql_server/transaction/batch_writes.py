@@ -11,7 +11,7 @@ from functools import partial
 from typing import Final, NamedTuple, TypeVar, cast
 
 from kvql import errors
-from kvql_server.engines import member_columns, write_blocks
+from kvql_server.engines import garbage, member_columns, write_blocks
 from kvql_server.engines.base import Engine
 from kvql_server.engines.bulk import BulkEngine
 from kvql_server.engines.member_columns import MemberRows, changed_members
@@ -111,6 +111,8 @@ def sealing_for(writes: WriteSet, engine: Engine, storage: str) -> Sealing | Non
         file = writes.file = writes.file or writes.new_file()
     except errors.Error:  # the writes can still stay in memory
         return None
+    if writes.held is None:  # a server should return its memory
+        garbage.reuse_buffers()
     # after a rollback, begin again; the commit seals the earlier batches that are left
     writes.sealing[storage] = Sealing(cast(BulkEngine, engine).sealer(storage), file)
     return writes.sealing[storage]

@@ -16,7 +16,7 @@ from kvql import errors
 from kvql_server.engines import write_blocks
 from kvql_server.engines.base import PutNew
 from kvql_server.engines.bulk import Sealed, Sealer
-from kvql_server.engines.write_columns import ABSENT, WriteColumns
+from kvql_server.engines.write_columns import WriteColumns
 from kvql_server.transaction.batches import Batch, Batches, Page
 
 if TYPE_CHECKING:
@@ -116,7 +116,7 @@ class Sealing:
         blocks, changes = await compute(encoded)
         if (batch := store(writes, blocks)) is None:
             return False
-        absent = olds.types.count(ABSENT)
+        absent = olds.count_absent()
         self._has_new_keys |= absent > 0
         self._has_old_pairs |= absent < len(olds)
         self.last = batch

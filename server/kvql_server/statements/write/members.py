@@ -6,7 +6,7 @@ import re
 import sys
 from collections.abc import Iterable, Iterator, Sequence
 from decimal import Decimal
-from itertools import chain, compress, repeat
+from itertools import chain, compress
 from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
@@ -16,7 +16,6 @@ from kvql.values import Json
 from kvql_server.engines.base import Origin
 from kvql_server.engines.errors import Unusual
 from kvql_server.engines.member_columns import SPLIT_MEMBERS_MAX, label_of, split_at
-from kvql_server.model.rules import HEAD_MARK
 from kvql_server.sql.expressions.fields import plain
 from kvql_server.sql.expressions.library.glue import Glued
 from kvql_server.sql.planning.targets import Path, Target
@@ -32,8 +31,8 @@ _SHAPES: Final = bytes.maketrans(b"123456789E]}", b"000000000e,,")
 _EXPONENT: Final = re.compile(rb"e0(?<=0e0)0*,")
 """Finds an exponent in a text that was translated with ``_SHAPES``, and has no signs."""
 _MINUS_ZERO: Final = re.compile(rb"-0[],}]")
-_VECTOR_BYTES: Final = 1 << 15
-"""From this length on, numpy searches a text faster than a pattern does."""
+_VECTOR_BYTES: Final = 1 << 16
+"""numpy searches a text in pieces of this length, which stay in the CPU's cache. A shorter text isn't worth it."""
 _LONG: Final = re.compile(rb"[0-9.]{200}|[0-9]E")
 _BETWEEN: Final[Any] = "\0"
 _SHOWN_BETWEEN: Final = ', "\\u0000", '
@@ -45,7 +44,7 @@ _encode_lines: Final = msgspec.json.Encoder(decimal_format="number").encode_line
 
 
 class Edited(Sequence[Json]):
-    """Objects in which some members were set. None of them is the head of a collection."""
+    """Objects in which some members were set."""
 
     def __init__(
         self, texts: list[str], had: list[int], origin: Origin, members: dict[str, bytes] | None = None
@@ -77,7 +76,7 @@ def with_members(
 ) -> Edited | None:
     """Return the objects with the values of each column at its path. Return None if anything is unusual, such as a
     value that is no object. Rows with new members get this ``order``. With ``only_scalars``, also return None unless
-    each object has a scalar at each path."""
+    each object has a scalar at each path. No text may be the head of a collection."""
     lines = "\n".join(texts).encode(errors="surrogatepass")
     if _is_rewritten(lines):
         return None
@@ -87,9 +86,7 @@ def with_members(
             edited = _rebuilt(lines, paths, columns, order)
     except (msgspec.MsgspecError, UnicodeError, Error, RecursionError):
         return None
-    if edited is None or len(edited) != len(texts) or any(map(str.startswith, edited.texts, repeat(HEAD_MARK))):
-        return None
-    return edited
+    return edited if edited is not None and len(edited) == len(texts) else None
 
 
 def _rebuilt(lines: bytes, paths: Sequence[Path], columns: Sequence[Sequence[Any]], order: Sequence[str]) -> Edited:
@@ -217,10 +214,14 @@ def _may_have_odd_numbers(text: bytes) -> bool:
     import numpy as np
 
     letters = np.frombuffer(text, np.uint8)
-    is_digit = letters - np.uint8(ord("0")) < 10
-    if (is_digit[:-1] & (letters[1:] | 32 == ord("e"))).any():
-        return True
-    return bool(((letters[:-2] == ord("-")) & (letters[1:-1] == ord("0")) & ~is_digit[2:]).any())
+    for start in range(0, len(text), _VECTOR_BYTES):
+        some = letters[start : start + _VECTOR_BYTES + 2]
+        is_digit = some - np.uint8(ord("0")) < 10
+        is_exponent = is_digit[:-1] & (some[1:] | 32 == ord("e"))
+        is_minus_zero = (some[:-2] == ord("-")) & (some[1:-1] == ord("0")) & ~is_digit[2:]
+        if is_exponent.any() or is_minus_zero.any():
+            return True
+    return False
 
 
 def _pieces(column: Sequence[Any], depth: int) -> Sequence[Any]:

@@ -32,7 +32,7 @@ from kvql_server.engines.hashtable.checkpoint_history import FactColumn
 from kvql_server.engines.journal_records import Erased, Step
 from kvql_server.engines.pair_columns import PairColumns
 from kvql_server.engines.sizes import value_bytes
-from kvql_server.engines.write_columns import ABSENT, WriteColumns
+from kvql_server.engines.write_columns import WriteColumns
 from kvql_server.model import digests, statement_lines
 
 BLOCK_BYTES = 12 << 10
@@ -194,6 +194,7 @@ def encode_steps(olds: PairColumns, writes: WriteColumns) -> list[StepBlock]:
     places: Sequence[int] = range(len(olds) + 1)
     if len(previous) < len(olds):
         places = list(accumulate(map(bool, kinds), initial=0)) if len(previous) else bytes(len(olds) + 1)
+    types = bytes(previous.types)
     facts = writes.facts
     shared = FactColumn.of(facts[:1])
     are_shared = facts.count(facts[0]) == len(facts)
@@ -203,7 +204,7 @@ def encode_steps(olds: PairColumns, writes: WriteColumns) -> list[StepBlock]:
         removals = own.count(DELETED)
         commits = [(0, "", "")] if removals else []
         described = shared if are_shared else FactColumn.of(facts[start:end])
-        states = _stored_states(previous, places[start], places[end]), commits, bytes(2 * removals), described
+        states = _stored_states(previous, types, places[start], places[end]), commits, bytes(2 * removals), described
         payload = _encode((olds.keys[start:end], own, bytes(8 * len(own)), states))
         return payload, size_of(payload, start, end)
 
@@ -221,7 +222,7 @@ def encode_steps(olds: PairColumns, writes: WriteColumns) -> list[StepBlock]:
 
 def _kinds_of(olds: PairColumns, writes: WriteColumns) -> bytes:
     for rows, kind in ((writes, DELETED), (olds, INSERTED)):
-        if rows.types.count(ABSENT) == len(rows):
+        if rows.count_absent() == len(rows):
             return bytes([kind]) * len(rows)
     kinds = bytearray([UPDATED]) * len(olds)
     for at in olds.absent_rows():
@@ -231,11 +232,11 @@ def _kinds_of(olds: PairColumns, writes: WriteColumns) -> bytes:
     return bytes(kinds)
 
 
-def _stored_states(pairs: PairColumns, start: int, end: int) -> tuple[Any, ...]:
+def _stored_states(pairs: PairColumns, types: bytes, start: int, end: int) -> tuple[Any, ...]:
     """Return what ``encode_states`` does, for some of the rows."""
     metas, which = encode_metas(pairs.metas[start:end])
     return (
-        write_blocks.stored_types(pairs.types[start:end]),
+        write_blocks.stored_types(types[start:end]),
         pairs.values[start:end],
         numbers_bytes(array("q", pairs.revisions[start:end])),
         [(meta.time, meta.user, meta.comment) for meta in metas],
