@@ -47,9 +47,10 @@ async def write(
     work: Work,
 ) -> bool:
     """Sort and encode the writes, and pass them to ``store``. Return False if that refuses the first ones."""
-    compute = (
-        work.aside if len(known.writes) > member_columns.FEW_ROWS else _at_once
-    )  # to wake a thread would take longer
+    # for a few writes, waking a thread would take longer than the work
+    compute = work.aside if len(known.writes) > member_columns.FEW_ROWS else _at_once
+    if sealing is not None and not sealing.takes(min(known.writes.keys)):
+        sealing = None
     if sealing is not None and known.olds is not None and not (known.assigned or known.members):
         known = await compute(partial(_with_changed_members, known, known.olds))
     writes, olds, assigned, _ = known

@@ -87,9 +87,13 @@ class Sealing:
         """Return whether the transaction still has the newest batch, so that further ones can follow it."""
         return self.last is not None and batches.get(self.last.number) is self.last
 
+    def takes(self, key: str) -> bool:
+        """Return whether writes that begin with this key can be sealed."""
+        return self.sealer is not None and (self.last is None or key > self.last.last)
+
     async def fitting(self, writes: WriteColumns, assigned: tuple[str, ...], work: Work) -> int:
         """Return how many of the first writes to pass to :meth:`add`, or 0 if they can't be sealed."""
-        if self.sealer is None or (self.last is not None and writes.keys[0] <= self.last.last):
+        if self.sealer is None or not self.takes(writes.keys[0]):
             return 0
         if (self._batches and self.sealer.is_full) or not (count := self.sealer.fitting(writes, assigned)):
             await self.end_part(work)

@@ -179,11 +179,8 @@ class Writing:
         or if the keys are new.
         """
         storage = self._names.storage(namespace)
-        if (
-            len(keys) > PAGE_WRITES
-            and not self._writes.is_spilled
-            and not (effect == INSERTED and self._prefers_log(len(keys)))
-        ):
+        may_spill = len(keys) > PAGE_WRITES and not self._writes.is_spilled
+        if may_spill and not (effect == INSERTED and self._prefers_log(len(keys))):
             self._writes.foresee(len(keys), sum(map(len, texts)))
         if self._takes_sealed(storage, keys):
             from kvql_server.engines.write_columns import WriteColumns, json_form

@@ -8,9 +8,11 @@ from kvql_server.engines.disk.os_files import OsReader
 from kvql_server.engines.hashtable.frame_cache import Frames
 from kvql_server.engines.hashtable.layers import bulk, columns, writer
 from kvql_server.engines.member_columns import changed_members
+from kvql_server.request.context import Call
 from kvql_server.statements.write.assignments import Assignments
 from kvql_server.system import temporary
 from kvql_server.tools.examine import examine
+from kvql_server.transaction import write_set
 
 import kvql
 from tests.repetitions import enough
@@ -108,6 +110,14 @@ def test_the_writes_stay_in_memory_if_the_first_batch_finds_no_room(con, seen, m
     monkeypatch.setenv("TMPDIR", "/nonexistent")
     assert con.execute("UPDATE t SET n = n + 1").rowcount == 600
     assert not seen["appended"]
+    assert con.execute("SELECT sum(n) - sum(id % 7) FROM t").fetchall() == [(600,)]
+
+
+def test_a_quota_for_less_than_one_spill_does_not_fail_a_statement(con, seen, monkeypatch):
+    monkeypatch.setattr(write_set, "SPILL_BYTES", 100_000)
+    quota = temporary.Quota(40_000)
+    monkeypatch.setattr(Call, "temporary_file", lambda _: temporary.TemporaryFile(quota))
+    assert con.execute("UPDATE t SET n = n + 1").rowcount == 600
     assert con.execute("SELECT sum(n) - sum(id % 7) FROM t").fetchall() == [(600,)]
 
 

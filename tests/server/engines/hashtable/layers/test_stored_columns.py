@@ -99,16 +99,16 @@ def test_a_damaged_column_costs_no_answer_and_is_reported(tmp_path, caplog):
     assert f"damaged at offset {offset}" in caplog.text
 
 
-def _other_number(values, complete):
+def _other_number(values, complete, known):
     return packed.columns_of([type(values[0])(values[0].text.replace('"n": ', '"n": 1')), *values[1:]], complete)
 
 
-def _other_text(values, complete):
+def _other_text(values, complete, known):
     return packed.columns_of([type(values[0])(values[0].text.replace(': "c', ': "d')), *values[1:]], complete)
 
 
-def _without_one(values, complete):
-    return (column for column in packed.columns_of(values, complete) if column[0] != ("g",))
+def _without_one(values, complete, known):
+    return (column for column in packed.columns_of(values, complete, known) if column[0] != ("g",))
 
 
 @pytest.mark.long
