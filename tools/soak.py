@@ -67,6 +67,7 @@ SOAKS: Final[dict[str, Soak]] = {
     "model": Soak("tests.soak.model", "both engines against dictionaries, by hypothesis", 0.5),
     "memory": Soak("tests.soak.memory", "steady writes on four ports: the server's memory levels off"),
     "columns": Soak("tests.soak.columns", "random statements with columns and without: the same answers"),
+    "bulk": Soak("tests.soak.bulk", "random bulk statements with tiny parts and through the log: the same results"),
     "redis": Soak("tests.soak.redis", "random Redis commands and KVQL statements beside a redis-server"),
     "cluster": Soak("tests.cluster.run", "three servers and etcd, killed, stopped and ended under twelve clients"),
     "network": Soak("tests.network.run", "each kind of wait against each failure, on separate hosts", grace_s=1_200),

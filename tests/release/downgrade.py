@@ -1,6 +1,6 @@
 """Check that the last release can still use a store after today's code has worked with it.
 
-Each scenario has the same three acts, for one kind of store:
+Each scenario but ``sealed_parts`` has the same three acts, for one kind of store:
 
 1. Today's code creates a store, and runs the workloads.
 2. The release verifies it, must see the same data, and then writes and undoes.
@@ -30,6 +30,7 @@ from pathlib import Path
 
 import pytest
 
+from tests import bulk_changes
 from tests.cluster.members import EtcdCluster
 from tests.release.releases import python_path
 from tests.server.engines.mongodb.mongodb import running
@@ -203,7 +204,25 @@ def backups(today, release, folder):
             version.command("backup", store, url, "--take-over")
 
 
-SCENARIOS = (mongodb, backups, etcd, served_folder, shared_folder, closed_folder, killed_folder)
+def sealed_parts(today, release, folder):
+    """Today's code makes each kind of bulk change, with tiny parts. The release undoes them, the newest one first."""
+    store = folder / "store"
+    command = [sys.executable, "-m", "tests.bulk_changes", folder]
+    done = subprocess.run(command, env=today.environment, cwd=today.tree, capture_output=True, text=True)
+    assert done.returncode == 0, f"{today.name} fails in a bulk change: {done.stderr}"
+    release.command("verify", store)
+    with release.opened(store) as program:
+        for name, revision, before, after in reversed(json.loads(done.stdout)):
+            found = [program.call("query", query) for query in bulk_changes.QUERIES]
+            assert found == after, f"{release.name} sees other data after the {name}"
+            program.call("query", f"RESTORE REVISION {revision} ON CONFLICT DO UPDATE")
+            found = [program.call("query", query) for query in bulk_changes.QUERIES]
+            assert found == before, f"{release.name} hasn't undone the {name}"
+        program.call("vacuum")
+    today.command("verify", store)
+
+
+SCENARIOS = (mongodb, backups, etcd, served_folder, shared_folder, closed_folder, killed_folder, sealed_parts)
 
 
 def complaints(today_tree, release_tree, scenarios):

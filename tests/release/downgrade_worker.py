@@ -83,6 +83,10 @@ class Worker:
             assert cache.get("rounds", 0) == len(rounds)
             cache["rounds"] = len(rounds) + 1
 
+    def query(self, text):
+        cursor = self._con.execute(text)
+        return cursor.fetchall() if cursor.description else []
+
     def vacuum(self):
         self._con.execute("VACUUM")
 
