@@ -25,7 +25,7 @@ from kvql_server.transaction.write_set import WriteSet
 T = TypeVar("T")
 
 _PIECE_WRITES: Final = 4096
-_SERVED_PIECE_WRITES: Final = 1024
+_SERVED_PIECE_WRITES: Final = 2048
 """So many writes are sealed at a time, in a program and on a server."""
 _SEALED_NAMESPACES: Final = 8
 """The number of namespaces for which a transaction seals parts. Each keeps an open part in memory."""
