@@ -1,5 +1,6 @@
 """The report of an undo leaves out the later commits that are already undone, and only those."""
 
+import tracemalloc
 from collections.abc import Iterator
 from contextlib import closing
 
@@ -51,6 +52,21 @@ def test_a_reader_that_is_in_effect_is_reported(store: Store, script: str) -> No
     store(script)
     notice, *_ = store.first.result(f"RESTORE REVISION {MISTAKE}").notices
     assert notice.message.endswith(f"revision {READER}")
+
+
+def test_the_memory_for_a_long_record_does_not_grow_with_the_number_of_tables(store: Store) -> None:
+    def peak_of_undo() -> int:
+        undo = store.happen("; ".join(["UPDATE u SET total = total + 1 WHERE id = 1"] * 600))
+        tracemalloc.start()
+        try:
+            store(undo)
+            return tracemalloc.get_traced_memory()[1]
+        finally:
+            tracemalloc.stop()
+
+    few = peak_of_undo()
+    store("; ".join([f"CREATE TABLE other{number} (id int PRIMARY KEY)" for number in range(50)]))
+    assert peak_of_undo() - few < 1_000_000
 
 
 def test_the_hint_lists_only_the_readers_that_are_in_effect(store: Store) -> None:

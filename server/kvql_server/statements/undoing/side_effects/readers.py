@@ -35,7 +35,7 @@ from kvql_server.statements.undoing.catalog.catalogs import Definitions, Relatio
 from kvql_server.statements.undoing.driver.commits import Commits
 from kvql_server.statements.undoing.driver.report import Report
 from kvql_server.statements.undoing.findings import Group
-from kvql_server.statements.undoing.side_effects.already_undone import AlreadyUndone
+from kvql_server.statements.undoing.side_effects.already_undone import AlreadyUndone, UndoIndex
 from kvql_server.statements.undoing.side_effects.client_reads import ClientReads
 from kvql_server.statements.undoing.side_effects.unchecked import UncheckedCommits
 from kvql_server.statements.undoing.side_effects.wrong_values import WHOLE, Reading, Span, WrongValues, in_value
@@ -187,7 +187,7 @@ class _Search:
         return self.found
 
     def is_undone(self, reader: Reader) -> bool:
-        return all(reader.revision in self._already_undone[table].revisions for table in reader.written)
+        return all(reader.revision in self._already_undone[table] for table in reader.written)
 
     async def has_mistake(self) -> bool:
         """Return whether the user's tables, or the definitions, have any commit of the mistake in their history."""
@@ -205,13 +205,14 @@ class _Search:
         snapshot = commits.transaction.snapshot
         found: dict[int, _Written] = {}
         unchecked = UncheckedCommits(commits)
+        undos = UndoIndex(commits.call.work)
         before = self._before
         read_until = [await snapshot.statements_until(one.storage, before, _has_read) for one in self._tables]
         last_reader = max(read_until, default=before)
         for table in self._tables:
             # a write can correct a value for a client that reads it, and then writes to another table
             until = max(last_reader, self._last, *table.misdefined)
-            undone = self._already_undone[table] = AlreadyUndone(commits, table.storage)
+            undone = self._already_undone[table] = AlreadyUndone(commits, table.storage, undos)
             await unchecked.add_after(table.relation, max(until, table.since), undone)
             async for page in snapshot.commits(table.storage, max(before, table.since), until):
                 await commits.call.work.turn()

@@ -44,10 +44,11 @@ class UncheckedCommits:
         undone.add(page)
         # nothing is left to check of a commit whose changes PURGE has erased
         writers = [one for one in page if not one.expired and (one.inserted or one.updated or one.deleted)]
-        found = [one for one in writers if one.revision not in undone.revisions and _is_unchecked(one.meta.statements)]
+        found = [one for one in writers if _is_unchecked(one.meta.statements)]
         found = [
             one for one in found if not (commits.is_chosen(one.revision) or one.revision in commits.reverted.commits)
         ]
+        found = [one for one in found if one.revision not in undone]
         if found:
             commits.call.work.take(_REVISION_BYTES * len(found))
             self._revisions.update([one.revision for one in found])
