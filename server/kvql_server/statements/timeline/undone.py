@@ -300,7 +300,7 @@ class Replay:
                 if not isinstance(write, Put):
                     deleted_by.add(self._uncommitted)
             targets = self._targets(storage, changes, by_undo)
-            reopened = self._reopened(storage, changes, {*targets, *by_undo}, by_undo, deleted_by)
+            reopened = self._reopened(storage, changes, {*targets, *by_undo}, by_undo, deleted_by, states)
             row = _Row(states, targets, by_undo, self._restores[storage], reopened)
             in_effect, overridden = self._replay_row(row, self._uncommitted + 1, self._selected)
             if overridden:
@@ -333,7 +333,13 @@ class Replay:
         return targets
 
     def _reopened(
-        self, storage: str, changes: list[int], undos: set[int], by_undo: dict[int, Remainders], deleted_by: set[int]
+        self,
+        storage: str,
+        changes: list[int],
+        undos: set[int],
+        by_undo: dict[int, Remainders],
+        deleted_by: set[int],
+        states: dict[int, Any],
     ) -> dict[int, Remainders]:
         """Return the new state of each change about which one of the ``undos`` has decided again in a row."""
         found: dict[int, Remainders] = {}
@@ -345,12 +351,23 @@ class Replay:
                 if undo in by_undo and undo not in deleted_by:
                     state = by_undo[undo].get(change)
                 elif change in record.skipped.get(storage, ()):
-                    state = ALL_FIELDS if undo in deleted_by else None
+                    state = ALL_FIELDS if undo in deleted_by or self._stays_deleted(states, change, undo) else None
                 else:
                     state = NO_FIELDS
                 if state is not None:
                     found.setdefault(undo, {})[change] = state
         return found
+
+    def _stays_deleted(self, states: dict[int, Any], change: int, undo: int) -> bool:
+        """Return whether an undo has left a row deleted, although it would exist without a series of selected changes.
+
+        Such an undo hasn't written the row, so its record alone doesn't say whether it has skipped the change here.
+        """
+        last = max([revision for revision in states if revision < undo], default=change)
+        if states[last] is not DELETED:
+            return False
+        others = [one for one in states if one < change and one not in self._undos_of and one not in self._undos]
+        return bool(others) and states[max(others)] is not DELETED
 
     def _counts(self, undo: int) -> bool:
         return undo not in self._cancelled and undo not in self._selected

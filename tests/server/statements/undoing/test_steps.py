@@ -9,6 +9,7 @@ import pytest
 from kvql_server.sql.history.undo_records import UndoRecord
 from kvql_server.statements.undoing.driver import recording
 from kvql_server.statements.undoing.driver.earlier_undos import EarlierUndos
+from kvql_server.statements.undoing.values.trails import Trails
 
 from kvql import errors
 from kvql.result import Notice
@@ -288,6 +289,63 @@ def test_a_deletion_is_merged_again_after_a_transient_row_is_undone(store: Store
     undo(store, first)
     undo(store, insert, delete)
     assert store("SELECT value FROM main WHERE key = 'n'") == [(2,)]
+
+
+@pytest.mark.parametrize(
+    "script",
+    [
+        "RESTORE REVISION WHERE revision IN ({insert}, {delete})",
+        "BEGIN; RESTORE REVISION {delete}; RESTORE REVISION {insert}; COMMIT",
+    ],
+)
+@pytest.mark.parametrize("updates", [[], ["UPDATE t SET state = 'held' WHERE id < 3"]])
+def test_a_deletion_is_revived_in_a_row_that_stays_deleted(store: Store, updates: list[str], script: str) -> None:
+    before = data(store)
+    *mistakes, insert = commit(store, *updates, "DELETE FROM t WHERE id < 3", RELOAD)
+    undo(store, *mistakes)
+    [delete] = commit(store, "DELETE FROM t WHERE id = 1")
+    store("ALTER TABLE t RENAME n TO number")
+    statements = script.format(insert=insert, delete=delete).split("; ")
+    notices = [notice for statement in statements for notice in store.first.result(statement).notices]
+    assert "t (id)=(1): it has the changes of revision" in doubts(notices)
+    assert undone(store) == [insert, delete]
+    undo(store, *mistakes, insert, delete)
+    assert data(store) == before
+    assert undone(store) == [*mistakes, insert, delete]
+
+
+def test_a_transaction_whose_undos_cancel_each_other_keeps_its_record(store: Store) -> None:
+    before = data(store)
+    first, insert = commit(store, "DELETE FROM t WHERE id < 3", RELOAD)
+    undo(store, first)
+    [delete] = commit(store, "DELETE FROM t WHERE id < 3")
+    store("ALTER TABLE t RENAME n TO number")
+    store(f"BEGIN; RESTORE REVISION {delete}; RESTORE REVISION {insert}; COMMIT")
+    assert undone(store) == [insert, delete]
+    store(f"RESTORE REVISION {first} {MERGE}")
+    assert data(store) == before
+
+
+def test_a_transient_row_is_reopened_without_a_scan(store: Store, monkeypatch: pytest.MonkeyPatch) -> None:
+    before = data(store)
+    first, insert, delete = commit(store, "DELETE FROM t", RELOAD, "DELETE FROM t")
+    undo(store, first)
+    of_range = Trails.of_range
+
+    def of_one_key(trails: Trails, start: str, end: str | None) -> object:
+        assert end == start + "\0"
+        return of_range(trails, start, end)
+
+    monkeypatch.setattr(Trails, "of_range", of_one_key)
+    undo(store, insert, delete)
+    assert data(store) == before
+
+
+def test_the_creation_of_a_collection_that_was_removed_counts_as_undone(store: Store) -> None:
+    add = ADD.replace("'s'", "'new'")
+    first, _, second = commit(store, add, "DELETE new", add)
+    undo(store, first, second)
+    assert undone(store) == [first, second]
 
 
 def test_a_skipped_change_is_remembered_if_the_undo_deletes_its_row(store: Store) -> None:

@@ -53,9 +53,12 @@ class Unreverted:
         self._commits: dict[str, set[int]] = {}
         self._reopened: dict[tuple[str, str], _Reopened] = {}
         self._revived: dict[tuple[str, str], Remainders] = {}
+        self._still_deleted: set[tuple[str, str]] = set()
         self._pending: dict[tuple[str, str], list[int]] = {}
         self.has_silent_merge = False
         """Whether an insertion or deletion was merged with a later write without changing the row or being reported."""
+        self.has_unwritten_revival = False
+        """Whether ``record`` has put a change back into effect in a row for which the history will show no write."""
         self.dropped: dict[str, set[int]] = {}
         """As in ``UndoRecord``."""
 
@@ -73,10 +76,15 @@ class Unreverted:
         self._work.take(_SPAN_BYTES + len(key))
         self._reopened[storage, key] = _Reopened(changes, skipped, written)
 
-    def add_revived(self, storage: str, key: str, changes: Remainders) -> None:
-        """Note the changes of earlier undos that are in effect again if this undo writes the row."""
+    def add_revived(self, storage: str, key: str, changes: Remainders, *, stays_deleted: bool = False) -> None:
+        """Note the changes of earlier undos that are in effect again if this undo writes the row.
+
+        If the row ``stays_deleted``, because the selected commits have inserted and deleted it, no write is needed.
+        """
         self._work.take(_SPAN_BYTES + len(key))
         self._revived.setdefault((storage, key), {}).update(changes)
+        if stays_deleted:
+            self._still_deleted.add((storage, key))
 
     def add_pending(self, storage: str, key: str, changes: list[int]) -> None:
         """Note changes that must count as skipped in a row that can't be reopened, unless this undo puts a value there.
@@ -89,6 +97,7 @@ class Unreverted:
     def absorb(self, older: Unreverted) -> None:
         self._reopened |= older._reopened
         self._revived |= older._revived
+        self._still_deleted |= older._still_deleted
         self._pending |= older._pending
         self.has_silent_merge |= older.has_silent_merge
         for storage, rows in older._rows.items():
@@ -145,11 +154,16 @@ class Unreverted:
                 if states := self._revived.get(row) or _new_states(self._reopened[row], spans):
                     _set_remainders(writes, write, facts.remainders(write.facts) | states)
                     record.reopened.update(states)
-            elif write is not None and row in self._revived:  # a deleted row has no facts
+            elif row in self._revived and (write is not None or row in self._still_deleted):
+                # a deleted row has no facts
                 record.reopened.update(self._revived[row])
                 skipped = record.skipped.setdefault(storage, set())
                 skipped.update(self._revived[row])
-                if await lasting_write(commits.transaction, storage, key) is None:
+                if await lasting_write(commits.transaction, storage, key) is not None:
+                    continue
+                if together.isdisjoint(self._revived[row]):
+                    self.has_unwritten_revival = True
+                else:  # the transaction has selected the revived change too, so all changes count as skipped
                     steps = await Trails(commits, storage, min(together) - 1).of(key)
                     skipped.update(together.intersection([step.revision for step in steps]))
             elif row in self._reopened and (write is not None or not spans):

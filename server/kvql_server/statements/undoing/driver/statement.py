@@ -169,7 +169,9 @@ class Undo:
             self._transaction.writes.record(undo_records.UndoRecord(set(), {}, {}).line)
             return
         record = await report.unreverted.record(self._newest.commits)
-        if not self._transaction.writes and await self._needs_commit(report, record):
+        # a commit whose writes cancel each other appears in no history, so its record would be lost
+        may_be_lost = report.unreverted.has_unwritten_revival
+        if may_be_lost or (not self._transaction.writes and await self._needs_commit(report, record)):
             self._transaction.put(SYSTEM_NAMESPACE, UNDO_KEY, None, None)
         chosen = self._selection.chosen
         if self._command.whole_history:

@@ -98,7 +98,9 @@ class Later:
         The expiry of the state ``lost`` doesn't count, because the episode has caused it."""
         steps = await self.history.standing()
         loss = None if lost is None else removals.Loss(lost, lost.revision)
-        return await removals.last_intended(self.rules.trails, steps, time, self.rules.turn, loss) > self.episode.until
+        trails = self.rules.trails
+        steps = [step for step in steps if step.after is not None or not trails.is_void_deletion(step, self.episode)]
+        return await removals.last_intended(trails, steps, time, self.rules.turn, loss) > self.episode.until
 
     async def counts(self, path: Path) -> bool:
         """Return whether the episode's difference must be subtracted from a field."""

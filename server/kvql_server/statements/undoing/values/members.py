@@ -250,12 +250,15 @@ class CollectionUndo:
         """Return whether the undone commits have changed the number or the order of the members."""
         collection = members.collection
         since = life.removed_at if self._report.merges else 0
+        # if the commits have created the removed collection, its removal has left nothing of them to undo
+        keeps_older = any(one.before is not None and one.until < since for one in episodes)
         shifts = False
         async for page in self._changed_members(collection):
             present = await collection.entries_at([place for place, _ in page])
             for (place, recorded), now in zip(page, present, strict=True):
                 changes = [self._as_seen(collection, one, episodes) for one in recorded if one.until > since]
-                if changes and recorded[0].until <= since:  # a write must not mark the older changes as reverted
+                if keeps_older and changes and recorded[0].until <= since:
+                    # a write must not mark the older changes as reverted
                     removed = [one for one in recorded if one.until <= since]
                     self._report.unreverted.add_row(self._storage, collection.key + layout.SEPARATOR + place, removed)
                 changes = [one for one in changes if not is_same(one.before, one.after)]

@@ -24,7 +24,7 @@ from typing import Final, NamedTuple
 
 from kvql_server.collections import layout
 from kvql_server.collections.heads import Head
-from kvql_server.engines.base import Entry, Put, WholeEntry, members_storage
+from kvql_server.engines.base import Entry, Put, Summary, WholeEntry, members_storage
 from kvql_server.model import facts
 from kvql_server.model.facts import ALL_FIELDS, Remainders
 from kvql_server.model.rules import is_head
@@ -42,6 +42,8 @@ from kvql_server.statements.undoing.values.value_merge import Documents
 
 _MEMBERS_PER_COMMIT: Final = 100
 """Reading the changes of one commit costs about as much as scanning the history of so many members."""
+_LOOK_UPS_MAX: Final = 1_000
+"""How many transient rows are looked up one by one, instead of scanning the history of the table."""
 _ROW_BYTES: Final = 200
 _STEP_BYTES: Final = 150
 
@@ -54,6 +56,8 @@ class Reopening(NamedTuple):
     members: Sequence[tuple[str, list[Episode]]] = ()
     """The same for the members of a collection, in the order of their keys."""
     finding: Finding | None = None
+    lost: Entry | None = None
+    """If the finding is about a deleted row that the statement doesn't write, an earlier state of that row."""
 
 
 class _Survey(NamedTuple):
@@ -151,20 +155,23 @@ class Reopener:
             return
         await self._earlier.read_selected()
         skipped = {revision for revision in self._earlier.skipped if not commits.is_chosen(revision)}
-        if not ((skipped or self._earlier.oldest < commits.last) and await self._inserts_and_deletes()):
+        if not (skipped or self._earlier.oldest < commits.last):
+            return
+        if not (deletions := await self._deletions_with_insertions()):
             return
         deleters = await self._undone_deletions()
         if not (skipped or deleters):
             return
         trails = Trails(commits, self._storage, self._trails.since)
-        async for key, steps in trails.of_range("", None):
-            if self.is_reopened(key):
-                continue
-            is_shared = any(
-                one.revision in skipped or (one.revision in deleters and one.after is None) for one in steps
-            )
-            if is_shared and trails.cancel_out(key, steps):
-                yield key
+        for start, end in await self._deleted_ranges(deletions):
+            async for key, steps in trails.of_range(start, end):
+                if self.is_reopened(key):
+                    continue
+                is_shared = any(
+                    one.revision in skipped or (one.revision in deleters and one.after is None) for one in steps
+                )
+                if is_shared and trails.cancel_out(key, steps):
+                    yield key
 
     async def _undone_deletions(self) -> set[int]:
         """Return the commits before the last chosen one that have deleted rows, and that an undo has selected."""
@@ -176,16 +183,31 @@ class Reopener:
             found.update([one.revision for one in page if one.deleted and one.revision in self._earlier.selected])
         return {revision for revision in found if not commits.is_chosen(revision)}
 
-    async def _inserts_and_deletes(self) -> bool:
+    async def _deletions_with_insertions(self) -> list[Summary]:
+        """Return the chosen commits that have deleted rows, or none unless a chosen commit has also inserted some."""
         commits = self._commits
         inserts = False
-        deletes = False
+        deletions = []
         async for page in commits.transaction.snapshot.commits(self._storage, commits.before, commits.last):
             await self._work.turn()
             chosen = [commit for commit in page if commits.is_chosen(commit.revision)]
             inserts |= any(commit.inserted for commit in chosen)
-            deletes |= any(commit.deleted for commit in chosen)
-        return inserts and deletes
+            found = [commit for commit in chosen if commit.deleted]
+            self._work.take(_ROW_BYTES * len(found))
+            deletions += found
+        return deletions if inserts else []
+
+    async def _deleted_ranges(self, deletions: list[Summary]) -> list[tuple[str, str | None]]:
+        """Return ascending ranges that contain the keys which some commits have deleted. Few keys need no scan."""
+        if sum([commit.inserted + commit.updated + commit.deleted for commit in deletions]) > _LOOK_UPS_MAX:
+            return [("", None)]
+        snapshot = self._commits.transaction.snapshot
+        keys: set[str] = set()
+        for commit in deletions:
+            async for page in snapshot.changes(self._storage, commit.revision - 1, commit.revision):
+                await self._work.turn()
+                keys.update([change.key for change in page if change.entry is None])
+        return [(key, key + "\0") for key in sorted(keys)]
 
     async def plan(self, key: str) -> Reopening:
         """Reopen a row if that is needed and safe, and note the consequences for the record."""
@@ -204,7 +226,7 @@ class Reopener:
         trails = await self._trails_of(key, steps, revisions)
         others = undone - own - rewound
         if not await self._is_safe(trails, own, revisions):
-            return Reopening(finding=await self._revive(trails, own, others))
+            return await self._revive(trails, own, others)
         self._work.take(_ROW_BYTES + len(key))
         self._reopened[key] = revisions
         may_conflict = any(step.revision not in revisions for step in trails[0].history)
@@ -377,14 +399,20 @@ class Reopener:
         if changes and (skipped or may_conflict):
             self._report.unreverted.add_reopened(trail.storage, trail.key, changes, skipped, self._undo_writes(trail))
 
-    async def _revive(self, trails: list[_Trail], own: set[int], others: set[int]) -> Finding | None:
+    async def _revive(self, trails: list[_Trail], own: set[int], others: set[int]) -> Reopening:
         """Note the changes that return to effect, because the statement reverts what had covered them."""
         revisions: set[int] = set()
         head = trails[0]
+        # the statement won't write such a row, but it has existed before the changes, and is now missing
+        stays_deleted = (
+            head.history[0].before is not None
+            and head.history[-1].after is None
+            and self._trails.cancel_out(head.key, head.history)
+        )
         for trail in trails:
             await self._work.turn()
             if revived := self._uncovered(trail, own, others):
-                self._report.unreverted.add_revived(trail.storage, trail.key, revived)
+                self._report.unreverted.add_revived(trail.storage, trail.key, revived, stays_deleted=stays_deleted)
                 revisions.update(revived)
             if skipped := await self._skipped_in_transaction(trail, others):
                 self._report.unreverted.add_revived(trail.storage, trail.key, skipped)
@@ -392,10 +420,12 @@ class Reopener:
             if changes := [step.revision for step in trail.history if step.revision in pending]:
                 self._report.unreverted.add_pending(trail.storage, trail.key, changes)
         if not revisions:
-            return None
+            return Reopening()
         if len(trails) > 1:  # the next undo finds a member through its head
-            self._report.unreverted.add_revived(head.storage, head.key, dict.fromkeys(revisions, ALL_FIELDS))
-        return findings.in_effect_again(sorted(revisions))
+            revived = dict.fromkeys(revisions, ALL_FIELDS)
+            self._report.unreverted.add_revived(head.storage, head.key, revived, stays_deleted=stays_deleted)
+        finding = findings.in_effect_again(sorted(revisions))
+        return Reopening(finding=finding, lost=head.history[0].before if stays_deleted else None)
 
     async def _skipped_in_transaction(self, trail: _Trail, others: set[int]) -> Remainders:
         """Return the changes of a row that an undo in the same transaction has skipped.

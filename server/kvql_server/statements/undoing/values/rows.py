@@ -375,6 +375,11 @@ class PairUndo:
             self.identities.note(key, episodes)
             self._absent.discard(key)
         if not any(episode.before or episode.after for episode in episodes):
+            if reopening.lost is not None:
+                found = Findings()
+                found.add(reopening.finding)
+                report.add_pair(Conflict(self.name, "", key, self.values.title(None, reopening.lost)), found)
+                report.show("SKIP", self.name, key, None, None, found.remark())
             return False
         if self._collections is not None and meets_head(episodes, now):
             if not (episodes := [episode for episode in episodes if not episode.is_void]):

@@ -193,6 +193,19 @@ class Trails:
         """Return whether a change of a pair counts as other work, which the merge must respect."""
         return not (self.reverts(key, revision) or self._commits.reverted.is_overridden(self.storage, key, revision))
 
+    def is_void_deletion(self, step: Step, episode: Episode) -> bool:
+        """Return whether a deletion after an episode is undone, or has only undone an insertion after that episode.
+
+        The trail alone doesn't show this if an undo has left the row unwritten, or shares its commit with another undo.
+        """
+        earlier = self._commits.earlier
+        revision = step.revision
+        if (undo := earlier.by_revision.get(revision)) is not None:
+            is_redo = any(one in undo.record.commits for one in earlier.by_revision)
+            return undo.is_alone and undo.oldest > episode.until and not is_redo
+        is_whole = revision not in earlier.skipped or revision in self._commits.reverted.commits
+        return is_whole and revision in earlier.standing
+
     async def of(self, key: str) -> list[Step]:
         if key not in self._known:
             self._look_ups += 1
