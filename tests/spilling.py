@@ -8,10 +8,9 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from kvql_server.engines import member_columns
 from kvql_server.engines.hashtable.layers import old_pairs, sorting
 from kvql_server.sql.planning import write_plans
-from kvql_server.transaction import batches, bulk_writes, guards, index_use, scratch, spilled, write_set
+from kvql_server.transaction import batch_writes, batches, bulk_writes, guards, index_use, scratch, spilled, write_set
 
 SERVER_PREFIX = ("env", f"PYTHONPATH={Path(__file__).parents[1]}", sys.executable, "-m", "tests.spilling")
 """For ``Server.prefix``: runs the server with the same small sizes."""
@@ -31,7 +30,7 @@ def spill_early(monkeypatch: pytest.MonkeyPatch, size: int) -> list[int]:
     monkeypatch.setattr(bulk_writes, "commit", noted)
     monkeypatch.setattr(bulk_writes, "SMALL_WRITES", 2)
     monkeypatch.setattr(bulk_writes, "PAGE_WRITES", 30)
-    monkeypatch.setattr(member_columns, "FEW_ROWS", 20)
+    monkeypatch.setattr(batch_writes, "FEW_ROWS", 20)
     monkeypatch.setattr(old_pairs, "PAGE_BYTES", 2000)
     monkeypatch.setattr(write_set, "SPILL_BYTES", size)
     monkeypatch.setattr(write_set, "DIRECT_WRITES", 8)

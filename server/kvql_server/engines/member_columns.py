@@ -3,25 +3,20 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Sequence
 from decimal import Decimal
 from functools import lru_cache
 from operator import attrgetter
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 import msgspec
 
 from kvql.values import Json
 
-if TYPE_CHECKING:
-    from kvql_server.engines.columns.pieces import Lines
-
 _UNUSUAL: Final = (msgspec.MsgspecError, ValueError, ArithmeticError, RecursionError)
 _MISSING: Final = re.compile(rb"^~$", re.MULTILINE)
 _SCALAR: Final = rb'("(?:[^"\\]++|\\.)*+"|[^,}\[{"]++)'
 _SAMPLES: Final = 8
-FEW_ROWS = 256
-"""So many rows are sealed within about a millisecond."""
 SPLIT_MEMBERS_MAX: Final = 4
 """For more members, it is faster to parse the objects than to call :func:`split_at` for each."""
 _decode_object: Final = msgspec.json.Decoder(dict[str, msgspec.Raw]).decode
@@ -123,28 +118,3 @@ def changed_members(olds: Sequence[str], news: Sequence[str]) -> dict[str, bytes
         members[name] = b"\n".join([*new_items[1::2], b""])
         before, after = [(label_of(name) + b"0").join(items[::2]) for items in (old_items, new_items)]
     return members if before == after else None
-
-
-class MemberRows:
-    """Divides the lines of some members, which may also be put in another ``order``."""
-
-    def __init__(self, members: Mapping[str, bytes] | None, count: int, order: list[int] | None = None) -> None:
-        self._members = members
-        self._count = count
-        self._order = order
-        self._lines: dict[str, Lines] = {}
-
-    def part(self, start: int, end: int) -> Mapping[str, bytes] | None:
-        """Return the lines of some rows, or None if they aren't known."""
-        if not self._members or (self._order is None and end - start == self._count):
-            return self._members
-        if self._count <= FEW_ROWS:  # they aren't worth the import of numpy
-            return None
-        try:
-            from kvql_server.engines.columns.pieces import Lines, picked
-        except ImportError:  # numpy is missing
-            return None
-        self._lines = self._lines or {name: Lines(text) for name, text in self._members.items()}
-        if self._order is None:
-            return {name: lines.between(start, end) for name, lines in self._lines.items()}
-        return picked(self._lines, self._order[start:end])

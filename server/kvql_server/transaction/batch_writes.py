@@ -8,13 +8,13 @@ from __future__ import annotations
 import heapq
 from collections.abc import Callable, Mapping
 from functools import partial
-from typing import Final, NamedTuple, TypeVar, cast
+from typing import TYPE_CHECKING, Final, NamedTuple, TypeVar, cast
 
 from kvql import errors
-from kvql_server.engines import garbage, member_columns, write_blocks
+from kvql_server.engines import garbage, write_blocks
 from kvql_server.engines.base import Engine
 from kvql_server.engines.bulk import BulkEngine
-from kvql_server.engines.member_columns import MemberRows, changed_members
+from kvql_server.engines.member_columns import changed_members
 from kvql_server.engines.pair_columns import PairColumns
 from kvql_server.engines.write_columns import WriteColumns
 from kvql_server.transaction.batches import Batch
@@ -22,8 +22,13 @@ from kvql_server.transaction.interfaces import Work
 from kvql_server.transaction.sealed_parts import Piece, Sealing
 from kvql_server.transaction.write_set import WriteSet
 
+if TYPE_CHECKING:
+    from kvql_server.engines.columns.pieces import Lines
+
 T = TypeVar("T")
 
+FEW_ROWS = 256
+"""So many writes are sealed within about a millisecond."""
 _PIECE_WRITES: Final = 4096
 _SERVED_PIECE_WRITES: Final = 2048
 """So many writes are sealed at a time, in a program and on a server."""
@@ -40,6 +45,31 @@ class KnownWrites(NamedTuple):
     members: Mapping[str, bytes] | None = None
 
 
+class _MemberRows:
+    """Divides the lines of some members, which may also be put in another ``order``."""
+
+    def __init__(self, members: Mapping[str, bytes] | None, count: int, order: list[int] | None) -> None:
+        self._members = members
+        self._count = count
+        self._order = order
+        self._lines: dict[str, Lines] = {}
+
+    def part(self, start: int, end: int) -> Mapping[str, bytes] | None:
+        """Return the lines of some rows, or None if they aren't known."""
+        if not self._members or (self._order is None and end - start == self._count):
+            return self._members
+        if self._count <= FEW_ROWS:  # they aren't worth the import of numpy
+            return None
+        try:
+            from kvql_server.engines.columns.pieces import Lines, picked
+        except ImportError:  # numpy is missing
+            return None
+        self._lines = self._lines or {name: Lines(text) for name, text in self._members.items()}
+        if self._order is None:
+            return {name: lines.between(start, end) for name, lines in self._lines.items()}
+        return picked(self._lines, self._order[start:end])
+
+
 async def write(
     known: KnownWrites,
     sealing: Sealing | None,
@@ -48,7 +78,7 @@ async def write(
 ) -> bool:
     """Sort and encode the writes, and pass them to ``store``. Return False if that refuses the first ones."""
     # for a few writes, waking a thread would take longer than the work
-    compute = work.aside if len(known.writes) > member_columns.FEW_ROWS else _at_once
+    compute = work.aside if len(known.writes) > FEW_ROWS else _at_once
     if sealing is not None and not sealing.takes(min(known.writes.keys)):
         sealing = None
     if sealing is not None and known.olds is not None and not (known.assigned or known.members):
@@ -59,7 +89,7 @@ async def write(
         order = await compute(partial(_order_of, writes.keys, in_steps=work.yields))
         writes = await compute(partial(writes.take, order))
         olds = olds and olds.take(order)
-    members = MemberRows(known.members, len(writes), order)
+    members = _MemberRows(known.members, len(writes), order)
     size = _SERVED_PIECE_WRITES if work.yields else _PIECE_WRITES
     start = 0
     while sealing is not None and start < len(writes):
