@@ -15,7 +15,8 @@ from kvql.values import Json
 
 _UNUSUAL: Final = (msgspec.MsgspecError, ValueError, ArithmeticError, RecursionError)
 _MISSING: Final = re.compile(rb"^~$", re.MULTILINE)
-_SCALAR: Final = rb'("(?:[^"\\]++|\\.)*+"|[^,}\[{"]++)'
+_SCALAR: Final = rb'("(?:[^"\\]++|\\.|(?!))*+"|[^,}\[{"]++)'
+"""``(?!)`` works around a bug in possessive repeats before Python 3.11.5."""
 _SAMPLES: Final = 8
 SPLIT_MEMBERS_MAX: Final = 4
 """For more members, it is faster to parse the objects than to call :func:`split_at` for each."""

@@ -51,7 +51,7 @@ def shortcuts(monkeypatch: pytest.MonkeyPatch) -> list[bool]:
     return outcomes
 
 
-def _both_ways(client: Client, name: str) -> list[str]:  # noqa: F811
+def _both_ways(client: Client, name: str) -> list[str]:  # noqa: F811 - a fixture
     notices = told(client, f"EXPORT source TO '{name}'")
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(losses, "_start_proves_no_loss", lambda *_: False)
@@ -60,7 +60,7 @@ def _both_ways(client: Client, name: str) -> list[str]:  # noqa: F811
 
 
 @pytest.mark.parametrize("form", ["csv", pytest.param("tsv", marks=pytest.mark.long)])
-def test_random_awkward_values(client: Client, shortcuts: list[bool], form: str) -> None:  # noqa: F811
+def test_random_awkward_values(client: Client, shortcuts: list[bool], form: str) -> None:  # noqa: F811 - a fixture
     rng = random.Random(form)
     seen = Counter[tuple[bool, bool]]()
     for _ in range(150):
@@ -92,13 +92,13 @@ def test_random_awkward_values(client: Client, shortcuts: list[bool], form: str)
         ({"a": Decimal("1.200"), "b": "x"}, {"a": Decimal("1.200"), "b": "1.000,5"}),
     ],
 )
-def test_later_cells_that_matter(client: Client, shortcuts: list[bool], first: Any, later: Any) -> None:  # noqa: F811
+def test_later_cells_that_matter(client: Client, shortcuts: list[bool], first: Any, later: Any) -> None:  # noqa: F811 - a fixture
     fill(client, [first] * ROWS + [later] * 3 * ROWS)
     _both_ways(client, "a.csv")
     assert shortcuts == [False]
 
 
-def test_a_usual_file_is_not_read_to_its_end(client: Client, monkeypatch: pytest.MonkeyPatch) -> None:  # noqa: F811
+def test_a_usual_file_is_not_read_to_its_end(client: Client, monkeypatch: pytest.MonkeyPatch) -> None:  # noqa: F811 - a fixture
     row = {"city": "Köln, Süd", "total": Decimal("1.50"), "day": "2026-01-05", "paid": True, "tags": [1], "gift": None}
     fill(client, [row] * ROWS)
     monkeypatch.setattr(losses, "rows_of", lambda *_: pytest.fail("the whole file is read"))

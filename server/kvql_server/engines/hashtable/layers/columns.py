@@ -28,10 +28,9 @@ from kvql_server.engines.columns.pieces import NO_PIECE, Lines, inside, members
 from kvql_server.engines.columns.segments import Cache, joined_keys, key_array, split_keys
 from kvql_server.engines.columns.stored_frame import StoredFrame
 from kvql_server.engines.entries import Entry
-from kvql_server.engines.hashtable.layers.file import GONE, Damaged, Layer, Part, entry_at
+from kvql_server.engines.hashtable.layers.file import GONE, Damaged, Layer, Part, StoredColumns, entry_at
 from kvql_server.engines.hashtable.layers.levels import Slice
 from kvql_server.engines.hashtable.layers.old_pairs import BlockReader
-from kvql_server.engines.hashtable.layers.writer import StoredColumns
 from kvql_server.engines.pair_columns import PairColumns
 from kvql_server.system.logs import logger
 

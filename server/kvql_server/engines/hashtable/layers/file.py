@@ -87,6 +87,15 @@ class Part(msgspec.Struct, array_like=True, frozen=True, gc=False):
         return self.buckets_at + self.buckets * self.bucket_bytes
 
 
+class StoredColumns(msgspec.Struct, array_like=True):
+    """The encoded columns of a part. ``columns.Listing`` describes the fields. A column that is left out is empty."""
+
+    keys: bytes
+    gone: bytes
+    columns: list[tuple[tuple[str, ...], bytes]]
+    complete: list[tuple[str, ...]]
+
+
 class HistoryBlock(msgspec.Struct, array_like=True, frozen=True, gc=False):
     """Up to format 10: the place of some steps. ``first`` and ``last`` are the revision and time of two of them."""
 

@@ -24,10 +24,10 @@ from kvql_server.engines.entries import Meta
 from kvql_server.engines.hashtable.archive.encoding import StepBlock, encode_steps
 from kvql_server.engines.hashtable.layers import output, writer
 from kvql_server.engines.hashtable.layers.bulk_indexes import Entries, Indexed, changed_entries, ignores
-from kvql_server.engines.hashtable.layers.file import NO_PAIRS, Totals
+from kvql_server.engines.hashtable.layers.file import NO_PAIRS, StoredColumns, Totals
 from kvql_server.engines.hashtable.layers.levels import Levels, Slice
 from kvql_server.engines.hashtable.layers.stored_index import section_name
-from kvql_server.engines.hashtable.layers.writer import SealedPart, StoredColumns
+from kvql_server.engines.hashtable.layers.writer import SealedPart
 from kvql_server.engines.index_entries import Index
 from kvql_server.engines.pair_columns import PairColumns
 from kvql_server.engines.threads import pace

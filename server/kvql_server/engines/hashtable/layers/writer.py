@@ -30,6 +30,7 @@ from kvql_server.engines.hashtable.layers.file import (
     Header,
     Part,
     Section,
+    StoredColumns,
     checksum,
     layer_name,
 )
@@ -52,15 +53,6 @@ _SORT_SLOTS: Final = 2048
 _BUFFER_BYTES: Final = 1 << 20
 
 encode: Final = msgspec.msgpack.Encoder().encode
-
-
-class StoredColumns(msgspec.Struct, array_like=True):
-    """The encoded columns of a part. ``columns.Listing`` describes the fields. A column that is left out is empty."""
-
-    keys: bytes
-    gone: bytes
-    columns: list[tuple[tuple[str, ...], bytes]]
-    complete: list[tuple[str, ...]]
 
 
 class SealedPart(msgspec.Struct, array_like=True):
