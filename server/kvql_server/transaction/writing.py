@@ -258,7 +258,7 @@ class Writing:
         self._note_page(namespace, keys, is_checked, effect)
 
     def _takes_batch(self, storage: str, keys: Sequence[str]) -> bool:
-        return storage != SYSTEM_NAMESPACE and self._writes.takes_batch(len(keys))
+        return storage != SYSTEM_NAMESPACE and self._writes.takes_batch(storage, len(keys))
 
     def _takes_sealed(self, storage: str, keys: Sequence[str]) -> bool:
         is_large = storage != SYSTEM_NAMESPACE and self._writes.takes_sealed(storage, keys)

@@ -90,7 +90,7 @@ class Applier:
         row_bytes = max(0, _COLUMN_BYTES // size - PAIR_BYTES)
         transaction.writes.foresee(rows.size, rows.size * (row_bytes + _OLD_ENTRY_BYTES // 2))
         size = min(size, _SERVED_COLUMN_ROWS if work.yields else _COLUMN_ROWS)
-        if not (isinstance(rows[target.entries], Documents) and transaction.writes.takes_batch(rows.size)):
+        if not (isinstance(rows[target.entries], Documents) and transaction.writes.uses_file and rows.size >= _MANY):
             yield rows
             return
         size = -(-rows.size // -(-rows.size // size))  # so that the last page isn't tiny
