@@ -34,7 +34,7 @@ _TEXTS: Final = {"password": "a password", "text": "a comment"}
 def request(statement: ast.Management | ast.Definition, bound: Parameters) -> pb.Request:
     """Return the request for a statement about namespaces, users, rights or sessions."""
     if isinstance(statement, ast.Definition):
-        bound.nested.is_newest = True
+        bound.nested.needs_level_3 = True
     created = None
     if isinstance(statement, ast.CreateNamespace | ast.CreateView | ast.CreateSequence):
         created = statement.namespace if isinstance(statement, ast.CreateNamespace) else statement.name
@@ -112,7 +112,7 @@ def _create_namespace(statement: ast.CreateNamespace, bound: Parameters) -> pb.C
     if statement.select is not None:
         out.select.CopyFrom(select(statement.select, bound))
     if statement.constraints or statement.select:
-        bound.nested.is_newest = True
+        bound.nested.needs_level_3 = True
     return out
 
 
@@ -168,12 +168,12 @@ def _field(field: ast.FieldDef, bound: Parameters) -> pb.FieldDefinition:
         compile_expression(field.generated, bound, out.generated)
         out.text = _text(field.generated, bound)
     if field.like is not None:
-        out.like, bound.nested.is_newest = name_of(field.like), True
+        out.like, bound.nested.needs_level_3 = name_of(field.like), True
         out.including.extend(field.including)
     if field.sequence is not None:
         out.sequence.CopyFrom(pb.SequenceOptions(**_message(field.sequence, bound)))
     if field.identity or field.generated:
-        out.identity, bound.nested.is_newest = field.identity, True
+        out.identity, bound.nested.needs_level_3 = field.identity, True
     return out
 
 
@@ -201,9 +201,9 @@ def _create_index(statement: ast.CreateIndex, bound: Parameters) -> pb.CreateInd
             indexed.path.extend([encodable(part, column.span) for part in column.parts])
         else:
             compile_expression(column, bound, indexed.expression)
-            bound.nested.is_newest = True
+            bound.nested.needs_level_3 = True
     if statement.method or statement.nulls_equal:
-        out.method, bound.nested.is_newest = statement.method, True
+        out.method, bound.nested.needs_level_3 = statement.method, True
     if statement.where is not None:
         compile_expression(statement.where, bound, out.where)
     return out

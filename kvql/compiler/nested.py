@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 
 LANGUAGE: Final = 2
 """The value of ``Request.language`` for a request that the first servers do not understand."""
-NEWEST: Final = 3
+LEVEL_3: Final = 3
 """The same for a request with anything that ``kvql.proto`` marks as language 3."""
 WITH_PATHS: Final = 5
 """The same for a request with ``[*]``, FOR or REMOVE."""
@@ -25,7 +25,6 @@ WITH_MEMBERS: Final = 5
 """The same for PUSH, POP and MEMBERS OF."""
 WITH_REPORTS: Final = 7
 """The same for SHOW DIFF or SHOW HISTORY after FROM, and for all else that ``kvql.proto`` marks as language 7."""
-WITH_TRY_CAST: Final = 8
 
 
 class Waiting(NamedTuple):
@@ -46,7 +45,8 @@ class Nested:
         """The index of each query of WITH that the current query can use, by the ``name_key`` of its name."""
         self.is_new = False
         """Whether the statement uses anything of ``LANGUAGE`` besides scalar subqueries."""
-        self.is_newest = False
+        self.needs_level_3 = False
+        """Whether the statement uses anything of ``LEVEL_3``."""
         self.has_paths = False
         """Whether the statement has ``[*]``, FOR or REMOVE."""
         self.crosses_objects = False
@@ -59,7 +59,8 @@ class Nested:
         """Whether the statement has SHOW PREFIXES in the place of a query."""
         self.keys: list[ast.Expression] = []
         """The keys in parentheses, which the server computes."""
-        self.has_try_cast = False
+        self.operator_level = 0
+        """The highest level among the statement's operators in ``expressions.OPERATOR_LEVELS``."""
         self.resolves = False
         """Whether the statement names an enum or the temporary schema."""
         self.in_public: set[str] = set()

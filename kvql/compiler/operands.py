@@ -91,7 +91,7 @@ def projections(items: Iterable[ast.Item], bound: Parameters, into: Any) -> None
         compile_expression(item.expression, bound, projection.expression)
         if type(star := item.expression) is ast.Star and (star.path or star.excluded):
             projection.excluded.extend([encodable(name.text, name.span) for name in star.excluded])
-            bound.nested.is_newest = True
+            bound.nested.needs_level_3 = True
 
 
 def _first_name(select: ast.Select, dialect: Dialect) -> str:

@@ -6,7 +6,7 @@ from typing import Final
 
 from kvql import ast, errors
 from kvql.compiler.expressions import PLACE, compile_expression
-from kvql.compiler.nested import ACROSS_OBJECTS, LANGUAGE, NEWEST, WITH_MEMBERS, WITH_PATHS, WITH_REPORTS, WITH_TRY_CAST
+from kvql.compiler.nested import ACROSS_OBJECTS, LANGUAGE, LEVEL_3, WITH_MEMBERS, WITH_PATHS, WITH_REPORTS
 from kvql.compiler.operands import AGGREGATES, name_of, projections, table_of
 from kvql.compiler.parameters import Parameters, encodable, number_of, text_of, value_of
 from kvql.compiler.rewrites import grouping_sets, without_named_windows
@@ -78,7 +78,7 @@ def select(statement: ast.Select, bound: Parameters) -> pb.SelectCommand:
     if statement.offset is not None:
         _count("offset", statement.offset, bound, out)
     if sets or statement.qualify or statement.with_ties:
-        out.with_ties, bound.nested.is_newest = statement.with_ties, True
+        out.with_ties, bound.nested.needs_level_3 = statement.with_ties, True
     if (moment := as_of_in(source)) is not None:
         as_of(moment, bound, out.as_of)
     for lock in statement.locks:
@@ -88,7 +88,7 @@ def select(statement: ast.Select, bound: Parameters) -> pb.SelectCommand:
 
 
 def _report(statement: ast.ShowDiff | ast.ShowHistory | ast.ShowPrefixes, bound: Parameters, into: pb.Source) -> None:
-    bound.nested.is_newest = True
+    bound.nested.needs_level_3 = True
     bound.nested.has_reports = True
     if isinstance(statement, ast.ShowDiff):
         into.show_diff.CopyFrom(diff(statement, bound).show_diff)
@@ -113,7 +113,7 @@ def _count(clause: str, node: ast.Expression, bound: Parameters, into: pb.Select
         if is_strict or (type(value) is int and value >= 0):
             setattr(into, clause, number_of(node, bound, clause.upper()))
             return
-    bound.nested.is_newest = True
+    bound.nested.needs_level_3 = True
     compile_expression(node, bound, getattr(into, f"{clause}_expression"))
 
 
@@ -148,14 +148,14 @@ def add_queries(request: pb.Request, bound: Parameters) -> None:
         request.language = max(request.language, ACROSS_OBJECTS if nested.crosses_objects else WITH_PATHS)
     if nested.has_members:
         request.language = max(request.language, WITH_MEMBERS)
-    if nested.has_try_cast:
-        request.language = max(request.language, WITH_TRY_CAST)
+    if nested.operator_level:
+        request.language = max(request.language, nested.operator_level)
     if nested.has_prefixes or nested.keys:
         request.language = max(request.language, WITH_PREFIXES)
     if nested.has_reports:
         request.language = max(request.language, WITH_REPORTS)
-    if nested.is_newest or nested.writes or nested.has_paths or nested.has_members:
-        request.language = max(request.language, NEWEST)
+    if nested.needs_level_3 or nested.writes or nested.has_paths or nested.has_members:
+        request.language = max(request.language, LEVEL_3)
         request.inputs.extend([one.message for one in nested.inputs])
     elif request.HasField("assertion") and not nested.is_new and len(nested.queries) == own:
         request.assertion.subqueries.extend(request.queries)  # released servers understand this

@@ -152,7 +152,7 @@ def compile_sources(source: From, bound: Parameters, into: Any) -> None:
             note_type(one.type.name, bound)
             out.definitions.add(name=one.name.text, type=one.type.name, type_arguments=one.type.arguments)
         nested.has_members |= part.kind == pb.Source.MEMBERS
-        nested.is_newest |= bool(part.definitions) or part.kind in (
+        nested.needs_level_3 |= bool(part.definitions) or part.kind in (
             pb.Source.INPUT,
             pb.Source.SUMMARY,
             pb.Source.SAMPLE,

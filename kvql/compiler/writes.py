@@ -96,11 +96,11 @@ def _insert(statement: ast.Insert, bound: Parameters, command: pb.InsertCommand)
     elif statement.select is not None:
         command.select.CopyFrom(select(statement.select, bound))
     else:
-        command.default_values = bound.nested.is_newest = True
+        command.default_values = bound.nested.needs_level_3 = True
     if statement.alias or statement.overriding or statement.resolution:
         command.alias = name_of(statement.alias) if statement.alias else ""
         command.overriding, command.resolution = statement.overriding, statement.resolution
-        bound.nested.is_newest = True
+        bound.nested.needs_level_3 = True
     if statement.ttl is not None:
         command.ttl_ms = ttl_ms_of(statement.ttl, bound)
     conflict = statement.on_conflict
@@ -113,10 +113,10 @@ def _insert(statement: ast.Insert, bound: Parameters, command: pb.InsertCommand)
         if conflict.where is not None:
             compile_expression(conflict.where, bound, command.on_conflict.where)
         if conflict.constraint is not None:
-            command.on_conflict.constraint, bound.nested.is_newest = name_of(conflict.constraint), True
+            command.on_conflict.constraint, bound.nested.needs_level_3 = name_of(conflict.constraint), True
         if conflict.target_where is not None:
             compile_expression(conflict.target_where, bound, command.on_conflict.target_where)
-            bound.nested.is_newest = True
+            bound.nested.needs_level_3 = True
     projections(statement.returning, bound, command.returning)
 
 
@@ -206,7 +206,7 @@ def _rows(statement: ast.Insert, bound: Parameters, command: pb.InsertCommand) -
 
 
 def _merge(statement: ast.Merge, bound: Parameters, command: pb.MergeCommand) -> None:
-    command.namespace, bound.nested.is_newest = table_of(statement.namespace, bound), True
+    command.namespace, bound.nested.needs_level_3 = table_of(statement.namespace, bound), True
     command.alias = name_of(statement.alias) if statement.alias else ""
     compile_sources(statement.source, bound, command.sources)
     compile_expression(statement.condition, bound, command.condition)

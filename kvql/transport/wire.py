@@ -21,6 +21,7 @@ from kvql.compiler.single_keys import GET, SingleKeyStatement
 from kvql.errors import Error
 from kvql.hosts import process
 from kvql.language.full_names import TEMPORARY, schema_of
+from kvql.protocol.commands import LANGUAGE_LEVELS
 from kvql.protocol.origin import Claims
 from kvql.result import Result
 from kvql.transport import FRESH_S, OnCommit, core, forks, own_writes, repeats, silence, warn_unclosed
@@ -150,19 +151,8 @@ class WireTransport:
 
     def check_known(self, request: pb.Request) -> None:
         if request.language and not self._login.knows_language(request.language):
-            hint = "upgrade the server to use subqueries, WITH, UNION, windows, more kinds of joins, and JSON operators"
-            if request.language >= 9:
-                hint = "upgrade the server to a release after 0.9.0"
-            elif request.language == 8:
-                hint = "upgrade the server to 0.9.0 or later"
-            elif request.language == 7:
-                hint = "upgrade the server to 0.8.0 or later"
-            elif request.language == 6:
-                hint = "upgrade the server to 0.7.0 or later"
-            elif request.language == 5:
-                hint = "upgrade the server to 0.6.0 or later"
-            elif request.language == 4:
-                hint = "upgrade the server to 0.5.0 or later"
+            release = LANGUAGE_LEVELS.get(request.language)
+            hint = f"upgrade the server to {release} or later" if release else "upgrade the server"
             raise errors.error(errors.NOT_SUPPORTED, "the server is too old for this statement", hint=hint)
 
     def submit(

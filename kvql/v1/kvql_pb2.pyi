@@ -588,14 +588,7 @@ class Tokens(_message.Message):
           select_text  accept a TextCommand in Select
           standalone   honour Request.standalone
           repeat_runs  honour Request.repeat_key for a multi-statement WriteCommand
-          language_2   understand requests with Request.language = 2
-          language_3   understand requests with Request.language = 3
-          language_4   understand requests with Request.language = 4
-          language_5   understand requests with Request.language = 5
-          language_6   understand requests with Request.language = 6
-          language_7   understand requests with Request.language = 7
-          language_8   understand requests with Request.language = 8
-          language_9   understand requests with Request.language = 9
+          language_N   understand requests with Request.language = N; there is one such feature for each level from 2 up
           hand_over    honour Request.may_hand_over and Request.ticket
           member_columns  understand Values.member_names and Values.member_columns
           loads        honour Request.is_load, and accept messages of at least 4 MiB

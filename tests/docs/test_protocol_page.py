@@ -1,6 +1,7 @@
 """Sends the messages of ``docs/internals/protocol.md`` to a server, in their order, and compares the answers.
 
-``…`` stands for the rest of a text, the other fields of a message, or any list. A ``revision`` can be any number.
+``…`` stands for the rest of a text, the other fields of a message, or the rest of a list. A ``revision`` can be any
+number.
 """
 
 from __future__ import annotations
@@ -63,6 +64,8 @@ def matches(written: Any, real: Any) -> bool:
         complete = names <= real.keys() if "…" in written else names == real.keys()
         return complete and all(name == "revision" or matches(written[name], real[name]) for name in names)
     if isinstance(written, list) and written != ["…"]:
+        if written[-1:] == ["…"]:
+            written, real = written[:-1], real[: len(written) - 1]
         return len(written) == len(real) and all(map(matches, written, real))
     if isinstance(written, str) and written.endswith("…"):
         return str(real).startswith(written[:-1])

@@ -32,6 +32,7 @@ from jwt.algorithms import OKPAlgorithm
 
 from kvql import __version__, errors
 from kvql.errors import Error
+from kvql.protocol.commands import LANGUAGE_LEVELS
 from kvql.support.recent import Recent
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json
@@ -51,14 +52,7 @@ FEATURES: Final = (
     "select_text",
     "standalone",
     "repeat_runs",
-    "language_2",
-    "language_3",
-    "language_4",
-    "language_5",
-    "language_6",
-    "language_7",
-    "language_8",
-    "language_9",
+    *[f"language_{level}" for level in LANGUAGE_LEVELS],
     "hand_over",
     "member_columns",
 )

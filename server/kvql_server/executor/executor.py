@@ -14,7 +14,7 @@ from kvql.language.dialects import dialect_of
 from kvql.language.full_names import TEMPORARY
 from kvql.language.names import new_namespace_notice
 from kvql.protocol import phrases
-from kvql.protocol.commands import COMMANDS, WITH_PREFIXES
+from kvql.protocol.commands import COMMANDS, NEWEST_LANGUAGE, WITH_PREFIXES
 from kvql.result import Notice, Result
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog.auth import Access, Principal
@@ -53,8 +53,6 @@ if TYPE_CHECKING:
     from kvql_server.statements.prepared.plan_cache import PlanCache
 
 _ROLLBACK: Final = pb.TransactionCommand.ROLLBACK
-LANGUAGE: Final = 9
-"""The highest ``Request.language`` that the server understands."""
 
 
 class Executor:
@@ -158,7 +156,7 @@ class Executor:
         """Carry out a request, without the metrics and the translation of errors."""
         lane = call.lane
         transaction = lane.transaction
-        if call.request.language > LANGUAGE:
+        if call.request.language > NEWEST_LANGUAGE:
             raise errors.error(
                 errors.NOT_SUPPORTED, "the server is too old for this statement", hint="upgrade the server"
             )

@@ -100,6 +100,22 @@ def test_the_hint_names_the_release_that_has_the_statement(faulty: FaultyServer)
         assert caught.value.hint == "upgrade the server to 0.8.0 or later"
 
 
+@pytest.mark.parametrize(
+    ("statement", "release"),
+    [
+        ("SELECT (SELECT 1)", "0.2.0"),
+        ("SHOW TABLES", "0.3.0"),
+        ("SELECT TRY_CAST(1 AS text)", "0.9.0"),
+        ("SHOW PREFIXES", "0.10.0"),
+    ],
+)
+def test_the_hint_follows_the_table_of_levels(faulty: FaultyServer, statement: str, release: str) -> None:
+    with kvql.connect(faulty.url, password="secret", insecure=True, autocommit=True) as con:
+        with pytest.raises(kvql.NotSupportedError, match=TOO_OLD) as caught:
+            con.execute(statement)
+        assert caught.value.hint == f"upgrade the server to {release} or later"
+
+
 def test_executescript_sends_no_batches(faulty: FaultyServer) -> None:
     with kvql.connect(faulty.url, password="secret", insecure=True, autocommit=True) as con:
         con.execute("PUT c 1")

@@ -12,12 +12,13 @@ from typing import Any, Final
 
 from kvql.errors import Error
 from kvql.protocol.codec import decode_values
+from kvql.protocol.commands import NEWEST_LANGUAGE
 from kvql.protocol.handled import SETTINGS, Handled
 from kvql.result import Result
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import NAMESPACE_LENGTH_MAX
 from kvql_server.catalog.auth import Principal
-from kvql_server.executor.executor import LANGUAGE, Executor
+from kvql_server.executor.executor import Executor
 from kvql_server.request.context import Call
 from kvql_server.request.lane import Lane
 from kvql_server.request.scheduler import TURN_S
@@ -62,7 +63,7 @@ async def carry_out(
     """Return the result, or None if the request must take the general path. No other request of the lane may be
     running. Only a write that has got to its commit raises an error."""
     command = request.WhichOneof("command") or ""
-    if command not in _COMMANDS or request.language > LANGUAGE or lane.path.is_active:
+    if command not in _COMMANDS or request.language > NEWEST_LANGUAGE or lane.path.is_active:
         return None
     if command == "get" and len(request.get.keys) != 1:
         return None
