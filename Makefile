@@ -25,7 +25,7 @@ unexport PYTHONDONTWRITEBYTECODE
 
 .PHONY: help install shell cluster cluster-down shards shards-edge shards-down edge edge-down test test-long test-all test-changed times check check-release check-types check-others format proto grammar sync reference docs pictures console check-console golden bench twin fuzz logictest soak soak-kill mutants examples lock dist clean
 
-help: ## this list
+help: ## Show this list
 	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/^([a-z-]+):.*## (.*)/  make \1\t\2/' | expand -t 20
 
 PIP := $(RUN) -m pip install --quiet --disable-pip-version-check
@@ -49,57 +49,57 @@ $(DOCS_STAMP): $(DOCS_LOCK) | $(RUN_STAMP)
 	@$(PIP) --no-compile --require-hashes -r $(DOCS_LOCK)
 	@touch $@
 
-install: $(STAMP) ## make .venv with the tools for development (the other targets do it by themselves)
+install: $(STAMP) ## Create .venv with the development tools (other targets do this when they need to)
 
-shell: $(RUN_STAMP) ## a shell against a server of your own on ./data; piped input works too
+shell: $(RUN_STAMP) ## Start a local server on ./data and open a shell connected to it; also accepts piped input
 	@$(RUN) tools/dev_shell.py
 
-cluster: $(RUN_STAMP) ## three servers with one store in etcd, on this machine
+cluster: $(RUN_STAMP) ## Start a local cluster of three servers that share a store in etcd
 	@$(RUN) tools/cluster.py up
 
-cluster-down: $(RUN_STAMP) ## stop them
+cluster-down: $(RUN_STAMP) ## Stop the etcd cluster
 	@$(RUN) tools/cluster.py down
 
-shards: $(STAMP) ## two servers with one store in two shards of MongoDB, on this machine
+shards: $(STAMP) ## Start two local servers that share a store in a MongoDB cluster with two shards
 	@$(RUN) -m tools.shards up
 
-shards-edge: $(STAMP) ## add gateways, memcached and nginx in front of them
+shards-edge: $(STAMP) ## Add gateways, memcached and nginx in front of the MongoDB cluster
 	@$(RUN) -m tools.shards edge
 
-shards-down: $(STAMP) ## stop them
+shards-down: $(STAMP) ## Stop the MongoDB cluster
 	@$(RUN) -m tools.shards down
 
-edge: $(STAMP) ## a server, gateways, memcached and nginx, on this machine
+edge: $(STAMP) ## Start a local server with gateways, memcached and nginx in front of it
 	@$(RUN) tools/edge.py up
 
-edge-down: $(STAMP) ## stop them
+edge-down: $(STAMP) ## Stop the processes that "make edge" started
 	@$(RUN) tools/edge.py down
 
 # tests/scheduling.py shares the tests among the workers
 # if a worker is lost, end the run: pytest-xdist 3.8 would wait forever for the tests of a new one
 TESTS = $(RUN) -m pytest -q -n $(WORKERS) --max-worker-restart 0
 
-test: $(STAMP) ## the quick tests of every part: under three minutes on two cores, without root and without other servers
+test: $(STAMP) ## Run the quick tests (under three minutes on two cores; needs neither root nor other servers)
 	@$(TESTS) -m 'not long' $(PYTEST)
 
-test-long: $(STAMP) ## the other tests: slow ones, and those that need root, etcd, Redis, nginx or another program; ROTATION= repeats the selection of a CI run
+test-long: $(STAMP) ## Run the slow tests and those that need root, etcd, Redis, nginx or another program; ROTATION= repeats the selection from a CI run
 	@$(TESTS) -m long $(if $(ROTATION),--rotation=$(ROTATION)) $(PYTEST)
 
-test-all: $(STAMP) ## every test, quick and long; a release requires it
+test-all: $(STAMP) ## Run every test, as required before a release; PYTEST= passes paths or options to pytest
 	@$(TESTS) $(PYTEST)
 
-test-changed: $(STAMP) ## all tests, also long ones, of the packages changed since BASE=HEAD~ (the last commit and uncommitted changes)
+test-changed: $(STAMP) ## Run all tests for the packages that have changed since BASE (default: HEAD~), including uncommitted changes
 	@tests=$$($(RUN) -m tests.changed $(BASE)) || exit; \
 	if [ -z "$$tests" ]; then echo "no package has changed"; else echo "running: $$tests"; $(TESTS) $$tests $(PYTEST); fi
 
-times: $(STAMP) ## run the tests (all, or PYTEST=…), and record their times in tests/times.txt, which chooses the quick and the rotated ones
+times: $(STAMP) ## Run the tests (all, or those in PYTEST=) and save their durations in tests/times.txt, which is used to select the quick tests and the CI rotation
 	@$(TESTS) $(PYTEST) --times=build/times/recorded.jsonl
 	@$(RUN) -m tests.recorded build/times/recorded.jsonl
 
-check: $(STAMP) ## format, lint, types, layers, drift of generated code, golden coverage, house rules
+check: $(STAMP) ## Check formatting, lint, types, import layers, generated files, golden test coverage and project conventions
 	@$(MAKE) --no-print-directory --jobs=2 check-types check-others
 
-check-release: $(STAMP) ## run the same programs under the last release and this code, and compare; needs git history
+check-release: $(STAMP) ## Run the same programs with the last release and with this code, and compare the results (needs the git history)
 	@$(RUN) -m tests.release $(OPTIONS)
 
 check-types: $(STAMP)
@@ -121,29 +121,29 @@ check-others: $(STAMP)
 	@$(RUN) tools/golden_rules.py
 	@out=$$($(RUN) -m pytest -q --noconftest tests/project/test_house_rules.py tests/project/test_message_text.py) || { echo "$$out"; exit 1; }
 
-format: $(STAMP) ## put the code into ruff's format
+format: $(STAMP) ## Format the code with ruff, and apply its automatic fixes
 	@$(RUN) -m ruff format --quiet .
 	@$(RUN) -m ruff check --quiet --fix .
 
-proto: $(STAMP) ## generate kvql/v1 from proto/
+proto: $(STAMP) ## Regenerate kvql/v1 from proto/
 	@$(RUN) tools/make_proto.py
 
-grammar: $(STAMP) ## generate kvql/_gen from grammar/kvql.lark
+grammar: $(STAMP) ## Regenerate the parser tables in kvql/_gen from grammar/kvql.lark
 	@$(RUN) tools/make_grammar.py
 
-sync: $(STAMP) ## generate kvql/_sync from kvql/_async
+sync: $(STAMP) ## Regenerate the synchronous API (kvql/_sync) from the asynchronous one (kvql/_async)
 	@$(RUN) tools/make_sync.py
 
-reference: $(STAMP) ## write docs/reference from the grammar and by running its examples, and docs/reference/settings.md
+reference: $(STAMP) ## Regenerate docs/reference from the grammar, the examples, and the definitions of functions, types and settings
 	@$(RUN) tools/make_types.py
 	@$(RUN) tools/make_reference.py
 	@$(RUN) tools/make_settings.py
 
-docs: $(DOCS_STAMP) ## build the manual as a site with search in build/docs; a broken link fails
+docs: $(DOCS_STAMP) ## Build the manual as a searchable website in build/docs; fails if a link is broken
 	@$(RUN) -m sphinx --quiet --fresh-env --fail-on-warning --doctree-dir build/doctrees docs build/docs
 	@echo "open build/docs/index.html"
 
-pictures: $(STAMP) ## draw the pictures in docs from a real shell and a real browser; look at them
+pictures: $(STAMP) ## Retake the screenshots in docs with a real shell and browser; review them afterwards
 	@$(RUN) tools/make_pictures.py
 	@$(RUN) -m tests.server.frontends.http.console.picture docs/pictures/console.png
 	@$(RUN) -m tests.server.frontends.http.console.review_picture docs/pictures/review.png
@@ -153,43 +153,43 @@ CONSOLE_TOOLS := tools/console/node_modules/.package-lock.json
 $(CONSOLE_TOOLS): tools/console/package-lock.json
 	@npm ci --silent --prefix tools/console
 
-console: $(CONSOLE_TOOLS) ## format the JavaScript of the console, and bundle CodeMirror for it; needs npm
+console: $(CONSOLE_TOOLS) ## Format the web console's JavaScript and bundle CodeMirror for it (needs npm)
 	@cd tools/console && npm run --silent build && npm run --silent format
 
-check-console: $(CONSOLE_TOOLS) ## format and lint of the console, and drift of the bundle; needs npm
+check-console: $(CONSOLE_TOOLS) ## Check the web console's formatting and lint, and that its bundle is up to date (needs npm)
 	@cd tools/console && npm run --silent check
 
-golden: $(STAMP) ## rewrite the transcripts in tests/golden and tests/shell/sessions; read the diff
+golden: $(STAMP) ## Regenerate the expected output in tests/golden and tests/shell/sessions; review the diff afterwards
 	@$(RUN) -m pytest -q tests/golden/test_golden.py::test_in_a_folder tests/golden/test_golden.py::test_on_a_server \
 		tests/shell/test_sessions.py --golden-rewrite -p no:xdist
 	@git --no-pager diff --stat -- tests/golden tests/shell/sessions || true
 
-bench: $(STAMP) ## measure, and write docs/reference/benchmarks.md: ROW=page for all of that page, ROW=all also for the others, or names from bench/__main__.py
+bench: $(STAMP) ## Run benchmarks and update docs/reference/benchmarks.md; ROW=page (the default) runs those on that page, ROW=all runs every one, or use names from bench/__main__.py
 	@$(RUN) -m bench $(ROW)
 
-twin: $(STAMP) ## compare N=20000 generated statements with a real PostgreSQL, with jq, across the ports, and on every road; SEED= repeats a run, FOCUS=queries, crossing, own, roads or documents narrows it
+twin: $(STAMP) ## Run N=20000 random statements and compare the results with PostgreSQL and jq, and across protocols and execution paths; SEED= repeats a run, and FOCUS=queries, crossing, own, roads or documents runs one part
 	@$(if $(filter own crossing roads documents,$(FOCUS)),true,$(RUN) -m tests.twin --count $(N) $(if $(SEED),--seed $(SEED)) $(if $(FOCUS),--focus $(FOCUS)))
 	@$(if $(filter-out crossing,$(FOCUS)),true,$(RUN) -m tests.twin.crossing --count $(N) $(if $(SEED),--seed $(SEED)))
 	@$(if $(filter-out roads,$(FOCUS)),true,$(RUN) -m tests.twin.roads --count $(N) $(if $(SEED),--seed $(SEED)))
 	@$(if $(filter-out documents,$(FOCUS)),true,$(RUN) -m tests.twin.documents --count $(N) $(if $(SEED),--seed $(SEED)))
 	@$(if $(filter-out own,$(FOCUS)),true,$(RUN) -m tests.twin --own --count $(N) $(if $(SEED),--seed $(SEED)))
 
-fuzz: $(STAMP) ## N=20000 statements and wire messages from the grammar, mutated; SEED= repeats a run
+fuzz: $(STAMP) ## Fuzz with N=20000 mutated statements and protocol messages; SEED= repeats a run
 	@$(RUN) -m tests.fuzz $(N) $(if $(SEED),--seed $(SEED))
 
-logictest: $(STAMP) ## FILES=…: run sqllogictest files or folders; MOST=500 samples each file, SHOW=1 prints the failures
+logictest: $(STAMP) ## Run the sqllogictest files or folders in FILES=; MOST=500 takes a sample from each file, and SHOW=1 prints the failures
 	@$(RUN) tools/logictest.py $(if $(MOST),--most $(MOST)) $(if $(SHOW),--show) $(FILES)
 
-soak: $(STAMP) ## SECONDS=1800: the long forms of the proofs in turn, seeds printed; SEED= repeats their choices, ONLY= names one
+soak: $(STAMP) ## Run the randomised stress tests for SECONDS=1800 and print their seeds; SEED= repeats a run, and ONLY= selects one test
 	@$(RUN) -m tools.soak --seconds $(SECONDS) $(if $(SEED),--seed $(SEED)) $(if $(ONLY),--only $(ONLY))
 
-mutants: $(STAMP) ## plant every fault of tests/server/engines/mutants.py in the store and see whether the suites catch it
+mutants: $(STAMP) ## Inject each bug from tests/server/engines/mutants.py into the storage engine, and check that the tests catch it
 	@$(RUN) -m tests.server.engines.mutants
 
-soak-kill: $(STAMP) ## ROUNDS=500: kill -9 under four writers, and look for lost or invented writes
+soak-kill: $(STAMP) ## Use kill -9 ROUNDS=500 times while four clients are writing, and check for lost or spurious writes
 	@$(RUN) tools/soak_kill.py --rounds $(ROUNDS)
 
-examples: $(STAMP) ## write examples/unicode.kvql, examples/manifest.kvql and examples/orders.csv
+examples: $(STAMP) ## Regenerate examples/unicode.kvql, examples/manifest.kvql and examples/orders.csv
 	@$(RUN) examples/make_orders.py examples/orders.csv
 	@$(RUN) examples/make_unicode.py examples/unicode.kvql
 	@$(RUN) examples/make_manifest.py examples/manifest.kvql
@@ -199,15 +199,15 @@ GENERATOR := 1.73.1
 COMPILE = $(VENV)/bin/uv pip compile pyproject.toml --universal --python-version 3.11 --generate-hashes --no-header \
 	--no-emit-index-url --no-emit-find-links --quiet
 
-lock: $(STAMP) ## write requirements/ anew from pyproject.toml
+lock: $(STAMP) ## Regenerate the lock files in requirements/ from pyproject.toml, upgrading the dependencies
 	@$(COMPILE) --extra dev --extra bench --upgrade -o $(LOCK)
 	@$(COMPILE) --constraint $(LOCK) --no-annotate --upgrade -o $(RUN_LOCK)
 	@$(COMPILE) --extra docs --constraint $(LOCK) --no-annotate --upgrade -o $(DOCS_LOCK)
 	@echo 'grpcio-tools==$(GENERATOR)' | $(subst pyproject.toml,-,$(COMPILE)) --no-deps --no-annotate -o requirements/proto.txt
 
-dist: $(STAMP) ## wheel and sdist in dist/
+dist: $(STAMP) ## Build the wheel and the source distribution in dist/
 	@$(RUN) -m build --no-isolation --outdir dist . >/dev/null && ls dist
 
-clean: ## remove what can be made again; ./data and ./certs stay
+clean: ## Delete .venv, build output and caches, but keep ./data and ./certs
 	@rm -rf $(VENV) dist build .mypy_cache .ruff_cache .pytest_cache .hypothesis .import_linter_cache *.egg-info
 	@find . -name __pycache__ -type d -prune -exec rm -rf {} +
