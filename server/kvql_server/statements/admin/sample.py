@@ -78,7 +78,8 @@ async def _from_blocks(transaction: Transaction, call: Call, namespace: str, cou
     size = 0
     for start, end in ranges:
         await call.work.turn()
-        pairs = list(await anext(transaction.look(namespace, start, end), ()))
+        # All pairs of a block may have been deleted. In Python 3.11, a tuple as the default causes a SystemError.
+        pairs = list(await anext(transaction.look(namespace, start, end), None) or ())
         for key, entry in chance.sample(pairs, min(len(pairs), PAIRS_MAX // _BLOCKS)):
             size += len(entry.value.text) if type(entry.value) is Json else 0
             values[key] = entry.value

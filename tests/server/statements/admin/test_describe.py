@@ -132,3 +132,16 @@ def test_describe_reads_few_blocks_from_all_parts(tmp_path, monkeypatch):
         shown = {row[1]: row[2] for row in con.execute("DESCRIBE docs") if row[0] == "values"}
     assert shown["early"] == "boolean in 100 %: FALSE 75 %, TRUE 25 %"
     assert 0 < sum(read) < 40_000 * 200 / 3
+
+
+def test_describe_and_export_skip_blocks_whose_rows_are_deleted(tmp_path, monkeypatch):
+    monkeypatch.setattr("kvql_server.statements.admin.sample.SCANNED_MAX", 100)
+    with kvql.connect(tmp_path / "store", autocommit=True) as con:
+        value = "json_build_object('text', repeat('x', 2000))"
+        con.execute(f"INSERT INTO docs SELECT lpad(n::text, 4, '0'), {value} FROM generate_series(1, 2000) n")
+    with kvql.connect(tmp_path / "store", autocommit=True) as con:
+        con.execute("DELETE FROM docs WHERE key <= '0400'")
+    with kvql.connect(tmp_path / "store", autocommit=True, files=tmp_path) as con:
+        [pairs] = [row[2] for row in con.execute("DESCRIBE docs") if row[0] == "pairs"]
+        assert pairs.startswith("1600, described by a sample")
+        assert con.execute("EXPORT docs TO 'docs.csv'").rowcount == 1600
