@@ -7,7 +7,6 @@ import time
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final, cast
 
-import kvql
 from kvql import ast, errors
 from kvql.cache.records import Records
 from kvql.cache.statements import run
@@ -99,7 +98,9 @@ class Namespace:
         return {name: value for kind, name, value in rows if kind == "setting"}
 
     def _declared_settings(self) -> dict[str, str]:
-        statements = [kvql.parse(text)[0] for (text,) in run(self._backend, f"SHOW CREATE TABLE {self._name}")]
+        from kvql.parser import parse
+
+        statements = [parse(text)[0] for (text,) in run(self._backend, f"SHOW CREATE TABLE {self._name}")]
         options = [option for one in statements if isinstance(one, ast.AlterNamespace) for option in one.options]
         return {one.name.text: str(one.value.value) for one in options if isinstance(one.value, ast.Literal)}
 

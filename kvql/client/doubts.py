@@ -12,7 +12,6 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import Final
 
-import kvql
 from kvql import ast
 from kvql.errors import DOUBTS, SLIP, DoubtWarning, MetadataWarning, ResultWarning, SlipWarning
 from kvql.language.names import RESERVED, VALUE, exact
@@ -47,7 +46,9 @@ def warn(notices: Sequence[Notice], statement: str | ast.Statement | None) -> No
 
 def _is_bare(name: str, statement: str | ast.Statement) -> bool:
     """Return whether the statement has the name without ``key.`` or ``value.``, and nowhere as ``value.name``."""
-    tree = kvql.parse(statement)[0] if isinstance(statement, str) else statement
+    from kvql.parser import parse
+
+    tree = parse(statement)[0] if isinstance(statement, str) else statement
     before = {("", *parts)[-2].lower() for parts in _names(tree) if exact(parts[-1]) == name}
     return VALUE not in before and bool(before - RESERVED)
 

@@ -19,7 +19,6 @@ from kvql.result import Result
 from kvql.support.redaction import redact
 
 if TYPE_CHECKING:
-    from kvql.client.base import BaseClient
     from kvql.files.skipped import SkippedFiles
 
 T = TypeVar("T")
@@ -65,6 +64,15 @@ class Session(Protocol):
                 yield index, e
                 if not carry_on:
                     return
+
+
+class BulkWriter(Protocol):
+    """The part of a client that tells IMPORT which of the faster ways of writing its store supports."""
+
+    is_local: bool
+
+    def may_load(self) -> bool: ...
+    def takes_columns(self) -> bool: ...
 
 
 class Folder(NamedTuple):
@@ -141,7 +149,7 @@ class Host:
     is_remote: bool = False
     """Whether a load must fit into one message to a server."""
 
-    def import_through(self, client: BaseClient) -> None:
+    def import_through(self, client: BulkWriter) -> None:
         """Let IMPORT use the faster ways of writing that a client's store has."""
         self.may_load = client.may_load
         self.takes_columns = client.takes_columns

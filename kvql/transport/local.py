@@ -17,7 +17,7 @@ from importlib import import_module
 from itertools import islice
 from typing import TYPE_CHECKING, Any, Final, Protocol, TypeVar, cast
 
-from kvql import __version__, errors
+from kvql import errors
 from kvql.errors import Error
 from kvql.hosts import process, signals
 from kvql.protocol.origin import Claims
@@ -67,6 +67,8 @@ class LocalStore(Protocol):
 
     @property
     def reopen(self) -> Callable[[], LocalStore] | None: ...
+    @property
+    def version(self) -> str: ...
     def session(self) -> LocalSession: ...
     def close(self) -> None: ...
 
@@ -122,10 +124,10 @@ class LocalTransport:
     """
 
     submit_single_key: Callable[[SingleKeyStatement, str, int, Claims], Future[Result]] | None = None
-    server_version: Final = __version__
 
     def __init__(self, store: LocalStore, namespace: str | None = None, *, owner: bool = True) -> None:
         self._store = store
+        self.server_version = store.version
         self.foreign = getattr(store, "foreign", None)
         self._owner = owner
         self._session: LocalSession | None = None
@@ -385,7 +387,8 @@ class LocalTransport:
         reopen, is_busy = self._store.reopen, self._open or any(each.in_transaction for each in self._lanes.values())
         if reopen is not None and not is_busy and not self._closed:
             forks.keep(vars(self).copy())
-            self._store, self._owner, self._session, self._lanes = _Reopened(reopen), True, None, {}
+            self._store = _Reopened(reopen, self.server_version)
+            self._owner, self._session, self._lanes = True, None, {}
             self._deferred = None if self._deferred is None else {}
             forks.add(self)
             return
@@ -408,8 +411,9 @@ class LocalTransport:
 class _Reopened:
     """Takes the place of the parent's store in a forked child, and opens the folder when it is first needed."""
 
-    def __init__(self, reopen: Callable[[], LocalStore]) -> None:
+    def __init__(self, reopen: Callable[[], LocalStore], version: str) -> None:
         self.reopen = reopen
+        self.version = version
         self._store: LocalStore | None = None
 
     def session(self) -> LocalSession:

@@ -53,6 +53,7 @@ class _Store:
         self._place, self._tell, self._may_mix = place, tell, may_mix
         self._open = partial(opener(), read_only=False, sync="always", timeout=_OPEN_S, limits=limits)
         self._empty = self._open(MEMORY)
+        self.version = self._empty.version
         self._real: LocalStore | None = None
         self._lock = threading.Lock()
         self._has_told = False

@@ -46,6 +46,7 @@ class FileStore:
         numbers: Callable[[], pb.Input],
     ) -> None:
         self._store, self.namespace, self.rows = store, namespace, rows
+        self.version = store.version
         self.spelling = Spelling(namespace, columns)
         forms = [pb.TimeColumn(column=at, **form._asdict()) for at, form in enumerate(times.values())]
         self.times = pb.Input(namespace=namespace, columns=list(times), times=forms) if times else None

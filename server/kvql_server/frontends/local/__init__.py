@@ -20,7 +20,7 @@ from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final, cast
 
-from kvql import errors
+from kvql import __version__, errors
 from kvql.hosts import process
 from kvql.support.imports import deferring_gc
 from kvql_server.engines import base, opening
@@ -206,6 +206,7 @@ class LocalStore:
 
     reopen: Callable[[], LocalStore] | None = None
     """Opens the same folder again, as a forked child must. None for other stores."""
+    version = __version__
     notice = ""
     """Says that opening the store has upgraded its format, or is empty."""
 
