@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
-from typing import TYPE_CHECKING, Any, cast
+from typing import Any, Protocol, cast
 
 from kvql import errors
 from kvql.language.functions import takes
@@ -26,12 +26,15 @@ from kvql_server.sql.operators.evaluation import Evaluator
 from kvql_server.sql.operators.joins import Expand, Producer
 from kvql_server.sql.operators.rows import Compute, Distinct, Filter
 from kvql_server.sql.operators.sorting import SortKey
-from kvql_server.sql.operators.subqueries import Apply
+from kvql_server.sql.operators.subqueries import Apply, Question, Subquery
 from kvql_server.sql.planning.binding import refuse
 from kvql_server.sql.planning.guards import guards_in
 
-if TYPE_CHECKING:
-    from kvql_server.sql.planning.variants import Variants
+
+class _QuestionPlanner(Protocol):
+    """Plans the subquery of IN again so that it looks up single values. ``variants.Variants`` implements it."""
+
+    def question(self, flow: Flow, rows: Subquery, outer: Sequence[Slot]) -> Question | None: ...
 
 
 class Flow:
@@ -88,7 +91,7 @@ class Flow:
                 guard = None  # the expression would get another value
             outer = self.slots(subquery.children)
             rows = subquery.value
-            variants = cast("Variants | None", rows.variants)  # the operator knows it only as a ``Replanner``
+            variants = cast("_QuestionPlanner | None", rows.variants)  # operators don't know about flows
             question = None if variants is None else variants.question(self, rows, outer)
             self.last = apply = Apply(self.last, rows, outer, guard)
             apply.question = question

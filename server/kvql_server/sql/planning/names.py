@@ -11,7 +11,6 @@ from collections import Counter
 from collections.abc import Callable, Collection, Hashable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
-from typing import TYPE_CHECKING
 
 from kvql import errors
 from kvql.errors import Error
@@ -39,10 +38,8 @@ from kvql_server.sql.expressions.scope import COLUMNS, Found, Scope, can_have_fi
 from kvql_server.sql.expressions.trees import Node, Reference, Slot, WholeRow
 from kvql_server.sql.operators.base import Context
 from kvql_server.sql.operators.sources import Given
+from kvql_server.sql.operators.subqueries import Replanner
 from kvql_server.sql.operators.tables import Table
-
-if TYPE_CHECKING:
-    from kvql_server.sql.planning.variants import Variants
 
 Named = tuple[str, Node]
 """A column of a result, with its name."""
@@ -387,7 +384,7 @@ class Nest:
         """Whether the SELECT list does not count, not even for its effects, as after EXISTS."""
         self.use: int | None = None
         """After EXISTS or IN: the operator that reads the rows."""
-        self.variants: Variants | None = None
+        self.variants: Replanner | None = None
         self.rivalries: list[Rivalry] = []
         self._context = context
         self._slots: dict[int, Slot] = {}
