@@ -14,8 +14,7 @@ from kvql_server.collections.sorted_sets import Scored, SortedSet
 from kvql_server.frontends.redis import sorted_sets
 from kvql_server.frontends.redis.arguments import at_least, float_of
 from kvql_server.frontends.redis.pairs import Pairs
-from kvql_server.frontends.redis.replies import Refusal, Unordered
-from kvql_server.frontends.redis.strings import SYNTAX
+from kvql_server.frontends.redis.replies import SYNTAX, Refusal, Unordered
 from kvql_server.frontends.redis.values import integer_of, key_of
 
 Scores = dict[bytes, float]

@@ -8,8 +8,8 @@ from collections.abc import Sequence
 from typing import Final, NamedTuple
 
 from kvql.values import INTEGER_MAX
-from kvql_server.frontends.redis.replies import Refusal
-from kvql_server.frontends.redis.strings import INFINITY, SYNTAX
+from kvql_server.frontends.redis.replies import SYNTAX, Refusal
+from kvql_server.frontends.redis.strings import INFINITY
 from kvql_server.frontends.redis.values import integer_of
 
 NOT_FLOAT: Final = "ERR value is not a valid float"

@@ -8,8 +8,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from kvql.values import VALUE_BYTES_MAX
 from kvql_server.frontends.redis.glob import matcher
-from kvql_server.frontends.redis.replies import OK, Refusal, Status
-from kvql_server.frontends.redis.strings import SYNTAX
+from kvql_server.frontends.redis.replies import OK, SYNTAX, Refusal, Status
 from kvql_server.frontends.redis.unsupported import UnknownSubcommand
 from kvql_server.frontends.redis.values import integer_of
 from kvql_server.frontends.shared.backend import wrong_login
@@ -17,8 +16,8 @@ from kvql_server.model import rules
 from kvql_server.system.settings import Settings
 
 if TYPE_CHECKING:
-    from kvql_server.frontends.redis.commands import Command
     from kvql_server.frontends.redis.connection import Connection
+    from kvql_server.frontends.redis.pairs import Command
 
 DEFAULT_USER: Final = "default"
 """The user of clients that send only a password, as in Redis."""

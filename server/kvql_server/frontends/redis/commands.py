@@ -2,9 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from functools import partial
-from typing import Any, Final, Literal, NamedTuple
+from typing import Final
 
 from kvql_server.frontends.redis import (
     algebra,
@@ -26,37 +25,9 @@ from kvql_server.frontends.redis import (
     times,
 )
 from kvql_server.frontends.redis.algebra import Operands
+from kvql_server.frontends.redis.pairs import Command
 from kvql_server.frontends.redis.ranges import ByBytes, ByRank, ByScore
 from kvql_server.frontends.redis.scripts import evaluation
-from kvql_server.statements.keys import AT_ONCE_MAX
-
-
-class Command(NamedTuple):
-    """One command. ``function`` is called with the arguments that the client has sent."""
-
-    function: Callable[..., Any]
-    arity: int
-    """The number of arguments with the name of the command, as Redis counts them. If it is negative, more are
-    allowed."""
-    kind: Literal["read", "write", "client"]
-    """Commands that read or write pairs get a ``Pairs`` as their first argument, the others the ``Connection``."""
-    long: bool = False
-    """Whether the command can take longer than a millisecond even if it has few arguments."""
-    by_key: bool = True
-    """Whether a command that reads or writes needs only the pairs that it names, in the current namespace. Only such
-    commands are carried out together with others."""
-    short_max: int = AT_ONCE_MAX
-    """The number of arguments above which the command is long anyway."""
-    blocks: bool = False
-    """Whether the command can return ``Blocked``."""
-    of_collections: bool = False
-    """Whether it is a command for lists, sets, sorted sets or streams."""
-    name: str = ""
-
-    def accepts(self, count: int) -> bool:
-        """Return whether a request can have ``count`` arguments, with the name of the command."""
-        return count == self.arity if self.arity > 0 else count >= -self.arity
-
 
 _UNNAMED: Final = {
     # strings
@@ -255,10 +226,3 @@ COMMANDS: Final = {
     name: command._replace(name=name.decode(), of_collections=name in _OF_COLLECTIONS)
     for name, command in (_UNNAMED | _OF_COLLECTIONS).items()
 }
-WITHOUT_LOGIN: Final = frozenset({b"AUTH", b"HELLO", b"QUIT", b"RESET"})
-"""The commands that a client can send before it has logged in."""
-SUBSCRIBED: Final = frozenset(
-    {b"SUBSCRIBE", b"PSUBSCRIBE", b"UNSUBSCRIBE", b"PUNSUBSCRIBE", b"PING", b"QUIT", b"RESET"}
-)
-"""The commands that a client with subscriptions can send in version 2 of the protocol, which mixes notifications with
-replies."""

@@ -12,7 +12,6 @@ from typing import TYPE_CHECKING, Any, Final
 from kvql.errors import Error
 from kvql_server.frontends.redis import multi, unsupported
 from kvql_server.frontends.redis.channels import Channels
-from kvql_server.frontends.redis.commands import COMMANDS, SUBSCRIBED, WITHOUT_LOGIN
 from kvql_server.frontends.redis.eager import begin
 from kvql_server.frontends.redis.pairs import Message
 from kvql_server.frontends.redis.plain_sets import RUN_MAX, RUN_MIN, run_at
@@ -26,7 +25,7 @@ from kvql_server.request.sessions import FORCE_S
 from kvql_server.system import audit
 
 if TYPE_CHECKING:
-    from kvql_server.frontends.redis.server import RedisServer
+    from kvql_server.frontends.redis.listener import RedisListener
 
 _LOG: Final = logging.getLogger("kvql.server")
 STRANGER_BYTES: Final = 8_192
@@ -48,6 +47,13 @@ _ARGUMENTS: Final = 3 * RUN_MAX
 """The number of arguments that are split at a time. It takes half a millisecond."""
 _PIECE_BYTES: Final = 256 * 1024
 """The number of bytes that are encrypted at a time. It takes a tenth of a millisecond."""
+WITHOUT_LOGIN: Final = frozenset({b"AUTH", b"HELLO", b"QUIT", b"RESET"})
+"""The commands that a client can send before it has logged in."""
+SUBSCRIBED: Final = frozenset(
+    {b"SUBSCRIBE", b"PSUBSCRIBE", b"UNSUBSCRIBE", b"PUNSUBSCRIBE", b"PING", b"QUIT", b"RESET"}
+)
+"""The commands that a client with subscriptions can send in version 2 of the protocol, which mixes notifications with
+replies."""
 
 
 class Connection(Stream):
@@ -55,7 +61,7 @@ class Connection(Stream):
 
     unread_max = UNREAD_BYTES
 
-    def __init__(self, server: RedisServer, number: int, peer: str) -> None:
+    def __init__(self, server: RedisListener, number: int, peer: str) -> None:
         super().__init__(server.backend, number, peer)
         self.version = 2
         """The version of the protocol in which replies are encoded."""
@@ -232,7 +238,7 @@ class Connection(Stream):
         Returns their number."""
         request, session, replies = requests[at], self.session, list[Any]()
         name = request[0].upper()
-        command = COMMANDS.get(name)
+        command = self.server.commands.get(name)
         if command is not None:
             self.command = name
         if session is None and name not in WITHOUT_LOGIN:

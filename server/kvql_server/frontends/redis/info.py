@@ -20,8 +20,7 @@ from kvql_server.engines.sizes import pair_bytes
 from kvql_server.frontends.redis import unsupported
 from kvql_server.frontends.redis.client import VERSION, checked_name, database_of
 from kvql_server.frontends.redis.pairs import Pairs
-from kvql_server.frontends.redis.replies import OK, Refusal
-from kvql_server.frontends.redis.strings import SYNTAX
+from kvql_server.frontends.redis.replies import OK, SYNTAX, Refusal
 from kvql_server.frontends.redis.values import integer_of, key_of
 
 if TYPE_CHECKING:

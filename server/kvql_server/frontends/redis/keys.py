@@ -7,8 +7,7 @@ from typing import Any
 from kvql_server.collections import kinds
 from kvql_server.frontends.redis.client import namespace_of
 from kvql_server.frontends.redis.pairs import Pairs
-from kvql_server.frontends.redis.replies import OK, Refusal, Status
-from kvql_server.frontends.redis.strings import SYNTAX
+from kvql_server.frontends.redis.replies import OK, SYNTAX, Refusal, Status
 from kvql_server.frontends.redis.values import integer_of, key_of, type_of
 from kvql_server.model.statement_lines import ANY_KEYS, OWN_KEYS
 

@@ -18,8 +18,7 @@ from kvql_server.frontends.redis.arguments import (
     wrong_count,
 )
 from kvql_server.frontends.redis.pairs import Pairs
-from kvql_server.frontends.redis.replies import NO_ARRAY, OK, Blocked, Refusal
-from kvql_server.frontends.redis.strings import SYNTAX
+from kvql_server.frontends.redis.replies import NO_ARRAY, OK, SYNTAX, Blocked, Refusal
 from kvql_server.frontends.redis.values import bytes_of, integer_of, value_of
 
 _ENDS: Final = (b"LEFT", b"RIGHT")

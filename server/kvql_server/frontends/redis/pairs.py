@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
-from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, Any, Final, Literal, NamedTuple, TypeVar
 
 from kvql import errors
 from kvql.errors import Error
@@ -36,7 +36,6 @@ from kvql_server.transaction import Transaction
 from kvql_server.transaction.key_pages import FEW_KEYS
 
 if TYPE_CHECKING:
-    from kvql_server.frontends.redis.commands import Command
     from kvql_server.frontends.redis.connection import Connection
     from kvql_server.frontends.redis.session import Session
 
@@ -49,6 +48,33 @@ _ITEM_BYTES: Final = 64
 """The estimated memory that an item of a reply takes besides its bytes."""
 _DATABASE: Final = re.compile(r"db[1-9][0-9]{0,3}")
 """The names of the namespaces that SELECT reaches by a number, besides ``main``."""
+
+
+class Command(NamedTuple):
+    """One command. ``function`` is called with the arguments that the client has sent."""
+
+    function: Callable[..., Any]
+    arity: int
+    """The number of arguments with the name of the command, as Redis counts them. If it is negative, more are
+    allowed."""
+    kind: Literal["read", "write", "client"]
+    """Commands that read or write pairs get a ``Pairs`` as their first argument, the others the ``Connection``."""
+    long: bool = False
+    """Whether the command can take longer than a millisecond even if it has few arguments."""
+    by_key: bool = True
+    """Whether a command that reads or writes needs only the pairs that it names, in the current namespace. Only such
+    commands are carried out together with others."""
+    short_max: int = AT_ONCE_MAX
+    """The number of arguments above which the command is long anyway."""
+    blocks: bool = False
+    """Whether the command can return ``Blocked``."""
+    of_collections: bool = False
+    """Whether it is a command for lists, sets, sorted sets or streams."""
+    name: str = ""
+
+    def accepts(self, count: int) -> bool:
+        """Return whether a request can have ``count`` arguments, with the name of the command."""
+        return count == self.arity if self.arity > 0 else count >= -self.arity
 
 
 class Message(NamedTuple):

@@ -11,8 +11,7 @@ from kvql.values import INTEGER_MAX
 from kvql_server.frontends.redis.arguments import signed_count_of
 from kvql_server.frontends.redis.glob import matcher
 from kvql_server.frontends.redis.pairs import Pairs
-from kvql_server.frontends.redis.replies import Refusal
-from kvql_server.frontends.redis.strings import SYNTAX
+from kvql_server.frontends.redis.replies import SYNTAX, Refusal
 from kvql_server.frontends.redis.values import integer_of
 
 T = TypeVar("T")

@@ -10,9 +10,8 @@ from typing import Any, Final
 from kvql_server.collections.sorted_sets import Scored, SortedSet, scored
 from kvql_server.frontends.redis.arguments import float_of, indexes
 from kvql_server.frontends.redis.pairs import Pairs
-from kvql_server.frontends.redis.replies import Refusal
+from kvql_server.frontends.redis.replies import SYNTAX, Refusal
 from kvql_server.frontends.redis.sorted_sets import shown, store
-from kvql_server.frontends.redis.strings import SYNTAX
 from kvql_server.frontends.redis.values import integer_of
 
 

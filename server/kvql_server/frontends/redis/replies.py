@@ -55,6 +55,7 @@ class Score(float):
 
 OK: Final = Status(b"OK")
 NO_ARRAY: Final = NoArray()
+SYNTAX: Final = "ERR syntax error"
 NESTED: Final = frozenset({list, dict, Several, Unordered, Couples, Named})
 """The types of replies that can have many items."""
 _MARKS: Final[dict[type, bytes]] = {Push: b">", Unordered: b"~"}

@@ -13,8 +13,7 @@ from typing import Any, Final
 from kvql.support.recent import Recent
 from kvql_server.frontends.redis.glob import TOGETHER, matcher, prefix_of
 from kvql_server.frontends.redis.pairs import Pairs
-from kvql_server.frontends.redis.replies import Refusal
-from kvql_server.frontends.redis.strings import SYNTAX
+from kvql_server.frontends.redis.replies import SYNTAX, Refusal
 from kvql_server.frontends.redis.values import integer_of, key_of, position_of, type_of
 from kvql_server.model.key_ranges import prefix_end
 from kvql_server.model.redis_texts import bytes_of_key

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import aclosing, closing, nullcontext
 from functools import partial
 from itertools import islice, takewhile
@@ -25,11 +25,10 @@ from kvql_server.catalog.records import User
 from kvql_server.engines.peers import Alone
 from kvql_server.executor import Lane, Steps, Work
 from kvql_server.executor.transactions import groups
-from kvql_server.frontends.redis.commands import COMMANDS, Command
 from kvql_server.frontends.redis.eager import begin
 from kvql_server.frontends.redis.language import shown
 from kvql_server.frontends.redis.multi import Multi
-from kvql_server.frontends.redis.pairs import Pairs
+from kvql_server.frontends.redis.pairs import Command, Pairs
 from kvql_server.frontends.redis.plain_sets import RUN_MIN, PlainSet, Request, run_at
 from kvql_server.frontends.redis.replies import NESTED, NO_ARRAY, OK, Blocked, Refusal
 from kvql_server.frontends.redis.scan import Cursors
@@ -71,11 +70,11 @@ def _are_long(steps: Sequence[Step]) -> bool:
     return any(command.long or len(arguments) > command.short_max for command, arguments in steps)
 
 
-def _by_key(requests: Sequence[Request], at: int) -> Iterator[Step]:
+def _by_key(commands: Mapping[bytes, Command], requests: Sequence[Request], at: int) -> Iterator[Step]:
     """Yield the commands from the index ``at`` on, as long as they are valid, short, and name all their pairs."""
     for index in range(at, len(requests)):
         request = requests[index]
-        command, count = COMMANDS.get(request[0].upper()), len(request)
+        command, count = commands.get(request[0].upper()), len(request)
         if command is None or command.kind == "client" or not command.by_key or not command.accepts(count):
             return
         if count > AT_ONCE_MAX or command.blocks:
@@ -119,6 +118,7 @@ class Session(LaneSession):
         self.received = Held(self.account)
         """Counts the memory of requests that have not been carried out yet."""
         self.cursors = server.cursors[user] = server.cursors.get(user, Cursors())
+        self.commands: Mapping[bytes, Command] = server.commands
         self.usage = server.usage[user]
         self.lua = Lease(server.scripts, server.scripts.of(self.principal, self.account))
         self._unread = 0
@@ -183,7 +183,8 @@ class Session(LaneSession):
         if not command.by_key:
             return await self._carry_out(steps)
         if command.kind == "read":
-            for step in islice(_by_key(requests, at + 1), READS_MAX - 1) if at + 1 < len(requests) else ():
+            reads = islice(_by_key(self.commands, requests, at + 1), READS_MAX - 1) if at + 1 < len(requests) else ()
+            for step in reads:
                 if step[0].kind != "read":
                     break
                 steps.append(step)
@@ -197,7 +198,7 @@ class Session(LaneSession):
         """Let commands from the index ``at`` on wait together for a store that servers share, and return their
         replies. Return none if the first command must be carried out alone."""
         # the position of a new item in a list needs the final revision
-        following = takewhile(lambda step: not step[0].of_collections, _by_key(requests, at))
+        following = takewhile(lambda step: not step[0].of_collections, _by_key(self.commands, requests, at))
         steps = list(islice(following, groups.WRITES_MAX))
         if not steps or (len(steps) == 1 and run_at(requests, at)):  # a plain SET becomes an UPSERT
             return []

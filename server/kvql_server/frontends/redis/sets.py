@@ -8,8 +8,7 @@ from kvql_server.collections.sets import Set
 from kvql_server.frontends.redis.arguments import count_of, signed_count_of
 from kvql_server.frontends.redis.pairs import Pairs
 from kvql_server.frontends.redis.picking import Scan, at_random, scan_reply
-from kvql_server.frontends.redis.replies import Refusal, Unordered
-from kvql_server.frontends.redis.strings import SYNTAX
+from kvql_server.frontends.redis.replies import SYNTAX, Refusal, Unordered
 from kvql_server.frontends.redis.values import position_of
 from kvql_server.model.statement_lines import ANY_MEMBERS
 

@@ -22,7 +22,6 @@ from kvql_server.collections.base import WrongKind
 from kvql_server.engines.base import Delete, EngineError, Entry, Put
 from kvql_server.engines.errors import Unusual
 from kvql_server.engines.sizes import value_bytes
-from kvql_server.frontends.redis.commands import COMMANDS
 from kvql_server.frontends.redis.pairs import DEFAULT, C, Pairs, T
 from kvql_server.frontends.redis.plain_sets import SET_NAMES, Request, plain_set
 from kvql_server.frontends.redis.replies import Refusal
@@ -58,6 +57,7 @@ class ShortCommands:
 
     def __init__(self, session: Session) -> None:
         self._session = session
+        self._commands = session.commands
         self._road = session.executor.fast_path
         self._work = _ShortWork(session.account)
         self._pairs: _ShortPairs | None = None
@@ -78,7 +78,7 @@ class ShortCommands:
     async def answer(self, requests: Sequence[Request], at: int) -> list[Any]:
         """Carry out commands from the index ``at`` on, and return their replies. Return none if the first one must go
         the general path."""
-        if self._skips and self._is_skipped(COMMANDS[requests[at][0].upper()].name):
+        if self._skips and self._is_skipped(self._commands[requests[at][0].upper()].name):
             return []
         session = self._session
         begun_s = monotonic()
@@ -183,7 +183,7 @@ class ShortCommands:
         for index in range(at, len(requests)):
             request = requests[index]
             count = len(request)
-            command = COMMANDS.get(request[0].upper())
+            command = self._commands.get(request[0].upper())
             if command is None or command.kind == "client" or not command.by_key or count > AT_ONCE_MAX:
                 break
             if replies and (command.blocks or not (count == command.arity or command.accepts(count))):

@@ -11,8 +11,7 @@ from kvql_server.collections.sorted_sets import Scored, SortedSet
 from kvql_server.frontends.redis.arguments import MultiPop, count_of, float_of, timeout_of, wrong_count
 from kvql_server.frontends.redis.pairs import Pairs
 from kvql_server.frontends.redis.picking import Scan, at_random, random_count_of, scan_reply
-from kvql_server.frontends.redis.replies import NO_ARRAY, Blocked, Couples, Refusal, Score, score_text
-from kvql_server.frontends.redis.strings import SYNTAX
+from kvql_server.frontends.redis.replies import NO_ARRAY, SYNTAX, Blocked, Couples, Refusal, Score, score_text
 from kvql_server.frontends.redis.values import key_of, position_of
 from kvql_server.model.facts import ADDED
 from kvql_server.model.statement_lines import OWN_MEMBERS

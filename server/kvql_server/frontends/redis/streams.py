@@ -11,8 +11,7 @@ from kvql_server.collections.streams import LAST_ID, Stream
 from kvql_server.frontends.redis import unsupported
 from kvql_server.frontends.redis.arguments import checked_timeout, wrong_count
 from kvql_server.frontends.redis.pairs import Pairs
-from kvql_server.frontends.redis.replies import NO_ARRAY, OK, Blocked, Named, Refusal
-from kvql_server.frontends.redis.strings import SYNTAX
+from kvql_server.frontends.redis.replies import NO_ARRAY, OK, SYNTAX, Blocked, Named, Refusal
 from kvql_server.frontends.redis.values import integer_of
 from kvql_server.model.statement_lines import OWN_KEYS, OWN_MEMBERS
 

@@ -10,7 +10,7 @@ from kvql.errors import Error
 from kvql.values import EXACT, INTEGER_MAX, INTEGER_MIN, Json, check_decimal
 from kvql_server.engines.base import Entry
 from kvql_server.frontends.redis.pairs import DEFAULT, Pairs
-from kvql_server.frontends.redis.replies import OK, Refusal
+from kvql_server.frontends.redis.replies import OK, SYNTAX, Refusal
 from kvql_server.frontends.redis.times import UNITS, expires_at
 from kvql_server.frontends.redis.values import WRONG_TYPE, bytes_of, integer_of, is_object, key_of, value_of
 from kvql_server.model.facts import ADDED, COMPUTED, KEPT
@@ -18,7 +18,6 @@ from kvql_server.model.rules import is_head
 from kvql_server.request.work import SHORT_BYTES
 from kvql_server.statements.keys import AT_ONCE_MAX
 
-SYNTAX: Final = "ERR syntax error"
 _NOT_FLOAT: Final = "ERR value is not a valid float"
 _DIGITS_MAX: Final = 5_000
 INFINITY: Final = re.compile(rb"[+-]?inf(inity)?", re.IGNORECASE)

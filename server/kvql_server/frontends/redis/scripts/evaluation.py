@@ -8,21 +8,18 @@ from __future__ import annotations
 
 import asyncio
 from hashlib import sha1
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from kvql import errors
 from kvql.errors import Error
 from kvql_server.frontends.redis import client, unsupported
-from kvql_server.frontends.redis.pairs import Pairs
+from kvql_server.frontends.redis.pairs import Command, Pairs
 from kvql_server.frontends.redis.replies import OK, Encoded, Refusal, encode_in_pieces
 from kvql_server.frontends.redis.scripts.pool import SCRIPT_BYTES, UserScripts
 from kvql_server.frontends.redis.scripts.process import Process
 from kvql_server.frontends.redis.values import integer_of
 from kvql_server.sql.history import digests
 from kvql_server.transaction.read_digest import ReadDigest
-
-if TYPE_CHECKING:
-    from kvql_server.frontends.redis.commands import Command
 
 _FLAGS: Final = frozenset({b"", b"no-writes", b"allow-oom", b"allow-stale", b"no-cluster", b"allow-cross-slot-keys"})
 _WITHOUT_PAIRS: Final = frozenset({client.ping, client.echo, client.time_, client.select})
