@@ -39,7 +39,7 @@ _SIZES = {
     "kvql_server.engines.threads._SORT_TEXTS": [64, 1024],
     f"{_LAYERS}.stack._IMPORT_HASHES": [0, 10**9],
     f"{_LAYERS}.stack.PAGE_MAX": [40, 40, 100],  # so that an UPDATE spills before its last page
-    f"{_LAYERS}.writer.BLOCK_BYTES": [700, 2000],
+    "kvql_server.engines.write_blocks.BLOCK_BYTES": [700, 2000],
     f"{_LAYERS}.writer.PART_PAIRS": [70, 32, 50],
     f"{_LAYERS}.writer.PART_BYTES": [2 << 20, 2 << 20, 5000],
 }

@@ -16,6 +16,7 @@ from pathlib import Path
 from typing import Any
 
 import msgspec
+from kvql_server.engines import write_blocks
 from kvql_server.engines.columns import frame, packed, segments, stored_frame
 from kvql_server.engines.disk.os_files import OsReader
 from kvql_server.engines.hashtable.frame_cache import Frames
@@ -46,7 +47,8 @@ SMALL: dict[Any, dict[str, Any]] = {
     **{module: {"RARE": 8} for module in (kinds, concatenation, numbers)},
 }
 IN_LAYERS: dict[Any, dict[str, Any]] = {
-    writer: {"BLOCK_PAIRS": 4, "PART_PAIRS": 20, "COLUMN_PAIRS": 6},
+    write_blocks: {"BLOCK_PAIRS": 4},
+    writer: {"PART_PAIRS": 20, "COLUMN_PAIRS": 6},
     Resident: {"want": lambda *_, **__: None},
     packed: {"LENGTH_MAX": 90, "_MEMBERS_FREE": 6},
     segments: {"CACHE_BYTES": 20_000},

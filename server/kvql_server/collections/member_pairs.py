@@ -4,12 +4,11 @@ from __future__ import annotations
 
 import sys
 from collections.abc import AsyncIterator, Awaitable, Sequence
-from contextlib import nullcontext
 from typing import Any, Final
 
 from kvql.values import Json
 from kvql_server.collections import layout
-from kvql_server.engines.base import Delete, Entry, Order, Page, Put, members_storage
+from kvql_server.engines.base import NO_SHIELD, Delete, Entry, Order, Page, Put, members_storage
 from kvql_server.engines.direct_reads import Direct
 from kvql_server.engines.errors import Unusual
 from kvql_server.engines.sizes import entries_bytes, run_bytes, value_bytes
@@ -27,7 +26,6 @@ _LAST_PAGE: Final = 64
 _SPARSE_PAGES: Final = 8
 """Among many removed members, a scan stays with short pages for so long, because they skip each gap."""
 _SHORT_PAGES: Final = 3
-_NO_SHIELD: Final = nullcontext()
 
 
 def reply_bytes(value: Any) -> int:
@@ -109,7 +107,7 @@ class MemberPairs:
         self.transaction.writes.weigh_removed(self.storage, size)
 
     def direct(self) -> Direct | None:
-        return self.transaction.snapshot.direct(_NO_SHIELD)
+        return self.transaction.snapshot.direct(NO_SHIELD)
 
     async def make_room(self) -> None:
         """Call this after each ``PAGE`` writes, so that other requests run, and the writes can spill."""

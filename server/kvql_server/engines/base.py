@@ -26,7 +26,7 @@ Times are microseconds since 1970 UTC. Keys are ordered by code point, as Python
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iterable, Iterator, Mapping, Sequence
-from contextlib import AbstractContextManager
+from contextlib import AbstractContextManager, nullcontext
 from typing import TYPE_CHECKING, Any, ClassVar, Final, Literal, Protocol, TypeAlias
 
 import msgspec
@@ -64,6 +64,8 @@ if TYPE_CHECKING:
     from kvql_server.engines.index_entries import Found, Search
     from kvql_server.engines.indexes import Indexes
 
+NO_SHIELD: Final = nullcontext()
+"""The ``shield`` for ``Snapshot.direct`` if no signal handler can interrupt the caller."""
 HISTORY_US = 3_600_000_000
 """The default time for which replaced and removed pairs are kept: one hour, in microseconds."""
 FOLDER_HISTORY_US = 7 * 24 * HISTORY_US

@@ -22,6 +22,10 @@ and texts are not included. Measured with ``make bench ROW=history``."""
 
 LATER: Final = object()
 """The new state of a step that was read from a file. It is the old state of the key's next step, or the present one."""
+INSERTED, UPDATED, DELETED, EXPIRED = range(4)
+"""The kinds of steps, as the archive stores them."""
+NO_STATE: Final = 2**63 - 1
+"""Stands for the oldest replaced revision in a block whose steps have only created pairs."""
 
 
 class Step(msgspec.Struct, frozen=True, gc=False):

@@ -15,10 +15,12 @@ from typing import Any, Final, NamedTuple
 import msgspec
 
 from kvql.values import Type
-from kvql_server.engines.hashtable.layers import writer
 from kvql_server.engines.threads import pace
 from kvql_server.engines.write_columns import ABSENT, Columns, WriteColumns
 
+BLOCK_BYTES = 6 << 10
+BLOCK_PAIRS = 96
+"""The usual size of a block, here and in a layer, and its maximum number of pairs. A look-up decodes a whole block."""
 ROW_BYTES: Final = 20
 """The approximate size of a pair's metadata in a layer."""
 _ABSENT_AS_NULL: Final = bytes.maketrans(bytes([ABSENT]), bytes([Type.NULL]))
@@ -55,7 +57,7 @@ _decode: Final = msgspec.msgpack.Decoder(_Block).decode
 def row_offsets(rows: Columns, overhead: int) -> Sequence[int]:
     """Estimate where each row would begin if they were stored in a row, and where the last one would end."""
     lengths = rows.lengths()
-    if max(lengths) * _SHORT_SHARE > writer.BLOCK_BYTES:
+    if max(lengths) * _SHORT_SHARE > BLOCK_BYTES:
         sizes = map(add, lengths, map(len, rows.keys))
         return list(map(add, accumulate(sizes, initial=0), range(0, overhead * (len(rows) + 1), overhead)))
     average = overhead + len(rows.keys[len(rows) // 2]) + sum(lengths) // len(rows)
@@ -105,7 +107,7 @@ def encode(writes: WriteColumns) -> Blocks:
         return payload, len(payload) + ROW_BYTES * (end - start)
 
     blocks = Blocks([], [])
-    for payload, start, end in split(row_offsets(writes, ROW_BYTES), block, writer.BLOCK_BYTES, writer.BLOCK_PAIRS):
+    for payload, start, end in split(row_offsets(writes, ROW_BYTES), block, BLOCK_BYTES, BLOCK_PAIRS):
         blocks.payloads.append(payload)
         blocks.counts.append(end - start)
     return blocks

@@ -7,7 +7,8 @@ from functools import partial
 from typing import Any
 
 import pytest
-from kvql_server.engines.hashtable import HashTableEngine, assembly
+from kvql_server.engines import write_blocks
+from kvql_server.engines.hashtable import HashTableEngine, assembly, bulk_history_blocks
 from kvql_server.engines.hashtable.archive import draft, encoding, searching
 from kvql_server.engines.hashtable.layers import draft as map_draft
 from kvql_server.engines.hashtable.layers import merging, output, writer
@@ -19,11 +20,11 @@ from tests.folders import add_layer
 def tiny_layers(patch: pytest.MonkeyPatch, pairs: int = 8, budget: int = 0) -> None:
     """Let parts and steps of merges have about so many pairs. Without a budget, nothing stays in memory."""
     patch.setenv(BUDGET_VARIABLE, str(budget))
-    patch.setattr(writer, "BLOCK_PAIRS", pairs // 2)
+    patch.setattr(write_blocks, "BLOCK_PAIRS", pairs // 2)
     patch.setattr(writer, "PART_PAIRS", pairs)
     patch.setattr(writer, "EXPIRY_PAIRS", 2)
     patch.setattr(writer, "COLUMN_PAIRS", pairs)
-    patch.setattr(encoding, "BLOCK_BYTES", 30 * pairs)
+    patch.setattr(bulk_history_blocks, "BLOCK_BYTES", 30 * pairs)
     patch.setattr(encoding, "PAGE_STEPS", pairs // 2)
     patch.setattr(draft, "VOLUME_BYTES", 200 * pairs)
     patch.setattr(searching, "SCAN_BYTES", 30 * pairs)

@@ -11,6 +11,7 @@ from unittest.mock import Mock
 
 import pytest
 from click.testing import CliRunner
+from kvql_server.engines import write_blocks
 from kvql_server.engines.base import Delete, Put
 from kvql_server.engines.disk import manifest
 from kvql_server.engines.disk.files import write_all
@@ -107,7 +108,7 @@ def is_reported(key, output):
 def test_a_random_block_costs_only_its_own_pairs(tmp_path, monkeypatch, seed):
     rng = random.Random(seed)
     tiny_layers(monkeypatch, pairs=24)
-    monkeypatch.setattr(writer, "BLOCK_PAIRS", 6)
+    monkeypatch.setattr(write_blocks, "BLOCK_PAIRS", 6)
     if seed % 2:  # columns have a copy of the keys, so only a part without them depends on its hash table
         monkeypatch.setattr(writer, "COLUMN_PAIRS", 1000)
     counts = [150, *rng.choices([5, 30, 100], k=rng.randrange(5)), 5, 20]
@@ -296,7 +297,7 @@ def test_the_log_and_the_history_can_be_damaged_too(shop):
 
 @pytest.mark.long
 def test_collections_keep_their_other_members(tmp_path, monkeypatch):
-    monkeypatch.setattr(writer, "BLOCK_PAIRS", 3)
+    monkeypatch.setattr(write_blocks, "BLOCK_PAIRS", 3)
     whole = tmp_path / "whole"
     query = "SELECT key, member, score FROM MEMBERS OF main"
     with kvql.connect(whole, autocommit=True) as con:
@@ -362,7 +363,7 @@ def test_the_other_pairs_keep_their_history(tmp_path, monkeypatch, seed):
         return dict(con.execute(f"SELECT key, value FROM main AS OF REVISION {revision}"))
 
     rng = random.Random(seed)
-    monkeypatch.setattr(writer, "BLOCK_PAIRS", 6)
+    monkeypatch.setattr(write_blocks, "BLOCK_PAIRS", 6)
     with kvql.connect(tmp_path, autocommit=True) as con:
         for revision, count in enumerate([150, 60, 60, 30], 1):
             with con.transaction():

@@ -4,6 +4,7 @@ import random
 from collections import Counter
 
 import pytest
+from kvql_server.engines import write_blocks
 from kvql_server.engines.disk.os_files import OsReader
 from kvql_server.engines.hashtable.frame_cache import Frames
 from kvql_server.engines.hashtable.layers import bulk, columns, writer
@@ -44,7 +45,8 @@ def seen(monkeypatch):
         return noted
 
     spill_early(monkeypatch, 3000)
-    for name, size in {"BLOCK_BYTES": 700, "PART_PAIRS": 100, "COLUMN_PAIRS": 8}.items():
+    monkeypatch.setattr(write_blocks, "BLOCK_BYTES", 700)
+    for name, size in {"PART_PAIRS": 100, "COLUMN_PAIRS": 8}.items():
         monkeypatch.setattr(writer, name, size)
     monkeypatch.setattr(Frames, "pairs_min", 0)
     monkeypatch.setattr(bulk._Namespace, "_append", counted(bulk._Namespace._append, "appended", "rebuilt"))

@@ -16,11 +16,11 @@ from typing import TYPE_CHECKING, Any, Final, Protocol, TypeAlias
 import numpy as np
 
 from kvql_server.engines.columns.growing import Array, Growing
-from kvql_server.engines.entries import Tombstone
+from kvql_server.engines.entries import Entry, Tombstone
 from kvql_server.engines.row_layouts import Conversion
 
 if TYPE_CHECKING:
-    from kvql_server.engines.hashtable.table import Table
+    from kvql_server.engines.base import Order, Page
 
 Rows: TypeAlias = "range | Array"
 CHUNK_ROWS: Final = 32_768
@@ -173,6 +173,26 @@ class View:
         self.chunks = [chunk for chunk in kept if len(chunk)]
 
 
+class FrameTable(Protocol):
+    """What a frame and its readers need from the engine's table. ``hashtable.table.Table`` documents the members."""
+
+    name: str
+    entries: dict[str, Entry]
+    changed: int
+    bytes: int
+    longest: int
+    expiring: int
+    frame: Frame | None
+
+    @property
+    def live(self) -> int: ...
+    @property
+    def in_layers(self) -> object | None: ...
+    def page(
+        self, start: str, end: str | None, order: Order, limit: int, revision: int, time: int
+    ) -> tuple[Page, str | None]: ...
+
+
 class Frame:
     """The rows of one table. Row 0 has no pair: it stands for the missing partner in an outer join."""
 
@@ -180,7 +200,7 @@ class Frame:
     def changes(self) -> int:
         return CHANGES
 
-    def __init__(self, table: Table) -> None:
+    def __init__(self, table: FrameTable) -> None:
         self.table = table
         is_large = table.in_layers is None and table.live >= _ROOMY_ROWS
         self.keys: Any = []

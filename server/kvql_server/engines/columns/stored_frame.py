@@ -124,6 +124,8 @@ class _ByRow:
 class StoredFrame(Frame):
     """The rows of a table whose pairs are in layers, with the changes since these."""
 
+    table: Table
+
     @property
     def changes(self) -> int:
         return 1 + super().changes // 8  # to find a key takes several times as long as in memory

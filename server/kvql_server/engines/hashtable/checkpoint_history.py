@@ -11,7 +11,7 @@ from __future__ import annotations
 from array import array
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final, Protocol
 
 import msgspec
 
@@ -28,9 +28,6 @@ from kvql_server.engines.hashtable.checkpoint_columns import (
 )
 from kvql_server.engines.journal import Journal
 from kvql_server.engines.journal_records import LATER, Puts, Record, RunMeta, Step, Sweep, state_bytes, steps_in
-
-if TYPE_CHECKING:
-    from kvql_server.engines.hashtable.store import Store
 
 BLOCK_STEPS: Final = 2048
 BLOCK_BYTES: Final = 4 << 20
@@ -196,6 +193,16 @@ def namespace_of(payload: bytes) -> str:
 # ── reading ───────────────────────────────────────────────────────────────────────────────────────────────────────
 
 
+class JournalOwner(Protocol):
+    """The part of ``Store`` that loading the history needs."""
+
+    unknown: tuple[int, int | None]
+
+    def journal(self, namespace: str) -> Journal: ...
+    def current(self, namespace: str, key: str) -> Entry | None: ...
+    def first_puts(self, namespace: str, after: int, until: int) -> Iterator[tuple[str, Entry]]: ...
+
+
 class Past:
     """Collects the changes that a checkpoint contains, and adds them to the journals after all pairs were read."""
 
@@ -207,7 +214,7 @@ class Past:
         namespace, steps = read_steps(payload)
         self._steps.setdefault(namespace, []).extend(steps)
 
-    def load(self, payload: bytes, store: Store, revision: int) -> None:
+    def load(self, payload: bytes, store: JournalOwner, revision: int) -> None:
         """Read the last block of the checkpoint, and add the collected changes to the history of their namespaces. Call
         this after all pairs were read into the tables."""
         rows = decode_journals(payload)

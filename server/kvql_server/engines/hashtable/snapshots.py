@@ -217,7 +217,7 @@ class Snapshot(base.Snapshot):
 
     async def finish_load(self, frame: Frame, pause: base.Pause) -> None:
         resident = self._store.resident
-        while resident is not None and resident.load_page(frame.table):
+        while resident is not None and resident.load_page(cast("Table", frame.table)):
             await pause()
 
     async def view(self, frame: Frame, others: Mapping[str, Any], pause: base.Pause) -> View | None:

@@ -17,7 +17,8 @@ from kvql_server.engines.disk import manifest
 from kvql_server.engines.disk.files import Files, write_all
 from kvql_server.engines.disk.log import FULL
 from kvql_server.engines.hashtable.archive import FLOOR_BYTES, MAGIC
-from kvql_server.engines.hashtable.archive.encoding import BulkVolume, StepBlock, encode, sizes_of
+from kvql_server.engines.hashtable.archive.encoding import BulkVolume, encode, sizes_of
+from kvql_server.engines.hashtable.bulk_history_blocks import StepBlock
 from kvql_server.engines.hashtable.layers.file import Damaged
 from kvql_server.engines.journal_records import Step
 

@@ -35,8 +35,8 @@ from kvql_server.system.logs import logger
 
 if TYPE_CHECKING:
     from kvql_server.engines.erasures import Erasures
-    from kvql_server.engines.hashtable.archive.encoding import StepBlock
     from kvql_server.engines.hashtable.archive.keeper import Keeper, Unsaved
+    from kvql_server.engines.hashtable.bulk_history_blocks import StepBlock
     from kvql_server.engines.pair_columns import PairColumns
 
 MERGE_BYTES = 2 << 20

@@ -14,33 +14,20 @@ from zlib import crc32
 import msgspec
 from msgspec.structs import replace
 
-from kvql_server.engines import threads, write_blocks
+from kvql_server.engines import threads
 from kvql_server.engines.disk import manifest
-from kvql_server.engines.hashtable.archive.volume import (
-    DELETED,
-    ERASED,
-    INSERTED,
-    NO_BLOCK,
-    NO_STATE,
-    UPDATED,
-    Block,
-    Directory,
-    Page,
-)
+from kvql_server.engines.hashtable import bulk_history_blocks
+from kvql_server.engines.hashtable.archive.volume import ERASED, NO_BLOCK, Block, Directory, Page
+from kvql_server.engines.hashtable.bulk_history_blocks import STEP_BYTES, StepBlock
 from kvql_server.engines.hashtable.checkpoint_columns import encode_metas, encode_states, numbers_bytes
 from kvql_server.engines.hashtable.checkpoint_history import FactColumn
-from kvql_server.engines.journal_records import Erased, Step
-from kvql_server.engines.pair_columns import PairColumns
+from kvql_server.engines.journal_records import DELETED, INSERTED, NO_STATE, UPDATED, Erased, Step
 from kvql_server.engines.sizes import value_bytes
-from kvql_server.engines.write_columns import WriteColumns
 from kvql_server.model import digests, statement_lines
 
-BLOCK_BYTES = 12 << 10
-"""The usual size of a block. A look-up reads one block of each volume."""
 PAGE_STEPS = 1024
 _STATEMENTS_MAX: Final = 500
 """A directory lists statements of so many characters, and of one more for each step."""
-_STEP_BYTES: Final = 40
 
 _encode: Final = msgspec.msgpack.Encoder().encode
 
@@ -48,7 +35,7 @@ _encode: Final = msgspec.msgpack.Encoder().encode
 def sizes_of(steps: list[Step]) -> list[int]:
     """Estimate the bytes that each step needs in a volume."""
     return [
-        _STEP_BYTES + len(step.key) + (0 if step.previous is None else _STEP_BYTES + value_bytes(step.previous.value))
+        STEP_BYTES + len(step.key) + (0 if step.previous is None else STEP_BYTES + value_bytes(step.previous.value))
         for step in steps
     ]
 
@@ -129,7 +116,7 @@ def _blocks(order: list[int], sizes: list[int]) -> Iterator[list[int]]:
     ends = [0, *accumulate(map(sizes.__getitem__, order))]
     start = 0
     while start < len(order):
-        end = max(start + 1, bisect_right(ends, ends[start] + BLOCK_BYTES) - 1)
+        end = max(start + 1, bisect_right(ends, ends[start] + bulk_history_blocks.BLOCK_BYTES) - 1)
         yield order[start:end]
         start = end
 
@@ -172,77 +159,6 @@ def _compressed(piece: bytes) -> bytes:
     """Compress a piece. This is only done for read digests and the pages of their commits, where it makes up for the
     space that the digests take. Other commits don't pay for it."""
     return zlib.compress(piece, 1)
-
-
-class StepBlock(msgspec.Struct, array_like=True):
-    """An encoded block with steps of a commit whose revision and time are not known yet."""
-
-    payload: bytes
-    first: str
-    last: str
-    oldest: int
-    """The lowest revision of its old states."""
-    kinds: bytes
-    size: int
-    """An estimate as that of :func:`sizes_of`."""
-
-
-def encode_steps(olds: PairColumns, writes: WriteColumns) -> list[StepBlock]:
-    """Return the blocks for writes with ascending keys, which replace these pairs."""
-    kinds = _kinds_of(olds, writes)
-    previous = olds.present()  # an insertion has no old state
-    places: Sequence[int] = range(len(olds) + 1)
-    if len(previous) < len(olds):
-        places = list(accumulate(map(bool, kinds), initial=0)) if len(previous) else bytes(len(olds) + 1)
-    types = bytes(previous.types)
-    facts = writes.facts
-    shared = FactColumn.of(facts[:1])
-    are_shared = facts.count(facts[0]) == len(facts)
-
-    def block(start: int, end: int) -> tuple[bytes, int]:
-        own = kinds[start:end]
-        removals = own.count(DELETED)
-        commits = [(0, "", "")] if removals else []
-        described = shared if are_shared else FactColumn.of(facts[start:end])
-        states = _stored_states(previous, types, places[start], places[end]), commits, bytes(2 * removals), described
-        payload = _encode((olds.keys[start:end], own, bytes(8 * len(own)), states))
-        return payload, size_of(payload, start, end)
-
-    def size_of(payload: bytes, start: int, end: int) -> int:
-        return len(payload) + _STEP_BYTES * (end - start + places[end] - places[start])
-
-    offsets = write_blocks.row_offsets(olds, _STEP_BYTES * (2 if len(previous) else 1))
-    blocks = []
-    for payload, start, end in write_blocks.split(offsets, block, BLOCK_BYTES, len(olds)):
-        oldest = min(previous.revisions[places[start] : places[end]], default=NO_STATE)
-        ends = olds.keys[start], olds.keys[end - 1]
-        blocks.append(StepBlock(payload, *ends, oldest, kinds[start:end], size_of(payload, start, end)))
-    return blocks
-
-
-def _kinds_of(olds: PairColumns, writes: WriteColumns) -> bytes:
-    for rows, kind in ((writes, DELETED), (olds, INSERTED)):
-        if rows.count_absent() == len(rows):
-            return bytes([kind]) * len(rows)
-    kinds = bytearray([UPDATED]) * len(olds)
-    for at in olds.absent_rows():
-        kinds[at] = INSERTED
-    for at in writes.absent_rows():
-        kinds[at] = DELETED
-    return bytes(kinds)
-
-
-def _stored_states(pairs: PairColumns, types: bytes, start: int, end: int) -> tuple[Any, ...]:
-    """Return what ``encode_states`` does, for some of the rows."""
-    metas, which = encode_metas(pairs.metas[start:end])
-    return (
-        write_blocks.stored_types(types[start:end]),
-        pairs.values[start:end],
-        numbers_bytes(array("q", pairs.revisions[start:end])),
-        [(meta.time, meta.user, meta.comment) for meta in metas],
-        which,
-        pairs.extras(start, end),
-    )
 
 
 class BulkVolume:

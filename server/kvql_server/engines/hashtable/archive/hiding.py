@@ -10,8 +10,8 @@ from operator import attrgetter
 from kvql_server.engines.base import Summary
 from kvql_server.engines.entries import Meta
 from kvql_server.engines.erasures import Erasures, cleaned
-from kvql_server.engines.hashtable.archive.volume import NO_STATE, Volume, among
-from kvql_server.engines.journal_records import Erased, Step
+from kvql_server.engines.hashtable.archive.volume import Volume, among
+from kvql_server.engines.journal_records import NO_STATE, Erased, Step
 
 
 def has_erased(volume: Volume, erasures: Sequence[Erasures]) -> bool:

@@ -17,9 +17,9 @@ from kvql_server.engines import base, threads
 from kvql_server.engines.base import Order, Page, Summary
 from kvql_server.engines.disk import manifest
 from kvql_server.engines.disk.manifest import History
-from kvql_server.engines.hashtable.archive.volume import NO_STATE, Volume, among
+from kvql_server.engines.hashtable.archive.volume import Volume, among
 from kvql_server.engines.hashtable.layers.file import span
-from kvql_server.engines.journal_records import Step, page_of, replacing
+from kvql_server.engines.journal_records import NO_STATE, Step, page_of, replacing
 
 if TYPE_CHECKING:
     from kvql_server.engines.erasures import Erasures

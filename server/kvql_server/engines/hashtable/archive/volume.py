@@ -27,18 +27,14 @@ from kvql_server.engines.hashtable.archive import MAGIC
 from kvql_server.engines.hashtable.checkpoint_columns import UNREADABLE, decode_state, decode_states, numbers_of
 from kvql_server.engines.hashtable.checkpoint_history import FactColumn, StateColumns
 from kvql_server.engines.hashtable.layers.file import Damaged, span
-from kvql_server.engines.journal_records import LATER, Erased, Step
+from kvql_server.engines.journal_records import DELETED, EXPIRED, INSERTED, LATER, NO_STATE, UPDATED, Erased, Step
 from kvql_server.engines.threads import pace
 
 T = TypeVar("T")
 
-INSERTED, UPDATED, DELETED, EXPIRED = range(4)
-"""The kinds of steps."""
 ERASED: Final = 5
 """The kind of an erased step, to which its ``rows`` are added. Only the pages have it."""
 NO_BLOCK: Final = 0xFFFF
-NO_STATE: Final = 2**63 - 1
-"""Stands for the oldest replaced revision in a block whose steps have only created pairs."""
 _FEW: Final = 4
 _COMPRESSED: Final = b"\x78"
 """The first byte of a zlib stream. No MessagePack array begins with it."""

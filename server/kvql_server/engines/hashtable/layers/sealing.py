@@ -21,7 +21,7 @@ import msgspec
 
 from kvql_server.engines import write_blocks
 from kvql_server.engines.entries import Meta
-from kvql_server.engines.hashtable.archive.encoding import StepBlock, encode_steps
+from kvql_server.engines.hashtable.bulk_history_blocks import StepBlock, encode_steps
 from kvql_server.engines.hashtable.layers import output, writer
 from kvql_server.engines.hashtable.layers.bulk_indexes import Entries, Indexed, changed_entries, ignores
 from kvql_server.engines.hashtable.layers.file import NO_PAIRS, StoredColumns, Totals
@@ -107,7 +107,7 @@ class OpenPart:
         if self.replaced is None:
             return writer.PART_PAIRS - self.count, size - self.bytes
         # the rows may have grown, so allow for some more bytes
-        return writer.PART_PAIRS + writer.BLOCK_PAIRS - self.count, 3 * size // 2 - self.bytes
+        return writer.PART_PAIRS + write_blocks.BLOCK_PAIRS - self.count, 3 * size // 2 - self.bytes
 
     @property
     def is_full(self) -> bool:

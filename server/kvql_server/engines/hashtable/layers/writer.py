@@ -15,6 +15,7 @@ from zlib import crc32
 import msgspec
 
 from kvql.values.json_text import length_of
+from kvql_server.engines import write_blocks
 from kvql_server.engines.base import SYSTEM_NAMESPACE
 from kvql_server.engines.disk.files import File, NewFiles, write_all
 from kvql_server.engines.entries import Entry, Meta, Tombstone
@@ -36,9 +37,6 @@ from kvql_server.engines.hashtable.layers.file import (
 )
 from kvql_server.engines.threads import pace
 
-BLOCK_BYTES = 6 << 10
-BLOCK_PAIRS = 96
-"""The usual size of a block, and its maximum number of pairs. A look-up decodes a whole block."""
 PART_BYTES = 2 << 20
 PART_PAIRS = 16_384
 """A part ends when it has so many bytes or keys."""
@@ -100,7 +98,7 @@ class Writer:
         self._crc = 0
         """The checksum of the bytes from ``_checked`` to ``_written``."""
         self._part = _OpenPart()
-        self._block_pairs = min(_FEW_PAIRS, BLOCK_PAIRS)
+        self._block_pairs = min(_FEW_PAIRS, write_blocks.BLOCK_PAIRS)
         self._measures_values = True
         """Whether large values are likely: after a block that was long, or had few pairs."""
 
@@ -199,8 +197,8 @@ class Writer:
 
     def _accepts(self, payload: bytes, count: int) -> bool:
         """Choose the number of pairs for the next block. Return False if this one must be encoded again with fewer."""
-        self._block_pairs = max(1, min(BLOCK_PAIRS, count * BLOCK_BYTES // len(payload)))
-        is_long = len(payload) > 2 * BLOCK_BYTES
+        self._block_pairs = max(1, min(write_blocks.BLOCK_PAIRS, count * write_blocks.BLOCK_BYTES // len(payload)))
+        is_long = len(payload) > 2 * write_blocks.BLOCK_BYTES
         self._measures_values = is_long or count < _FEW_PAIRS
         return count == 1 or not is_long
 
@@ -268,7 +266,7 @@ def _fitting(values: Sequence[Any]) -> int:
     size = 0
     for count, value in enumerate(values):
         size += length_of(value)
-        if size > 2 * BLOCK_BYTES:
+        if size > 2 * write_blocks.BLOCK_BYTES:
             return max(1, count)
     return len(values)
 

@@ -4,6 +4,7 @@ import random
 from types import SimpleNamespace
 
 import pytest
+from kvql_server.engines import write_blocks
 from kvql_server.engines.columns import packed
 from kvql_server.engines.columns.pieces import Lines
 from kvql_server.engines.disk.held_files import HeldFile
@@ -62,7 +63,7 @@ def test_a_save_encodes_large_values_once_and_finds_their_keys_in_the_list(tmp_p
 
 @pytest.mark.long
 def test_a_long_block_may_have_several_keys(tmp_path, monkeypatch):
-    monkeypatch.setattr(writer, "BLOCK_BYTES", 100_000)
+    monkeypatch.setattr(write_blocks, "BLOCK_BYTES", 100_000)
     pairs = {f"k{n}": bytes(10_000) for n in range(10)}
     with kvql.open(tmp_path) as store:
         store.update(pairs)
