@@ -7,6 +7,7 @@ Read the modules in this order:
 - ``lifecycle`` is the life of every statement: begin, run, check and count, lock, commit.
 - The scope carries out the steps that differ: ``autocommit`` outside BEGIN … COMMIT, and ``in_block`` inside.
 - ``retry_policy`` decides from plain values when a statement is repeated, blocks other writers, or runs alone.
+- ``interface`` describes the executor to its parts, which never import ``executor`` itself.
 
 The rest is grouped into subpackages:
 

@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from kvql import errors
 from kvql.protocol.commands import COMMANDS
 from kvql.result import Result
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.executor import read_lag
-from kvql_server.executor.executor import Executor
 from kvql_server.executor.handlers import Steps
 from kvql_server.executor.transactions import groups
 from kvql_server.request.context import Call
@@ -19,10 +18,13 @@ from kvql_server.request.shared_locks.publisher import lease_ended
 from kvql_server.sql.costing import expressions_of
 from kvql_server.sql.expressions.decoding import nodes_with
 
+if TYPE_CHECKING:
+    from kvql_server.executor.interface import StatementRunner
+
 _ADVISORY: Final = ("pg_advisory_", "pg_try_advisory_")
 
 
-async def prepare(executor: Executor, call: Call, command: str | None, steps: Steps | None) -> Result | None:
+async def prepare(executor: StatementRunner, call: Call, command: str | None, steps: Steps | None) -> Result | None:
     """Learn of the commits and locks that the request must see. Raise an error if its session has lost a lock.
 
     Many writes can commit without that. Return the result of such a write, or None if the request has yet to run.

@@ -124,7 +124,11 @@ class Executor:
         if lane.locker is not None:
             lane.locker.idle_since_s = math.inf
         try:
-            result = None if self.peers is None else await on_demand.across_servers.prepare(self, call, command, steps)
+            result = None
+            if self.peers is not None:
+                from kvql_server.executor.across_servers import prepare
+
+                result = await prepare(self, call, command, steps)
             if result is None:
                 result = await self.dispatch(call, command, steps)
             if request.notices:
@@ -209,10 +213,14 @@ class Executor:
                     await self.hold.passed(call)
                 return await on_demand.autocommit_writes.write(call, self.autocommit, self.statement)
             case "batches" if getattr(call.request, command).HasField("batch_size"):
+                from kvql_server.executor.commands import batches
+
                 if call.lane.account is not None and call.lane.account.rows_max is not None:
-                    call.request = call.statement = on_demand.changed_rows.without_batches(call, command)
+                    from kvql_server.executor.limits import changed_rows
+
+                    call.request = call.statement = changed_rows.without_batches(call, command)
                     return await self.autocommit(call, self.statement(command), on_demand.idempotency.Key.of(call))
-                return await on_demand.batches.carry_out(self, call, handlers.function_of(command), command)
+                return await batches.carry_out(self, call, handlers.function_of(command), command)
             case "attempts" if call.request.pop.wait_ms:
                 return await on_demand.popping.carry_out(call, self.statement(command), self.autocommit)
             case "batches" if call.request.update_rows.lease_ms:
@@ -336,8 +344,11 @@ class Executor:
     async def tick(self, *, sweeps_members: bool = True) -> bool:
         """Delete some old data: dropped namespaces that can no longer be restored, and history if the store is too
         large. Returns whether there is more to delete now."""
-        if self.sessions.temporary.is_due and await on_demand.sweeping.sweep(self):
-            return True
+        if self.sessions.temporary.is_due:
+            from kvql_server.executor.commands import sweeping
+
+            if await sweeping.sweep(self):
+                return True
         sweeps_members &= self.hold.call is None  # a sweep would make the bulk commit of the holder fail again
         if sweeps_members and self.catalog.has_collections and await self.sweeper.step(self.clock.now()):
             return True

@@ -1,7 +1,10 @@
 """Load the modules that only some statements need, at their first use (ADR 42).
 
-``on_demand.batches`` is the real module ``executor.commands.batches``. Use such a name only inside a function. To add a
+``on_demand.popping`` is the real module ``executor.commands.popping``. Use such a name only inside a function. To add a
 module, list it twice: for type checkers, and in ``PACKAGES``. A test compares the two lists.
+
+Most parts of the executor import this module, so a part that is listed here can pull its imports into a cycle. Import a
+part that depends on ``interface`` or ``limits.space`` inside the function that needs it instead.
 """
 
 from __future__ import annotations
@@ -15,18 +18,14 @@ from kvql.support.imports import load
 if TYPE_CHECKING:
     from kvql_server.collections import agreement as agreement
     from kvql_server.collections import expiring as expiring
-    from kvql_server.executor import across_servers as across_servers
     from kvql_server.executor import counting as counting
     from kvql_server.executor import naming as naming
     from kvql_server.executor import read_lag as read_lag
-    from kvql_server.executor.commands import batches as batches
     from kvql_server.executor.commands import modes as modes
     from kvql_server.executor.commands import popping as popping
     from kvql_server.executor.commands import purging as purging
-    from kvql_server.executor.commands import sweeping as sweeping
     from kvql_server.executor.commands import taking as taking
     from kvql_server.executor.limits import budget_queue as budget_queue
-    from kvql_server.executor.limits import changed_rows as changed_rows
     from kvql_server.executor.limits import eviction as eviction
     from kvql_server.executor.limits import growth as growth
     from kvql_server.executor.limits import reversibility as reversibility
@@ -72,11 +71,8 @@ if TYPE_CHECKING:
 PACKAGES: Final = {
     "agreement": "kvql_server.collections",
     "expiring": "kvql_server.collections",
-    "across_servers": "kvql_server.executor",
     "autocommit": "kvql_server.executor.transactions",
-    "batches": "kvql_server.executor.commands",
     "counting": "kvql_server.executor",
-    "changed_rows": "kvql_server.executor.limits",
     "reversibility": "kvql_server.executor.limits",
     "eviction": "kvql_server.executor.limits",
     "growth": "kvql_server.executor.limits",
@@ -90,7 +86,6 @@ PACKAGES: Final = {
     "cache_lookup": "kvql_server.executor.prepared",
     "popping": "kvql_server.executor.commands",
     "purging": "kvql_server.executor.commands",
-    "sweeping": "kvql_server.executor.commands",
     "taking": "kvql_server.executor.commands",
     "control": "kvql_server.executor.transactions",
     "autocommit_writes": "kvql_server.executor.prepared",

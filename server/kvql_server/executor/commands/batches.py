@@ -28,13 +28,13 @@ from kvql_server.sql.expressions.execution import placed
 from kvql_server.statements.write.batches import Batches
 
 if TYPE_CHECKING:
-    from kvql_server.executor.executor import Executor
+    from kvql_server.executor.interface import StatementRunner
     from kvql_server.transaction import Transaction
 
 Statement = Callable[..., Awaitable[Result]]
 
 
-async def carry_out(executor: Executor, call: Call, statement: Statement, command: str) -> Result:
+async def carry_out(executor: StatementRunner, call: Call, statement: Statement, command: str) -> Result:
     """Carry out ``statement`` in many commits. If the request was interrupted before, continue after the last one."""
     key = Key.of(call)
     statement = partial(_in_call, statement, call.line_for_call(call.request.call_id or new_call_id()))
@@ -65,7 +65,7 @@ def _in_call(statement: Statement, line: str, transaction: Transaction, call: Ca
 
 
 async def _commits(
-    executor: Executor, call: Call, statement: Statement, batches: Batches, key: Key | None, index: int
+    executor: StatementRunner, call: Call, statement: Statement, batches: Batches, key: Key | None, index: int
 ) -> Result:
     committed = 0
     wide_integers: dict[Notice, None] = {}

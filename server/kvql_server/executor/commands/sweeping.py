@@ -28,7 +28,7 @@ from kvql_server.statements.admin.schemas import temporary
 from kvql_server.transaction import Transaction
 
 if TYPE_CHECKING:
-    from kvql_server.executor.executor import Executor
+    from kvql_server.executor.interface import StatementRunner
 
 _LOG: Final = logging.getLogger("kvql.server")
 CONFIRM_US: Final = 3_600 * 1_000_000
@@ -41,7 +41,7 @@ class _Locked(Exception):
     """A transaction is changing a table that a temporary view reads. It would fail if the view went now."""
 
 
-async def sweep(executor: Executor) -> bool:
+async def sweep(executor: StatementRunner) -> bool:
     """Drop or confirm one temporary schema. Return whether there may be more to do now."""
     own = executor.sessions.temporary
     own.due_s = math.inf
@@ -91,7 +91,7 @@ async def _confirm(transaction: Transaction, call: Call) -> Result:
     return Result()
 
 
-async def _has_ended(executor: Executor, name: str, record: SchemaRecord, now: int) -> bool:
+async def _has_ended(executor: StatementRunner, name: str, record: SchemaRecord, now: int) -> bool:
     """Decide about a schema that no session of this process has open."""
     if executor.is_alone:
         return True

@@ -82,9 +82,11 @@ class Admission:
             if account is not None and account.rows_max is not None:
                 if not has_locks or isinstance(writes, PutRun):
                     raise NotAdmitted
+                from kvql_server.executor.limits.changed_rows import check
+
                 place = on_demand.budget_queue.Place(account, is_large=isinstance(writes, WriteSet))
                 pages = writes.pages() if isinstance(writes, WriteSet) else [writes]
-                charge = await on_demand.changed_rows.check(call, pages, account.limits, self._space)
+                charge = await check(call, pages, account.limits, self._space)
                 permit = Permit(self, charge)
                 if charge is None:
                     place.leave()
@@ -131,7 +133,9 @@ class Admission:
         account = call.lane.account
         if account is None or account.rows_max is None:
             return []
-        return await on_demand.changed_rows.preview(call, writes.pages(), account.limits, self._space)
+        from kvql_server.executor.limits.changed_rows import preview
+
+        return await preview(call, writes.pages(), account.limits, self._space)
 
     async def _fetch(self, writes: Sequence[Write] | PutRun | WriteSet) -> None:
         if self._files is None or isinstance(writes, WriteSet):  # the engine fetches for each page of a large commit

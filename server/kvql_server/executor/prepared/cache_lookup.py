@@ -16,10 +16,9 @@ from kvql.errors import Error
 from kvql.protocol.commands import COMMANDS
 from kvql.result import Notice, Result
 from kvql_server.catalog.records import formula_in
-from kvql_server.engines.base import SYSTEM_NAMESPACE
+from kvql_server.engines.base import NO_SHIELD, SYSTEM_NAMESPACE
 from kvql_server.engines.errors import Unusual
 from kvql_server.executor import on_demand
-from kvql_server.executor.prepared.fast_path import NO_SHIELD
 from kvql_server.executor.prepared.in_transaction import InTransaction
 from kvql_server.request import context
 from kvql_server.request.context import Call

@@ -19,7 +19,7 @@ Redis commands have no prepared functions, so ``frontends.redis.short`` only use
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Coroutine, Sequence
-from contextlib import closing, nullcontext
+from contextlib import closing
 from typing import TYPE_CHECKING, Any, Final
 
 from kvql.errors import Error
@@ -27,7 +27,7 @@ from kvql.protocol.commands import COMMANDS
 from kvql.result import Result
 from kvql_server.catalog.auth import LOCAL
 from kvql_server.engines import base, management
-from kvql_server.engines.base import SYSTEM_NAMESPACE
+from kvql_server.engines.base import NO_SHIELD, SYSTEM_NAMESPACE
 from kvql_server.engines.errors import Unusual
 from kvql_server.executor import on_demand
 from kvql_server.model.statement_lines import with_call
@@ -37,7 +37,7 @@ from kvql_server.request.lane import Lane
 from kvql_server.transaction.write_set import for_writes
 
 if TYPE_CHECKING:
-    from kvql_server.executor.executor import Executor
+    from kvql_server.executor.interface import StoreServices
     from kvql_server.executor.prepared.deferred_counters import Postponed
     from kvql_server.executor.transactions.blocks import Block
     from kvql_server.request.idempotency import Key
@@ -49,7 +49,6 @@ Committing = Coroutine[Any, Any, Result | None]
 """The commit of a write that has run. The caller must await it before anything else uses the store."""
 
 _WRITES: Final = frozenset(name for name, command in COMMANDS.items() if command.writes)
-NO_SHIELD: Final = nullcontext()
 _WRITTEN_BYTES_MAX: Final = 32 << 20
 """No short statement writes more. A server with a lower ``statement_bytes_max`` must count in a transaction."""
 
@@ -58,7 +57,7 @@ class FastPath:
     """The fast path to an engine that has its pairs in this process. All sessions of a server share one, while each
     embedded session has its own."""
 
-    def __init__(self, executor: Executor, kind: type[Reader] | None = None) -> None:
+    def __init__(self, executor: StoreServices, kind: type[Reader] | None = None) -> None:
         self._executor = executor
         self._meter = executor.meter
         self._kind = kind

@@ -21,10 +21,9 @@ from kvql.errors import Error, overdue
 from kvql.result import Result
 from kvql.support.stepping import Suspended, step
 from kvql_server.engines import management
-from kvql_server.engines.base import SYSTEM_NAMESPACE, Delete, EngineError, Put, at_once
+from kvql_server.engines.base import NO_SHIELD, SYSTEM_NAMESPACE, Delete, EngineError, Put, at_once
 from kvql_server.engines.errors import Unusual
 from kvql_server.executor import lifecycle, on_demand
-from kvql_server.executor.prepared.fast_path import NO_SHIELD
 from kvql_server.request.context import STATEMENT_TIME, Call
 from kvql_server.request.lane import Lane
 from kvql_server.request.work import Work

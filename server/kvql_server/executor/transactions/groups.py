@@ -16,7 +16,7 @@ import copy
 import time
 from collections.abc import Callable, Iterable, Sequence
 from itertools import chain, islice, takewhile
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from kvql import errors
 from kvql.errors import Error
@@ -26,7 +26,6 @@ from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog.auth import Principal
 from kvql_server.engines import base
 from kvql_server.engines.peers import Alone, PeerEngine
-from kvql_server.executor.executor import Executor
 from kvql_server.executor.handlers import Steps
 from kvql_server.request.context import Call
 from kvql_server.request.errors import engine_error
@@ -34,6 +33,9 @@ from kvql_server.request.idempotency import final
 from kvql_server.request.lane import Lane
 from kvql_server.request.shared_locks.records import PREFIX as LOCKS
 from kvql_server.request.work import Work
+
+if TYPE_CHECKING:
+    from kvql_server.executor.interface import StatementRunner
 
 WRITES_MAX: Final = 256
 BYTES_MAX: Final = 2 << 20
@@ -45,7 +47,7 @@ _UNKNOWN: Final = frozenset({"revision", "created_at", "updated_at"})
 
 
 async def carry_out(
-    executor: Executor, waiting: Iterable[tuple[pb.Request, Work] | None], lane: Lane, principal: Principal
+    executor: StatementRunner, waiting: Iterable[tuple[pb.Request, Work] | None], lane: Lane, principal: Principal
 ) -> list[Result | Error]:
     """Carry out the first of some requests, and return their outcomes. If there are none, nothing has happened. A None
     in ``waiting`` ends it."""
@@ -60,12 +62,12 @@ async def carry_out(
     return await _carry_out(executor, calls, ())
 
 
-async def carry_out_steps(executor: Executor, call: Call, steps: Sequence[Steps]) -> list[Result | Error]:
+async def carry_out_steps(executor: StatementRunner, call: Call, steps: Sequence[Steps]) -> list[Result | Error]:
     """Do the same for commands that are not KVQL statements. One that raises ``Alone`` ends the group."""
     return await _carry_out(executor, [call] * len(steps), steps) if _is_possible(executor, call.lane) else []
 
 
-async def try_unconfirmed(executor: Executor, call: Call, steps: Steps | None) -> Result | None:
+async def try_unconfirmed(executor: StatementRunner, call: Call, steps: Steps | None) -> Result | None:
     """Commit a single write outside a transaction without a confirmation. If this returns None, nothing happened."""
     assert executor.peers is not None
     if call.request.locks_rows or not _fits(call.request):
@@ -78,12 +80,12 @@ async def try_unconfirmed(executor: Executor, call: Call, steps: Steps | None) -
     return results[0]
 
 
-def _is_possible(executor: Executor, lane: Lane) -> bool:
+def _is_possible(executor: StatementRunner, lane: Lane) -> bool:
     is_paced = lane.account is not None and lane.account.pace is not None
     return executor.peers is not None and lane.transaction is None and not is_paced
 
 
-async def _carry_out(executor: Executor, calls: list[Call], steps: Sequence[Steps]) -> list[Result | Error]:
+async def _carry_out(executor: StatementRunner, calls: list[Call], steps: Sequence[Steps]) -> list[Result | Error]:
     assert executor.peers is not None
     begun_s = time.monotonic()
     outcomes = await _Group(executor, executor.peers, calls, steps).outcomes()
@@ -133,7 +135,9 @@ class _Spoilt(Exception):
 
 
 class _Group:
-    def __init__(self, executor: Executor, engine: PeerEngine, calls: list[Call], steps: Sequence[Steps]) -> None:
+    def __init__(
+        self, executor: StatementRunner, engine: PeerEngine, calls: list[Call], steps: Sequence[Steps]
+    ) -> None:
         self._executor, self._engine, self._calls = executor, engine, calls
         self._steps = steps
         self._results: list[Result] = []
