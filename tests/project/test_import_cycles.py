@@ -1,4 +1,4 @@
-"""The server's import cycles stay small, and within one layer.
+"""Import cycles stay small. In the server, they also stay within one layer.
 
 Imports under ``TYPE_CHECKING`` and inside functions count too. They don't affect the order in which modules load, but a
 reader has to follow them, and so does mypy, which checks a whole cycle again after any edit in it.
@@ -14,7 +14,10 @@ import pytest
 
 from tests.checkout import ROOT
 
-MODULES_MAX = 60
+MODULES_MAX = 15
+LARGER_CYCLES = {"kvql_server.sql.expressions.builder": 49}
+"""The size of each cycle that exceeds the limit, by one of its modules. Never raise a number here.
+The expression compiler is recursive, so its parts and its builder refer to each other."""
 PACKAGES = (ROOT / "kvql", ROOT / "server/kvql_server", ROOT / "shell/kvql_shell")
 
 
@@ -83,15 +86,15 @@ def cycles(graph):
     return [sorted(component) for component in components if len(component) > 1]
 
 
-def cycle_problems(package):
+def cycle_problems(package, *, has_layers=True, larger=LARGER_CYCLES):
     """Describe each cycle that is too large or crosses a layer. The layers are the package's direct children."""
     modules = modules_in(package)
     problems = []
     for cycle in cycles({name: imports_of(name, modules) for name in modules}):
         layers = sorted({".".join(name.split(".")[:2]) for name in cycle})
-        if len(layers) > 1:
+        if has_layers and len(layers) > 1:
             problems.append(f"a cycle crosses the layers {', '.join(layers)}")
-        if len(cycle) > MODULES_MAX:
+        if len(cycle) > max(larger.get(name, MODULES_MAX) for name in cycle):
             problems.append(f"a cycle has {len(cycle)} modules, including {cycle[0]}")
     return problems
 
@@ -118,6 +121,15 @@ def test_no_cycle_in_the_server_is_large_or_crosses_a_layer():
     server = ROOT / "server/kvql_server"
     assert len(modules_in(server)) > 500
     assert cycle_problems(server) == []
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("folder", ["kvql", "shell/kvql_shell"])
+def test_no_cycle_in_the_client_or_the_shell_is_large(folder):
+    assert len(modules_in(ROOT / folder)) > 50
+    assert (
+        cycle_problems(ROOT / folder, has_layers=False) == []
+    )  # their contracts allow a few annotations across layers
 
 
 @pytest.mark.long
@@ -158,10 +170,24 @@ def test_every_kind_of_import_can_close_a_cycle(tmp_path, upward):
     assert cycle_problems(package) == ["a cycle crosses the layers app.high, app.low"]
 
 
-@pytest.mark.parametrize(("size", "problems"), [(60, []), (61, ["a cycle has 61 modules, including app.one.m0"])])
+@pytest.mark.parametrize(("size", "problems"), [(15, []), (16, ["a cycle has 16 modules, including app.one.m0"])])
 def test_a_cycle_within_a_layer_has_a_size_limit(tmp_path, size, problems):
     ring = {f"one/m{number}": f"from app.one import m{(number + 1) % size}" for number in range(size)}
     assert cycle_problems(write_package(tmp_path, ring)) == problems
+
+
+def test_an_exempt_cycle_cannot_grow_or_excuse_another(tmp_path):
+    rings = {f"{name}/m{at}": f"from app.{name} import m{(at + 1) % 20}" for name in "ab" for at in range(20)}
+    package = write_package(tmp_path, rings)
+    assert cycle_problems(package, larger={"app.a.m3": 20}) == ["a cycle has 20 modules, including app.b.m0"]
+    assert len(cycle_problems(package, larger={"app.a.m3": 19})) == 2
+
+
+def test_importing_the_top_level_package_can_close_a_cycle(tmp_path):
+    sources = {f"m{at}": "from app import __version__" for at in range(15)}
+    sources["__init__"] = f"if TYPE_CHECKING:\n    from app import {', '.join(sources)}"
+    package = write_package(tmp_path, sources)
+    assert cycle_problems(package, has_layers=False) == ["a cycle has 16 modules, including app"]
 
 
 @pytest.mark.parametrize(
