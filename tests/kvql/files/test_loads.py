@@ -11,8 +11,10 @@ import sys
 from contextlib import suppress
 
 import pytest
+from kvql_server.engines.base import StoreFull
 from kvql_server.engines.disk import os_files
 from kvql_server.request.context import Call
+from kvql_server.request.errors import engine_error
 from kvql_server.system.temporary import TemporaryFile
 from kvql_server.tools.examine import examine
 from kvql_server.transaction import bulk_writes, write_set
@@ -186,6 +188,21 @@ def test_a_failed_import_reports_what_its_loads_have_stored(tmp_path, monkeypatc
         stored = [one for (one,) in con.execute("SELECT id FROM t ORDER BY id")]
     assert stored == sorted(ids[: len(stored)]) != []
     assert f"{len(stored)} rows written, up to line {len(stored) + 1}" in failure.value.hint
+
+
+def test_a_full_disk_does_not_deny_the_rows_that_were_stored(tmp_path, monkeypatch, commits):
+    def joined(group, original=loading.joined):
+        if len(commits) == 2:
+            raise engine_error(StoreFull("no space left"))
+        return original(group)
+
+    write_rows(tmp_path / "rows.csv")
+    monkeypatch.setattr(loading, "joined", joined)
+    with connect(tmp_path, schema=KEYED) as con:
+        with pytest.raises(kvql.Error) as failure:
+            con.execute("IMPORT FROM 'rows.csv' INTO t")
+        [(stored,)] = con.execute("SELECT count(*) FROM t")
+    assert failure.value.hint.startswith(f"you can still read from the store; {stored} rows written")
 
 
 @pytest.mark.parametrize("refused_max", [0, 1, 3])
