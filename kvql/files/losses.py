@@ -96,7 +96,7 @@ def _first(pairs: Iterable[Batch], count: int) -> Iterator[Batch]:
         count -= len(batch.keys)
 
 
-def _imported(pages: Iterable[Page], findings: Findings) -> Iterator[tuple[list[Any], list[Any]]]:
+def _imported(pages: Iterable[Page], findings: Findings) -> Iterator[tuple[list[Any], Sequence[Any]]]:
     """Yield the keys and the values of the rows that IMPORT accepts."""
     keys = Keys(None, findings, (), Options())
     for page in pages:

@@ -102,7 +102,8 @@ class _Cells:
         self.may_have_empty_texts = bool(follows.any()) and (self.has_spaces or bool((opens[:-1] & follows[1:]).any()))
         if not (opens | follows)[::2].all():
             real = _without_strays(opens.tolist(), follows.tolist(), self.has_spaces)
-            is_quote, after = np.zeros_like(is_quote), after.take(real)
+            is_quote = np.zeros_like(is_quote)
+            after = after[real]
             is_quote[quotes.take(real)] = True
         closers = after[1::2]
         is_closed = (closers == self._delimiter) | (closers == _LF) | (closers == _CR) | (closers == ord(self.quote))
@@ -282,7 +283,8 @@ class ByteBlock(Block):
         chosen, twins = _representatives(out)
         found = out.take(chosen, axis=0).view(f"S{out.shape[1]}").reshape(-1)
         shapes = Counter[str]()
-        for shape, count in zip(found.tolist(), np.bincount(twins).take(chosen).tolist(), strict=True):
+        counts = np.bincount(twins)[chosen]
+        for shape, count in zip(found.tolist(), counts.tolist(), strict=True):
             shapes[self._text(shape)] += count
         return shapes
 

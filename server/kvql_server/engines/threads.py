@@ -112,7 +112,8 @@ def sort(items: list[T], key: Callable[[T], Any] | None = None) -> list[T]:
     limits = sample[_SORT_TEXTS // _SAMPLE_STEP :: _SORT_TEXTS // _SAMPLE_STEP]
     starts = [0] * len(runs)
     out: list[T] = []
-    for limit in limits if key is None else map(key, limits):
+    bounds: list[Any] = limits if key is None else list(map(key, limits))
+    for limit in bounds:
         ends = [bisect_right(run, limit, start, key=by) for run, start in zip(runs, starts, strict=True)]
         out += sorted(chain.from_iterable(map(getitem, runs, map(slice, starts, ends))), key=by)
         starts = ends

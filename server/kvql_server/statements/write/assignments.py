@@ -182,10 +182,13 @@ class Assignments:
             rows = [row[:-1] for row in rows]
         if self._editor is not None:
             return self._edit_all(entries, rows) if self._editor.is_plain and not fields else None
-        if not self._sets_members or {type(entry.value) for entry in entries} != {Json}:
+        if not self._sets_members:
+            return None
+        texts = [entry.value.text for entry in entries if type(entry.value) is Json]
+        if not texts or len(texts) < len(entries):
             return None
         columns = self._converted(list(zip(*rows, strict=True)))
-        edited = columns and self._with_members([entry.value.text for entry in entries], columns)
+        edited = columns and self._with_members(texts, columns)
         if not edited:
             return None
         if self._may_have_slips(columns):

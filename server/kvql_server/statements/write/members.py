@@ -201,9 +201,9 @@ def _lines_of(column: Sequence[Any]) -> bytes:
 def _is_rewritten(text: bytes) -> bool:
     """Return whether an escape or a number would get another form if the whole value were decoded."""
     # the search for each alternative of the pattern is many times as fast as that for the whole pattern
-    may_be = (b"\\" in text and _ESCAPE.search(text)) or b".000000" in text
+    may_be = bool(b"\\" in text and _ESCAPE.search(text)) or b".000000" in text
     if not may_be and _may_have_odd_numbers(text):
-        may_be = _EXPONENT.search(text.translate(_SHAPES, b"+-")) or _MINUS_ZERO.search(text)
+        may_be = bool(_EXPONENT.search(text.translate(_SHAPES, b"+-")) or _MINUS_ZERO.search(text))
     return bool(may_be and _REWRITTEN.search(text))
 
 

@@ -230,7 +230,8 @@ class PartRows:
         """Read the blocks that have these rows, and keep nothing."""
         if (listing := self._listing()) is None:
             keys, entries = self._pairs()
-            return PairColumns.of(*[list(map(one.__getitem__, rows.tolist())) for one in (keys, entries)])
+            chosen = rows.tolist()
+            return PairColumns.of([keys[row] for row in chosen], [entries[row] for row in chosen])
         counts = np.frombuffer(listing.counts, np.uint8).astype(np.intp)
         ends = counts.cumsum()
         numbers = ends.searchsorted(rows, "right")
