@@ -31,8 +31,13 @@ ROUNDS = 25
 
 
 def compare(folder, seed, rounds=ROUNDS, *, is_served=False, against=None):
-    """Play one script on both stores. Return how often each stage of the bulk path was used."""
+    """Play a random script on both stores. Return how often each stage of the bulk path was used."""
     script = Generator(seed, is_served=is_served).script(rounds)
+    return compare_script(folder, script, seed, is_served=is_served, against=against)
+
+
+def compare_script(folder, script, seed=None, *, is_served=False, against=None):
+    """Do the same for a given script. The seed only chooses the sizes of the bulk path."""
     found, used = _play(folder / "bulk", script, "bulk", seed, is_served)
     if against is None:
         expected, used_there = _play(folder / "ordinary", script, "ordinary", seed, is_served)

@@ -27,6 +27,7 @@ _QUERIES = """
 SELECT key FROM {table} WHERE n = 3 ORDER BY key
 SELECT key FROM {table} WHERE n BETWEEN 4 AND 100 ORDER BY key
 SELECT key FROM {table} WHERE id > 0 ORDER BY key
+SELECT key FROM {table} WHERE note = 'é, "2' ORDER BY key
 SELECT n, count(*), sum(id), min(id) FROM {table} GROUP BY n ORDER BY 2, 3, 4
 SELECT count(*) FROM {table}
 """.strip().splitlines()
@@ -104,13 +105,15 @@ class Player:
 
     def _neutral(self, message):
         message = re.sub(r"revisions? \d+( to \d+)?", "revision", message.replace(str(self._folder), ""))
+        # a new unique index finds duplicates in another way if the transaction has spilled
+        message = message.replace("could not create unique index", "duplicate key value violates unique constraint")
         return re.sub(r"20[2-9]\d-\d\d-\d\d[ T]\d\d:\d\d:[\d.]+", "time", message)
 
     def _rows(self, query):
         try:
             return self._con.execute(query).fetchall()
         except kvql.Error as e:
-            assert e.sqlstate[:2] in ("22", "25", "42"), f"{query}: {e}"
+            assert e.sqlstate[:2] in ("22", "25", "3F", "42"), f"{query}: {e}"
             return [e.sqlstate]
 
     # ── steps that write ──────────────────────────────────────────────────────────────────────────────────────
@@ -177,10 +180,8 @@ class Player:
         outcome = self.run(f"RESTORE FROM {table} WHERE TRUE AS OF REVISION {revision}")
         return {name: outcome.get(name) for name in ("error", "count")}
 
-    def expire(self, text):
-        outcome = self.run(text)
-        time.sleep(0.01)
-        return outcome
+    def wait(self, seconds):
+        time.sleep(seconds)
 
     def log_in(self, user):
         self._con.close()

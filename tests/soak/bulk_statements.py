@@ -129,24 +129,25 @@ UPDATE {table} SET extra = id
 UPDATE docs SET value = to_json(n) WHERE id = {id}
 MERGE INTO {table} AS t USING buyers AS b ON t.n = b.n WHEN MATCHED THEN UPDATE SET n = (b.n + 1) % 20
 ALTER TABLE numbers ALTER r TYPE float
-CREATE INDEX ON {table} (id, n)
+CREATE INDEX ON {table} (note, n)
 CREATE UNIQUE INDEX once ON {table} (id)
 DROP INDEX IF EXISTS once ON {table}
 """.strip().splitlines()
 _OTHERS = """
 UPDATE {table} SET n = 8 WHERE id = {id}
-UPDATE {table} SET n = 9 WHERE id % 9 = 0
+UPDATE {table} SET n = 9 WHERE id IN (102, {id})
 DELETE FROM {table} WHERE id = {id}
 PURGE FROM {table} WHERE id % 10 = 0
 PURGE FROM docs WHERE key LIKE 'k%{d}'
 INSERT INTO docs VALUES ('k{id}', '{{"n": 3, "note": "other"}}'::json) ON CONFLICT DO UPDATE SET n = 3
 INSERT INTO {typed} (id, n) VALUES ({id}, 3)
 INSERT INTO {typed} (id, n) VALUES (70000 + {k}, 3)
-CREATE INDEX ON {table} (n, id)
+CREATE INDEX ON {table} (note)
 CREATE UNIQUE INDEX ON {table} (id)
 ALTER TABLE {typed} ADD IF NOT EXISTS extra int DEFAULT 1
 VACUUM
 """.strip().splitlines()
+"""These write only a few rows. On a server, more would get a bulk commit, which may fail the open transaction."""
 
 
 class Generator:
@@ -168,7 +169,7 @@ class Generator:
         for _ in range(rounds):
             self._table = self._random.choice(self._tables)
             some = self._round()
-            texts = " ".join(step[1] for step in some if len(step) > 1)
+            texts = " ".join(str(step[1]) for step in some if len(step) > 1)
             named = [table for table in TABLES if table == self._table or re.search(rf"\b{table}\b", texts)]
             used.update(named)
             steps += [*some, ["look", named]]
@@ -201,7 +202,8 @@ class Generator:
         elif kind == "upkeep":
             return [self._random.choice([["reopen"], ["run", "VACUUM"], ["run", self._filled(_OTHERS[3])]])]
         elif kind == "expiry":
-            return [["expire", self._filled("UPDATE {table} SET key.ttl = 1ms WHERE id % 3 = 0")], self._change()]
+            expiry = self._filled("UPDATE {table} SET key.ttl = 1ms WHERE id % 3 = 0")
+            return [["run", expiry], ["wait", 0.01], self._change()]
         else:
             steps = [self._change()]
         return [["log_in", "other"], *steps, ["log_in", "admin"]] if self._is_served and self._chance(0.15) else steps
