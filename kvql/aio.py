@@ -26,7 +26,6 @@ from kvql._async.connection import SESSION
 from kvql._async.watch import AsyncWatch
 from kvql.client.events import Event
 from kvql.client.lane import TransactionState, deadline_ms, ends_transaction
-from kvql.client.messages import Tally
 from kvql.client.opening import (
     access_of,
     check_folder_options,
@@ -36,6 +35,7 @@ from kvql.client.opening import (
     place_of,
     with_value_limit,
 )
+from kvql.client.result_matching import Tally
 from kvql.client.tasks import AsyncClient, Shared
 from kvql.compiler import Given
 from kvql.errors import Error

@@ -13,9 +13,9 @@ from kvql._async.transaction import AsyncAttempts
 from kvql._async.watch import AsyncWatch
 from kvql.changes import Changes, of_table, summed
 from kvql.client.lane import TransactionState
+from kvql.client.parse_cache import GET, GET_TEXT
 from kvql.client.rows import AsyncRows
 from kvql.client.tasks import AsyncClient
-from kvql.client.texts import GET, GET_TEXT
 from kvql.compiler import Given
 from kvql.errors import (
     DatabaseError,
@@ -34,7 +34,7 @@ from kvql.result import Result
 from kvql.values import Json
 
 if TYPE_CHECKING:
-    from kvql.client.messages import Tally
+    from kvql.client.result_matching import Tally
     from kvql.client.unsaved import Unsaved
     from kvql.scripts.programs import Script
 
@@ -350,7 +350,7 @@ class AsyncConnection:
 
     async def _run_rows(self, statement: str | ast.Statement, rows: Iterable[Given], timeout: float | None) -> Tally:
         from kvql.client.frames import parameter_sets
-        from kvql.client.messages import Tally
+        from kvql.client.result_matching import Tally
         from kvql.compiler import bulk, inserts
 
         self._check_open()

@@ -392,6 +392,6 @@ class AsyncCursor:
 
 def warn(notices: list[Notice], statement: str | ast.Statement | None) -> None:
     if notices:
-        from kvql.client import doubts
+        from kvql.client import result_warnings
 
-        doubts.warn(notices, statement)
+        result_warnings.warn(notices, statement)

@@ -8,7 +8,7 @@ from typing import Any, Final
 
 from kvql import ast, errors
 from kvql._async.connection import AsyncConnection
-from kvql.client.messages import Tally
+from kvql.client.result_matching import Tally
 from kvql.client.tasks import AsyncClient
 from kvql.compiler.bulk import compiled_pairs
 from kvql.errors import Error

@@ -14,9 +14,9 @@ from kvql._sync.transaction import Attempts
 from kvql._sync.watch import Watch
 from kvql.changes import Changes, of_table, summed
 from kvql.client.lane import TransactionState
+from kvql.client.parse_cache import GET, GET_TEXT
 from kvql.client.rows import Rows
 from kvql.client.sync import Client
-from kvql.client.texts import GET, GET_TEXT
 from kvql.compiler import Given
 from kvql.errors import (
     DatabaseError,
@@ -35,7 +35,7 @@ from kvql.result import Result
 from kvql.values import Json
 
 if TYPE_CHECKING:
-    from kvql.client.messages import Tally
+    from kvql.client.result_matching import Tally
     from kvql.client.unsaved import Unsaved
     from kvql.scripts.programs import Script
 
@@ -349,7 +349,7 @@ class Connection:
 
     def _run_rows(self, statement: str | ast.Statement, rows: Iterable[Given], timeout: float | None) -> Tally:
         from kvql.client.frames import parameter_sets
-        from kvql.client.messages import Tally
+        from kvql.client.result_matching import Tally
         from kvql.compiler import bulk, inserts
 
         self._check_open()

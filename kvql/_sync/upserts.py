@@ -9,7 +9,7 @@ from typing import Any, Final
 
 from kvql import ast, errors
 from kvql._sync.connection import Connection
-from kvql.client.messages import Tally
+from kvql.client.result_matching import Tally
 from kvql.client.sync import Client
 from kvql.compiler.bulk import compiled_pairs
 from kvql.errors import Error

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, cast
 from kvql import ast, errors
 from kvql.client.events import AsyncEvents, as_watch
 from kvql.client.lane import Lane, TransactionState, located
-from kvql.client.texts import GET_TEXT, Texts, mark_parameters
+from kvql.client.parse_cache import GET_TEXT, Texts, mark_parameters
 from kvql.compiler import Given, compile_statement
 from kvql.compiler.parameters import encodable
 from kvql.compiler.statements import Prepared, uses_file

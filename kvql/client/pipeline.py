@@ -26,8 +26,8 @@ from typing import TYPE_CHECKING, Any, Final
 from kvql import ast, errors
 from kvql.changes import summed
 from kvql.client.lane import CONTROL, Lane, located, transaction_aborted
-from kvql.client.messages import Message, Outcome, Stretch, Tally
-from kvql.client.texts import mark_parameters
+from kvql.client.parse_cache import mark_parameters
+from kvql.client.result_matching import Message, Outcome, Stretch, Tally
 from kvql.compiler import compile_statement
 from kvql.compiler.bulk import RowRuns, Run
 from kvql.errors import Error

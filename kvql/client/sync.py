@@ -11,8 +11,8 @@ from kvql import ast
 from kvql.client.base import BaseClient
 from kvql.client.events import Events, watch_options
 from kvql.client.lane import CONTROL, Lane
+from kvql.client.parse_cache import Texts
 from kvql.client.rows import AsyncRows, Row, Rows, computed, whole_if_small
-from kvql.client.texts import Texts
 from kvql.compiler import Given
 from kvql.compiler.statements import uses_file
 from kvql.errors import OUTCOME_UNKNOWN, Error
@@ -27,8 +27,8 @@ from kvql.v1 import kvql_pb2 as pb
 if TYPE_CHECKING:
     from kvql.client.drive import Drive
     from kvql.client.event_loop import Loop
-    from kvql.client.messages import Outcome, Tally
     from kvql.client.pipeline import Pipeline
+    from kvql.client.result_matching import Outcome, Tally
     from kvql.parser import Columns
     from kvql.transport.exchange import SessionExchange
     from kvql.transport.wire import Access, WireTransport
@@ -194,7 +194,7 @@ class Client(BaseClient):
         if isinstance(statement, str):
             statement, source = self.read(statement)
         if self.files is not None and uses_file(statement, source):
-            from kvql.client.aliases import client_alias
+            from kvql.client.connection_sharing import client_alias
             from kvql.client.files import Call
 
             self.check_open()

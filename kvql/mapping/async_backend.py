@@ -15,7 +15,7 @@ from weakref import WeakKeyDictionary, WeakSet
 
 from kvql import ast, errors
 from kvql._async import AsyncAttempts, AsyncConnection
-from kvql.client.aliases import alias_of
+from kvql.client.connection_sharing import alias_of
 from kvql.mapping import separate_dicts
 from kvql.mapping.blocks import CLOSED
 from kvql.mapping.cancellation import ANSWER_S, Cancellation

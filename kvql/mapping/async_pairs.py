@@ -19,8 +19,8 @@ from kvql import ast, errors
 from kvql._async.connection import AsyncConnection
 from kvql._async.cursor import AsyncCursor, warn
 from kvql._async.transaction import AsyncAttempts
+from kvql.client.parse_cache import GET, GET_TEXT
 from kvql.client.rows import Row
-from kvql.client.texts import GET, GET_TEXT
 from kvql.compiler import Given
 from kvql.errors import Reason
 from kvql.language.names import RESERVED, resembles_summary

@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar, cast
 
 from kvql import ast, errors
 from kvql.client.opening import access_of
-from kvql.client.texts import GET_TEXT
+from kvql.client.parse_cache import GET_TEXT
 from kvql.dbapi import Attempts, Connection
 from kvql.hosts import greenlets
 from kvql.hosts.signals import Shield

@@ -11,7 +11,7 @@ from typing import Any, Final, TypeVar
 from weakref import WeakKeyDictionary
 
 from kvql import errors
-from kvql.client.aliases import alias_of
+from kvql.client.connection_sharing import alias_of
 from kvql.dbapi import Attempts, Connection
 from kvql.hosts import greenlets
 from kvql.mapping.backend import Backend, cancel_wait

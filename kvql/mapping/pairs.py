@@ -20,8 +20,8 @@ from kvql import ast, errors
 from kvql._sync.connection import Connection
 from kvql._sync.cursor import Cursor, warn
 from kvql._sync.transaction import Attempts
+from kvql.client.parse_cache import GET, GET_TEXT
 from kvql.client.rows import Row
-from kvql.client.texts import GET, GET_TEXT
 from kvql.compiler import Given
 from kvql.errors import Reason
 from kvql.language.names import RESERVED, resembles_summary

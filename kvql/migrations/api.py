@@ -11,7 +11,7 @@ from typing import Any
 
 from kvql import ast, errors
 from kvql._sync import script
-from kvql.client import doubts
+from kvql.client import result_warnings
 from kvql.client.opening import folder_of
 from kvql.dbapi import Connection, connect
 from kvql.errors import Error
@@ -52,14 +52,14 @@ def migrate(
     if (dry_run or undo) and baseline is not None:
         raise errors.error(errors.INVALID, f"{'undo' if undo else 'dry_run'} and baseline cannot be used together")
     found = scripts.find(os.fspath(folder), takes_sql=sql, sql_option="sql=True", may_be_empty=undo)
-    doubts.warn(found.notices, None)
+    result_warnings.warn(found.notices, None)
     with closing(_own_connection(target)) as connection:
         client = connection._client
         client.files = folder_of(folder if files is None else files)
         migrator = Migrator(client, found.migrations, table, partial(_run, connection, variables, is_dry=dry_run))
         if undo:
             undone = migrator.undo(is_dry=dry_run)
-            doubts.warn(undone.notices, None)
+            result_warnings.warn(undone.notices, None)
             return [undone.name]
         if baseline is not None:
             return [one.name for one in migrator.baseline(baseline)]

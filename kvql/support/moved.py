@@ -11,7 +11,11 @@ from typing import Final
 NEW_NAMES: Final = {
     "kvql.aio_store": "kvql.mapping.aio_store",
     "kvql.blocks": "kvql.mapping.blocks",
+    "kvql.client.aliases": "kvql.client.connection_sharing",
     "kvql.client.dict_values": "kvql.mapping.values",
+    "kvql.client.doubts": "kvql.client.result_warnings",
+    "kvql.client.messages": "kvql.client.result_matching",
+    "kvql.client.texts": "kvql.client.parse_cache",
     "kvql.codec": "kvql.protocol.codec",
     "kvql.commands": "kvql.protocol.commands",
     "kvql.dbapi_types": "kvql.client.dbapi_types",

@@ -239,7 +239,7 @@ class Output:
             (self.terminal or self).out.write(text + "\n")
 
     def notice(self, notice: Notice, statement: ast.Statement | None = None) -> None:
-        from kvql.client.doubts import doubts
+        from kvql.client.result_warnings import doubts
 
         if self.doubt is None and any(doubts([notice], statement)):
             self.doubt = notice.message

@@ -6,7 +6,7 @@ import pytest
 
 import kvql
 from kvql import errors
-from kvql.client import doubts
+from kvql.client import result_warnings
 from kvql.result import Notice
 
 pytestmark = pytest.mark.parametrize(
@@ -22,7 +22,7 @@ def shown(code, *filters):
             warnings.filterwarnings(*arguments)
         warnings.simplefilter("ignore", ResourceWarning)  # for the garbage of earlier tests
         for _ in range(2):
-            doubts.warn([Notice("look", "here", code)], None)
+            result_warnings.warn([Notice("look", "here", code)], None)
     return [(one.category, str(one.message), one.filename) for one in caught]
 
 
@@ -30,7 +30,7 @@ def test_general_filters_show_it_once_at_the_caller(code, category):
     for general in (Warning, UserWarning, kvql.ResultWarning):
         assert shown(code, ("error", "", general)) == [(category, "look\nHINT: here", __file__)]
     assert shown(code, ("ignore",)) == []
-    assert list(doubts.doubts([Notice("look", None, code)], None)) == []
+    assert list(result_warnings.doubts([Notice("look", None, code)], None)) == []
 
 
 def test_a_filter_for_its_class_decides_also_behind_a_general_one(code, category):

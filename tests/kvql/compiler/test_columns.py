@@ -10,7 +10,7 @@ import pytest
 
 from kvql import ast
 from kvql.client import Client
-from kvql.client.messages import Outcome
+from kvql.client.result_matching import Outcome
 from kvql.compiler.bulk import BYTES_MAX, PAIRS_MAX, Run
 from kvql.errors import Error
 from kvql.parser import Columns, Parsed, read_columns, read_statements

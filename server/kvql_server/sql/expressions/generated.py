@@ -166,7 +166,7 @@ def absent(path: FieldPath, scope: Scope) -> Notice:
         hints.append(f"if the field belongs to another table, use {other}")
     elif path.may_be_text and not (near and near.startswith("key.")):
         hints.append(f"strings must be in single quotes: {shorten(dotted)}")
-    # documents often lack a field; whether the metadata was meant depends on the text (``kvql.client.doubts``)
+    # documents often lack a field; whether the metadata was meant depends on the text (``kvql.client.result_warnings``)
     kind = WarningNotice if hints and not (near and near.startswith("key.")) else Notice
     notice = kind(message).about(reason=Reason.ABSENT_FIELD, subject=field, suggestion=near)
     deeper = _deeper_field(path, scope)

@@ -1,4 +1,4 @@
-"""Emit the notices which mean that an answer may be wrong as Python warnings, because programs rarely read notices.
+"""Emit a Python warning for each notice that says a result may be wrong, because programs rarely read notices.
 
 Most have the severity WARNING. One depends on how the statement is written: a field such as ``version`` that no row has
 probably means ``key.version``, because in the first release these names were the metadata of a pair.
