@@ -246,7 +246,7 @@ def located(error: Error, source: str | None) -> Error:
     if error.source is None:
         error.source = source
     if error.span is None and (error.item or error.part):
-        from kvql.compiler.places import span_of
+        from kvql.compiler.error_positions import span_of
         from kvql.parser import parse
 
         with contextlib.suppress(Error):

@@ -18,6 +18,7 @@ NEW_NAMES: Final = {
     "kvql.client.texts": "kvql.client.parse_cache",
     "kvql.codec": "kvql.protocol.codec",
     "kvql.commands": "kvql.protocol.commands",
+    "kvql.compiler.places": "kvql.compiler.error_positions",
     "kvql.dbapi_types": "kvql.client.dbapi_types",
     "kvql.dialects": "kvql.language.dialects",
     "kvql.extensions": "kvql.language.extensions",

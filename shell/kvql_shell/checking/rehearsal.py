@@ -12,7 +12,7 @@ from enum import Enum, auto
 from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
 from kvql import ast, errors
-from kvql.compiler.places import span_of
+from kvql.compiler.error_positions import span_of
 from kvql.errors import Error
 from kvql.language.dialects import KVQL, Dialect
 from kvql.language.full_names import schema_of

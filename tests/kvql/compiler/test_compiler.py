@@ -10,7 +10,7 @@ import pytest
 
 from kvql import ast, errors
 from kvql.compiler import Parameters, compile_statement
-from kvql.compiler.places import span_of
+from kvql.compiler.error_positions import span_of
 from kvql.parser import parse
 from kvql.protocol.codec import decode_values
 from kvql.protocol.commands import COMMANDS

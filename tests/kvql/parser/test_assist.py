@@ -6,7 +6,7 @@ import random
 
 import pytest
 
-from kvql.compiler.places import span_of
+from kvql.compiler.error_positions import span_of
 from kvql.parser import expected, is_complete, parse, tokens
 from kvql.parser.tables import END, KEYWORDS
 from kvql.parser.trace import trace

@@ -264,7 +264,7 @@ async def carry_out(
 def located(error: Error, one: TextStatement) -> Error:
     """Add to an error of the executor its position in the text."""
     if error.span is None and one.statement is not None:
-        from kvql.compiler.places import span_of
+        from kvql.compiler.error_positions import span_of
 
         span = span_of(one.statement, error.item, error.part, dialect=dialect_of(one.request))
         error.at(span or one.statement.span, one.text)

@@ -11,8 +11,8 @@ from collections import defaultdict
 from collections.abc import Hashable, Iterator, Mapping, Sequence
 
 from kvql import ast
+from kvql.compiler.error_positions import spans_of_steps
 from kvql.compiler.expressions import constant_array
-from kvql.compiler.places import spans_of_steps
 from kvql.errors import Error
 from kvql.language.dialects import Dialect, dialect_of
 from kvql.node import changed, found, replaced

@@ -1,4 +1,4 @@
-"""Find the position in a statement that an error of the server is about, so that the client can mark the mistake.
+"""Map an error from the server to a position in the statement's text, so that the client can mark the mistake.
 
 The server does not have the text of the statement. Its error only contains numbers, which mean for example "the fifth
 step of the expressions".
