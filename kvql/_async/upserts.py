@@ -12,7 +12,7 @@ from kvql.client.result_matching import Tally
 from kvql.client.tasks import AsyncClient
 from kvql.compiler.bulk import compiled_pairs
 from kvql.errors import Error
-from kvql.files.splitting import Parts
+from kvql.files.failed_batch_splitting import Parts
 from kvql.protocol.origin import new_call_id
 from kvql.values import from_python
 from kvql.values.json_text import length_of

@@ -21,7 +21,7 @@ from kvql.language.names import listed
 from kvql.result import Notice
 
 if TYPE_CHECKING:
-    from kvql.files.kept import Kept
+    from kvql.files.reread_cache import Kept
 
 _PACKED: Final = {b"\x1f\x8b\x08": "gzip", b"BZh91AY": "bz2", b"\xfd7zXZ\0": "lzma"}
 """The first bytes of compressed files, each with the module that unpacks them."""
@@ -125,7 +125,7 @@ class Source:
     def keep(self, data: bytes) -> Callable[[], bytes]:
         """Return a function that reads these bytes again. They are the next ones of the file, or made from them."""
         if self._kept is None:
-            from kvql.files.kept import Kept
+            from kvql.files.reread_cache import Kept
 
             self._kept = Kept(None if self.packing else self._path, self.name)
             self._ending.callback(self._kept.close)

@@ -18,10 +18,10 @@ from kvql.compiler.bulk import compiled_pairs
 from kvql.compiler.statements import Prepared, compile_statement
 from kvql.errors import Error, Reason
 from kvql.files import loading
+from kvql.files.failed_batch_splitting import write_in_parts
 from kvql.files.host import Host
 from kvql.files.keys import Pairs
 from kvql.files.pages import ROWS_MAX, Origin, Reject
-from kvql.files.splitting import write_in_parts
 from kvql.files.target import GENERATED_DIGITS, Target
 from kvql.node import changed
 from kvql.protocol.object_columns import ObjectColumns

@@ -21,7 +21,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple, cast
 
 from kvql import errors
 from kvql.errors import Error
-from kvql.files import kept
+from kvql.files import reread_cache
 from kvql.files import text as texts
 from kvql.files.hints import add_option
 from kvql.files.options import ALIGNED, Options
@@ -82,7 +82,7 @@ class Delimited:
         self._start_length = len(start)
         self._parsed: dict[int, _Parsed] = {}
         """The blocks that are kept in memory, by their first lines."""
-        self._keeps_blocks = self._is_large and kept.may_fit(source.size)
+        self._keeps_blocks = self._is_large and reread_cache.may_fit(source.size)
         """Whether all blocks so far have been kept."""
         self.delimiter = ALIGNED if sniffer.dialect.spans else sniffer.dialect.delimiter
         above = lines_of(start)[: sniffer.comments_above]
@@ -159,7 +159,7 @@ class Delimited:
         if self._keeps_blocks and block.is_compact:
             spare = cast("ByteBlock", copy(block))
             spare.text = ""
-            if kept.reserve(spare, spare.nbytes):
+            if reread_cache.reserve(spare, spare.nbytes):
                 self._parsed[block.line] = _Parsed(spare, self._sniffer.dialect, chunk_ends)
                 return
         self._keeps_blocks = False

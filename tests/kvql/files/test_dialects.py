@@ -79,7 +79,7 @@ def test_tables(load: Importer, monkeypatch: pytest.MonkeyPatch, seed: int) -> N
         monkeypatch.setattr("kvql.files.readers.delimited._BLOCK", rng.choice([1, 10, 100, 1 << 17]))
         monkeypatch.setattr("kvql.files.readers.delimited._LARGE", rng.choice([0, 0, 1 << 20]))
         monkeypatch.setattr("kvql.files.types.tables.PIECE_LENGTH", rng.choice([1, 200, 1 << 20]))
-        monkeypatch.setattr("kvql.files.kept._IN_MEMORY_MAX", 0)
+        monkeypatch.setattr("kvql.files.reread_cache._IN_MEMORY_MAX", 0)
         assert load(saved(rng, content, monkeypatch)).pairs == pairs, content
         assert load.asked() == [{"key": key, **row} for key, row in pairs.items()], content
         assert [(row["line"], row["text"]) for row in load.rejected()] == [(line_of(content, wrong), wrong)]

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 import kvql
-from kvql.files import kept
+from kvql.files import reread_cache
 from kvql.files.readers import byte_block
 from kvql.files.readers.dialects import Dialect, rows_of
 from tests.kvql.files.importer import Importer
@@ -63,7 +63,7 @@ def test_the_outcome_is_the_same(load: Importer, parsed: list[str], monkeypatch:
         assert "".join(parsed) == 2 * body  # once for the import, and once for the query
         assert len({revision for _, revision in from_memory[1]}) > 10
         with monkeypatch.context() as patch:
-            patch.setattr(kept, "_PARSED_MAX", 0)
+            patch.setattr(reread_cache, "_PARSED_MAX", 0)
             assert _outcome(load, f"key,t,n{end}{body}") == from_memory
 
 
@@ -77,16 +77,16 @@ def test_a_late_escape_applies_to_earlier_rows(load: Importer, parsed: list[str]
 
 def test_memory_is_limited_and_released(load: Importer, parsed: list[str], monkeypatch: pytest.MonkeyPatch) -> None:
     content = "a,b\n" + "1,2\n" * 2000
-    monkeypatch.setattr(kept, "_PARSED_MAX", sum(kept._reserved.values()) + 5 * len(content))
-    before = dict(kept._reserved)
+    monkeypatch.setattr(reread_cache, "_PARSED_MAX", sum(reread_cache._reserved.values()) + 5 * len(content))
+    before = dict(reread_cache._reserved)
     assert len(load(content).pairs) == 2000
-    assert kept._reserved == before
+    assert reread_cache._reserved == before
     with load.opened() as file:
-        assert sum(before.values()) < sum(kept._reserved.values()) <= kept._PARSED_MAX
+        assert sum(before.values()) < sum(reread_cache._reserved.values()) <= reread_cache._PARSED_MAX
         assert sum(sum(piece.values("b")) for piece in file.pieces) == 4000
-    assert kept._reserved == before
+    assert reread_cache._reserved == before
     assert load.con.execute("SELECT sum(b) FROM 'a.csv'").fetchall() == [(4000,)]
-    assert kept._reserved == before
+    assert reread_cache._reserved == before
 
 
 def test_the_last_row_decides_before_the_first_is_returned(load: Importer, parsed: list[str]) -> None:

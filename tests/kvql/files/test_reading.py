@@ -30,8 +30,8 @@ def small_pieces(monkeypatch: pytest.MonkeyPatch) -> None:
         monkeypatch.setattr(f"kvql.files.{name}", 200)
     monkeypatch.setattr("kvql.files.readers.delimited._LARGE", 0)
     monkeypatch.setattr("kvql.files.readers.parquet._PIECE_ROWS", 3)
-    monkeypatch.setattr("kvql.files.kept._IN_MEMORY_MAX", 0)
-    monkeypatch.setattr("kvql.files.kept._PARSED_MAX", 0)
+    monkeypatch.setattr("kvql.files.reread_cache._IN_MEMORY_MAX", 0)
+    monkeypatch.setattr("kvql.files.reread_cache._PARSED_MAX", 0)
 
 
 @pytest.mark.usefixtures("small_pieces")

@@ -1,4 +1,4 @@
-"""Write many pairs with few commits, although the store refuses some of them.
+"""Write many pairs in few commits, even if the store rejects some of them.
 
 A statement is refused as a whole. So it is split around the pair that its error names, or else in the middle, and the
 parts are sent in their order. Only a pair that fails alone counts as refused.
