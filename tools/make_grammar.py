@@ -182,7 +182,8 @@ class Tables:
     def _recipe(self, rule: Any, children: dict[int, str]) -> tuple[str, int, str, tuple[int, ...]]:
         """Return what the parser does when a rule is complete: (symbol, length, action, positions of the children).
 
-        ``kvql.parser.loop`` describes the actions that begin with ``+``. Any other action is the name of a builder.
+        ``kvql.parser.lalr_parser`` describes the actions that begin with ``+``. Any other action is the name of a
+        builder.
         """
         size = len(rule.expansion)
         kept = tuple(children)

@@ -8,15 +8,15 @@ How a text becomes a tree, in the order of control flow:
 2. ``tables`` prepares these tables for the parser. For each state of the parser, it makes a regular expression that
    finds only the words that the grammar accepts there. So in ``GET select``, the second word is a key, not a keyword.
 3. ``scripts`` splits a text or a stream into statements. There are two fast ways to read many similar statements:
-   ``columns`` reads a series of ``PUT k v;`` as a list of keys and a list of values, and ``shapes`` reads statements
-   that differ from an earlier one only in their constants.
-4. ``loop`` parses all other statements. For each grammar rule, it calls a function of ``build``.
+   ``bulk_put_parser`` reads a series of ``PUT k v;`` as a list of keys and a list of values, and ``shapes`` reads
+   statements that differ from an earlier one only in their constants.
+4. ``lalr_parser`` parses all other statements. For each grammar rule, it calls a function of ``build``.
 5. ``build`` contains these functions. They make the nodes of the syntax tree and check numbers and escapes.
 6. ``checks`` checks what a grammar cannot express: length, depth, and where a subquery is allowed.
 
 If a statement has a syntax error, ``trace`` parses it again, and records the words before the error. From this record,
-``explain`` and ``hints`` make the error message, with the help of ``repair`` and ``open_quotes``. ``assist`` uses it
-for colours and completion in editors.
+``syntax_errors`` and ``hints`` make the error message, with the help of ``repair`` and ``open_quotes``. ``assist`` uses
+it for colours and completion in editors.
 
 Positions count characters (code points). ``parse`` counts them from the start of the whole text, and ``parse_script``
 from the start of each statement. An error contains the text in which its position counts (``Error.source``).
@@ -24,7 +24,7 @@ from the start of each statement. An error contains the text in which its positi
 
 from typing import TYPE_CHECKING, Any
 
-from kvql.parser.columns import Columns
+from kvql.parser.bulk_put_parser import Columns
 from kvql.parser.scripts import Parsed, parse, parse_script, read_columns, read_statements, statements
 from kvql.support.imports import load
 

@@ -7,7 +7,7 @@ from functools import lru_cache
 from typing import Final, NamedTuple
 
 from kvql.parser.hints import misread
-from kvql.parser.loop import Check
+from kvql.parser.lalr_parser import Check
 from kvql.parser.scripts import _blank, _start, extent, preamble_end, unended_start
 from kvql.parser.spelling import close
 from kvql.parser.tables import KEYWORDS, NAMES, ROWS, RULES, SYMBOLS

@@ -7,7 +7,7 @@ from typing import Any, Final
 
 from kvql import ast, errors
 from kvql.node import Node, changed, found, replaced
-from kvql.parser.loop import Check, paced, too_deep
+from kvql.parser.lalr_parser import Check, paced, too_deep
 from kvql.span import Span
 from kvql.values import NESTING_MAX
 

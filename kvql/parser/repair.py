@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from kvql import ast
 from kvql.errors import Error
 from kvql.node import Node, found
-from kvql.parser import checks, loop
+from kvql.parser import checks, lalr_parser
 from kvql.parser.scripts import extent
 from kvql.parser.spelling import close, distance
 from kvql.parser.tables import KEYWORDS, NAMES, START_STATE
@@ -277,10 +277,10 @@ def _word_edits(text: str, place: Place, accepted: list[str]) -> Iterator[Edit]:
 
 def _parsed(statement: str, first_state: int) -> ast.Statement | None:
     try:
-        tree, _, _, following, _ = loop.run(statement, 0, False, 0, None, first_state != START_STATE)
+        tree, _, _, following, _ = lalr_parser.run(statement, 0, False, 0, None, first_state != START_STATE)
         checks.nesting(tree, statement, 0, len(statement), None)
         checks.subqueries(tree)
-    except (loop.Refused, Error):
+    except (lalr_parser.Refused, Error):
         return None
     return tree if following >= len(statement) else None
 

@@ -15,9 +15,9 @@ from typing import Any, Final, NamedTuple
 from kvql import errors
 from kvql.ast import CopyStream, FieldDef, Name, Statement, UseRules
 from kvql.errors import Error
-from kvql.parser import checks, columns, shapes
-from kvql.parser.columns import Columns
-from kvql.parser.loop import Check, Refused
+from kvql.parser import bulk_put_parser, checks, shapes
+from kvql.parser.bulk_put_parser import Columns
+from kvql.parser.lalr_parser import Check, Refused
 from kvql.parser.matching import total
 from kvql.parser.tables import BETWEEN, SKIP, STRING
 from kvql.span import Span
@@ -278,7 +278,7 @@ def statements(
             node, first, end, at_next, tokens = shapes.run(text, at, False, places, check, postgres)
             node = _check(node, text, first, end, tokens, check, most)
         except Refused:
-            from kvql.parser.explain import explain
+            from kvql.parser.syntax_errors import explain
 
             raise explain(text, at, check, postgres).at(None, text) from None
         except Error as e:
@@ -294,7 +294,7 @@ def statements(
 
 
 def _repaired(error: Error, text: str, start: int, postgres: bool) -> Error:
-    from kvql.parser.explain import with_repair
+    from kvql.parser.syntax_errors import with_repair
 
     return with_repair(error, text, start, postgres)
 
@@ -383,8 +383,8 @@ class Reader:
         """``most`` is the maximum length of a statement, in bytes."""
         self._most = most
         self._stream = stream
-        self._firsts = columns.FIRST if columnar else {}
-        self._window = columns.WINDOW_MIN
+        self._firsts = bulk_put_parser.FIRST if columnar else {}
+        self._window = bulk_put_parser.WINDOW_MIN
         self.text = ""
         self.at = 0
         self.offset = 0
@@ -455,11 +455,11 @@ class Reader:
         Return None if the next statement has another form. After a long series, a longer piece of text is split the
         next time.
         """
-        taken = columns.take(self.text, at, self.offset, self._window)
+        taken = bulk_put_parser.take(self.text, at, self.offset, self._window)
         if taken is not None and 2 * (taken.end - at) > self._window:
-            self._window = min(8 * self._window, columns.WINDOW_MAX)
-        elif taken is None or len(self.text) - taken.end > columns.WINDOW_MIN:
-            self._window = columns.WINDOW_MIN
+            self._window = min(8 * self._window, bulk_put_parser.WINDOW_MAX)
+        elif taken is None or len(self.text) - taken.end > bulk_put_parser.WINDOW_MIN:
+            self._window = bulk_put_parser.WINDOW_MIN
         return taken
 
     def _start(self, at: int) -> int:
@@ -561,7 +561,7 @@ def parse_one(text: str, where: Span, *, postgres: bool = False, most: int = STA
             own.with_options = text
         return Parsed(node, None, Span(where.start, where.start + end), own)
     except Refused:
-        from kvql.parser.explain import explain
+        from kvql.parser.syntax_errors import explain
 
         error = explain(text, 0, None, postgres)
     except Error as e:

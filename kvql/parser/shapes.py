@@ -14,8 +14,8 @@ import re
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Any, Final
 
-from kvql.parser import loop
-from kvql.parser.loop import BUILD, BUILD_ONE, LIST, MORE, NONE, PASS, RECIPES, TUPLE
+from kvql.parser import lalr_parser
+from kvql.parser.lalr_parser import BUILD, BUILD_ONE, LIST, MORE, NONE, PASS, RECIPES, TUPLE
 from kvql.parser.tables import (
     CONDITIONAL,
     END,
@@ -69,11 +69,11 @@ _LITERAL: Final = re.compile(r"'[^']*'|[0-9]+")
 
 
 def run(
-    text: str, at: int, relative: bool, places: int, check: loop.Check | None = None, postgres: bool = False
+    text: str, at: int, relative: bool, places: int, check: lalr_parser.Check | None = None, postgres: bool = False
 ) -> tuple[Any, int, int, int, int]:
     """Parse the statement at ``at``. Use a shape (a regular expression for similar statements) if one matches.
 
-    The arguments and the result are those of the normal parser, ``loop.run``.
+    The arguments and the result are those of the normal parser, ``lalr_parser.run``.
     """
     known = (_postgres_shapes if postgres else _shapes).get(text[at : at + _LETTERS])
     if known is not None:
@@ -86,7 +86,7 @@ def run(
                 start = regs[1][0]
                 node = shape.fill(m, start if relative else 0, places)
                 return node, start, regs[shape.last][1], regs[0][1], shape.tokens
-    made = loop.run(text, at, relative, places, check, postgres)
+    made = lalr_parser.run(text, at, relative, places, check, postgres)
     if made[4] <= TOKENS_MAX:
         # long statements are similar only if their texts are equal without the constants: otherwise a thousand
         # different statements would cause many useless shapes
@@ -213,7 +213,7 @@ class _Program:
     """
 
     def __init__(self, tokens: list[Seen], text: str, postgres: bool) -> None:
-        self._recipes = loop.postgres_recipes() if postgres else RECIPES
+        self._recipes = lalr_parser.postgres_recipes() if postgres else RECIPES
         self._lines: list[str] = []
         self._names: dict[str, Any] = {"new": tuple.__new__, "Span": Span}
         self._places = 0
@@ -245,7 +245,7 @@ class _Program:
             action = ROWS[stack[-1][0]][term]
             if action >= 0:
                 return
-            shifted, cells, mode, extra = self._recipes[~action] or loop.recipe(~action)
+            shifted, cells, mode, extra = self._recipes[~action] or lalr_parser.recipe(~action)
             size = cells // 3
             children = stack[len(stack) - size :]
             del stack[len(stack) - size :]

@@ -1,4 +1,5 @@
-"""Prepare the tables of the LALR parser, which are generated from the grammar, for use by the fast parser (``loop``).
+"""Prepare the tables of the LALR parser, which are generated from the grammar, for use by the fast parser
+(``lalr_parser``).
 
 Each state of the parser has a scanner, which finds the next token. It is a regular expression that skips white space
 and comments, and then tries only the tokens that the grammar accepts in this state. Most keywords are not part of the

@@ -1,6 +1,7 @@
 """Parse a statement without making a syntax tree, and record its tokens and the parser's states.
 
-Error messages, colours, completion and shapes need this record. To execute statements, the faster ``loop`` is used.
+Error messages, colours, completion and shapes need this record. To execute statements, the faster ``lalr_parser`` is
+used.
 """
 
 from __future__ import annotations
@@ -9,7 +10,7 @@ from typing import Final, NamedTuple
 
 from kvql import errors
 from kvql.parser.json_scan import scan_json
-from kvql.parser.loop import RECIPES, STACK_MAX, Check, paced, recipe
+from kvql.parser.lalr_parser import RECIPES, STACK_MAX, Check, paced, recipe
 from kvql.parser.matching import total
 from kvql.parser.tables import (
     DEPENDS,

@@ -47,7 +47,11 @@ def count_ours(loaded: set[str]) -> int:
     [
         ("con.get('a')", 232, {"kvql.parser", "kvql_server.sql.expressions", "kvql_server.statements.write"}),
         ("con.get('b')", 232, {"kvql.parser", "kvql_server.sql.expressions"}),
-        ("con.execute('UPSERT ? ?', ['a', {'n': 1}])", 264, {"kvql.parser.explain", "kvql_server.sql.expressions"}),
+        (
+            "con.execute('UPSERT ? ?', ['a', {'n': 1}])",
+            264,
+            {"kvql.parser.syntax_errors", "kvql_server.sql.expressions"},
+        ),
         ("con.execute('SELECT value WHERE key = ?', ['a'])", 397, {"numpy", "kvql_server.statements.write"}),
     ],
 )

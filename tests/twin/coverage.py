@@ -9,7 +9,7 @@ from typing import Any, Final
 from unittest import mock
 
 import kvql
-from kvql.parser import loop
+from kvql.parser import lalr_parser
 from kvql.parser.tables import RULES, SYMBOLS
 from tests.twin import tree
 from tests.twin.vocabulary import GRAMMAR, Vocabulary
@@ -21,7 +21,7 @@ class _Recipes(list[Any]):
     """The parser's table of rules. It records which of them the parser uses."""
 
     def __init__(self) -> None:
-        super().__init__(loop.postgres_recipes())
+        super().__init__(lalr_parser.postgres_recipes())
         self.used: set[int] = set()
 
     def __getitem__(self, rule: Any) -> Any:
@@ -63,12 +63,14 @@ class Coverage:
     def unused_rules(self) -> list[str]:
         """Return the rules for queries and writes that no statement has, as ``symbol`` or ``symbol -> alias``."""
         recipes = _Recipes()
-        with mock.patch.object(loop, "postgres_recipes", lambda: recipes):
+        with mock.patch.object(lalr_parser, "postgres_recipes", lambda: recipes):
             for text in self._texts:
                 at = 0
-                with contextlib.suppress(kvql.Error, loop.Refused):  # the server of another checkout can know more
+                with contextlib.suppress(
+                    kvql.Error, lalr_parser.Refused
+                ):  # the server of another checkout can know more
                     while at < len(text):
-                        at = loop.run(text, at, False, 0, postgres=True)[3]
+                        at = lalr_parser.run(text, at, False, 0, postgres=True)[3]
         symbols = set(_reachable())
         # the parser skips rules that only pass a value on
         names = {

@@ -24,7 +24,7 @@ from kvql_shell.checking.queries import STAND_IN
 
 if TYPE_CHECKING:
     from kvql.client import Client
-    from kvql.parser.columns import Columns
+    from kvql.parser.bulk_put_parser import Columns
     from kvql_shell.checking.schema import Schema
 
 Descriptions: TypeAlias = dict[str, list[tuple[Any, ...]]]

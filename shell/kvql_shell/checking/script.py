@@ -19,7 +19,7 @@ from kvql_shell.checking import calls
 from kvql_shell.checking.rehearsal import Descriptions, Rehearsal
 
 if TYPE_CHECKING:
-    from kvql.parser.columns import Columns
+    from kvql.parser.bulk_put_parser import Columns
     from kvql_shell.checking.schema import Schema
 
 ERRORS_MAX: Final = 1000

@@ -10,8 +10,8 @@ from functools import cache
 import pytest
 
 from kvql.errors import Error
-from kvql.parser import loop, parse, shapes
-from kvql.parser.loop import Refused
+from kvql.parser import lalr_parser, parse, shapes
+from kvql.parser.lalr_parser import Refused
 from tests.fuzz.statements import grammar
 from tests.kvql.parser import corpus, derived
 from tests.repetitions import enough
@@ -52,14 +52,14 @@ def every_span(node: object) -> list[object]:
 
 
 def parsed(text: str) -> object:
-    return outcome(loop.run, text)
+    return outcome(lalr_parser.run, text)
 
 
 def agree(known: list[str], texts: list[str], expected: Callable[[str], object] = parsed) -> int:
     """Learn the shapes of ``known``, and compare the results for ``texts``. Return how many were parsed by a shape."""
     shapes.forget()
     for text in known:
-        if outcome(loop.run, text) != "refused":
+        if outcome(lalr_parser.run, text) != "refused":
             try:
                 shapes.learn(text, 0)
             except Error:
@@ -111,8 +111,8 @@ def test_literals_are_checked_each_time() -> None:
 
 def test_repeated_statements_are_not_parsed_again(monkeypatch: pytest.MonkeyPatch) -> None:
     seen = []
-    real = loop.run
-    monkeypatch.setattr(loop, "run", lambda *a: seen.append(a) or real(*a))
+    real = lalr_parser.run
+    monkeypatch.setattr(lalr_parser, "run", lambda *a: seen.append(a) or real(*a))
     for n in range(500):
         parse(f"SELECT key FROM ns WHERE value > {n} ORDER BY key LIMIT {n}")
     assert len(seen) < 100

@@ -24,7 +24,7 @@ from kvql.client import Client
 from kvql.files.text import decoded
 from kvql.scripts import in_flight
 from tests.kvql.compiler.test_columns import script as generated
-from tests.kvql.parser.test_columns import script as wild
+from tests.kvql.parser.test_bulk_put_parser import script as wild
 from tests.repetitions import enough
 from tests.servers import PASSWORD, WAIT_S, Server, wait_until
 from tests.shell.conftest import environment

@@ -1,8 +1,8 @@
-r"""Read a series of ``PUT k v;`` or ``UPSERT k v;`` at once, as a list of keys and a list of values.
+r"""Parse a series of ``PUT k v;`` or ``UPSERT k v;`` statements in bulk, into a list of keys and a list of values.
 
 A script that a program wrote often has many thousands of these statements. This module splits the text with one regular
-expression, which is much faster than the normal parser (``loop``). If the text has no quotes, comments and brackets,
-``str.split`` is used instead, which is twice as fast again.
+expression, which is much faster than the normal parser (``lalr_parser``). If the text has no quotes, comments and
+brackets, ``str.split`` is used instead, which is twice as fast again.
 
 The regular expression accepts a statement only if the normal parser would read the same key and the same value from it.
 Keys and values are words without quotes, or texts in quotes. The first statement of any other form ends the series, and

@@ -13,8 +13,8 @@ from hypothesis import strategies as st
 
 from kvql import ast
 from kvql.errors import Error
-from kvql.parser import Columns, columns, loop, read_columns, read_statements
-from kvql.parser.loop import Refused
+from kvql.parser import Columns, bulk_put_parser, lalr_parser, read_columns, read_statements
+from kvql.parser.lalr_parser import Refused
 from kvql.parser.tables import NAMES, ROWS
 from kvql.parser.trace import trace
 from kvql.span import Span
@@ -197,13 +197,13 @@ def test_small_texts() -> None:
     for length in range(1, 6):
         for tail in itertools.product(signs, repeat=length):
             text = f"PUT{''.join(tail)};"
-            found = columns.take(text, 0, 0, 100)
+            found = bulk_put_parser.take(text, 0, 0, 100)
             if found is None:
                 continue
             taken += 1
             at = 0
             for position in range(len(found)):
-                node, start, end, following, _ = loop.run(text, at, True, 0)
+                node, start, end, following, _ = lalr_parser.run(text, at, True, 0)
                 assert content(node) == (
                     ast.Put,
                     found.keys[position],
@@ -229,14 +229,14 @@ def test_a_lone_surrogate_is_left_to_the_parser() -> None:
     text = "PUT a 1; PUT b 'x\ud800'; PUT c 3;"
     assert quick((text,))[0] == slow((text,))
     with pytest.raises(Error):
-        loop.run(text, 9, True, 0)
+        lalr_parser.run(text, 9, True, 0)
 
 
 def test_half_a_statement_is_not_read() -> None:
     """A text that ends within a statement must not be read as a different statement."""
     text = "PUT a 'x';PUT b 'y'';z';PUT c '-- ';PUT d e;"
     for window in range(1, len(text) + 5):
-        found = columns.take(text, 0, 0, window)
+        found = bulk_put_parser.take(text, 0, 0, window)
         if found is not None:
             assert found.keys == ["a", "b", "c", "d"][: len(found)]
             assert found.values == ["x", "y';z", "-- ", "e"][: len(found)]
@@ -278,4 +278,4 @@ def test_refused_texts_stay_refused() -> None:
     for text in ("PUT a;", "PUT;", "PUT a b c;", "PUTS a b;", "PUT 'a b;", "PUT a 'b' 'c';", "PUT a b", "Upſert a b;"):
         assert not any(isinstance(item, Columns) for item in read_columns((text,))), text
     with pytest.raises(Refused):
-        loop.run("PUT a b c;", 0, False, 0)
+        lalr_parser.run("PUT a b c;", 0, False, 0)

@@ -46,7 +46,8 @@ STACK_MAX: Final = 3_000
 
 
 class Refused(Exception):
-    """The text has a syntax error. The parser catches this exception, and ``explain`` makes the error for the user."""
+    """The text has a syntax error. The parser catches this exception, and ``syntax_errors`` makes the error for the
+    user."""
 
 
 BUILD, BUILD_ONE, PASS, NONE, TUPLE, LIST, MORE = range(7)

@@ -13,7 +13,7 @@ from kvql import errors
 from kvql.errors import Error
 from kvql.parser import hints
 from kvql.parser.hints import Mistake
-from kvql.parser.loop import Check
+from kvql.parser.lalr_parser import Check
 from kvql.parser.matching import known
 from kvql.parser.open_quotes import runaway_quote
 from kvql.parser.spelling import Proposal
