@@ -20,7 +20,7 @@ from kvql.compiler.statements import PairWrite, Prepared, compile_statement, pai
 from kvql.errors import Error
 from kvql.node import found
 from kvql.protocol.codec import JSON, TEXT
-from kvql.protocol.handled import Handled
+from kvql.protocol.fast_path_fields import Handled
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json, check_decimal, sum_in
 from kvql.values.json_text import length_of

@@ -14,7 +14,7 @@ from kvql.compiler.expressions import encode_constants
 from kvql.compiler.operands import pair_value
 from kvql.compiler.parameters import Given, Parameters
 from kvql.compiler.statements import Prepared, compile_statement
-from kvql.protocol.handled import Handled
+from kvql.protocol.fast_path_fields import Handled
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import DECIMAL_DIGITS_MAX, from_python
 

@@ -15,7 +15,7 @@ from kvql import ast
 from kvql.compiler.parameters import Given
 from kvql.compiler.statements import MODES
 from kvql.errors import Error
-from kvql.protocol.handled import Handled
+from kvql.protocol.fast_path_fields import Handled
 from kvql.values import from_python, sum_in
 from kvql.values.json_text import length_of
 from kvql.values.limits import check_text

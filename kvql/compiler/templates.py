@@ -14,7 +14,7 @@ from kvql import ast
 from kvql.compiler.parameters import Given
 from kvql.compiler.statements import compile_statement
 from kvql.errors import Error
-from kvql.protocol import holes
+from kvql.protocol import parameter_slots
 from kvql.protocol.commands import COMMANDS
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import INTEGER_MAX, Json, from_python
@@ -83,7 +83,8 @@ class _Marks(dict[Any, Any]):
 
 
 class Template:
-    """A request whose holes (``kvql.protocol.holes``) with the numbers ``changing`` take the values of parameters."""
+    """A request whose holes (``kvql.protocol.parameter_slots``) with the numbers ``changing`` take the values of
+    parameters."""
 
     def __init__(self, statement: ast.Statement, given: Given) -> None:
         marks, is_named = _Marks(given), isinstance(given, Mapping)
@@ -93,7 +94,7 @@ class Template:
         )
         self.command = self.request.WhichOneof("command") or ""
         self.writes = COMMANDS[self.command].writes
-        self.binder = holes.Binder()
+        self.binder = parameter_slots.Binder()
         self.changing = self.binder.numbers
         self.is_lenient = False
         """Whether a GET of a missing key may return no rows, instead of failing."""
@@ -102,7 +103,7 @@ class Template:
         self._width = -1 if is_named else len(marks)
         self._parameters: list[tuple[Callable[[Any], Any], Any]] = []
         self._names = set(marks)
-        for place in holes.places(self.request):
+        for place in parameter_slots.places(self.request):
             values, convert = place.read(), _CONVERT[place.name]
             found = [at for at, one in enumerate(values) if type(one) in (int, str, timedelta) and one in marks.names]
             for at in found:

@@ -13,7 +13,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Final
 
-from kvql.protocol.handled import ENVELOPE, SETTINGS, Handled
+from kvql.protocol.fast_path_fields import ENVELOPE, SETTINGS, Handled
 from kvql.support.records import NamedTuple
 
 if TYPE_CHECKING:

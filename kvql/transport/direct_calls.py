@@ -19,7 +19,7 @@ from typing import Any, Final
 
 from kvql.protocol.codec import decode_rows, encode_values
 from kvql.protocol.commands import wait_ms_of
-from kvql.protocol.holes import PARAMETER_BYTES_MAX
+from kvql.protocol.parameter_slots import PARAMETER_BYTES_MAX
 from kvql.result import Result
 from kvql.transport import core
 from kvql.transport.exchange import SessionExchange, finish

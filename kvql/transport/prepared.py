@@ -14,9 +14,9 @@ from collections import OrderedDict
 from collections.abc import Hashable
 from typing import TYPE_CHECKING, Any, Final
 
-from kvql.protocol import holes
+from kvql.protocol import parameter_slots
 from kvql.protocol.codec import decode_values, encode_values
-from kvql.protocol.holes import PARAMETER_BYTES_MAX, PREPARED_BYTES_MAX, PREPARED_MAX
+from kvql.protocol.parameter_slots import PARAMETER_BYTES_MAX, PREPARED_BYTES_MAX, PREPARED_MAX
 from kvql.v1 import kvql_pb2 as pb
 
 if TYPE_CHECKING:
@@ -56,7 +56,7 @@ class PreparedStatement:
         request.CopyFrom(self.definition)
         if encode_values(values, request.parameters).ByteSize() > PARAMETER_BYTES_MAX:
             self._binder.fill(request, values)
-            holes.clear_prepared(request)
+            parameter_slots.clear_prepared(request)
         elif self.binds_early:
             self._binder.fill(request, values)
             request.ClearField("placeholders")
@@ -148,5 +148,5 @@ def expand(request: pb.Request) -> None:
     """Turn a call into the request that the server would have built from it. Other requests stay as they are."""
     if request.placeholders:
         values = decode_values(request.parameters, intervals=True, trusted=True)
-        holes.Binder.by_names(request, request.placeholders).fill(request, values)
-    holes.clear_prepared(request)
+        parameter_slots.Binder.by_names(request, request.placeholders).fill(request, values)
+    parameter_slots.clear_prepared(request)

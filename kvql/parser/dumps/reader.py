@@ -11,7 +11,7 @@ from kvql.node import changed
 from kvql.parser.dumps import postgres, sqlite
 from kvql.parser.matching import total
 from kvql.parser.scripts import STATEMENT_MAX, CopyRows, Parsed, Reading, Rows, too_long
-from kvql.protocol.handled import Handled
+from kvql.protocol.fast_path_fields import Handled
 from kvql.span import Span
 
 if TYPE_CHECKING:

@@ -18,7 +18,7 @@ from contextlib import closing
 from typing import Final
 
 from kvql.errors import Error
-from kvql.protocol.handled import ENVELOPE, SETTINGS, Handled
+from kvql.protocol.fast_path_fields import ENVELOPE, SETTINGS, Handled
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog.records import Catalog
 from kvql_server.engines.peers import PeerEngine

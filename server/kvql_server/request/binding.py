@@ -32,7 +32,7 @@ class Binding:
     memo: StatementMemo
     types: bytes
     values: list[Any] | None
-    """The values of all holes (``kvql.protocol.holes``), or None if they must be read from the request."""
+    """The values of all holes (``kvql.protocol.parameter_slots``), or None if they must be read from the request."""
 
     def remember(self, fingerprint: bytes, *, is_one_pair: bool) -> None:
         if self.values is not None and len(self.memo.fingerprints) < _SIGNATURES_MAX:

@@ -13,7 +13,7 @@ from kvql_server.sql.history import texts
 import kvql
 from kvql import ast
 from kvql.compiler import compile_statement
-from kvql.protocol.handled import Handled
+from kvql.protocol.fast_path_fields import Handled
 from kvql.v1 import kvql_pb2 as pb
 from tests.repetitions import enough
 from tests.twin.roads import clauses, comparing

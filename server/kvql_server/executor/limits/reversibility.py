@@ -18,7 +18,7 @@ from typing import Any, Final
 from kvql import errors
 from kvql.errors import Reason
 from kvql.language.full_names import is_temporary
-from kvql.protocol.handled import Handled
+from kvql.protocol.fast_path_fields import Handled
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog import records
 from kvql_server.catalog.records import EVICT, Namespace

@@ -19,7 +19,7 @@ from typing import Final
 
 from kvql.changes import of_table, summed
 from kvql.errors import DOUBT, SLIP, WIDE_INTEGER, Error, Reason
-from kvql.protocol.handled import ENVELOPE, SETTINGS, Handled
+from kvql.protocol.fast_path_fields import ENVELOPE, SETTINGS, Handled
 from kvql.result import Result
 from kvql_server.executor import on_demand
 from kvql_server.request import idempotency

@@ -13,7 +13,7 @@ from typing import Any, Final
 from kvql.errors import Error
 from kvql.protocol.codec import decode_values
 from kvql.protocol.commands import NEWEST_LANGUAGE
-from kvql.protocol.handled import SETTINGS, Handled
+from kvql.protocol.fast_path_fields import SETTINGS, Handled
 from kvql.result import Result
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import NAMESPACE_LENGTH_MAX

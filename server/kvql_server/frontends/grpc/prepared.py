@@ -10,10 +10,10 @@ from typing import Any, Final
 
 from kvql import errors
 from kvql.errors import Error
-from kvql.protocol import holes
+from kvql.protocol import parameter_slots
 from kvql.protocol.codec import JSON, decode_values
-from kvql.protocol.handled import Handled
-from kvql.protocol.holes import PARAMETER_BYTES_MAX, PREPARED_BYTES_MAX, PREPARED_MAX
+from kvql.protocol.fast_path_fields import Handled
+from kvql.protocol.parameter_slots import PARAMETER_BYTES_MAX, PREPARED_BYTES_MAX, PREPARED_MAX
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json
 from kvql_server.executor.prepared import fast_requests
@@ -41,7 +41,7 @@ class PreparedStatement:
         for name in _PER_CALL:
             request.ClearField(name)
         request.ClearField("placeholders")
-        self._binder = holes.Binder.by_names(request, definition.placeholders)
+        self._binder = parameter_slots.Binder.by_names(request, definition.placeholders)
         # without a namespace, the fingerprint depends on the lane
         self._room = fast_requests.spare_bytes(request) if request.namespace else -1
         self.memo = StatementMemo(request_memory=PARSED_FACTOR * request.ByteSize())

@@ -13,8 +13,8 @@ from functools import partial
 from typing import Any, Final, NamedTuple, cast
 
 from kvql.errors import Error
-from kvql.protocol import holes
-from kvql.protocol.handled import SETTINGS, Handled
+from kvql.protocol import parameter_slots
+from kvql.protocol.fast_path_fields import SETTINGS, Handled
 from kvql.result import Result
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog.records import Namespace
@@ -145,7 +145,7 @@ class CachedPlan:
             command = own.request.select
             with ExitStack() as closing:
                 try:
-                    places = holes.places(own.request)
+                    places = parameter_slots.places(own.request)
                     numbers = _tag(places, values, changing, ties=ties)
                     bounds = _number_bounds(places, changing, numbers)
                     known = {n: Known(f"p{n}", values[at], is_fixed=False) for at, n in numbers.items()}
@@ -347,7 +347,9 @@ class CachedPlan:
         sql_context(self._call).schema = None
 
 
-def _tag(places: Sequence[holes.Place], values: Sequence[Any], changing: set[int], *, ties: bool) -> dict[int, int]:
+def _tag(
+    places: Sequence[parameter_slots.Place], values: Sequence[Any], changing: set[int], *, ties: bool
+) -> dict[int, int]:
     """Mark the constants in the holes ``changing`` as ``Constants`` expects it, and return the index of the parameter
     for each of these holes. With ``ties``, equal constants are one parameter."""
     numbers: dict[int, int] = {}
@@ -372,7 +374,7 @@ def _equal_holes(values: Sequence[Any]) -> list[int]:
 
 
 def _number_bounds(
-    places: Sequence[holes.Place], changing: set[int], numbers: dict[int, int]
+    places: Sequence[parameter_slots.Place], changing: set[int], numbers: dict[int, int]
 ) -> dict[tuple[int, str], int]:
     """Add a parameter to ``numbers`` for each LIMIT and OFFSET that has changed. Return their holes, with the keys of
     ``Constants.bounds``. These are valid while ``places`` exists."""

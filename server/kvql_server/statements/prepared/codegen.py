@@ -16,8 +16,8 @@ from types import CodeType
 from typing import TYPE_CHECKING, Any, Final
 
 from kvql.errors import SLIP
-from kvql.protocol import holes
-from kvql.protocol.handled import SETTINGS, Handled
+from kvql.protocol import parameter_slots
+from kvql.protocol.fast_path_fields import SETTINGS, Handled
 from kvql.result import Notice, Result, ResultColumn, metadata_meant
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json
@@ -80,7 +80,7 @@ def is_same(a: Any, b: Any) -> bool:
     return a is b or (bool(a == b) and (kind in (str, int) or repr(a) == repr(b)))
 
 
-def constant_steps(places: Iterable[holes.Place]) -> list[tuple[pb.Step, int]]:
+def constant_steps(places: Iterable[parameter_slots.Place]) -> list[tuple[pb.Step, int]]:
     """Return the step of each constant in the expressions of a request, with the number of its hole."""
     from kvql_server.sql.expressions.decoding import nodes_with
 
@@ -176,7 +176,7 @@ class Code:
         """The holes whose parameters no code reads yet."""
         self._values: list[Any] = []
         self._first: dict[tuple[int, str], int] = {}
-        self._places = holes.places(call.request)
+        self._places = parameter_slots.places(call.request)
         for place in self._places:
             self._first[id(place.message), place.name] = len(self._values)
             self._values += place.read()

@@ -22,9 +22,9 @@ from typing import TYPE_CHECKING, Any, Final
 from msgspec.structs import replace
 
 from kvql.errors import Error
-from kvql.protocol import holes
+from kvql.protocol import parameter_slots
 from kvql.protocol.commands import COMMANDS
-from kvql.protocol.handled import ENVELOPE
+from kvql.protocol.fast_path_fields import ENVELOPE
 from kvql.result import Result
 from kvql.support.stepping import Suspended, step
 from kvql.v1 import kvql_pb2 as pb
@@ -495,6 +495,6 @@ def essence(request: pb.Request, namespace: str) -> pb.Request:
 
 
 def fingerprint_of(request: pb.Request, namespace: str) -> tuple[bytes, list[Any]]:
-    """Return the fingerprint of a request, and the values that it leaves out (``kvql.protocol.holes``)."""
-    values = holes.taken(shape := essence(request, namespace))
+    """Return the fingerprint of a request, and the values that it leaves out (``kvql.protocol.parameter_slots``)."""
+    values = parameter_slots.taken(shape := essence(request, namespace))
     return blake2b(shape.SerializeToString(), digest_size=16).digest(), values

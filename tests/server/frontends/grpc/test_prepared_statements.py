@@ -14,7 +14,7 @@ import kvql
 import kvql.aio
 from kvql import errors
 from kvql.protocol.codec import encode_values
-from kvql.protocol.holes import PREPARED_MAX
+from kvql.protocol.parameter_slots import PREPARED_MAX
 from kvql.v1 import kvql_pb2 as pb
 from tests.server.here import metadata_of, serving
 from tests.servers import until

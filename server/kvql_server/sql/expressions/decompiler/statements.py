@@ -13,7 +13,7 @@ from kvql import ast
 from kvql.errors import Error
 from kvql.node import changed
 from kvql.printer.words import OMITTED, Verbatim
-from kvql.protocol.handled import Handled
+from kvql.protocol.fast_path_fields import Handled
 from kvql.support.patterns import lazy_pattern
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import sql_types

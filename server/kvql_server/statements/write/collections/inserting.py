@@ -11,7 +11,7 @@ from kvql import errors
 from kvql.changes import of_table
 from kvql.errors import Error
 from kvql.language.names import KEY, MEMBER, SCORE, VALUE, listed, short
-from kvql.protocol.handled import Handled
+from kvql.protocol.fast_path_fields import Handled
 from kvql.result import Notice, Result
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import type_of

@@ -1,4 +1,4 @@
-"""Find the *holes* of a request: its keys, constants, limits and times to live, which differ from call to call.
+"""Find the parameter slots (*holes*) of a request: the keys, constants, limits and TTLs that differ from call to call.
 
 The client fills the holes of a finished request instead of compiling a text again. The server prepares one function for
 all requests that differ only in their holes. Both number the holes in the order in which ``places`` finds them.
