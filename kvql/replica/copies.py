@@ -11,7 +11,7 @@ import time
 from collections.abc import Callable, Iterable
 from typing import Any, Final, Generic, Protocol, TypeVar
 
-from kvql.transport.following import PairEvent
+from kvql.transport.replica_stream import PairEvent
 from kvql.values import to_micros
 
 PAIR_BYTES: Final = 400

@@ -11,8 +11,8 @@ from kvql import errors
 from kvql.errors import Error
 from kvql.replica.copies import PAIR_BYTES, Copy, Full, ServerClock
 from kvql.transport.failures import too_old
-from kvql.transport.following import Following, Message, PairEvent
 from kvql.transport.reconnecting import Reconnector, Wait
+from kvql.transport.replica_stream import Following, Message, PairEvent
 from kvql.transport.wire import WireTransport
 from kvql.v1 import kvql_pb2 as pb
 

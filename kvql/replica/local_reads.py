@@ -28,7 +28,7 @@ from kvql.replica.options import Options
 from kvql.replica.pairs import Pair, different_keys, pair_of
 from kvql.support.warning import emit
 from kvql.transport import forks, reconnecting, repeats
-from kvql.transport.following import PairEvent
+from kvql.transport.replica_stream import PairEvent
 from kvql.transport.wire import Access, WireTransport
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import from_python

@@ -48,6 +48,8 @@ NEW_NAMES: Final = {
     "kvql.repeating": "kvql.protocol.repeating",
     "kvql.stepping": "kvql.support.stepping",
     "kvql.subscripts": "kvql.ast.subscripts",
+    "kvql.transport.following": "kvql.transport.replica_stream",
+    "kvql.transport.session": "kvql.transport.request_batching",
     "kvql.tuning_settings": "kvql.language.tuning_settings",
     "kvql.visible": "kvql.support.visible",
 }

@@ -1,8 +1,8 @@
 """Send requests to a server over gRPC, or to a store in this process.
 
 ``Transport`` is the interface that clients use; ``wire`` implements it for servers, and ``local`` for stores in this
-process. ``session`` decides which requests ``wire`` sends together, and which it repeats after a broken connection.
-``target`` parses addresses, ``login`` gets tokens, and ``probe`` finds out why connecting failed.
+process. ``request_batching`` decides which requests ``wire`` sends together, and which it repeats after a broken
+connection. ``target`` parses addresses, ``login`` gets tokens, and ``probe`` finds out why connecting failed.
 ``reconnecting`` decides whether a server is gone, and how long to wait for it.
 
 The methods of ``local`` are coroutines, too, but suspend only for ``kvql.aio``, so that they need no event loop.

@@ -25,7 +25,7 @@ from kvql.transport import core
 from kvql.transport.exchange import SessionExchange, finish
 from kvql.transport.prepared import PreparedStatement
 from kvql.transport.repeats import LARGE_BYTES
-from kvql.transport.session import Conversation
+from kvql.transport.request_batching import Conversation
 from kvql.transport.stream import detach, may_be_large
 from kvql.v1 import kvql_pb2 as pb
 

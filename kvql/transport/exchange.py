@@ -21,7 +21,7 @@ from kvql.v1 import kvql_pb2 as pb
 if TYPE_CHECKING:
     from kvql.transport.prepared import PreparedStatement
     from kvql.transport.reconnecting import Reconnector
-    from kvql.transport.session import Conversation
+    from kvql.transport.request_batching import Conversation
 
 QUICK_PAIRS_MAX: Final = 64
 ENDS: Final = (pb.TransactionCommand.COMMIT, pb.TransactionCommand.ROLLBACK)

@@ -33,7 +33,7 @@ from kvql.transport.login import Access, Login
 from kvql.transport.prepared import PreparedStatement
 from kvql.transport.rebalancing import Homecoming
 from kvql.transport.reconnecting import Decision, Reconnector, Wait, pause_s
-from kvql.transport.session import Conversation
+from kvql.transport.request_batching import Conversation
 from kvql.transport.single_keys import Waiting
 from kvql.transport.status import connection_lost, error_of
 from kvql.transport.stream import HandOverExchange, OwnStream, StreamExchange, may_be_large

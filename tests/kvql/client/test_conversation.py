@@ -10,7 +10,7 @@ from kvql import errors
 from kvql.errors import Error
 from kvql.transport.exchange import SessionExchange
 from kvql.transport.failures import REQUEST_BYTES_MAX
-from kvql.transport.session import Conversation
+from kvql.transport.request_batching import Conversation
 from kvql.v1 import kvql_pb2 as pb
 
 

@@ -25,7 +25,7 @@ import kvql
 from kvql import errors
 from kvql.replica import feed, local_reads
 from kvql.transport import repeats
-from kvql.transport.following import Following
+from kvql.transport.replica_stream import Following
 from tests.cluster import clocks
 from tests.kvql.client.proxy import Proxy
 from tests.kvql.replica.parts import frozen, opened, outcome, restart_with, tool, wait_for_error, wait_for_pairs

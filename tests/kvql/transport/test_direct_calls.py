@@ -17,7 +17,7 @@ import kvql
 from kvql import errors
 from kvql.client.event_loop import Loop
 from kvql.transport import direct_calls
-from kvql.transport.session import Conversation
+from kvql.transport.request_batching import Conversation
 from tests.server.here import serving
 from tests.servers import WAIT_S
 

@@ -161,7 +161,9 @@ def test_a_repeated_wait_keeps_its_deadline(job, place, proxy, admin, threads, m
         proxy.answers.clear()
         if job:
             push_and_see_it_taken(admin, job)
-        monkeypatch.setattr("kvql.transport.session.time", SimpleNamespace(monotonic=lambda: time.monotonic() + 3600))
+        monkeypatch.setattr(
+            "kvql.transport.request_batching.time", SimpleNamespace(monotonic=lambda: time.monotonic() + 3600)
+        )
         proxy.cut()
         assert pull.result(WAIT_S) == job
 

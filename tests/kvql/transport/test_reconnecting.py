@@ -8,7 +8,7 @@ from kvql_server.frontends.grpc.status import status_of
 from kvql import errors
 from kvql.transport import core, repeats
 from kvql.transport.reconnecting import RENEWALS_MAX, Reconnector, Wait, next_move, remedy_for
-from kvql.transport.session import Conversation
+from kvql.transport.request_batching import Conversation
 from kvql.transport.status import connection_lost, error_of
 from kvql.v1 import kvql_pb2 as pb
 

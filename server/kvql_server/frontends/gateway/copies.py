@@ -13,7 +13,7 @@ from kvql.replica.copies import PAIR_BYTES as PAIR_BYTES
 from kvql.replica.copies import Full as Full
 from kvql.replica.copies import Memory as Memory
 from kvql.replica.copies import ServerClock as ServerClock
-from kvql.transport.following import PairEvent
+from kvql.transport.replica_stream import PairEvent
 from kvql.values.json_text import HEAD_MARK, Json
 from kvql_server.model.content_types import encoded
 

@@ -17,7 +17,7 @@ from msgspec import Struct
 from kvql import errors
 from kvql.errors import Error
 from kvql.replica.feed import Feed
-from kvql.transport.following import PairEvent
+from kvql.transport.replica_stream import PairEvent
 from kvql.transport.wire import Access, WireTransport
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog.records import GATEWAY

@@ -12,7 +12,7 @@ import pytest
 from kvql_server.frontends.gateway.answers import Answer, Answers
 from kvql_server.frontends.gateway.copies import PAIR_BYTES, Copy, Full, Memory, Public, ServerClock
 
-from kvql.transport.following import PairEvent
+from kvql.transport.replica_stream import PairEvent
 from kvql.values import Json, from_micros
 
 HOUR_US = 3_600_000_000

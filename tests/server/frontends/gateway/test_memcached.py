@@ -15,7 +15,7 @@ from kvql_server.frontends.gateway.copies import Copy, Memory, Pair, Public, cha
 from kvql_server.frontends.gateway.memcached import VALUE_BYTES_MAX, Memcached, Node
 from kvql_server.model.content_types import BYTES, TEXT
 
-from kvql.transport.following import PairEvent
+from kvql.transport.replica_stream import PairEvent
 from kvql.values import Json
 from tests.repetitions import enough
 from tests.server.frontends.gateway.test_answers import LIVE, put

@@ -15,7 +15,7 @@ import pytest
 import redis
 
 import kvql
-from kvql.transport.session import Conversation
+from kvql.transport.request_batching import Conversation
 from tests.postgres.players import WAITS, Players, outcome
 from tests.server.frontends.postgres.port import connect, started
 from tests.servers import ADMIN, PASSWORD, WAIT_S, wait_until
