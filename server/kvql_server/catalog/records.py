@@ -37,7 +37,7 @@ from kvql_server.model.key_ranges import prefix_end
 from kvql_server.transaction import Transaction
 
 if TYPE_CHECKING:
-    from kvql_server.catalog.caches import Marks
+    from kvql_server.catalog.cache_read_tracking import Marks
 
 SEQUENCE: Final = "sequence/"
 """The prefix of the system keys that store the last generated key number of each namespace, and the last number of
@@ -639,7 +639,7 @@ class Catalog:
             self.public.add(name)
 
     def _follow_cache(self, storage: str, options: dict[str, Any]) -> None:
-        from kvql_server.catalog.caches import Marks
+        from kvql_server.catalog.cache_read_tracking import Marks
 
         marks = self.caches.setdefault(storage, Marks())
         marks.limit(options.get(MAX_KEYS, options.get(MAX_BYTES, 0) // PAIR_BYTES))

@@ -28,7 +28,7 @@ from kvql_server.transaction.interfaces import Permit
 from kvql_server.transaction.write_set import WriteSet
 
 if TYPE_CHECKING:
-    from kvql_server.catalog.caches import Marks
+    from kvql_server.catalog.cache_read_tracking import Marks
     from kvql_server.request.protocols import Admission, StatementState, WatchListener
     from kvql_server.request.sessions import Sessions
     from kvql_server.system.temporary import TemporaryFile

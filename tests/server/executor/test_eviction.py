@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from kvql_server.catalog.caches import Marks
+from kvql_server.catalog.cache_read_tracking import Marks
 from kvql_server.engines import base
 from kvql_server.engines.sizes import pair_bytes
 from kvql_server.executor.limits import eviction

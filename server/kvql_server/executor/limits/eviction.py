@@ -2,7 +2,8 @@
 
 The policy is segmented LRU, with the ghost list of 2Q:
 
-- A read by key *marks* its pair (``catalog.caches``). Up to four fifths of the pairs keep their marks, and so stay.
+- A read by key *marks* its pair (``catalog.cache_read_tracking``). Up to four fifths of the pairs keep their marks, and
+  so stay.
 - The other pairs leave in the order of their last writes. So pairs that nobody reads only displace each other.
 - A miss of a key that was evicted lately marks it, too. So the marks of yesterday give way to new work.
 
@@ -21,7 +22,7 @@ from heapq import heappop, heappush
 from typing import Final, NamedTuple
 
 from kvql.errors import Error
-from kvql_server.catalog.caches import Marks
+from kvql_server.catalog.cache_read_tracking import Marks
 from kvql_server.catalog.records import Quota
 from kvql_server.collections.heads import members_bytes
 from kvql_server.engines.base import EngineError, Page, Pause, Unchanged

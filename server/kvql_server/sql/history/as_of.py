@@ -24,7 +24,7 @@ from kvql.protocol import phrases
 from kvql.result import Notice
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import display, from_micros, parse_past, timestamp_text, to_micros, type_of
-from kvql_server.catalog import layouts
+from kvql_server.catalog import column_history
 from kvql_server.catalog.records import NAMESPACE, Namespace, decode
 from kvql_server.engines import base
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Compacted, Entry, Order, Page, Removed, Snapshot
@@ -259,7 +259,7 @@ async def of_select(
                 errors.INVALID, "FROM HISTORY OF cannot be combined with AS OF", hint="use a condition on key.revision"
             )
         return await as_of(transaction, call, namespace, record, command.as_of, base)
-    known = await layouts.of(transaction, record)
+    known = await column_history.of(transaction, record)
     keep_us, _ = retention.of(record, call.engine.history_defaults)
     conversion = known.conversion_of_history(transaction.store_time - keep_us) if known.changes else None
     primary_key = record.primary_key.columns if record.primary_key else ()

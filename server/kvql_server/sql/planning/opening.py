@@ -15,7 +15,7 @@ from kvql.support.records import NamedTuple
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import literal
 from kvql.values.sql_types import SQL_TYPES, spelling
-from kvql_server.catalog import layouts, view_names
+from kvql_server.catalog import column_history, view_names
 from kvql_server.catalog.records import Field, Namespace
 from kvql_server.catalog.view_names import Sight
 from kvql_server.engines.base import members_storage
@@ -386,7 +386,7 @@ async def _former_table(
     closing.callback(reader.close)
     record = former.record
     if record.fields:
-        record = (await layouts.of(transaction, record)).record_at(reader.revision)
+        record = (await column_history.of(transaction, record)).record_at(reader.revision)
     size, is_known = size_of(transaction, call, former.private_name)
     table = Table(transaction, former.private_name, record, reader, size)
     table.name = name
@@ -410,10 +410,10 @@ async def _table(
         reader = await as_of.of_select(transaction, call, namespace, record, command, before, history=is_history)
         closing.callback(reader.close)
         if record.fields and isinstance(reader, as_of.AsOf):
-            record = (await layouts.of(transaction, record)).record_at(reader.revision)
+            record = (await column_history.of(transaction, record)).record_at(reader.revision)
         elif record.changes or record.layouts or record.keyed_after:
             oldest, _ = await call.engine.find_oldest(transaction.storage(namespace))
-            record = (await layouts.of(transaction, record)).record_since(oldest)
+            record = (await column_history.of(transaction, record)).record_since(oldest)
     size, is_known = size_of(transaction, call, namespace)
     table = Table(transaction, namespace, record, reader, size)
     if call.request.HasField("select"):

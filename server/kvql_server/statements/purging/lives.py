@@ -8,7 +8,7 @@ from typing import Any, Final, NamedTuple, TypeAlias
 import msgspec
 
 from kvql.values import Json
-from kvql_server.catalog import layouts
+from kvql_server.catalog import column_history
 from kvql_server.catalog.records import Namespace
 from kvql_server.engines.base import Page, Summary
 from kvql_server.engines.journal_records import Step
@@ -74,7 +74,7 @@ class Past:
         engine: Erasing,
         name: str,
         record: Namespace,
-        known: layouts.Layouts,
+        known: column_history.Layouts,
     ) -> None:
         self.name = name
         self.record = record

@@ -15,7 +15,7 @@ from kvql.language.names import counted, listed, short, sql_table
 from kvql.printer.words import members_of
 from kvql.result import Notice, Result, WarningNotice, metadata_meant
 from kvql.v1 import kvql_pb2 as pb
-from kvql_server.catalog import layouts
+from kvql_server.catalog import column_history
 from kvql_server.catalog.auth import ADMIN, of_view
 from kvql_server.collections import agreement
 from kvql_server.engines import management
@@ -143,7 +143,7 @@ class _Purge:
         if name not in self._plans:
             table = await self._table(name)
             record = self._present.record if name == self._name or table is None else table.record
-            known = await layouts.of(self._transaction, record)
+            known = await column_history.of(self._transaction, record)
             self._plans[name] = Plan(Past(self._transaction, self._call, self._engine, name, record, known))
         return self._plans[name]
 

@@ -7,7 +7,7 @@ from collections.abc import AsyncIterator
 from typing import Any, Final, NamedTuple
 
 from kvql.values import Json
-from kvql_server.catalog import layouts
+from kvql_server.catalog import column_history
 from kvql_server.catalog.records import Field
 from kvql_server.engines.base import Removed
 from kvql_server.engines.row_layouts import Conversion
@@ -46,7 +46,7 @@ async def primary_key_of(transaction: Transaction, sight: Sight, name: str) -> P
     table = next((one for one in reversed(sight.tables.values()) if one.name == name), None)
     if table is None or table.record.primary_key is None:
         return None
-    known = await layouts.of(transaction, table.record)
+    known = await column_history.of(transaction, table.record)
     oldest, _ = await sight.call.engine.find_oldest(table.storage)
     record = known.record_since(oldest)
     by_name = {field.name: field for field in record.fields}

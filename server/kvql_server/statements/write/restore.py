@@ -22,7 +22,7 @@ from kvql.errors import Error
 from kvql.language.names import counted, sql_table
 from kvql.result import Notice, Result
 from kvql.v1 import kvql_pb2 as pb
-from kvql_server.catalog import layouts
+from kvql_server.catalog import column_history
 from kvql_server.catalog.auth import WRITE
 from kvql_server.catalog.records import NAMESPACE, Namespace
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Entry, Page, members_storage
@@ -100,8 +100,8 @@ async def restore(transaction: Transaction, call: Call, some: batches.Batches | 
         chosen_by = reads.of_names(restoring.builder.scope, nodes_with(command.where, (pb.OP_COLUMN,)))
         transaction.writes.record(reads.line_of(transaction.storage(restoring.namespace), (), chosen_by))
     if record.fields:
-        restoring.added = await layouts.computed_columns(transaction, namespace, record)
-    known = await layouts.of(transaction, record)
+        restoring.added = await column_history.computed_columns(transaction, namespace, record)
+    known = await column_history.of(transaction, record)
     before = restoring.before = await restoring.earlier(known.conversion() if known.changes else None)
     try:
         if not _has_columns(known, before.revision, UNCOMMITTED if some is None else some.fixed[2]):
@@ -141,7 +141,7 @@ async def restore(transaction: Transaction, call: Call, some: batches.Batches | 
     return result
 
 
-def _has_columns(known: layouts.Layouts, revision: int, begun: int) -> bool:
+def _has_columns(known: column_history.Layouts, revision: int, begun: int) -> bool:
     """Return whether a table still has the columns and types that it had at a revision. They may have been renamed,
     but not after the revision ``begun``, whose names the earlier rows of all batches get."""
     numbers = {field.number for field in known.fields_at(revision)}
@@ -182,7 +182,7 @@ class _Restoring:
         self.is_conforming = False
         """Whether the definition is that of the earlier state, whose rows then need no conversion."""
         self.added: dict[str, int] = {}
-        """The result of ``layouts.computed_columns``."""
+        """The result of ``column_history.computed_columns``."""
 
     def compile(self) -> None:
         """Compile the WHERE clause of a RESTORE, and find the range of keys that can satisfy it."""

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from kvql.language.names import RESERVED
 from kvql.v1 import kvql_pb2 as pb
-from kvql_server.catalog import layouts
+from kvql_server.catalog import column_history
 from kvql_server.catalog.records import MAX_BYTES, PUBLIC, ColumnChange, Field
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Put
 from kvql_server.engines.management import scrubbing
@@ -39,7 +39,7 @@ async def follow(
     are NULL. The caller must convert the members of ``retyped`` columns, and build the indexes of changed ones.
     Those that are ``computed`` get more than a cast. See ``ColumnChange`` for ``lossy`` casts and ``restores``."""
     changes = []
-    for change in layouts.differences(before, (await schema.get(table)).fields, retyped):
+    for change in column_history.differences(before, (await schema.get(table)).fields, retyped):
         if change.is_retyped:
             number = change.step.number
             change = replace(change, is_computed=number in computed, has_lossy_casts=number in lossy, restores=restores)

@@ -17,7 +17,7 @@ from kvql.language.names import sql_table
 from kvql.protocol import phrases
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json
-from kvql_server.catalog import layouts
+from kvql_server.catalog import column_history
 from kvql_server.catalog.records import Field, Index, Namespace, formula_in
 from kvql_server.engines.base import Entry
 from kvql_server.model import common_errors
@@ -65,7 +65,7 @@ async def add(schema: Schema, table: str, given: Sequence[pb.FieldDefinition], *
     fills = {field: await _constant(schema, table, field) for field in added}
     changes = [
         replace(change, fill=fills[field], is_computed=bool(field.default) and not fills[field])
-        for field, change in zip(added, layouts.differences((), added), strict=True)
+        for field, change in zip(added, column_history.differences((), added), strict=True)
     ]
     await column_changes.apply(schema, table, changes)
     for field in sorted(added, key=lambda field: bool(field.generated)):

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from kvql.language.names import sql_table
 from kvql.result import Notice
 from kvql.values import Json
-from kvql_server.catalog import layouts
+from kvql_server.catalog import column_history
 from kvql_server.catalog.auth import rights_on
 from kvql_server.catalog.records import NAMESPACE, NEVER_RESTORED, PUBLIC, SEQUENCES, STORAGE, Field, Index, Namespace
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Entry
@@ -76,7 +76,7 @@ class Installation:
         if target is None and table.storage in commits.staying:
             self._report.withdraw(table.id, Conflict(table.name, "its rows may be the last copies"))
         open_table(transaction, table.name, table.record)
-        past = await layouts.of(transaction, table.record)
+        past = await column_history.of(transaction, table.record)
         shape = cells.Shape(past, commits.last, past.fields_at(commits.last), table.record.fields)
         shape.renamings = labels.of_columns(commits.renamed_after, labels.following(table.record, past, commits.last))
 
@@ -188,7 +188,7 @@ class Installation:
     async def _follow(self, id: Id, relation: Relation, now: Relation) -> None:
         name, record, _ = relation
         commits = self._commits
-        past = await layouts.of(self._transaction, now.record)
+        past = await column_history.of(self._transaction, now.record)
         undone = [one for one in past.since(commits.before) if one.is_retyped and one.step.revision <= commits.last]
         # a column whose type stays, because that was changed again, keeps its values too
         earlier = {field.number: field for field in past.fields_at(commits.before)}

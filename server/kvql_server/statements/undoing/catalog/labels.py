@@ -7,7 +7,7 @@ from typing import TypeAlias
 
 from kvql import errors
 from kvql.values.sql_types import named
-from kvql_server.catalog.layouts import Layouts
+from kvql_server.catalog.column_history import Layouts
 from kvql_server.catalog.records import ColumnChange, Namespace
 from kvql_server.catalog.schemas import EnumRecord
 from kvql_server.sql import enum_uses

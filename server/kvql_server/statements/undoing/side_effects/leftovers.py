@@ -12,7 +12,7 @@ from collections.abc import AsyncIterator, Hashable, Mapping
 from kvql.errors import DOUBT
 from kvql.language.names import counted, listed, sql_table
 from kvql.result import Notice
-from kvql_server.catalog import layouts
+from kvql_server.catalog import column_history
 from kvql_server.engines.base import Summary
 from kvql_server.sql.history.recorded import statements_of
 from kvql_server.statements.undoing.catalog.catalogs import Id, Relation
@@ -121,7 +121,7 @@ async def _missed_updates(commits: Commits, table: Relation, returned: Counter[i
     if not returned:
         return None
     snapshot, oldest = commits.transaction.snapshot, min(returned)
-    past = await layouts.of(commits.transaction, table.record)
+    past = await column_history.of(commits.transaction, table.record)
     added = {one.step.number: one.step.revision for one in past.since(oldest) if one.before is None}
     columns = {one.name: added[one.number] for one in table.record.fields if one.number in added and not one.generated}
     size = commits.call.engine.size(table.storage)[0]
@@ -170,7 +170,7 @@ async def _newer_than_scaling(commits: Commits, table: Relation) -> Notice | Non
 
 async def _dropped_columns(commits: Commits, table: Relation) -> Notice | None:
     """Count the rows whose earlier values cannot come back, because their columns were dropped later."""
-    past = await layouts.of(commits.transaction, table.record)
+    past = await column_history.of(commits.transaction, table.record)
     present = {field.number for field in table.record.fields}
     shapes: dict[int, cells.Shape] = {}
     for change in past.since(commits.before):

@@ -13,7 +13,7 @@ from typing import Any, Final, NamedTuple
 import msgspec
 
 from kvql.values import Json, display
-from kvql_server.catalog import layouts
+from kvql_server.catalog import column_history
 from kvql_server.catalog.records import FOREIGN_KEY, PRIMARY_KEY
 from kvql_server.collections import layout
 from kvql_server.collections.heads import Head
@@ -145,7 +145,7 @@ class _Table:
         assert table is not None
         if not table.record.fields:
             return cls(commits, table, None)
-        past = await layouts.of(commits.transaction, (now or table).record)
+        past = await column_history.of(commits.transaction, (now or table).record)
         revision = commits.before if is_before else commits.last
         return cls(commits, table, cells.Shape(past, revision, table.record.fields, table.record.fields))
 

@@ -21,7 +21,7 @@ from kvql.language.full_names import is_temporary
 from kvql.language.names import counted, listed
 from kvql.result import Notice
 from kvql.v1 import kvql_pb2 as pb
-from kvql_server.catalog import layouts
+from kvql_server.catalog import column_history
 from kvql_server.catalog.auth import Subject
 from kvql_server.catalog.records import SET_DEFAULT, Namespace
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Summary, members_storage
@@ -376,7 +376,7 @@ async def _tables(commits: Commits, before: int, earliest: Definitions) -> list[
     for one in (*now.live.values(), *dropped):
         await commits.call.work.turn()
         if one.record.view is None and not is_temporary(one.name) and commits.may_read(one):
-            past = await layouts.of(commits.transaction, one.record)
+            past = await column_history.of(commits.transaction, one.record)
             found.append(WrongValues(commits, one, past.since(before), before))
             changed = commits.transaction.snapshot.changed(one.storage)
             if (changed is None or changed > before) and not await commits.is_kept(one):

@@ -16,7 +16,7 @@ from kvql.language.names import short
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json, display
 from kvql.values.sql_types import named
-from kvql_server.catalog.layouts import Layouts
+from kvql_server.catalog.column_history import Layouts
 from kvql_server.catalog.records import Field, Namespace
 from kvql_server.engines.base import Entry
 from kvql_server.model.facts import Path

@@ -13,7 +13,7 @@ from kvql.errors import Error
 from kvql.language.names import counted, listed
 from kvql.result import Notice
 from kvql.values.json_text import length_of
-from kvql_server.catalog import layouts
+from kvql_server.catalog import column_history
 from kvql_server.catalog.records import Namespace
 from kvql_server.engines.base import Change, Entry
 from kvql_server.model import rules
@@ -155,13 +155,13 @@ class PairUndo:
             is_chosen = revision <= commits.last and (commits.chosen is None or revision in commits.chosen)
             return revision > commits.before and not is_chosen
 
-        past = await layouts.of(self._transaction, now)
+        past = await column_history.of(self._transaction, now)
         return [field.name for field in self.target.fields if any(map(stays, past.lossy_casts(field)))]
 
     async def _merger(self, span: Span, records: Sides[Namespace], *, is_draft: bool) -> Documents:
         if not self.target.fields:
             return Documents()
-        past = await layouts.of(self._transaction, records.now)
+        past = await column_history.of(self._transaction, records.now)
         is_withdrawn = self.id in self._report.withdrawn
         made = Rows(self._schema, span, self._relation, records, past, keeps_columns=is_withdrawn, is_draft=is_draft)
         await made.prepare()

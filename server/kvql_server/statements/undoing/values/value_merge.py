@@ -16,7 +16,7 @@ from kvql import errors
 from kvql.errors import Error
 from kvql.language.names import short
 from kvql.values import Json
-from kvql_server.catalog.layouts import Layouts
+from kvql_server.catalog.column_history import Layouts
 from kvql_server.catalog.records import CHECK, Field, Namespace
 from kvql_server.engines.base import Entry
 from kvql_server.engines.row_layouts import UNCOMMITTED

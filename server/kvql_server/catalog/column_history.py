@@ -1,4 +1,4 @@
-"""Find the columns that a table had at an earlier revision, and read its earlier rows with later columns.
+"""Find the columns that a table had at an earlier revision, and convert its old rows to later columns.
 
 ``Namespace.changes`` lists each change of a column. Stores before the folder format 11 kept whole lists of columns
 instead (``Namespace.layouts``), and the revisions of added columns in a system key. Both are still read.
