@@ -356,7 +356,8 @@ class Namespace(msgspec.Struct, frozen=True, omit_defaults=True, dict=True):
     refresh: str = ""
     """A random text that identifies the REFRESH whose rows a materialized view has. It is empty after WITH NO DATA."""
     has_collections: bool = False
-    """Whether it ever had a collection. Only then do writes look for heads (``collections.agreement``)."""
+    """Whether it ever had a collection. Only then do writes look for heads
+    (``collections.orphaned_member_cleanup``)."""
     has_large_hashes: bool = False
     """Whether one of them ever was a hash. Only then does a query for fields look for heads."""
 

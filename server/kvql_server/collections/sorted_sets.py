@@ -12,7 +12,7 @@ from kvql_server.collections.base import FEW, Collection
 from kvql_server.collections.heads import ZSET
 from kvql_server.collections.layout import AFTER, SCORE, SCORE_END, SPELT_BYTES
 from kvql_server.collections.member_pairs import Placed
-from kvql_server.collections.ties import SortedPages
+from kvql_server.collections.sorted_set_ties import SortedPages
 from kvql_server.model.redis_texts import bytes_of, value_of
 
 Scored = tuple[bytes, float]

@@ -98,12 +98,12 @@ async def finish_write(transaction: Transaction, call: Call, result: Result, *, 
     - The fast path declines it in ``Statement.needs_transaction``, and for Redis in ``ShortCommands._open``.
     - In an embedded transaction, ``InTransaction.write_alone`` calls this only for writes that may break a constraint.
 
-    For collections, they decline only a write that meets a head: see ``collections.agreement``.
+    For collections, they decline only a write that meets a head: see ``collections.orphaned_member_cleanup``.
     """
     if transaction.has_checks:
         await on_demand.constraints.finish(transaction, call)
     if transaction.writing.head_watches:
-        await on_demand.agreement.finish(transaction, call.work)
+        await on_demand.orphaned_member_cleanup.finish(transaction, call.work)
     if transaction.jumps and not transaction.is_block:  # inside BEGIN, this is left to COMMIT
         await on_demand.sequences.settle_jumps(transaction, call)
     if checks_unique:  # not needed if the commit follows at once, because it checks the unique indexes, too

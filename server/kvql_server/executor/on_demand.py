@@ -16,8 +16,8 @@ from typing import TYPE_CHECKING, Final
 from kvql.support.imports import load
 
 if TYPE_CHECKING:
-    from kvql_server.collections import agreement as agreement
     from kvql_server.collections import expiring as expiring
+    from kvql_server.collections import orphaned_member_cleanup as orphaned_member_cleanup
     from kvql_server.executor import counting as counting
     from kvql_server.executor import naming as naming
     from kvql_server.executor import read_lag as read_lag
@@ -69,7 +69,7 @@ if TYPE_CHECKING:
     from kvql_server.transaction import direct as direct
 
 PACKAGES: Final = {
-    "agreement": "kvql_server.collections",
+    "orphaned_member_cleanup": "kvql_server.collections",
     "expiring": "kvql_server.collections",
     "autocommit": "kvql_server.executor.transactions",
     "counting": "kvql_server.executor",

@@ -1,4 +1,5 @@
-"""Record the writes that may have met the head of a collection. ``collections.agreement`` looks at them."""
+"""Record the writes that may have met the head of a collection. ``collections.orphaned_member_cleanup`` looks at
+them."""
 
 from __future__ import annotations
 

@@ -352,7 +352,7 @@ class Writing:
     # ── namespaces with collections ───────────────────────────────────────────────────────────────────────────
 
     def watch_heads(self, storage: str) -> HeadWatch:
-        """Record the writes to a storage from now on, for ``collections.agreement``."""
+        """Record the writes to a storage from now on, for ``collections.orphaned_member_cleanup``."""
         if storage not in self.head_watches:
             from kvql_server.transaction.head_watch import HeadWatch
 

@@ -17,7 +17,7 @@ from kvql.result import Notice, Result, WarningNotice, metadata_meant
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog import column_history
 from kvql_server.catalog.auth import ADMIN, of_view
-from kvql_server.collections import agreement
+from kvql_server.collections import orphaned_member_cleanup
 from kvql_server.engines import management
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Page
 from kvql_server.engines.erasures import Erasure
@@ -248,7 +248,7 @@ class _Purge:
         async for piece in self._call.work.pieces(erasures):
             for erasure in piece:
                 self._transaction.delete(SYSTEM_NAMESPACE, erasure.mark)
-        await agreement.finish(self._transaction, self._call.work)  # while the writes cannot spill
+        await orphaned_member_cleanup.finish(self._transaction, self._call.work)  # while the writes cannot spill
 
     async def _copies(self, plans: list[Plan]) -> list[Notice]:
         """Warn of the materialized views that read the purged tables, also through other views."""

@@ -188,7 +188,7 @@ async def test_only_the_members_that_a_command_keeps_are_charged():
 
 
 async def test_tied_members_are_sorted_without_their_values(monkeypatch):
-    monkeypatch.setattr("kvql_server.collections.ties._room_of", lambda call: 1000)
+    monkeypatch.setattr("kvql_server.collections.sorted_set_ties._room_of", lambda call: 1000)
     generator = random.Random(1)
     parts = [b"a", b"b", b"\xff", b"a" * 300, b"b" * 300]
     members = sorted({b"".join(generator.choices(parts, k=generator.randint(1, 6))) for _ in range(300)})

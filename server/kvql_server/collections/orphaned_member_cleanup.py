@@ -1,4 +1,5 @@
-"""Keep members in agreement with heads that a statement has written as it writes any pair.
+"""Keep the members of a collection consistent with its *head* (the pair under the collection's key) when a statement
+writes that pair directly.
 
 **The rule:** members go with a head that is deleted or replaced, and expire with it. Only this package changes the
 value of a head.

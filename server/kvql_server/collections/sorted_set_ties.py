@@ -1,4 +1,4 @@
-"""Sort the long members of a sorted set that have the same score and the same start: a *tie*.
+"""Sort the *ties* of a sorted set: long members that have the same score and the same prefix.
 
 They are stored in the order of their digests, so a scan must see all of them before it returns the first. Of a large
 tie, only the places are kept, and the members are read again page by page.
