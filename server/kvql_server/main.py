@@ -17,7 +17,7 @@ import click
 from kvql import __version__
 from kvql.protocol import grpc_threads
 from kvql.support import imports
-from kvql_server.engines import garbage
+from kvql_server.engines import python_gc_tuning
 from kvql_server.frontends.gateway.command import gateway
 from kvql_server.system import audit, budget, config, event_loop, hangup
 from kvql_server.system.exits import StartError, fail
@@ -149,7 +149,7 @@ def start(file: str | None, print_port: bool, **flags: Any) -> None:
     reloader.follow(lambda: audit.start_logging(settings.log_format, settings.log_level))
     hangup.also(reloader.reload)
     os.environ.setdefault("GRPC_EXPERIMENTS", grpc_threads.experiments())
-    with garbage.without_collector():  # imports make many objects, and hardly any garbage
+    with python_gc_tuning.without_collector():  # imports make many objects, and hardly any garbage
         from kvql_server.engines import opening
         from kvql_server.serving import running
 

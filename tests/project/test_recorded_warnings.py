@@ -4,7 +4,7 @@ import gc
 import warnings
 
 import pytest
-from kvql_server.engines import garbage
+from kvql_server.engines import python_gc_tuning
 
 
 class Unclosed:
@@ -51,5 +51,5 @@ def earlier_garbage():
 
 def test_the_store_may_collect_young_objects(earlier_garbage):
     with warnings.catch_warnings(record=True, action="always") as caught:
-        garbage.settle()
+        python_gc_tuning.settle()
     assert caught == []

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 from kvql_server.catalog.auth import LOCAL
 from kvql_server.engines.base import Engine
-from kvql_server.engines.garbage import without_collector
+from kvql_server.engines.python_gc_tuning import without_collector
 from kvql_server.executor import Executor, Lane, Pages, Work
 from kvql_server.request.scheduler import Scheduler
 from kvql_server.system.settings import Settings

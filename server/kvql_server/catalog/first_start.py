@@ -23,7 +23,7 @@ from kvql.errors import Error
 from kvql.files.text import first_line
 from kvql_server.catalog import passwords, users
 from kvql_server.catalog.records import ADMIN
-from kvql_server.engines.management import ManagedEngine
+from kvql_server.engines.admin_interface import ManagedEngine
 from kvql_server.system import certs, private_file
 from kvql_server.system.settings import Settings
 

@@ -39,8 +39,8 @@ from kvql.values import Json
 from kvql_server.catalog.auth import Principal
 from kvql_server.catalog.records import Catalog, User
 from kvql_server.engines import peers
+from kvql_server.engines.admin_interface import ManagedEngine
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Put, StoreFull, Write
-from kvql_server.engines.management import ManagedEngine
 from kvql_server.model.key_ranges import prefix_end
 from kvql_server.system.clock import Clock, SystemClock
 from kvql_server.system.settings import Settings

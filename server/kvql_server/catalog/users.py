@@ -19,8 +19,8 @@ from kvql.files.text import settings as text_of
 from kvql.values import Json
 from kvql_server.catalog import passwords, scram
 from kvql_server.catalog.records import ADMIN, KNOWN, USER, Catalog, User, encode
+from kvql_server.engines.admin_interface import ManagedEngine
 from kvql_server.engines.base import SYSTEM_NAMESPACE
-from kvql_server.engines.management import ManagedEngine
 from kvql_server.model import rules
 from kvql_server.system import private_file
 from kvql_server.transaction import Transaction

@@ -17,7 +17,7 @@ from kvql_server.collections import layout
 from kvql_server.collections.heads import HASH, NOUNS, STREAM, Head
 from kvql_server.collections.layout import AFTER, Member
 from kvql_server.collections.member_pairs import PAGE, Placed, member_pairs, reply_bytes
-from kvql_server.engines import management
+from kvql_server.engines import admin_interface
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Entry
 from kvql_server.engines.sizes import PAIR_BYTES, pair_bytes
 from kvql_server.model import rules
@@ -69,7 +69,7 @@ def check_creation(transaction: Transaction, call: Call, namespace: str, record:
         raise errors.error(errors.NOT_SUPPORTED, "a temporary table cannot contain lists, sets or streams")
     if not transaction.abilities.is_near:
         raise errors.error(errors.NOT_SUPPORTED, "collections are not supported by this storage engine")
-    sharing = management.sharing(call.engine)
+    sharing = admin_interface.sharing(call.engine)
     if sharing is not None and sharing.folder_format < FORMAT:
         hint = "close the store in every process that is using it, then reopen it"
         raise errors.error("55006", "the store still uses the file format of an older release", hint=hint)

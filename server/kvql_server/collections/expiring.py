@@ -16,8 +16,8 @@ from typing import Final, NamedTuple
 from kvql_server.catalog.records import Catalog
 from kvql_server.collections import layout
 from kvql_server.collections.member_pairs import PAGE, MemberPairs
+from kvql_server.engines.admin_interface import file_reading
 from kvql_server.engines.base import Engine, Pause, Snapshot, StoreFull, Unchanged, members_storage
-from kvql_server.engines.management import file_reading
 from kvql_server.engines.sizes import pair_bytes
 from kvql_server.model.rules import is_head
 from kvql_server.request.work import Work

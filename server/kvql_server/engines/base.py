@@ -18,7 +18,7 @@ before ``synced(revision)`` has returned for the newest revision that the result
 **Threads.** Call the methods from one thread at a time. Other methods may be called while ``sync`` or ``synced`` waits.
 The coroutines ``synced``, ``watch`` and ``commit_large`` can suspend. The others never do, and need no event loop.
 An engine whose store several servers share differs in this, and in more: see ``peers``. In a server on a folder,
-the reads of a snapshot can suspend, too: see ``management.FileReading``.
+the reads of a snapshot can suspend, too: see ``admin_interface.FileReading``.
 
 Times are microseconds since 1970 UTC. Keys are ordered by code point, as Python orders strings.
 """
@@ -589,25 +589,26 @@ class Abilities(msgspec.Struct, frozen=True, kw_only=True):
     value_bytes_max: int | None = None
     """The largest value that the engine can replace, if the option ``max_value_bytes`` allows larger ones."""
     rewrites_files: bool = True
-    """Whether KVQL itself removes values from the files: see ``management.Rewriting``."""
+    """Whether KVQL itself removes values from the files: see ``admin_interface.Rewriting``."""
     erases_rows: bool = False
-    """Whether single pairs can leave the history and the files: see ``management.Erasing``."""
+    """Whether single pairs can leave the history and the files: see ``admin_interface.Erasing``."""
     waits_for_files: bool = False
-    """Whether other requests run while a snapshot reads files. The engine then has ``management.FileReading``."""
+    """Whether other requests run while a snapshot reads files. The engine then has ``admin_interface.FileReading``."""
     renews_readers: bool = False
-    """Whether a prepared statement can keep its reader from one call to the next: see ``management.Renewing``."""
+    """Whether a prepared statement can keep its reader from one call to the next: see ``admin_interface.Renewing``."""
     has_layers: bool = False
-    """Whether pairs are in sorted files that get rewritten: see ``management.Archiving`` and ``Sampling``."""
+    """Whether pairs are in sorted files that get rewritten: see ``admin_interface.Archiving`` and ``Sampling``."""
     scrubs_rows: bool = False
-    """Whether upkeep removes dropped columns from the stored rows: see ``management.Scrubbing``."""
+    """Whether upkeep removes dropped columns from the stored rows: see ``admin_interface.Scrubbing``."""
     tends_in_caller: bool = False
-    """Whether upkeep runs only between the caller's statements: see ``management.Pacing``."""
+    """Whether upkeep runs only between the caller's statements: see ``admin_interface.Pacing``."""
     is_shared: bool = False
-    """Whether other programs use the same folder: see ``management.Sharing``."""
+    """Whether other programs use the same folder: see ``admin_interface.Sharing``."""
 
 
 class Engine(Protocol):
-    """Reads and commits pairs. The docstring of this module has the rules; ``management`` has the other services."""
+    """Reads and commits pairs. The docstring of this module has the rules; ``admin_interface`` has the other
+    services."""
 
     abilities: Abilities
 

@@ -1,4 +1,5 @@
-"""Define how a store with layers builds a large index on disk. ``management.index_builder`` returns the builder."""
+"""Define how a store with layers builds a large index on disk. ``admin_interface.index_builder`` returns the
+builder."""
 
 from __future__ import annotations
 

@@ -71,7 +71,7 @@ class Definition(NamedTuple):
 
     def terms(self, keys: Sequence[str], values: Sequence[Any]) -> list[str | None]:
         if self.many_terms is not None and len(values) >= _MANY:
-            from kvql_server.engines.member_columns import member_columns
+            from kvql_server.engines.json_field_columns import member_columns
 
             if (columns := member_columns(self.members, values)) is not None:
                 return self.many_terms(columns)

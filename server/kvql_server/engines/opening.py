@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, Final, Literal, Protocol
 
 from kvql import errors
 from kvql_server.engines import base
-from kvql_server.engines.management import ManagedEngine
+from kvql_server.engines.admin_interface import ManagedEngine
 from kvql_server.system.clock import Clock
 
 if TYPE_CHECKING:

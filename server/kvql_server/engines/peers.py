@@ -15,9 +15,9 @@ from typing import TYPE_CHECKING, Any, Final, Literal, Protocol, TypeAlias, Type
 
 from kvql import errors
 from kvql.support.records import NamedTuple
+from kvql_server.engines.admin_interface import ManagedEngine
 from kvql_server.engines.base import Duplicate, Engine, Order, Page, Put, Snapshot, Write
 from kvql_server.engines.index_entries import Search
-from kvql_server.engines.management import ManagedEngine
 from kvql_server.engines.row_layouts import Conversion
 
 if TYPE_CHECKING:

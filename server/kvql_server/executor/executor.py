@@ -20,8 +20,8 @@ from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog.auth import Access, Principal
 from kvql_server.catalog.records import SCHEMA, Catalog
 from kvql_server.engines import base, peers
+from kvql_server.engines.admin_interface import ManagedEngine
 from kvql_server.engines.base import SYSTEM_NAMESPACE
-from kvql_server.engines.management import ManagedEngine
 from kvql_server.executor import handlers, lifecycle, on_demand
 from kvql_server.executor.handlers import HANDLERS, NO_NEEDS, Steps
 from kvql_server.executor.limits.admission import Admission

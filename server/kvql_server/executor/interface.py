@@ -12,7 +12,7 @@ from kvql.result import Result
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog.auth import Principal
 from kvql_server.catalog.records import Catalog
-from kvql_server.engines.management import ManagedEngine
+from kvql_server.engines.admin_interface import ManagedEngine
 from kvql_server.engines.peers import PeerEngine
 from kvql_server.executor.handlers import Steps
 from kvql_server.executor.limits.admission import Admission

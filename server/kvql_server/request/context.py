@@ -16,8 +16,8 @@ from kvql.result import Notice, Result
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog.auth import Access, Principal
 from kvql_server.catalog.records import MAX_VALUE_BYTES, Namespace
+from kvql_server.engines.admin_interface import ManagedEngine
 from kvql_server.engines.base import PutRun, Write
-from kvql_server.engines.management import ManagedEngine
 from kvql_server.model import rules, statement_lines
 from kvql_server.request.lane import Lane
 from kvql_server.request.work import Misspelling, Work

@@ -7,13 +7,13 @@ from contextlib import contextmanager
 
 from kvql import errors
 from kvql.errors import Error
-from kvql_server.engines import base, garbage
+from kvql_server.engines import base, python_gc_tuning
 from kvql_server.system.logs import logger
 
 
 def memory_error(error: MemoryError) -> Error:
     """Return the error that the user gets if the process has run out of memory."""
-    garbage.shortages += 1
+    python_gc_tuning.shortages += 1
     hint = "give the process more memory, or make queries spill to disk sooner"
     return errors.out_of_memory(error, hint).limited_by("spill_bytes")
 

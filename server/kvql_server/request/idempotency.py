@@ -46,9 +46,9 @@ from kvql.protocol.commands import takes_item
 from kvql.result import Result
 from kvql.support.records import NamedTuple
 from kvql.v1 import kvql_pb2 as pb
-from kvql_server.engines import management
+from kvql_server.engines import admin_interface
+from kvql_server.engines.admin_interface import ManagedEngine
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Entry, Pause, Put
-from kvql_server.engines.management import ManagedEngine
 from kvql_server.engines.peers import PROVISIONAL
 from kvql_server.engines.sizes import pair_bytes
 from kvql_server.model import rules
@@ -244,7 +244,9 @@ class Key:
         """Return whether rows of this size are stored. On a full disk, those of DELETE would use up the spare space."""
         if size > self._bytes_max and not self._keeps_item(size):
             return False
-        return size <= _FEW_BYTES or (files := management.archiving(self._engine)) is None or not files.is_disk_full()
+        return (
+            size <= _FEW_BYTES or (files := admin_interface.archiving(self._engine)) is None or not files.is_disk_full()
+        )
 
     def _keeps_item(self, size: int) -> bool:
         """Return whether a large row is stored because POP or TAKE has taken it, so it cannot be read again."""

@@ -19,9 +19,9 @@ are read before it. Another thread saves and merges the layers.
 A large message is parsed in pieces, too (``frontends/grpc/large_messages.py``). If a request names many keys, a thread
 decodes and checks them.
 
-Python's garbage collector visits all items of new containers at once. ``engines/garbage.py`` lets large transactions
-avoid this. While the store changes, a server also collects young objects ten times a second, so that there are never
-many of them.
+Python's garbage collector visits all items of new containers at once. ``engines/python_gc_tuning.py`` lets large
+transactions avoid this. While the store changes, a server also collects young objects ten times a second, so that there
+are never many of them.
 
 Some other work cannot be cut, such as parsing a long text or computing one costly row. It runs in a thread. Each user
 has one thread (``request.threads``), so nobody waits for another user's work. Such a thread releases Python's lock

@@ -24,7 +24,7 @@ import click
 from kvql import __version__
 from kvql_server.catalog import first_start
 from kvql_server.catalog.tokens import Tokens
-from kvql_server.engines import base, garbage, management
+from kvql_server.engines import admin_interface, base, python_gc_tuning
 from kvql_server.engines.opening import LockedEngine
 from kvql_server.executor import Executor
 from kvql_server.frontends.grpc import listening
@@ -155,7 +155,7 @@ def _pass_on(settings: Settings, executor: Executor) -> None:
     executor.meter.log_above(settings.slow_statement_s)
     executor.space.limit(settings.max_bytes if executor.peers is None else 0)
     executor.sessions.limit(settings.user_bytes_max, settings.lock_idle_s)
-    if (archiving := management.archiving(executor.engine)) is not None:
+    if (archiving := admin_interface.archiving(executor.engine)) is not None:
         archiving.limit_history_memory(settings.history_memory_bytes)
 
 
@@ -225,7 +225,7 @@ async def _serve_engine(
     # tell the garbage collector to ignore the objects that exist now, because they live as long as the server
     gc.collect(1)  # a full collection takes some tenths of a second, in which a server that takes over answers nobody
     gc.freeze()
-    garbage.hide_all_json()
+    python_gc_tuning.hide_all_json()
     # a full garbage collection stops the server for a moment, so it runs only every ten minutes (``Service.tick``)
     gc.set_threshold(*gc.get_threshold()[:2], listening.INT_MAX)
     try:

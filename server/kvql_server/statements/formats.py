@@ -16,7 +16,7 @@ from kvql.values.sql_types import named
 from kvql.values.times import INFINITIES
 from kvql_server.catalog import records
 from kvql_server.catalog.records import Field
-from kvql_server.engines import management
+from kvql_server.engines import admin_interface
 from kvql_server.engines.base import Engine
 
 CONSTRAINTS: Final = 9
@@ -43,7 +43,7 @@ SUPERVISED_USERS: Final = 16
 
 def has(engine: Engine, needed: int) -> bool:
     """Return whether only releases that know this format can use the store."""
-    sharing = management.sharing(engine)
+    sharing = admin_interface.sharing(engine)
     return sharing is None or sharing.folder_format >= needed
 
 

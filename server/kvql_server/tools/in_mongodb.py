@@ -18,9 +18,9 @@ from msgspec.structs import replace
 
 from kvql_server.catalog.records import DROPPED, NAMESPACE, Catalog, Dropped, Namespace, decode, encode
 from kvql_server.engines import base, mongodb, opening
+from kvql_server.engines.admin_interface import ManagedEngine
 from kvql_server.engines.disk.os_files import OsReader
 from kvql_server.engines.index_entries import Definition
-from kvql_server.engines.management import ManagedEngine
 from kvql_server.engines.mongodb import address, loading
 from kvql_server.engines.mongodb.database import patiently
 from kvql_server.engines.mongodb.log import SKEW_US

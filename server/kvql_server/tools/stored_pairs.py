@@ -12,10 +12,10 @@ from kvql_server.collections.checking import disagreements
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Entry
 from kvql_server.engines.disk.files import Reader
 from kvql_server.engines.disk.manifest import Manifest
-from kvql_server.engines.garbage import without_collector
 from kvql_server.engines.hashtable import recovery
 from kvql_server.engines.hashtable.commit_times import read_lead
 from kvql_server.engines.hashtable.store import Store
+from kvql_server.engines.python_gc_tuning import without_collector
 from kvql_server.system.clock import Clock
 from kvql_server.tools.check_rows import BrokenRow, RowsCheck
 from kvql_server.tools.content_hash import content_hash

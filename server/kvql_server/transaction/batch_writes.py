@@ -11,10 +11,10 @@ from functools import partial
 from typing import TYPE_CHECKING, Final, NamedTuple, TypeVar, cast
 
 from kvql import errors
-from kvql_server.engines import garbage, write_blocks
+from kvql_server.engines import python_gc_tuning, write_blocks
 from kvql_server.engines.base import Engine
 from kvql_server.engines.bulk import BulkEngine
-from kvql_server.engines.member_columns import changed_members
+from kvql_server.engines.json_field_columns import changed_members
 from kvql_server.engines.pair_columns import PairColumns
 from kvql_server.engines.write_columns import WriteColumns
 from kvql_server.transaction.batches import Batch
@@ -143,7 +143,7 @@ def sealing_for(writes: WriteSet, engine: Engine, storage: str) -> Sealing | Non
     except errors.Error:  # the writes can still stay in memory
         return None
     if writes.held is None:  # a server should return its memory
-        garbage.reuse_buffers()
+        python_gc_tuning.reuse_buffers()
     # after a rollback, begin again; the commit seals the earlier batches that are left
     writes.sealing[storage] = Sealing(cast(BulkEngine, engine).sealer(storage), file)
     return writes.sealing[storage]

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar, cast
 
 from kvql.hosts import signals
 from kvql_server.engines import base, peers
+from kvql_server.engines.admin_interface import file_reading, index_builder
 from kvql_server.engines.base import Duplicate, IndexUnchanged, NoDuplicates, Put
 from kvql_server.engines.index_entries import (
     AFTER,
@@ -25,7 +26,6 @@ from kvql_server.engines.index_entries import (
     term_of,
 )
 from kvql_server.engines.index_guards import dropping, sharing
-from kvql_server.engines.management import file_reading, index_builder
 from kvql_server.engines.sorted_texts import SortedTexts
 from kvql_server.engines.unique import Check
 from kvql_server.transaction.interfaces import Decided

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
-from kvql_server.engines import base, garbage
+from kvql_server.engines import base, python_gc_tuning
 from kvql_server.engines.base import Clear, Delete, Put, Write, at_once
 from kvql_server.engines.hashtable.large import LargeCommit
 from kvql_server.engines.hashtable.store import Store
@@ -176,7 +176,7 @@ def test_the_collector_never_visits_many_writes() -> None:
     """A dict that it still counts as new would block the server when it is collected."""
     writes = WriteSet()
     writes.held = Held(Account("ann", 2**40))
-    for n in range(garbage.LARGE):
+    for n in range(python_gc_tuning.LARGE):
         writes.add(Put("t", f"k{n}", n, None), 8)
     commit = LargeCommit(Store(), [])
 

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any
 
 from msgspec.structs import replace
 
-from kvql_server.engines import base, garbage
+from kvql_server.engines import base, python_gc_tuning
 from kvql_server.engines.disk import clock_file, manifest
 from kvql_server.engines.disk.files import Files, Reader, SparingFiles, cannot_open
 from kvql_server.engines.disk.folder import Folder
@@ -163,7 +163,7 @@ def join(files: Files, lock: ProgramLock, clock: Clock, sync: SyncMode = "always
         following = Following(load(files, lock, clock, sync, is_new=True), lock)
     else:
         # The first program recovers the store. It can read on a full disk, so history gives way only for a write.
-        with garbage.without_collector():
+        with python_gc_tuning.without_collector():
             wal = _recover(Follower(files, lock.folder, _program_store), lock, clock, sync, (room.remove_unneeded,))
         following = Following(Loaded(wal), lock)
         lock.words[OPENED] = wal.store.revision
@@ -229,7 +229,7 @@ def _open(
     except OSError as e:
         raise cannot_open(path, e) from None
     try:
-        with garbage.without_collector():
+        with python_gc_tuning.without_collector():
             return assemble(_recover(source, lock, clock or SystemClock(), sync, remedies))
     except OSError as e:
         lock.release()
@@ -280,5 +280,5 @@ def _recover_once(source: Follower, lock: Lock, clock: Clock, sync: SyncMode) ->
     recovery.remove_leftovers(source.files, [path for path in state.leftovers if path != segment.path])
     log = Log(segment, folder.manifest.epoch, state.crc, state.revision, sync, lock, store.watchers.durable)
     if monotonic() - begun_s > 0.05:  # a shorter recovery has not used much memory
-        garbage.give_back()
+        python_gc_tuning.give_back()
     return WriteAheadLog(folder, store, log, clock, state)

@@ -20,7 +20,7 @@ _WAIT_S: Final = 0.01
 
 
 class Fetcher:
-    """Implements ``management.FileReading``."""
+    """Implements ``admin_interface.FileReading``."""
 
     def __init__(self, store: Store, is_overrun: Callable[[], bool]) -> None:
         self._store = store

@@ -14,7 +14,7 @@ from itertools import islice
 from typing import TYPE_CHECKING, Final
 
 from kvql.hosts import process
-from kvql_server.engines import garbage
+from kvql_server.engines import python_gc_tuning
 from kvql_server.engines.errors import FrameTooNew, NotLoaded
 from kvql_server.engines.hashtable.table import Table
 from kvql_server.system.logs import logger
@@ -105,7 +105,7 @@ def _settle() -> None:
     """Call this for a new frame. Otherwise the garbage collector would later stop a server for 50 ms, to visit its
     rows."""
     if _Import.in_thread:
-        garbage.settle()
+        python_gc_tuning.settle()
 
 
 def _usual(table: Table) -> int:
@@ -124,7 +124,7 @@ class Frames:
         self._unused: list[Frame] = []
         self._now = 0
         self._paused_until = 0
-        self._shortages = garbage.shortages
+        self._shortages = python_gc_tuning.shortages
         self._read: Counter[str] = Counter()
         """For tables without a frame: how many pairs scans have read that were too small to get one at once."""
 
@@ -156,8 +156,8 @@ class Frames:
         return None
 
     def _after_shortage(self) -> None:
-        if self._shortages != garbage.shortages:
-            self._shortages = garbage.shortages
+        if self._shortages != python_gc_tuning.shortages:
+            self._shortages = python_gc_tuning.shortages
             for table in self._store.tables.values():
                 self.drop(table)
 

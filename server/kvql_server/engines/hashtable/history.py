@@ -38,7 +38,7 @@ async def states(
 async def former(
     store: Store, namespace: str, until: int, start: str, end: str | None, now: int
 ) -> AsyncIterator[Page]:
-    """See ``management.Erasing``."""
+    """See ``admin_interface.Erasing``."""
     after = await store.reach(namespace, now)
     async for page in merged(Steps(store, namespace, after, until, REVISION_MAX).scans(start, end, "key")):
         yield page

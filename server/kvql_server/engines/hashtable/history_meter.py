@@ -26,7 +26,7 @@ class HistoryMeter:
         """For a journal and a starting revision: the last revision that was counted, and the bytes up to there."""
 
     def limits(self, after: int, disk: Space | None) -> list[HistoryLimit]:
-        """See ``management.History.history_limits``."""
+        """See ``admin_interface.History.history_limits``."""
         store = self._store
         histories = {} if store.archive is None else dict(store.archive.histories)
         limits = []

@@ -9,7 +9,7 @@ from collections.abc import AsyncIterator, Iterator, Sequence
 from typing import Final
 from zlib import crc32
 
-from kvql_server.engines import base, garbage
+from kvql_server.engines import base, python_gc_tuning
 from kvql_server.engines.base import Absent, Conflict, Delete, Duplicate, Guard, Pause, Put, Unchanged
 from kvql_server.engines.disk import record
 from kvql_server.engines.disk.crc import combine
@@ -71,8 +71,8 @@ class LargeCommit:
             self.crc = crc32(data, self.crc)
             self.payload.append(data)
             self.size += len(data)
-            if count < garbage.LARGE <= count + len(page):
-                garbage.settle()
+            if count < python_gc_tuning.LARGE <= count + len(page):
+                python_gc_tuning.settle()
             count += len(page)
         head = record.encode_head(transaction, count)
         self.payload.insert(0, head)

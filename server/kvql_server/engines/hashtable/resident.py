@@ -26,7 +26,7 @@ from operator import attrgetter
 from typing import TYPE_CHECKING, Any, Final
 
 from kvql.values import Json
-from kvql_server.engines import base, garbage
+from kvql_server.engines import base, python_gc_tuning
 from kvql_server.engines.definitions import table_name
 from kvql_server.engines.entries import Entry, Tombstone, part
 from kvql_server.engines.hashtable.checkpoint_history import linked
@@ -228,7 +228,7 @@ class Resident:
         if load is None or in_layers is None or table.replaced or table.unapplied or in_layers.lost:
             return False
         try:
-            with garbage.without_collector():
+            with python_gc_tuning.without_collector():
                 has_more = load.read_page(in_layers.layers, table.loadable(PAGE_WEIGHT))
         except Damaged:  # a statement fails only if it needs the damaged part
             in_layers.read = 0

@@ -12,7 +12,7 @@ from itertools import chain, islice, repeat
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from kvql.values import Json
-from kvql_server.engines import garbage
+from kvql_server.engines import python_gc_tuning
 from kvql_server.engines.base import READS, Order, Page, Write
 from kvql_server.engines.entries import Entry, Meta, Tombstone, part, visible
 from kvql_server.engines.hashtable.layers.file import GONE, Damaged, Run
@@ -415,7 +415,7 @@ class TableLoad:
         keys, entries, following = merged(sources_of(layers), self._start, None, limit)
         keys, entries = without_removed(keys, entries)
         if self._hides_values:
-            garbage.hide_json([entry.value for entry in entries])
+            python_gc_tuning.hide_json([entry.value for entry in entries])
         self._entries.update(zip(keys, entries, strict=True))
         self._order.load(keys)
         self._start = following

@@ -24,7 +24,6 @@ from typing import TYPE_CHECKING, Final, Protocol, TypeVar
 from zlib import crc32
 
 from kvql_server.engines import base
-from kvql_server.engines.additions import Additions
 from kvql_server.engines.base import Clear, CommitOutcome, Conflict, IndexUnchanged, NoDuplicates, RangeUnchanged
 from kvql_server.engines.disk import record
 from kvql_server.engines.disk.files import SparingFiles
@@ -35,6 +34,7 @@ from kvql_server.engines.hashtable.backlog import PAGE_WRITES, Backlog
 from kvql_server.engines.hashtable.expiry import touched
 from kvql_server.engines.hashtable.large import LargeCommit
 from kvql_server.engines.hashtable.snapshots import TRIM_STEP
+from kvql_server.engines.metadata_only_commits import Additions
 from kvql_server.system.logs import logger
 
 if TYPE_CHECKING:

@@ -6,7 +6,7 @@ from collections.abc import Awaitable, Callable
 
 from kvql import errors
 from kvql.result import Notice, Result
-from kvql_server.engines import base, management
+from kvql_server.engines import admin_interface, base
 from kvql_server.request.context import Call, Statement
 from kvql_server.request.idempotency import Key, Remembered
 from kvql_server.transaction import Transaction
@@ -24,7 +24,7 @@ async def carry_out(call: Call, statement: Statement, autocommit: Autocommit) ->
         result.notices = []
         return result
 
-    engine = management.erasing(call.engine)
+    engine = admin_interface.erasing(call.engine)
     while engine is not None and call.engine.expire_due():  # an expired pair is found as a deleted one
         await call.work.turn()
     result = await autocommit(call, without_notices, Key.of(call))

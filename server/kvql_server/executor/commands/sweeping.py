@@ -18,7 +18,7 @@ from kvql_server.catalog import schemas
 from kvql_server.catalog.auth import Principal
 from kvql_server.catalog.records import NAMESPACE, SCHEMA, Namespace, decode
 from kvql_server.catalog.schemas import SchemaRecord
-from kvql_server.engines import management
+from kvql_server.engines import admin_interface
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Put, StoreFull
 from kvql_server.request.context import Call
 from kvql_server.request.lane import Lane
@@ -95,7 +95,7 @@ async def _has_ended(executor: StatementRunner, name: str, record: SchemaRecord,
     """Decide about a schema that no session of this process has open."""
     if executor.is_alone:
         return True
-    sharing = management.sharing(executor.engine)
+    sharing = admin_interface.sharing(executor.engine)
     if sharing is None:  # servers have no lock in common
         return record.process == executor.sessions.temporary.server or record.seen_at + ABANDONED_US < now
     if record.process == sharing.program:

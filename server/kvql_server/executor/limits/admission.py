@@ -22,8 +22,8 @@ from typing import Any
 
 from kvql.errors import Error
 from kvql.result import Notice
+from kvql_server.engines.admin_interface import ManagedEngine, archiving, file_reading
 from kvql_server.engines.base import MEMBERS, SYSTEM_NAMESPACE, Clear, Put, PutRun, Write
-from kvql_server.engines.management import ManagedEngine, archiving, file_reading
 from kvql_server.engines.sizes import pair_bytes
 from kvql_server.executor import on_demand
 from kvql_server.executor.limits.space import Space

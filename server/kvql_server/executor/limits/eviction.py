@@ -25,8 +25,8 @@ from kvql.errors import Error
 from kvql_server.catalog.cache_read_tracking import Marks
 from kvql_server.catalog.records import Quota
 from kvql_server.collections.heads import members_bytes
+from kvql_server.engines.admin_interface import ManagedEngine, file_reading
 from kvql_server.engines.base import EngineError, Page, Pause, Unchanged
-from kvql_server.engines.management import ManagedEngine, file_reading
 from kvql_server.engines.sizes import pair_bytes
 from kvql_server.executor import on_demand
 from kvql_server.model.rules import is_head

@@ -19,8 +19,8 @@ from kvql.values import Json
 from kvql_server.catalog.records import Namespace
 from kvql_server.collections.heads import members_bytes
 from kvql_server.collections.layout import FIRST_KEY
+from kvql_server.engines.admin_interface import ManagedEngine
 from kvql_server.engines.base import MEMBERS, SYSTEM_NAMESPACE, Clear, Entry, Put, PutRun, Write
-from kvql_server.engines.management import ManagedEngine
 from kvql_server.engines.sizes import pair_bytes, value_bytes
 from kvql_server.request.idempotency import OUTCOME
 

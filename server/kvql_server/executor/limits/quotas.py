@@ -21,8 +21,8 @@ from kvql.support.records import NamedTuple
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog.records import Catalog, Quota
 from kvql_server.engines import peers
+from kvql_server.engines.admin_interface import ManagedEngine
 from kvql_server.engines.base import MEMBERS, Pause, Put, Write, members_storage
-from kvql_server.engines.management import ManagedEngine
 from kvql_server.engines.sizes import pair_bytes
 from kvql_server.executor import on_demand
 

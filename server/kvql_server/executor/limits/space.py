@@ -20,9 +20,9 @@ from kvql import errors
 from kvql.errors import Reason
 from kvql.protocol import phrases
 from kvql_server.catalog.records import DROPPED, Catalog
-from kvql_server.engines import management
+from kvql_server.engines import admin_interface
+from kvql_server.engines.admin_interface import ManagedEngine
 from kvql_server.engines.base import MEMBERS, READS, SYSTEM_NAMESPACE, Pause, Put, PutRun, Write, members_storage
-from kvql_server.engines.management import ManagedEngine
 from kvql_server.engines.sizes import pair_bytes, run_bytes
 from kvql_server.executor import on_demand
 from kvql_server.executor.limits.quotas import ERRORS_FACTOR, Quotas
@@ -138,7 +138,7 @@ class Space:
             await pause()
         if self._quotas.has_room(growth):
             return
-        sharing = management.sharing(self._engine)
+        sharing = admin_interface.sharing(self._engine)
         with nullcontext(True) if sharing is None else sharing.writing() as may_write:
             if not may_write:  # the sizes may include expired data, which the real write would remove
                 return
@@ -264,7 +264,7 @@ class Space:
 
     def _in_the_way(self) -> str | None:
         """Return the largest dropped namespace, if writes need its disk space. Look only once a second."""
-        files = management.archiving(self._engine)
+        files = admin_interface.archiving(self._engine)
         if files is None or monotonic() < self._disk_look_s:
             return None
         self._disk_look_s = monotonic() + 1

@@ -9,8 +9,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
+from kvql_server.engines.admin_interface import ManagedEngine
 from kvql_server.engines.base import MEMBERS, SYSTEM_NAMESPACE, Conflict
-from kvql_server.engines.management import ManagedEngine
 from kvql_server.request.context import Call
 from kvql_server.transaction import Transaction
 

@@ -14,7 +14,7 @@ from msgspec import DecodeError, msgpack
 
 from kvql.support.stepping import step
 from kvql_server.catalog.auth import LOCAL
-from kvql_server.engines import base, management
+from kvql_server.engines import admin_interface, base
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Put, Unchanged
 
 _FORMAT: Final = 11
@@ -29,7 +29,7 @@ class Postponed:
         self._size_at = size_at
         """The word of the page that has the size of the encoded counters."""
         self._engine = engine
-        self._sharing = management.sharing(engine)
+        self._sharing = admin_interface.sharing(engine)
         self._is_committed = False
 
     def _read(self) -> dict[str, tuple[int, int]]:

@@ -26,7 +26,7 @@ from kvql.errors import Error
 from kvql.protocol.commands import COMMANDS
 from kvql.result import Result
 from kvql_server.catalog.auth import LOCAL
-from kvql_server.engines import base, management
+from kvql_server.engines import admin_interface, base
 from kvql_server.engines.base import NO_SHIELD, SYSTEM_NAMESPACE
 from kvql_server.engines.errors import Unusual
 from kvql_server.executor import on_demand
@@ -63,7 +63,7 @@ class FastPath:
         self._kind = kind
         self.postponed: Postponed | None = None
         """In a folder, takes the place of the commits of counters. Set it only while holding the write lock."""
-        renewing = management.renewing(executor.engine)
+        renewing = admin_interface.renewing(executor.engine)
         self._renew: Callable[[Any, float], bool] = renewing.renew if renewing else lambda direct, now_s: False
         self.exists = renewing is not None
         self._io: Reader | None = None

@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING, Any
 from kvql.errors import Error, overdue
 from kvql.result import Result
 from kvql.support.stepping import Suspended, step
-from kvql_server.engines import management
+from kvql_server.engines import admin_interface
 from kvql_server.engines.base import NO_SHIELD, SYSTEM_NAMESPACE, Delete, EngineError, Put, at_once
 from kvql_server.engines.errors import Unusual
 from kvql_server.executor import lifecycle, on_demand
@@ -103,7 +103,7 @@ class InTransaction:
         if io.counters:  # they get a commit of their own, for which the session must know to take the write lock
             was_known = statement.counts
             statement.counts = True
-            if not was_known or (postponed is None and management.sharing(call.engine) is not None):
+            if not was_known or (postponed is None and admin_interface.sharing(call.engine) is not None):
                 self.abandon()
                 return None
         assert statement.last is not None

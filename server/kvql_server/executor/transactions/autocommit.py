@@ -10,8 +10,8 @@ from typing import TYPE_CHECKING
 from kvql.errors import Error
 from kvql.result import Result
 from kvql_server.engines import peers
+from kvql_server.engines.admin_interface import file_reading
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Absent, Conflict, Unchanged
-from kvql_server.engines.management import file_reading
 from kvql_server.executor import lifecycle, on_demand, retry_policy
 from kvql_server.executor.lifecycle import Repeat, Scope
 from kvql_server.executor.locking.write_block import Hold

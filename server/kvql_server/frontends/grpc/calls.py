@@ -21,8 +21,8 @@ from kvql.v1 import kvql_pb2_grpc
 from kvql_server.catalog.auth import check_login
 from kvql_server.catalog.records import User
 from kvql_server.catalog.tokens import Claims, Tokens, invalid
-from kvql_server.engines import base, garbage
-from kvql_server.engines.management import ManagedEngine
+from kvql_server.engines import base, python_gc_tuning
+from kvql_server.engines.admin_interface import ManagedEngine
 from kvql_server.engines.store_lock import Lock
 from kvql_server.executor import Executor
 from kvql_server.frontends.grpc.hand_over import Tickets
@@ -220,7 +220,7 @@ class Service(Backend, kvql_pb2_grpc.KvqlServicer):
                 is_due = state != settled or turn % interval == 0
                 settled = state
                 await self.scheduler.pause()
-                garbage.settle()  # also if nothing was written, because reads fill the caches
+                python_gc_tuning.settle()  # also if nothing was written, because reads fill the caches
                 await self.scheduler.pause()
                 for _ in self.engine.upkeep() if is_due else ():
                     await self.scheduler.pause()

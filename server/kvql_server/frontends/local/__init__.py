@@ -24,7 +24,7 @@ from kvql import __version__, errors
 from kvql.hosts import process
 from kvql.support.imports import deferring_gc
 from kvql_server.engines import base, opening
-from kvql_server.engines.management import ManagedEngine, Sharing
+from kvql_server.engines.admin_interface import ManagedEngine, Sharing
 from kvql_server.engines.opening import pending_upgrade
 from kvql_server.frontends.local.shared import Shared, settings
 from kvql_server.request.errors import engine_error

@@ -22,7 +22,7 @@ from typing import TYPE_CHECKING, Final
 from kvql import errors
 from kvql.hosts import signals
 from kvql.support.stepping import step
-from kvql_server.engines import base, management
+from kvql_server.engines import admin_interface, base
 from kvql_server.engines.index_builds import BuildRequest, IndexBuilder
 from kvql_server.executor import on_demand
 from kvql_server.statements.admin import indexes
@@ -90,7 +90,7 @@ def building_ahead(shared: Shared, call: Call, enter: Callable[[bool], None], *,
 
     ``enter`` takes the write lock. Its argument says whether it may block, which at first depends on ``waits``.
     """
-    builder = management.index_builder(shared.engine)
+    builder = admin_interface.index_builder(shared.engine)
     request = None if builder is None else step(_plan(call, builder))
     for module in _COMMIT_MODULES:
         import_module(module)
@@ -111,7 +111,7 @@ def building_first(shared: Shared, call: Call, lock: Callable[[bool], object], *
 
     ``lock`` takes the write lock, but not the transaction's write turn, which would block writers until COMMIT.
     """
-    builder = management.index_builder(shared.engine)
+    builder = admin_interface.index_builder(shared.engine)
     request = None if builder is None or _blocks_writers(call) else step(_plan(call, builder))
     if builder is None or request is None:
         yield
@@ -139,7 +139,7 @@ def _blocks_writers(call: Call) -> bool:
 
 def admitting_readers(shared: Shared, call: Call, enter: Callable[[bool], None]) -> AbstractContextManager[None]:
     """Return the context in which to run a CREATE INDEX inside a transaction."""
-    builder = management.index_builder(shared.engine)
+    builder = admin_interface.index_builder(shared.engine)
     if builder is None:
         return nullcontext()
     return builder.admitting_threads(call.work, _ExclusiveLocks(shared, call, enter))

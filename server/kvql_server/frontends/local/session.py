@@ -30,8 +30,8 @@ from kvql.values.intervals import with_plain_intervals
 from kvql_server.catalog.auth import LOCAL
 from kvql_server.catalog.records import NAMESPACE
 from kvql_server.engines import base
+from kvql_server.engines.admin_interface import Sharing
 from kvql_server.engines.base import NO_SHIELD
-from kvql_server.engines.management import Sharing
 from kvql_server.executor import Lane, Pages, Work, engine_error, on_demand, step
 from kvql_server.executor.handlers import handler_of
 from kvql_server.executor.prepared import embedded

@@ -15,8 +15,8 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar, cast
 from kvql import errors
 from kvql.hosts import signals
 from kvql.support.stepping import step
-from kvql_server.engines import base, management, opening
-from kvql_server.engines.management import ManagedEngine
+from kvql_server.engines import admin_interface, base, opening
+from kvql_server.engines.admin_interface import ManagedEngine
 from kvql_server.request.errors import engine_error
 from kvql_server.system import budget
 from kvql_server.system.cached import cached
@@ -201,7 +201,7 @@ class Shared:
         self.lock = StoreLock()
         self.users = 0
         self.statements = 0
-        self.sharing = management.sharing(engine)
+        self.sharing = admin_interface.sharing(engine)
         """None unless other programs can use the folder."""
         self.repeating: Lane | None = None
         """The lane whose repeated transaction keeps other programs from writing until it ends, or None."""
@@ -213,7 +213,7 @@ class Shared:
         """The lanes that have used a transaction, each with the program's file and line where it first did."""
         self._reported_snapshot: int | None = None
         self._clock = clock
-        self._pacing = management.pacing(engine)
+        self._pacing = admin_interface.pacing(engine)
         if self._pacing is not None:
             self._pacing.on_growth = partial(setattr, self, "statements", 0)  # the next statement begins with ``tick``
 

@@ -14,7 +14,7 @@ from time import monotonic, monotonic_ns
 from typing import TYPE_CHECKING, Final
 
 from kvql import errors
-from kvql_server.engines.management import Sharing
+from kvql_server.engines.admin_interface import Sharing
 from kvql_server.engines.store_lock import HAS_LOCK, PROCESS_BITS, new_program_id
 
 if TYPE_CHECKING:

@@ -24,9 +24,9 @@ from kvql.result import Notice
 from kvql.values.sql_types import BY_OID, SqlType, named
 from kvql_server.catalog import schemas
 from kvql_server.catalog.records import Namespace
+from kvql_server.engines.admin_interface import ManagedEngine
 from kvql_server.engines.base import SYSTEM_NAMESPACE
 from kvql_server.engines.errors import Unusual
-from kvql_server.engines.management import ManagedEngine
 from kvql_server.executor import Work
 from kvql_server.frontends.postgres import integer_lists, long_names, values, wire
 from kvql_server.frontends.postgres.repeating import Repeated

@@ -21,7 +21,7 @@ from kvql_server.catalog.passwords import Verifier
 from kvql_server.catalog.records import User
 from kvql_server.catalog.throttle import Throttle, address_of
 from kvql_server.engines import base
-from kvql_server.engines.management import ManagedEngine
+from kvql_server.engines.admin_interface import ManagedEngine
 from kvql_server.engines.store_lock import Lock
 from kvql_server.executor import Executor, Lane, engine_error, read_lag
 from kvql_server.frontends.shared import audited

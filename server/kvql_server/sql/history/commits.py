@@ -16,9 +16,9 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
+from kvql_server.engines.admin_interface import ManagedEngine
 from kvql_server.engines.base import Commit, Compacted, WholeEntry
 from kvql_server.engines.interests import Interest
-from kvql_server.engines.management import ManagedEngine
 from kvql_server.sql.expressions.access_path import Path
 
 _NULL: Any = None

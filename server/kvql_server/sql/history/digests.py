@@ -17,7 +17,7 @@ from functools import lru_cache
 from typing import Final
 
 from kvql.language.full_names import is_temporary
-from kvql_server.engines import management
+from kvql_server.engines import admin_interface
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Delete, Put, reads_storage
 from kvql_server.model import digests, statement_lines
 from kvql_server.request.context import Call
@@ -51,7 +51,7 @@ def attach(transaction: Transaction, call: Call) -> None:
         if not text:
             continue
         writes.record(statement_lines.read_line(storage, statement_lines.HAS_DIGEST))
-        sharing = management.sharing(call.engine)
+        sharing = admin_interface.sharing(call.engine)
         if sharing is None or sharing.folder_format >= FORMAT:
             key = digests.KEY if transaction.abilities.is_only_server else _SERVER_KEY
             writes.digests += (Put(reads_storage(storage), key, None, None, text),)

@@ -33,16 +33,16 @@ from kvql_server.catalog.records import (
     decode,
 )
 from kvql_server.engines import base
+from kvql_server.engines.admin_interface import ManagedEngine, archiving, scrubbing
 from kvql_server.engines.base import MEMBERS, SYSTEM_NAMESPACE, Put, Write, members_storage
 from kvql_server.engines.index_entries import Definition
-from kvql_server.engines.management import ManagedEngine, archiving, scrubbing
 from kvql_server.model.key_ranges import prefix_end
 from kvql_server.request.context import Call
 from kvql_server.system.logs import logger
 from kvql_server.transaction import Transaction
 
 if TYPE_CHECKING:
-    from kvql_server.engines.management import Copy
+    from kvql_server.engines.admin_interface import Copy
     from kvql_server.engines.peers import PeerEngine
     from kvql_server.request.protocols import WatchListener
     from kvql_server.request.sessions import Sessions

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from kvql_server.catalog.records import Namespace
+from kvql_server.engines.admin_interface import ManagedEngine
 from kvql_server.engines.base import BY_DISK
 from kvql_server.engines.journal_records import STATE_BYTES, STEP_BYTES, VALUE_BYTES
-from kvql_server.engines.management import ManagedEngine
 from kvql_server.engines.sizes import PAIR_BYTES
 from kvql_server.sql.history import retention
 from kvql_server.transaction import Transaction

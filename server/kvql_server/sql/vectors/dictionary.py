@@ -12,7 +12,7 @@ from typing import Any, Final, TypeVar, cast
 import numpy as np
 
 from kvql.values import Json
-from kvql_server.engines import garbage
+from kvql_server.engines import python_gc_tuning
 from kvql_server.engines.columns.growing import Array, Growing
 from kvql_server.request.memory import weight
 
@@ -75,9 +75,11 @@ class Dictionary:
                 highest = np.maximum.accumulate(np.maximum(codes, known - 1))
                 values = [values[at] for at in highest.searchsorted(np.arange(known, known + grown)).tolist()]
             self.values += values
-            if len(self.values) >= garbage.LARGE:  # a collection would visit every value while all threads wait
-                garbage.hide(self.values)
-                garbage.hide(self._codes)
+            if (
+                len(self.values) >= python_gc_tuning.LARGE
+            ):  # a collection would visit every value while all threads wait
+                python_gc_tuning.hide(self.values)
+                python_gc_tuning.hide(self._codes)
             if not are_plain:
                 self.others += [code for code, value in enumerate(values, known) if type(value) is not str]
             self._weight += 50 * grown + (60 * grown + len("".join(values)) if are_plain else sum(map(weight, values)))

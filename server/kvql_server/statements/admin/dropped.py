@@ -42,10 +42,10 @@ from kvql_server.catalog.records import (
     decode_entry,
     encode,
 )
-from kvql_server.engines import base, management
+from kvql_server.engines import admin_interface, base
+from kvql_server.engines.admin_interface import ManagedEngine
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Conflict
 from kvql_server.engines.definitions import ERASED_KEY
-from kvql_server.engines.management import ManagedEngine
 from kvql_server.model import rules, statement_lines
 from kvql_server.model.key_ranges import prefix_end
 from kvql_server.request.context import Call
@@ -112,7 +112,7 @@ async def put_away(
     found = decode_entry(entry, Namespace)
     keep_us = 0 if purge else retention.of(found, call.engine.history_defaults)[0]
     now, storage = call.commit_time(), found.storage_of(name)
-    files = management.archiving(call.engine)
+    files = admin_interface.archiving(call.engine)
     gives_way = bool(keep_us) and files is not None and any(map(files.needs_space_of, found.storages(storage)))
     if gives_way:
         keep_us = 0
@@ -256,7 +256,7 @@ async def finish_purge(call: Call) -> None:
     while await remove_due(call.engine, catalog, call.work.turn) and catalog.ends and catalog.ends[0][0] == 0:
         await call.work.pause()
     try:
-        if (files := management.rewriting(call.engine)) is not None:
+        if (files := admin_interface.rewriting(call.engine)) is not None:
             await files.finish_purge(call.work.pause)
     except base.StoreFull as e:
         message = f"the namespace was dropped, but its data is still on disk: {e}"

@@ -15,7 +15,7 @@ from typing import Any, Final
 
 from kvql.language.names import RESERVED, VALUE
 from kvql.values import Json, display, literal, type_of
-from kvql_server.engines import management
+from kvql_server.engines import admin_interface
 from kvql_server.engines.base import MEMBERS
 from kvql_server.request.context import Call
 from kvql_server.transaction import Transaction
@@ -68,7 +68,7 @@ async def contents(transaction: Transaction, call: Call, namespace: str) -> list
 
 async def _from_blocks(transaction: Transaction, call: Call, namespace: str, count: int) -> list[Any]:
     """Return some values from each of a few blocks, or none if all pairs must be read for a sample."""
-    files = management.sampling(call.engine)
+    files = admin_interface.sampling(call.engine)
     if files is None or count <= SCANNED_MAX or transaction.reach(namespace) is not None:
         return []
     ranges = await call.work.aside(files.sample_ranges, transaction.storage(namespace), _BLOCKS, count * 3 // 4)

@@ -10,7 +10,7 @@ from msgspec.structs import asdict
 
 from kvql.result import Result, ResultColumn
 from kvql.values import Type
-from kvql_server.engines import management
+from kvql_server.engines import admin_interface
 from kvql_server.request.context import Call
 from kvql_server.system.budget import BUDGET_VARIABLE
 from kvql_server.system.settings import RELOADED
@@ -40,7 +40,7 @@ async def show(transaction: Transaction, call: Call) -> Result:
         source = reloader.sources.get(name, "default")
         rows.append((name, _text(value), source, name in RELOADED, None if pending is None else _text(pending)))
     # the budget belongs to the open store, and not to ``Settings``
-    budget = management.memory_budget(transaction.snapshots.engine)
+    budget = admin_interface.memory_budget(transaction.snapshots.engine)
     origin = "environment" if BUDGET_VARIABLE in os.environ else "default"
     shown = None if budget is None else str(budget)
     rows.append(("memory_bytes", shown, None if reloader is None else origin, False, None))

@@ -13,8 +13,8 @@ from kvql import errors
 from kvql.result import Result, ResultColumn
 from kvql.values import Type
 from kvql_server.catalog.records import Catalog
+from kvql_server.engines.admin_interface import ManagedEngine
 from kvql_server.engines.base import SYSTEM_NAMESPACE
-from kvql_server.engines.management import ManagedEngine
 from kvql_server.request.context import Call
 from kvql_server.request.sessions import Sessions
 from kvql_server.system.figures import Gauge, Timer

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from kvql import errors
 from kvql.result import Result
-from kvql_server.engines import base, management
+from kvql_server.engines import admin_interface, base
 from kvql_server.request.context import Call
 from kvql_server.statements.admin import dropped
 from kvql_server.transaction import Transaction
@@ -15,7 +15,7 @@ async def vacuum(transaction: Transaction, call: Call) -> Result:
     await call.access.check_admin(transaction, call.principal, "run VACUUM")
     if transaction.is_block:
         raise errors.error(errors.ACTIVE_TRANSACTION, "VACUUM cannot run inside a transaction block")
-    if (files := management.rewriting(call.engine)) is None:
+    if (files := admin_interface.rewriting(call.engine)) is None:
         raise errors.error(errors.NOT_SUPPORTED, "VACUUM is not supported by this storage engine")
     while await dropped.remove_due(call.engine, call.access.catalog):
         await call.work.turn()

@@ -7,7 +7,7 @@ from typing import Any
 
 from kvql.protocol.object_columns import ObjectColumns
 from kvql_server.catalog.records import Namespace
-from kvql_server.engines.member_columns import member_columns
+from kvql_server.engines.json_field_columns import member_columns
 from kvql_server.statements.constraints.columns import decoded
 from kvql_server.statements.constraints.rows import Turn, table_of
 from kvql_server.transaction import Transaction

@@ -10,9 +10,9 @@ import msgspec
 from kvql.values import Json
 from kvql_server.catalog import column_history
 from kvql_server.catalog.records import Namespace
+from kvql_server.engines.admin_interface import Erasing
 from kvql_server.engines.base import Page, Summary
 from kvql_server.engines.journal_records import Step
-from kvql_server.engines.management import Erasing
 from kvql_server.engines.sizes import pair_bytes
 from kvql_server.model.facts import earlier_key
 from kvql_server.request.context import Call

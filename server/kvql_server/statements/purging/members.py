@@ -11,9 +11,9 @@ from operator import attrgetter
 
 from kvql_server.collections import layout
 from kvql_server.collections.rows import pair_range
+from kvql_server.engines.admin_interface import Erasing
 from kvql_server.engines.base import members_storage
 from kvql_server.engines.erasures import Erasure
-from kvql_server.engines.management import Erasing
 from kvql_server.engines.sizes import pair_bytes
 from kvql_server.model.rules import is_head
 from kvql_server.sql.expressions.access_path import Path

@@ -18,7 +18,7 @@ from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog import column_history
 from kvql_server.catalog.auth import ADMIN, of_view
 from kvql_server.collections import orphaned_member_cleanup
-from kvql_server.engines import management
+from kvql_server.engines import admin_interface
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Page
 from kvql_server.engines.erasures import Erasure
 from kvql_server.engines.journal_records import LATER, Step
@@ -76,8 +76,8 @@ async def purge(transaction: Transaction, call: Call) -> Result:
     return result
 
 
-def _engine(transaction: Transaction, call: Call) -> management.Erasing:
-    engine = management.erasing(call.engine)
+def _engine(transaction: Transaction, call: Call) -> admin_interface.Erasing:
+    engine = admin_interface.erasing(call.engine)
     if engine is None:
         message = (
             "PURGE FROM is not supported on this store, because the underlying database keeps old copies of the data"
@@ -95,7 +95,7 @@ class _Purge:
     _present: Change
     _former: Change
 
-    def __init__(self, transaction: Transaction, call: Call, name: str, engine: management.Erasing) -> None:
+    def __init__(self, transaction: Transaction, call: Call, name: str, engine: admin_interface.Erasing) -> None:
         self._transaction = transaction
         self._call = call
         self._name = name

@@ -20,7 +20,7 @@ from kvql.protocol.object_columns import ObjectColumns
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json
 from kvql_server.catalog.records import Constraint
-from kvql_server.engines.member_columns import member_columns
+from kvql_server.engines.json_field_columns import member_columns
 from kvql_server.request.context import Call
 from kvql_server.request.work import PIECE_ROWS
 from kvql_server.statements.keys import many

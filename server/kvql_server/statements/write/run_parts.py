@@ -14,7 +14,7 @@ from kvql import errors
 from kvql.errors import Error
 from kvql.result import Result
 from kvql_server.engines import base, peers
-from kvql_server.engines.management import file_reading
+from kvql_server.engines.admin_interface import file_reading
 from kvql_server.model import rules
 from kvql_server.request.context import Call
 from kvql_server.request.errors import NotAdmitted, engine_error

@@ -10,7 +10,7 @@ import pytest
 
 # keep every tenth block, so that glibc does not return the memory by itself
 _HOLES = """
-from kvql_server.engines.garbage import give_back
+from kvql_server.engines.python_gc_tuning import give_back
 def resident():
     return int(next(line for line in open("/proc/self/status") if line.startswith("VmRSS")).split()[1])
 blocks = [bytearray(b"x" * 65_536) for _ in range(1_600)]

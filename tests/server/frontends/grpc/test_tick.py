@@ -14,7 +14,7 @@ from tests.servers import WAIT_S
 
 async def test_upkeep_goes_on_during_a_long_removal(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(calls, "_TICK_S", 0.001)
-    monkeypatch.setattr(calls, "garbage", MagicMock())
+    monkeypatch.setattr(calls, "python_gc_tuning", MagicMock())
     service = MagicMock(_look_after_calls=AsyncMock())
     service.executor.tick = AsyncMock(return_value=True)
     service.scheduler.pause = partial(asyncio.sleep, 0)

@@ -30,7 +30,7 @@ from kvql_server.engines.index_entries import (
     unescaped,
 )
 from kvql_server.engines.index_guards import sharing
-from kvql_server.engines.member_columns import decoded_members, member_lines, members_of_texts
+from kvql_server.engines.json_field_columns import decoded_members, member_lines, members_of_texts
 from kvql_server.engines.pair_columns import PairColumns
 from kvql_server.engines.threads import pace
 from kvql_server.engines.write_columns import ABSENT, WriteColumns

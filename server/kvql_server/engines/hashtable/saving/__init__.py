@@ -58,7 +58,7 @@ class Saver(Protocol):
         """Write the commits of the log to other files, name these in MANIFEST, and remove the log before them."""
 
     def sample_ranges(self, namespace: str, count: int, least: int) -> list[tuple[str, str]]:
-        """See ``management.Sampling``."""
+        """See ``admin_interface.Sampling``."""
 
     def status(self) -> dict[str, Any]:
         """Return ``last_checkpoint``, ``checkpoint_error`` and further figures for operators."""

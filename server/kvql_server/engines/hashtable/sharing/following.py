@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Final
 from msgspec import Struct
 from msgspec.structs import replace
 
-from kvql_server.engines import base, garbage
+from kvql_server.engines import base, python_gc_tuning
 from kvql_server.engines.disk import clock_file, manifest, record
 from kvql_server.engines.disk.files import SEE, File, Files, cannot_open
 from kvql_server.engines.disk.folder import Folder
@@ -259,7 +259,7 @@ def load(
     with closing(Published(files, lock, gives_layers=True, salvages=salvages_layer)) as published:
         if is_new:
             lock.admit()
-        with garbage.without_collector():
+        with python_gc_tuning.without_collector():
             state = _read(published, lock.folder, store, is_alone=is_alone)
         if not is_alone:
             state.revision = max(state.revision, lock.words[OPENED])

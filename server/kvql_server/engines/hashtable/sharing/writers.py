@@ -62,7 +62,7 @@ _NOTE_BYTES_MAX: Final = 2048
 
 
 class Sharing:
-    """Implements ``management.Sharing``.
+    """Implements ``admin_interface.Sharing``.
 
     Call :meth:`follow` before each read. Call :meth:`hold` before a write takes its snapshot, and :meth:`release`
     before its result is reported.
@@ -235,7 +235,7 @@ class Sharing:
         return now
 
     def renew(self, direct: Direct, now_s: float) -> bool:
-        """See ``management.Renewing``."""
+        """See ``admin_interface.Renewing``."""
         following = self._following
         wal = following.wal
         words = following.lock.words

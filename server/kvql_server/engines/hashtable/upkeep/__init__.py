@@ -58,13 +58,13 @@ class Runner(Protocol):
         """Remove the values of purged namespaces from the files now."""
 
     async def erase_rows(self, pause: base.Pause) -> None:
-        """See ``management.Erasing``."""
+        """See ``admin_interface.Erasing``."""
 
     async def free_spare(self, size: int, pause: base.Pause) -> None:
-        """See ``management.Archiving``."""
+        """See ``admin_interface.Archiving``."""
 
     async def finish_purge(self, pause: base.Pause) -> None:
-        """See ``management.Rewriting``."""
+        """See ``admin_interface.Rewriting``."""
 
     def before_close(self) -> None:
         """Do the work that should not wait for the next opening."""

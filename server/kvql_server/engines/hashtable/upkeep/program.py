@@ -91,7 +91,7 @@ class Alone:
 
 
 class ProgramRunner:
-    """Implements ``Runner``, ``indexes.Host`` and ``management.Pacing``."""
+    """Implements ``Runner``, ``indexes.Host`` and ``admin_interface.Pacing``."""
 
     def __init__(self, saver: LayerSaver, access: Access) -> None:
         self.on_growth: Callable[[], None] | None = None
@@ -466,7 +466,7 @@ class ProgramRunner:
         self._saver.store.purged = True
 
     async def free_spare(self, size: int, pause: base.Pause) -> None:
-        """See ``management.Archiving``."""
+        """See ``admin_interface.Archiving``."""
         if self._saver.wal.log.is_in_group or not self._saver.is_crowded(size):
             return
         with self.optional():

@@ -356,7 +356,7 @@ class ServerRunner:
             await self._free_space(pause)
 
     async def free_spare(self, size: int, pause: base.Pause) -> None:
-        """See ``management.Archiving``."""
+        """See ``admin_interface.Archiving``."""
         if self._store.threads.may_wait and self._saver.is_crowded(size):
             await self._free_space(pause)
 

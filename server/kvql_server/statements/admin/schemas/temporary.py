@@ -10,7 +10,7 @@ from kvql.result import Result
 from kvql_server.catalog import schemas
 from kvql_server.catalog.records import NAMESPACE, SCHEMA
 from kvql_server.catalog.schemas import SchemaRecord
-from kvql_server.engines import management
+from kvql_server.engines import admin_interface
 from kvql_server.engines.base import SYSTEM_NAMESPACE
 from kvql_server.request.context import Call
 from kvql_server.statements import formats
@@ -42,7 +42,7 @@ async def prepare(transaction: Transaction, call: Call) -> None:
     with transaction.looking():
         exists = await schemas.schema(transaction, name) is not None
     if not exists:
-        sharing = management.sharing(call.engine)
+        sharing = admin_interface.sharing(call.engine)
         kind = LOCKED if sharing is not None and sharing.show_presence() else LEASED
         program = call.sessions.temporary.server if sharing is None else sharing.program
         own = SchemaRecord(subject.name, subject.id, machine=kind, process=program, seen_at=transaction.time)

@@ -15,8 +15,8 @@ from kvql.language.names import RESERVED
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog import column_history
 from kvql_server.catalog.records import MAX_BYTES, PUBLIC, ColumnChange, Field
+from kvql_server.engines.admin_interface import scrubbing
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Put
-from kvql_server.engines.management import scrubbing
 from kvql_server.engines.row_layouts import Mapping
 from kvql_server.sql.expressions.index_terms import reads_whole_row
 from kvql_server.sql.history import retention

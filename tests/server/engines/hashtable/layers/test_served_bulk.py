@@ -7,7 +7,7 @@ import threading
 import weakref
 
 import pytest
-from kvql_server.engines import base, garbage
+from kvql_server.engines import base, python_gc_tuning
 from kvql_server.engines.base import Delete, Put, Transaction
 from kvql_server.engines.bulk import Bulk, SortedWrites
 from kvql_server.engines.columns.segments import Cache
@@ -199,7 +199,7 @@ async def test_a_failure_keeps_no_replaced_layer_open(failure):
 
     if failure == "save":
         disk.on_call = refuse_layers
-    with garbage.without_collector():
+    with python_gc_tuning.without_collector():
         task = asyncio.ensure_future(attempt())
         await task
         disk.heal()

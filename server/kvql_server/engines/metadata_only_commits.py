@@ -1,4 +1,4 @@
-"""Recognise the commits that store no data of users, by looking only at their writes.
+"""Recognize commits that store no user data, by looking only at their writes.
 
 A full store must accept such a commit, or it could never be emptied. This is the part of the rule in
 ``executor.limits.growth`` that needs neither the catalog nor the old values, so an engine can apply it to any commit.

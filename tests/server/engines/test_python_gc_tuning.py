@@ -8,7 +8,7 @@ import sys
 from collections.abc import Iterator
 
 import pytest
-from kvql_server.engines import garbage
+from kvql_server.engines import python_gc_tuning
 from kvql_server.engines.base import Put, Transaction
 from kvql_server.sql.vectors.dictionary import Dictionary
 
@@ -36,7 +36,7 @@ def _no_automatic_collections() -> Iterator[None]:
 
 
 def test_the_collector_skips_the_values_of_a_large_dictionary_and_they_are_still_freed() -> None:
-    strings = tuple(f"value {number}" for number in range(garbage.LARGE))
+    strings = tuple(f"value {number}" for number in range(python_gc_tuning.LARGE))
     last = strings[-1]
     references = sys.getrefcount(last)
     dictionary = Dictionary()
@@ -91,12 +91,12 @@ def test_a_statement_leaves_no_cycles(store: TimedStore, statement: str) -> None
 
 @pytest.fixture
 def hidden_json(monkeypatch):
-    monkeypatch.setattr(garbage, "_hides_young_json", False)
+    monkeypatch.setattr(python_gc_tuning, "_hides_young_json", False)
     thresholds = gc.get_threshold()
     gc.set_threshold(700)
     gc.enable()
-    garbage.hide_all_json()
-    garbage.settle()
+    python_gc_tuning.hide_all_json()
+    python_gc_tuning.settle()
     yield
     gc.set_threshold(*thresholds)
 
@@ -111,7 +111,7 @@ def test_copying_the_items_of_a_dict_stays_atomic():
         list(pairs.items())
     finally:
         sys.setprofile(None)
-    assert garbage.__name__ not in modules
+    assert python_gc_tuning.__name__ not in modules
 
 
 @pytest.mark.usefixtures("hidden_json")
@@ -119,7 +119,7 @@ def test_json_values_are_hidden_from_the_collector_and_still_freed():
     text = str([1, 2])
     references = sys.getrefcount(text)
     values = [Json(text) for _ in range(20_000)]
-    garbage.settle()
+    python_gc_tuning.settle()
     assert not any(map(gc.is_tracked, values))
     assert gc.is_tracked(values)
     del values

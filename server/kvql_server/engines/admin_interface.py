@@ -1,4 +1,4 @@
-"""Define what an engine offers beside reading and committing (``base``): history, figures and upkeep."""
+"""Define what an engine offers besides reading and committing (``base``): history, statistics and maintenance."""
 
 from __future__ import annotations
 

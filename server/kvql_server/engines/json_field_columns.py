@@ -1,4 +1,4 @@
-"""Read some members of many JSON objects at once, as columns."""
+"""Extract some fields from many JSON objects at once, as columns."""
 
 from __future__ import annotations
 
