@@ -17,7 +17,7 @@ from typing import Any
 
 import msgspec
 from kvql_server.engines import write_blocks
-from kvql_server.engines.columns import frame, packed, segments, stored_frame
+from kvql_server.engines.column_cache import frame, packed, segments, stored_frame
 from kvql_server.engines.disk.os_files import OsReader
 from kvql_server.engines.hashtable.frame_cache import Frames
 from kvql_server.engines.hashtable.layers import writer

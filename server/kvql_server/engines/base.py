@@ -58,7 +58,7 @@ from kvql_server.engines.index_guards import NoDuplicates as NoDuplicates
 
 if TYPE_CHECKING:
     from kvql.result import Notice
-    from kvql_server.engines.columns.frame import Frame, View
+    from kvql_server.engines.column_cache.frame import Frame, View
     from kvql_server.engines.direct_reads import Direct
     from kvql_server.engines.entries import Meta
     from kvql_server.engines.index_entries import Found, Search

@@ -23,7 +23,7 @@ from kvql_server.transaction.sealed_parts import Piece, Sealing
 from kvql_server.transaction.write_set import WriteSet
 
 if TYPE_CHECKING:
-    from kvql_server.engines.columns.pieces import Lines
+    from kvql_server.engines.column_cache.json_splitting import Lines
 
 T = TypeVar("T")
 
@@ -61,7 +61,7 @@ class _MemberRows:
         if self._count <= FEW_ROWS:  # they aren't worth the import of numpy
             return None
         try:
-            from kvql_server.engines.columns.pieces import Lines, picked
+            from kvql_server.engines.column_cache.json_splitting import Lines, picked
         except ImportError:  # numpy is missing
             return None
         self._lines = self._lines or {name: Lines(text) for name, text in self._members.items()}

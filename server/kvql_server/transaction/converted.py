@@ -9,7 +9,7 @@ from kvql_server.engines.base import Entry, Order, Page, Pause, Snapshot
 from kvql_server.engines.row_layouts import Conversion
 
 if TYPE_CHECKING:
-    from kvql_server.engines.columns.frame import Frame, View
+    from kvql_server.engines.column_cache.frame import Frame, View
     from kvql_server.engines.peers import Grouping, PeerSnapshot, Test
 
 _PAGE_ROWS: Final = 256

@@ -21,7 +21,7 @@ from kvql_server.transaction.snapshots import Snapshots
 from kvql_server.transaction.write_set import PAGE_WRITES, Mark, WriteSet, has_none
 
 if TYPE_CHECKING:
-    from kvql_server.engines.columns.frame import Frame, View
+    from kvql_server.engines.column_cache.frame import Frame, View
     from kvql_server.engines.direct_reads import Direct
     from kvql_server.engines.peers import Grouping, PeerSnapshot, Test
     from kvql_server.transaction.expired import Expired

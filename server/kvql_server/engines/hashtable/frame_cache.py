@@ -20,7 +20,7 @@ from kvql_server.engines.hashtable.table import Table
 from kvql_server.system.logs import logger
 
 if TYPE_CHECKING:
-    from kvql_server.engines.columns.frame import Frame
+    from kvql_server.engines.column_cache.frame import Frame
     from kvql_server.engines.hashtable.store import Store
 
 UNUSED_US: Final = 600_000_000
@@ -88,7 +88,7 @@ def _frame_maker() -> Callable[[Table], Frame] | None:
 
 def _import() -> None:
     try:
-        from kvql_server.engines.columns.frame import Frame
+        from kvql_server.engines.column_cache.frame import Frame
         from kvql_server.engines.hashtable.layers.columns import frame_of
 
         for name in _Import.others:

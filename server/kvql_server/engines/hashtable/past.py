@@ -17,7 +17,7 @@ from kvql_server.engines.hashtable.steps import Steps, merged
 from kvql_server.engines.hashtable.table import ALWAYS
 
 if TYPE_CHECKING:
-    from kvql_server.engines.columns.frame import Frame, View
+    from kvql_server.engines.column_cache.frame import Frame, View
     from kvql_server.engines.hashtable.snapshots import Snapshot
     from kvql_server.engines.hashtable.store import Store
 

@@ -23,7 +23,7 @@ from kvql_server.engines.index_entries import Found, Search
 from kvql_server.engines.sizes import value_bytes
 
 if TYPE_CHECKING:
-    from kvql_server.engines.columns.frame import Frame, View
+    from kvql_server.engines.column_cache.frame import Frame, View
     from kvql_server.engines.hashtable.store import Store
 
 PAGE_PAIRS: Final = 4096

@@ -31,7 +31,7 @@ from kvql_server.engines.journal import Journal
 from kvql_server.engines.threads import Threads
 
 if TYPE_CHECKING:
-    from kvql_server.engines.columns.frame import Frame
+    from kvql_server.engines.column_cache.frame import Frame
 
 T = TypeVar("T")
 

@@ -47,7 +47,7 @@ from kvql_server.transaction.converted import as_it_was, converted, converted_pa
 from kvql_server.transaction.interfaces import SharedSnapshot
 
 if TYPE_CHECKING:
-    from kvql_server.engines.columns.frame import Frame, View
+    from kvql_server.engines.column_cache.frame import Frame, View
 
 AS_COMMITTED: Final = -(2**63)
 """AS OF REVISION compares expiry times with this time instead of the current time. It is so early that no pair counts

@@ -37,7 +37,7 @@ from kvql_server.sql.reading.indexed import GIVEN_UP, Rows
 from kvql_server.sql.reading.pushdown import Pushed
 
 if TYPE_CHECKING:
-    from kvql_server.engines.columns.frame import Frame, View
+    from kvql_server.engines.column_cache.frame import Frame, View
     from kvql_server.sql.operators.awaited import Awaited
     from kvql_server.sql.operators.member_tables import Items
     from kvql_server.sql.operators.spilling import Spill

@@ -12,8 +12,8 @@ A scan of 10,000 pairs reads columns (ADR 30), and so does one of 750 when it is
 
 1. ``planning`` makes the operators read, filter and group. EXPLAIN shows ``columns city, status``. The first time, a
    thread of the server imports numpy. A SELECT outside a transaction waits for this, and then begins again.
-2. ``engines.columns.frame`` gives each changed pair a new row, and lists the rows of the snapshot in the order of their
-   keys. They pass through the operators in batches of about 32,000. If the pairs are in layers, ``stored_frame``
+2. ``engines.column_cache.frame`` gives each changed pair a new row, and lists the rows of the snapshot in the order of
+   their keys. They pass through the operators in batches of about 32,000. If the pairs are in layers, ``stored_frame``
    numbers their newest rows.
 3. ``vectors.terms`` computes WHERE, node by node. ``vectors.documents`` decodes a field when it is first needed, and
    keeps it as a column. ``vectors.stored`` reads it from the columns in the layers instead (ADR 43).

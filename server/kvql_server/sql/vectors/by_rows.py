@@ -10,8 +10,8 @@ import numpy as np
 
 from kvql.errors import Error
 from kvql_server.engines.base import Page
-from kvql_server.engines.columns.frame import as_array
-from kvql_server.engines.columns.growing import Array, Growing
+from kvql_server.engines.column_cache.frame import as_array
+from kvql_server.engines.column_cache.growing import Array, Growing
 from kvql_server.request import time_slices
 from kvql_server.request.memory import weight
 from kvql_server.request.work import PIECE_ROWS, Work

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 import numpy as np
 
-from kvql_server.engines.columns.growing import Array, Growing
+from kvql_server.engines.column_cache.growing import Array, Growing
 from kvql_server.sql.vectors.base import Constant
 from kvql_server.sql.vectors.dictionary import FIRST, NULL, TRUTH, Dictionary
 from kvql_server.sql.vectors.kinds import (

@@ -1,4 +1,4 @@
-"""Turn the pieces of JSON texts (``engines.columns.pieces``) into vectors."""
+"""Turn the pieces of JSON texts (``engines.column_cache.json_splitting``) into vectors."""
 
 from __future__ import annotations
 
@@ -11,8 +11,8 @@ import numpy as np
 
 from kvql.errors import Error
 from kvql.values import INTEGER_MAX, Json
-from kvql_server.engines.columns.growing import Array
-from kvql_server.engines.columns.pieces import ARRAY, MISSING, NULL, NUMBER, TEXT, Lines, numbers_in
+from kvql_server.engines.column_cache.growing import Array
+from kvql_server.engines.column_cache.json_splitting import ARRAY, MISSING, NULL, NUMBER, TEXT, Lines, numbers_in
 from kvql_server.sql.expressions.fields import kvql
 from kvql_server.sql.expressions.library.ordering import json_python
 from kvql_server.sql.vectors.base import Constant

@@ -13,7 +13,7 @@ import numpy as np
 
 from kvql.values import Json
 from kvql_server.engines import python_gc_tuning
-from kvql_server.engines.columns.growing import Array, Growing
+from kvql_server.engines.column_cache.growing import Array, Growing
 from kvql_server.request.memory import weight
 
 T = TypeVar("T")

@@ -17,9 +17,9 @@ from typing import TYPE_CHECKING, Any, Final, TypeAlias, cast
 import numpy as np
 
 from kvql.values import Json
-from kvql_server.engines.columns.frame import Frame, as_array
-from kvql_server.engines.columns.growing import Array, Growing
-from kvql_server.engines.columns.pieces import NO_PIECE, inside, items_in
+from kvql_server.engines.column_cache.frame import Frame, as_array
+from kvql_server.engines.column_cache.growing import Array, Growing
+from kvql_server.engines.column_cache.json_splitting import NO_PIECE, inside, items_in
 from kvql_server.engines.pair_columns import PairColumns
 from kvql_server.engines.row_layouts import Conversion
 from kvql_server.request.work import PIECE_ROWS, Work

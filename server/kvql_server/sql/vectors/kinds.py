@@ -21,9 +21,9 @@ import numpy as np
 from kvql.values import EXACT
 from kvql.values.intervals import MICROSECOND
 from kvql.values.times import EPOCH
-from kvql_server.engines.columns.growing import Array
-from kvql_server.engines.columns.pieces import LIMIT as LIMIT
-from kvql_server.engines.columns.pieces import SCALE_MAX as SCALE_MAX
+from kvql_server.engines.column_cache.growing import Array
+from kvql_server.engines.column_cache.json_splitting import LIMIT as LIMIT
+from kvql_server.engines.column_cache.json_splitting import SCALE_MAX as SCALE_MAX
 from kvql_server.sql.vectors.base import Constant, Vector
 from kvql_server.sql.vectors.dictionary import FIRST, NULL, TRUTH, Dictionary
 

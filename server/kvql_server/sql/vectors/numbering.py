@@ -9,7 +9,7 @@ from typing import Any, Final, TypeVar
 
 import numpy as np
 
-from kvql_server.engines.columns.growing import Array, Growing
+from kvql_server.engines.column_cache.growing import Array, Growing
 from kvql_server.request.memory import weight
 from kvql_server.request.work import Work
 from kvql_server.sql.expressions.library.ordering import group_key

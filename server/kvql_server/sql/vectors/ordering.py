@@ -9,7 +9,7 @@ from typing import Any, Final, NamedTuple, TypeAlias, cast
 import numpy as np
 
 from kvql.values.times import EPOCH
-from kvql_server.engines.columns.growing import Array
+from kvql_server.engines.column_cache.growing import Array
 from kvql_server.request.work import PIECE_ROWS, Work
 from kvql_server.sql.expressions.library.ordering import order_key
 from kvql_server.sql.reading.sorted_rows import in_order

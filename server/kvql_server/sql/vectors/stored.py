@@ -16,12 +16,12 @@ from typing import Any, Final
 import numpy as np
 
 from kvql.values import Json
-from kvql_server.engines.columns.frame import as_array
-from kvql_server.engines.columns.growing import Array, Growing
-from kvql_server.engines.columns.packed import Packed, texts_of
-from kvql_server.engines.columns.pieces import NO_PIECE, NUMBER, Lines, inside, mixed
-from kvql_server.engines.columns.segments import Segment
-from kvql_server.engines.columns.stored_frame import StoredFrame
+from kvql_server.engines.column_cache.frame import as_array
+from kvql_server.engines.column_cache.growing import Array, Growing
+from kvql_server.engines.column_cache.json_splitting import NO_PIECE, NUMBER, Lines, inside, mixed
+from kvql_server.engines.column_cache.packed import Packed, texts_of
+from kvql_server.engines.column_cache.segments import Segment
+from kvql_server.engines.column_cache.stored_frame import StoredFrame
 from kvql_server.engines.pair_columns import PairColumns
 from kvql_server.engines.row_layouts import Conversion
 from kvql_server.request.work import Work

@@ -18,7 +18,7 @@ from typing import Any, TypeAlias
 import numpy as np
 
 from kvql.values.json_text import JSON_NULL, STORED_NULL
-from kvql_server.engines.columns.growing import Array
+from kvql_server.engines.column_cache.growing import Array
 from kvql_server.request.work import Work
 from kvql_server.sql.expressions import summary_fields
 from kvql_server.sql.expressions.fields import LOOKS_MAX

@@ -11,7 +11,7 @@ from typing import Any, Final
 
 import numpy as np
 
-from kvql_server.engines.columns.growing import Array, Growing
+from kvql_server.engines.column_cache.growing import Array, Growing
 from kvql_server.request.work import Work
 from kvql_server.sql.expressions.library.surprises import NUMBER, NUMERIC_STRING, OPPOSITE, kind_of, kinds_in
 from kvql_server.sql.expressions.subquery_results import Members

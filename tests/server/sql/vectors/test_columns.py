@@ -16,7 +16,7 @@ from unittest import mock
 import numpy as np
 import pytest
 from kvql_server.catalog.auth import LOCAL
-from kvql_server.engines.columns import frame as frame_module
+from kvql_server.engines.column_cache import frame as frame_module
 from kvql_server.engines.hashtable import frame_cache
 from kvql_server.engines.hashtable.frame_cache import BUSY, PAUSE_US, UNUSED_US
 from kvql_server.engines.hashtable.snapshots import Snapshot

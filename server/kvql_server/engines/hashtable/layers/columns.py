@@ -13,9 +13,10 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar, cast
 import msgspec
 import numpy as np
 
-from kvql_server.engines.columns.frame import NEVER
-from kvql_server.engines.columns.growing import Array
-from kvql_server.engines.columns.packed import (
+from kvql_server.engines.column_cache.frame import NEVER
+from kvql_server.engines.column_cache.growing import Array
+from kvql_server.engines.column_cache.json_splitting import NO_PIECE, Lines, inside, members
+from kvql_server.engines.column_cache.packed import (
     JsonTexts,
     Packed,
     Steps,
@@ -24,9 +25,8 @@ from kvql_server.engines.columns.packed import (
     plain_pieces,
     texts_of,
 )
-from kvql_server.engines.columns.pieces import NO_PIECE, Lines, inside, members
-from kvql_server.engines.columns.segments import Cache, joined_keys, key_array, split_keys
-from kvql_server.engines.columns.stored_frame import StoredFrame
+from kvql_server.engines.column_cache.segments import Cache, joined_keys, key_array, split_keys
+from kvql_server.engines.column_cache.stored_frame import StoredFrame
 from kvql_server.engines.entries import Entry
 from kvql_server.engines.hashtable.layers.file import GONE, Damaged, Layer, Part, StoredColumns, entry_at
 from kvql_server.engines.hashtable.layers.levels import Slice

@@ -9,7 +9,7 @@ from zlib import crc32
 
 import numpy as np
 
-from kvql_server.engines.columns.growing import Array
+from kvql_server.engines.column_cache.growing import Array
 from kvql_server.engines.hashtable.layers.file import Layer, Part
 from kvql_server.engines.hashtable.layers.levels import Levels, slices_of
 

@@ -160,7 +160,7 @@ class OpenPart:
         return SealedPart(self._firsts, last, bytes(self._counts), self._extras, hashes, self._expiring, columns)
 
     def _columns(self) -> StoredColumns:
-        from kvql_server.engines.columns.packed import JsonTexts
+        from kvql_server.engines.column_cache.packed import JsonTexts
         from kvql_server.engines.hashtable.layers import columns
 
         pages = self._pages

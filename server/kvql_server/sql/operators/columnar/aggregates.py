@@ -12,7 +12,7 @@ from typing import Any, ClassVar, Final, cast
 import numpy as np
 
 from kvql.values.intervals import DAY
-from kvql_server.engines.columns.growing import Array, Growing
+from kvql_server.engines.column_cache.growing import Array, Growing
 from kvql_server.request.memory import Memory
 from kvql_server.request.work import Work
 from kvql_server.sql.expressions.library.accumulators import Accumulator, Truth

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import AsyncIterator, Iterable, Iterator, Sequence
 from typing import Any
 
-from kvql_server.engines.columns import frame
-from kvql_server.engines.columns.frame import View, as_array
-from kvql_server.engines.columns.stored_frame import StoredFrame
+from kvql_server.engines.column_cache import frame
+from kvql_server.engines.column_cache.frame import View, as_array
+from kvql_server.engines.column_cache.stored_frame import StoredFrame
 from kvql_server.request.memory import Memory
 from kvql_server.request.work import Work
 from kvql_server.sql.expressions.trees import Slot

@@ -9,7 +9,7 @@ from typing import Any, cast
 
 import numpy as np
 
-from kvql_server.engines.columns.growing import Array
+from kvql_server.engines.column_cache.growing import Array
 from kvql_server.request import time_slices
 from kvql_server.sql.expressions.fields import LOOKS_MAX
 from kvql_server.sql.expressions.trees import Node

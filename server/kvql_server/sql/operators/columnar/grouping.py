@@ -7,7 +7,7 @@ from typing import Any, Final
 
 import numpy as np
 
-from kvql_server.engines.columns.growing import Array, Growing
+from kvql_server.engines.column_cache.growing import Array, Growing
 from kvql_server.request.work import Work
 from kvql_server.sql.expressions.trees import Slot
 from kvql_server.sql.operators.aggregation import Aggregate

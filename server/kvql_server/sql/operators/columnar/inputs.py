@@ -11,8 +11,8 @@ import numpy as np
 
 from kvql.files.pages import Numbers, Texts, field_value
 from kvql.protocol.inputs import Piece
-from kvql_server.engines.columns import pieces
-from kvql_server.engines.columns.growing import Array
+from kvql_server.engines.column_cache import json_splitting
+from kvql_server.engines.column_cache.growing import Array
 from kvql_server.request.work import Work
 from kvql_server.sql.expressions.trees import Slot
 from kvql_server.sql.operators.batches import Batch
@@ -47,7 +47,7 @@ def _value_of(piece: Any) -> Any:
 def _converted(cells: Any, inside: Path, dictionary: Dictionary) -> tuple[Plain, Array]:
     """Return the values and states of the field ``inside`` of some cells."""
     if not isinstance(cells, Numbers | Texts):
-        return decoding.parsed(pieces.inside(cells.texts, [inside])[0], dictionary, _value_of)
+        return decoding.parsed(json_splitting.inside(cells.texts, [inside])[0], dictionary, _value_of)
     states = np.full(len(cells[0]), decoding.ABSENT if inside else decoding.PRESENT, np.uint8)
     if inside:
         return Constant(None, len(states)), states

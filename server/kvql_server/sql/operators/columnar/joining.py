@@ -9,8 +9,8 @@ from typing import Any, Final, TypeAlias
 import numpy as np
 
 from kvql.errors import Error
-from kvql_server.engines.columns import frame
-from kvql_server.engines.columns.growing import Array, Growing
+from kvql_server.engines.column_cache import frame
+from kvql_server.engines.column_cache.growing import Array, Growing
 from kvql_server.request.work import Work
 from kvql_server.sql.expressions.library import arrays
 from kvql_server.sql.expressions.trees import Slot

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any
 
-from kvql_server.engines.columns import frame
+from kvql_server.engines.column_cache import frame
 from kvql_server.sql.expressions.trees import Slot
 from kvql_server.sql.operators import batches
 from kvql_server.sql.operators.base import Batches, Operator

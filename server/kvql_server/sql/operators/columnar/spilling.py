@@ -8,7 +8,7 @@ from typing import Any, Final
 import numpy as np
 
 from kvql.values import Json
-from kvql_server.engines.columns.growing import Array
+from kvql_server.engines.column_cache.growing import Array
 from kvql_server.request.memory import weight
 from kvql_server.request.work import Work
 from kvql_server.sql.expressions.trees import Slot

@@ -7,7 +7,7 @@ from typing import Any, Final
 
 import numpy as np
 
-from kvql_server.engines.columns.growing import Array, Growing
+from kvql_server.engines.column_cache.growing import Array, Growing
 from kvql_server.sql.vectors.kinds import FLOAT, LIMIT, NUMBER, Mask, Typed, either, narrowed, some
 
 _LIMB: Final = 30

@@ -9,8 +9,8 @@ import numpy as np
 
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json
-from kvql_server.engines.columns.frame import as_array
-from kvql_server.engines.columns.growing import Array
+from kvql_server.engines.column_cache.frame import as_array
+from kvql_server.engines.column_cache.growing import Array
 from kvql_server.request.work import Work
 from kvql_server.sql.expressions.library.ordering import json_python
 from kvql_server.sql.vectors import decoding

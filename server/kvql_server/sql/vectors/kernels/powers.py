@@ -10,7 +10,7 @@ from typing import Final
 
 import numpy as np
 
-from kvql_server.engines.columns.growing import Array
+from kvql_server.engines.column_cache.growing import Array
 from kvql_server.sql.vectors.base import Constant
 from kvql_server.sql.vectors.kernels import Answer
 from kvql_server.sql.vectors.kernels.numbers import (

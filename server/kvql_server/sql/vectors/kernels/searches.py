@@ -15,7 +15,7 @@ from typing import Any, Final, NamedTuple, TypeAlias
 import numpy as np
 
 from kvql.v1 import kvql_pb2 as pb
-from kvql_server.engines.columns.growing import Array
+from kvql_server.engines.column_cache.growing import Array
 from kvql_server.sql.expressions.items import INSENSITIVE
 from kvql_server.sql.expressions.library.like import ESCAPE, split
 from kvql_server.sql.vectors.dictionary import STEP, Dictionary

@@ -16,7 +16,7 @@ from kvql.errors import Error
 from kvql.values import from_micros, parse_interval, to_micros, zones
 from kvql.values.intervals import DAY, HOUR, MICROSECOND, SECOND
 from kvql.values.times import EPOCH, is_infinite
-from kvql_server.engines.columns.growing import Array
+from kvql_server.engines.column_cache.growing import Array
 from kvql_server.sql.expressions.library.readings import time_in
 from kvql_server.sql.vectors.base import Constant
 from kvql_server.sql.vectors.kernels import Answer, numbers

@@ -10,7 +10,7 @@ import pytest
 from kvql_server.engines import base, python_gc_tuning
 from kvql_server.engines.base import Delete, Put, Transaction
 from kvql_server.engines.bulk import Bulk, SortedWrites
-from kvql_server.engines.columns.segments import Cache
+from kvql_server.engines.column_cache.segments import Cache
 from kvql_server.engines.disk import log
 from kvql_server.engines.hashtable.layers.columns import PartRows
 from kvql_server.engines.hashtable.layers.levels import slices_of

@@ -3,7 +3,7 @@
 import os
 
 import pytest
-from kvql_server.engines.columns import packed
+from kvql_server.engines.column_cache import packed
 from kvql_server.engines.disk.os_files import OsReader
 from kvql_server.engines.hashtable.layers import columns, writer
 from kvql_server.engines.hashtable.layers.file import Layer

@@ -5,8 +5,8 @@ from types import SimpleNamespace
 
 import pytest
 from kvql_server.engines import write_blocks
-from kvql_server.engines.columns import packed
-from kvql_server.engines.columns.pieces import Lines
+from kvql_server.engines.column_cache import packed
+from kvql_server.engines.column_cache.json_splitting import Lines
 from kvql_server.engines.disk.held_files import HeldFile
 from kvql_server.engines.disk.os_files import OsFiles
 from kvql_server.engines.hashtable.layers import choosing, file, writer

@@ -1,4 +1,4 @@
-"""Pack the pieces of one field in many documents into a column, in the form that a layer stores.
+"""Encode the JSON fragments (*pieces*) of one field in many documents as a column, in the form that a layer stores.
 
 A column has the text of each different piece once. So it says nothing about what a piece means in a query, and the same
 code reads it as reads the documents.
@@ -14,8 +14,18 @@ import msgspec
 import numpy as np
 
 from kvql.values import Json
-from kvql_server.engines.columns.growing import Array
-from kvql_server.engines.columns.pieces import MISSING, NULL, NUMBER, OBJECT, Lines, inside, members, mixed, numbers_in
+from kvql_server.engines.column_cache.growing import Array
+from kvql_server.engines.column_cache.json_splitting import (
+    MISSING,
+    NULL,
+    NUMBER,
+    OBJECT,
+    Lines,
+    inside,
+    members,
+    mixed,
+    numbers_in,
+)
 
 Steps: TypeAlias = tuple[Any, ...]
 """The names and positions that lead from the value of a pair to a field."""

@@ -9,8 +9,8 @@ from typing import Any, Protocol, TypeVar
 
 import numpy as np
 
-from kvql_server.engines.columns.growing import Array
-from kvql_server.engines.columns.packed import Packed, Steps
+from kvql_server.engines.column_cache.growing import Array
+from kvql_server.engines.column_cache.packed import Packed, Steps
 from kvql_server.engines.entries import Entry
 from kvql_server.engines.pair_columns import PairColumns
 

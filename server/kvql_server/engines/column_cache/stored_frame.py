@@ -1,4 +1,4 @@
-"""Give rows to the pairs of a table that is not loaded. The pairs stay in their layers.
+"""Assign row numbers to the pairs of a table that isn't loaded into memory. The pairs stay in their layers.
 
 Each row has a *place*: a segment and a row in it, or an index in the lists of the pairs that are in memory.
 """
@@ -11,9 +11,9 @@ from typing import TYPE_CHECKING, Any, Final
 
 import numpy as np
 
-from kvql_server.engines.columns.frame import STEP, Frame, Rows, as_array, numbers_of
-from kvql_server.engines.columns.growing import Array, Growing
-from kvql_server.engines.columns.segments import Cache, Keyed, Segment, key_array
+from kvql_server.engines.column_cache.frame import STEP, Frame, Rows, as_array, numbers_of
+from kvql_server.engines.column_cache.growing import Array, Growing
+from kvql_server.engines.column_cache.segments import Cache, Keyed, Segment, key_array
 from kvql_server.engines.entries import Tombstone
 
 if TYPE_CHECKING:

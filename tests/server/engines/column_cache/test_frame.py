@@ -9,7 +9,7 @@ from itertools import chain, islice
 
 import pytest
 from kvql_server.engines.base import Delete, Put, PutRun, Write, at_once
-from kvql_server.engines.columns import frame
+from kvql_server.engines.column_cache import frame
 from kvql_server.engines.entries import Meta, visible
 from kvql_server.engines.hashtable.backlog import Backlog
 from kvql_server.engines.hashtable.snapshots import Snapshot

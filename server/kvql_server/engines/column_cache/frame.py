@@ -1,4 +1,4 @@
-"""Give each state of each pair of a table a row, so that columns can be kept beside the pairs.
+"""Assign a row number to each version of each pair in a table, so that cached columns can be kept alongside the pairs.
 
 A row never changes: when a pair is written, it gets a new row at the end, and the old one is dead. So columns only
 grow. A :class:`View` lists the rows of one snapshot in the order of their keys. Other snapshots, and the writes of a
@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any, Final, Protocol, TypeAlias
 
 import numpy as np
 
-from kvql_server.engines.columns.growing import Array, Growing
+from kvql_server.engines.column_cache.growing import Array, Growing
 from kvql_server.engines.entries import Entry, Tombstone
 from kvql_server.engines.row_layouts import Conversion
 

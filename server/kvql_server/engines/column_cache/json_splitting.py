@@ -1,4 +1,4 @@
-"""Take many JSON texts apart.
+"""Split many JSON documents into their parts at once.
 
 A *piece* is the text of a JSON value, as a ``str``, ``bytes`` or a ``msgspec.Raw``. The pieces are joined first,
 because msgspec and numpy then need one call for all of them.
@@ -17,7 +17,7 @@ from typing import Any, Final, cast
 import msgspec
 import numpy as np
 
-from kvql_server.engines.columns.growing import Array
+from kvql_server.engines.column_cache.growing import Array
 from kvql_server.engines.threads import pace
 
 NO_PIECE: Final = msgspec.Raw(b"~")
