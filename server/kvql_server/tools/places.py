@@ -8,10 +8,10 @@ from contextlib import closing, contextmanager
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Protocol
 
+from kvql_server.engines.disk.file_snapshot import Published
 from kvql_server.engines.disk.files import Files, Reader
 from kvql_server.engines.disk.os_files import GATEWAYS, OsFiles, OsReader, lock_holder
 from kvql_server.engines.disk.program_lock import ProgramLock
-from kvql_server.engines.disk.published import Published
 from kvql_server.engines.store_lock import Lock
 from kvql_server.system import gateway_reports
 from kvql_server.tools.examine import NoStore

@@ -21,9 +21,9 @@ from typing import Any, Final, NamedTuple
 
 from kvql_server.engines.definitions import DEFINITIONS
 from kvql_server.engines.disk import manifest, record
+from kvql_server.engines.disk.file_snapshot import View
 from kvql_server.engines.disk.files import File, Reader
 from kvql_server.engines.disk.manifest import Manifest, Segment
-from kvql_server.engines.disk.published import View
 from kvql_server.engines.disk.record import SEGMENT_HEADER_BYTES
 from kvql_server.engines.hashtable.archive import MAGIC
 from kvql_server.engines.hashtable.archive.volume import Volume

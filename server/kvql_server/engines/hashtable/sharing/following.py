@@ -14,11 +14,11 @@ from msgspec.structs import replace
 
 from kvql_server.engines import base, python_gc_tuning
 from kvql_server.engines.disk import clock_file, manifest, record
+from kvql_server.engines.disk.file_snapshot import Published, has_unpublished, pack, unpack
 from kvql_server.engines.disk.files import SEE, File, Files, cannot_open
 from kvql_server.engines.disk.folder import Folder
 from kvql_server.engines.disk.log import Log, Segment, SyncMode
 from kvql_server.engines.disk.program_lock import CHAIN, END, LATE, OPENED, UNSURE, ProgramLock
-from kvql_server.engines.disk.published import Published, has_unpublished, pack, unpack
 from kvql_server.engines.hashtable import recovery
 from kvql_server.engines.hashtable.commit_times import LEAD_KEY_BYTES, read_lead
 from kvql_server.engines.hashtable.follower import Gap

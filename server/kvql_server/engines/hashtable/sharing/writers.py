@@ -16,9 +16,10 @@ from kvql import errors
 from kvql.hosts import signals
 from kvql_server.engines import base
 from kvql_server.engines.disk import manifest, record
+from kvql_server.engines.disk.file_snapshot import has_unpublished, pack, unpack
 from kvql_server.engines.disk.files import SEE, write_all
 from kvql_server.engines.disk.os_files import StoreFiles
-from kvql_server.engines.disk.presence import Presence
+from kvql_server.engines.disk.process_liveness import Presence
 from kvql_server.engines.disk.program_lock import (
     BEGAN,
     DIRTY,
@@ -35,7 +36,6 @@ from kvql_server.engines.disk.program_lock import (
     Words,
     wait_for,
 )
-from kvql_server.engines.disk.published import has_unpublished, pack, unpack
 from kvql_server.engines.hashtable.archive.space import give_way_to_opening
 from kvql_server.engines.hashtable.sharing.following import LOST, START, Following, translated
 from kvql_server.engines.hashtable.store import UPKEEP_STEPS

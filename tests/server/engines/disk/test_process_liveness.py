@@ -5,7 +5,7 @@ import sys
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
-from kvql_server.engines.disk.presence import Presence
+from kvql_server.engines.disk.process_liveness import Presence
 from kvql_server.frontends.local import write_turn
 
 import kvql
@@ -14,7 +14,7 @@ from tests.server.statements.admin.schemas.test_temporary import SETUP, is_gone
 HOLDER = f"""import os, sys
 os.getpid = lambda: int(sys.argv[2]) or os.getppid()
 import kvql
-from kvql_server.engines.disk.presence import Presence
+from kvql_server.engines.disk.process_liveness import Presence
 from kvql_server.frontends.local import write_turn
 write_turn.IDLE_NS = 10**12
 if sys.argv[3:]:

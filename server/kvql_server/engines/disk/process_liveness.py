@@ -1,4 +1,4 @@
-"""Find out whether another program of a folder still runs.
+"""Find out whether another process that uses a folder is still running.
 
 A program that holds something between its statements, such as the write turn or a temporary table, locks an empty file
 that is named after its id. The system releases the lock when the program dies. A process id could not show this: it

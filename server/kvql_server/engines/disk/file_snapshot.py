@@ -1,4 +1,4 @@
-"""Read the files of a store as they were at one moment, while other programs go on writing."""
+"""Read a consistent snapshot of a store's files while other processes keep writing."""
 
 from __future__ import annotations
 
