@@ -18,7 +18,7 @@ from kvql_server.engines import opening
 from kvql_server.engines.base import Put
 from kvql_server.engines.etcd import files as files_module
 from kvql_server.engines.etcd import members, new_store
-from kvql_server.engines.etcd.presence import Standby
+from kvql_server.engines.etcd.standby_status import Standby
 from kvql_server.main import main
 from kvql_server.system import exits
 from kvql_server.system.clock import SystemClock

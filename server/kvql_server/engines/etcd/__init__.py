@@ -8,7 +8,7 @@
 - ``files`` implements the operations of ``disk.files``. ``docs/internals/format/etcd.md`` describes the keys.
 - ``extents`` compresses the parts of the log.
 - ``new_store`` writes a copy of another store.
-- ``presence`` publishes which servers stand by.
+- ``standby_status`` publishes which servers stand by.
 - ``advice`` warns operators about faults of their etcd.
 """
 
@@ -26,7 +26,7 @@ from kvql_server.engines.etcd.files import EtcdFiles
 from kvql_server.engines.etcd.leadership import Leader
 from kvql_server.engines.etcd.members import member_state
 from kvql_server.engines.etcd.new_store import NewStore
-from kvql_server.engines.etcd.presence import Standby
+from kvql_server.engines.etcd.standby_status import Standby
 from kvql_server.engines.hashtable import HashTableEngine, assembly, recovery
 from kvql_server.engines.hashtable.follower import Follower
 from kvql_server.engines.hashtable.store import Store

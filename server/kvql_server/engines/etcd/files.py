@@ -18,8 +18,8 @@ from kvql_server.engines.etcd.cluster import Cluster, after, delete, put
 from kvql_server.engines.etcd.extents import COMPRESSED, Extent, decode, encode, end_of
 from kvql_server.engines.etcd.leadership import BEAT, GATEWAYS, LEADER, LOG, REST, Leader, Leadership, find_leader
 from kvql_server.engines.etcd.members import EtcdMember
-from kvql_server.engines.etcd.presence import Presence, Standby, find_standbys
 from kvql_server.engines.etcd.space import Space
+from kvql_server.engines.etcd.standby_status import Presence, Standby, find_standbys
 
 _LOG_EXTENT: Final = 1_000_000
 _EXTENT: Final = 128 * 1024

@@ -1,4 +1,4 @@
-"""Publish that this server stands by, and how far it has followed the leader. ``kvql-server status`` shows it."""
+"""Publish that this server is a standby, and how far it has followed the leader. ``kvql-server status`` shows it."""
 
 from __future__ import annotations
 
@@ -13,7 +13,10 @@ import msgspec
 from kvql_server.engines.etcd import etcd_pb2 as pb
 from kvql_server.engines.etcd.cluster import Cluster, after, put
 
-_log: Final = logging.getLogger(__name__)
+_LOGGER_NAME: Final = "kvql_server.engines.etcd.presence"
+"""The module's former name, which logging configurations may refer to."""
+
+_log: Final = logging.getLogger(_LOGGER_NAME)
 
 STANDBY: Final = b"standby/"
 _EVERY_S: Final = 2.0
