@@ -122,7 +122,7 @@ def pytest_collection_finish() -> None:
     """Import all modules now. One that is imported while a test patches another would keep the patch for ever."""
     imports.load_all()
     for name in ("editing", "conversion"):  # that list leaves out the engines, and these two copy limits
-        imports.load(f"kvql_server.engines.hashtable.archive.{name}")
+        imports.load(f"kvql_server.engines.hashtable.history_archive.{name}")
 
 
 @pytest.fixture(scope="session", autouse=True)

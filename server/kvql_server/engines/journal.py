@@ -6,7 +6,7 @@ size: the oldest commits are removed first. ``floor`` is the revision of the las
 
 Some changes have no step of their own. If a bulk load creates many pairs, they are one :class:`Puts` record. If a pair
 was created before the checkpoint that was read, ``implied`` finds its creation in the tables. In a folder, the changes
-up to ``archived`` are only in files (``hashtable.archive``).
+up to ``archived`` are only in files (``hashtable.history_archive``).
 """
 
 from __future__ import annotations

@@ -28,8 +28,8 @@ from kvql_server.engines.disk.manifest import Manifest
 from kvql_server.engines.entries import Meta
 from kvql_server.engines.errors import CONVERTED
 from kvql_server.engines.hashtable import recovery
-from kvql_server.engines.hashtable.archive.keeper import Keeper
 from kvql_server.engines.hashtable.commit_times import read_lead
+from kvql_server.engines.hashtable.history_archive.keeper import Keeper
 from kvql_server.engines.hashtable.layers import purging
 from kvql_server.engines.hashtable.layers.draft import Draft
 from kvql_server.engines.hashtable.layers.file import Layer

@@ -24,9 +24,9 @@ from kvql_server.engines.disk.folder import Folder
 from kvql_server.engines.disk.manifest import Manifest
 from kvql_server.engines.entries import ChangedEntry, Entry
 from kvql_server.engines.hashtable import assembly, recovery
-from kvql_server.engines.hashtable.archive.keeper import Keeper
-from kvql_server.engines.hashtable.archive.reading import Archive
 from kvql_server.engines.hashtable.commit_times import LEAD_KEY, Lead
+from kvql_server.engines.hashtable.history_archive.keeper import Keeper
+from kvql_server.engines.hashtable.history_archive.reading import Archive
 from kvql_server.engines.hashtable.layers.file import Section
 from kvql_server.engines.hashtable.layers.output import Output
 from kvql_server.engines.hashtable.layers.stack import BEFORE_ALL, Stack

@@ -33,7 +33,7 @@ from kvql_server.engines.disk.files import File, Reader
 from kvql_server.engines.disk.held_files import HeldFile
 from kvql_server.engines.disk.manifest import Manifest
 from kvql_server.engines.entries import Entry
-from kvql_server.engines.hashtable.archive.volume import Volume
+from kvql_server.engines.hashtable.history_archive.volume import Volume
 from kvql_server.engines.hashtable.layers import writer
 from kvql_server.engines.hashtable.layers.file import (
     HEADER_BYTES,

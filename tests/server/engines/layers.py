@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 from kvql_server.engines import write_blocks
 from kvql_server.engines.hashtable import HashTableEngine, assembly, bulk_history_blocks
-from kvql_server.engines.hashtable.archive import draft, encoding, searching
+from kvql_server.engines.hashtable.history_archive import draft, encoding, searching
 from kvql_server.engines.hashtable.layers import draft as map_draft
 from kvql_server.engines.hashtable.layers import merging, output, writer
 from kvql_server.system.budget import BUDGET_VARIABLE

@@ -110,7 +110,7 @@ MUTANTS: Final = (
     ),
     # ── erasing rows ──────────────────────────────────────────────────────────────────────────────────────────────
     Mutant(
-        "the volumes keep purged rows", "hashtable.archive.editing", "Edit._erase_rows",
+        "the volumes keep purged rows", "hashtable.history_archive.editing", "Edit._erase_rows",
         "self._rewrite(name, listed, erasures)", "pass", "purging",
     ),
     Mutant(
@@ -126,7 +126,7 @@ MUTANTS: Final = (
         "if saver.is_erasing or saver.keeper.archive.erasures:", "if saver.is_erasing:", "purging",
     ),
     Mutant(
-        "the volumes show purged rows until they are rewritten", "hashtable.archive.hiding", "without",
+        "the volumes show purged rows until they are rewritten", "hashtable.history_archive.hiding", "without",
         "has_erased(volume, erasures)", "False", "purging",
     ),
     # ── large commits ─────────────────────────────────────────────────────────────────────────────────────────────
@@ -459,8 +459,8 @@ MUTANTS: Final = (
            "crc != self._crc or self.file.read_at(len(tail), tail_at) != tail", "0", "tests"),
     Mutant("a layer that has failed keeps its file", "hashtable.layers.output", "Output.abandon",
            "self._files.remove(path)", "pass", "tests"),
-    Mutant("a save leaves out history", "hashtable.archive.editing", "Edit._steps_of", "yield record", "pass"),
-    Mutant("with each save history begins anew", "hashtable.archive.keeper", "Keeper.unsaved",
+    Mutant("a save leaves out history", "hashtable.history_archive.editing", "Edit._steps_of", "yield record", "pass"),
+    Mutant("with each save history begins anew", "hashtable.history_archive.keeper", "Keeper.unsaved",
            "if journal.keep_us:", "if 0:"),
     Mutant("a layer leaves out users, namespaces and outcomes", "hashtable.saving.changes", "Changes.__init__",
            "if table.is_needed", "if table.is_needed and table._table.name != '$system'"),
@@ -471,7 +471,7 @@ MUTANTS: Final = (
     Mutant("a server saves commits that the log does not have on the disk", "hashtable.saving.layers",
            "LayerSaver._rotate_and_take", "self.wal.rotate(self._take_changes)", "self._take_changes()", "interval"),
     # ── merging layers ────────────────────────────────────────────────────────────────────────────────────────────
-    Mutant("a merge of volumes leaves out history", "hashtable.archive.editing", "Edit.save",
+    Mutant("a merge of volumes leaves out history", "hashtable.history_archive.editing", "Edit.save",
            "chain(steps, ", "chain(", "layers"),
     Mutant("a merge drops removals that lower levels need", "hashtable.layers.merging", "Merge._needed",
            "held |= found", "pass", "aging"),
@@ -507,8 +507,9 @@ MUTANTS: Final = (
            "stack.time", "0"),
     Mutant("an opening forgets when the pairs of layers expire", "hashtable.resident", "Resident.attach",
            "store.wheel.follow(StoredExpiry(stack))", "pass"),
-    Mutant("a file of history is not synced", "hashtable.archive.draft", "Draft._write_file", "file.sync()", "pass"),
-    Mutant("the name of a file of history is not synced", "hashtable.archive.draft", "Draft.finish",
+    Mutant("a file of history is not synced", "hashtable.history_archive.draft", "Draft._write_file", "file.sync()",
+           "pass"),
+    Mutant("the name of a file of history is not synced", "hashtable.history_archive.draft", "Draft.finish",
            "self._files.sync_folder(self._folder)", "pass"),
     # ── work that a program puts off ──────────────────────────────────────────────────────────────────────────────
     Mutant("a gradual merge is not synced", "disk.held_files", "_write", "file.sync()", "pass", "late"),

@@ -20,7 +20,7 @@ the last such snapshot.
 
 Beside the tables, ``order`` sorts their keys, ``expiry`` has the pairs that will expire, and ``backlog`` the part of a
 ``large`` commit that is not applied yet. ``resident`` decides which pairs stay in memory; the others are in ``layers``.
-``snapshots`` reads the newest state, ``past`` an earlier one, and ``history`` all that the ``archive`` keeps.
+``snapshots`` reads the newest state, ``past`` an earlier one, and ``history`` all that the ``history_archive`` keeps.
 ``checkpoint_file``, ``checkpoint_history`` and ``checkpoint_columns`` define the bytes of a checkpoint, and
 ``bulk_history_blocks`` encodes the history of a bulk commit.
 """

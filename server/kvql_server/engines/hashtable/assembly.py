@@ -22,9 +22,9 @@ from kvql_server.engines.disk.log import Log, SyncMode
 from kvql_server.engines.disk.os_files import OsFiles, OsReader, StoreFiles
 from kvql_server.engines.disk.program_lock import DIRTY, LATE, OPEN_S, OPENED, UNSURE, ProgramLock
 from kvql_server.engines.hashtable import recovery
-from kvql_server.engines.hashtable.archive.space import give_way_to_opening
 from kvql_server.engines.hashtable.engine import HashTableEngine
 from kvql_server.engines.hashtable.follower import Follower
+from kvql_server.engines.hashtable.history_archive.space import give_way_to_opening
 from kvql_server.engines.hashtable.resident import default_budget
 from kvql_server.engines.hashtable.saving import room
 from kvql_server.engines.hashtable.saving.layers import LayerSaver

@@ -1,7 +1,7 @@
 """Encode the history of a bulk commit as blocks for the archive, before its revision and time are known.
 
-``layers.sealing`` makes these blocks while a transaction writes, and ``archive.encoding`` joins them into volumes when
-it commits. ``docs/internals/format/history.md`` describes the bytes.
+``layers.sealing`` makes these blocks while a transaction writes, and ``history_archive.encoding`` joins them into
+volumes when it commits. ``docs/internals/format/history.md`` describes the bytes.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ class StepBlock(msgspec.Struct, array_like=True):
     """The lowest revision of its old states."""
     kinds: bytes
     size: int
-    """An estimate like that of ``archive.encoding.sizes_of``."""
+    """An estimate like that of ``history_archive.encoding.sizes_of``."""
 
 
 def encode_steps(olds: PairColumns, writes: WriteColumns) -> list[StepBlock]:

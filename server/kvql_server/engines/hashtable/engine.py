@@ -173,7 +173,7 @@ class HashTableEngine:
             return None
         if store.archive is None:
             return journal.limit - journal.bytes
-        from kvql_server.engines.hashtable.archive.keeper import room_on_disk
+        from kvql_server.engines.hashtable.history_archive.keeper import room_on_disk
 
         return room_on_disk(store, dict(store.archive.histories), journal)
 

@@ -8,7 +8,7 @@ from kvql.support.recent import Recent
 from kvql_server.engines.base import BY_DISK
 from kvql_server.engines.definitions import table_name
 from kvql_server.engines.disk.files import Space
-from kvql_server.engines.hashtable.archive.keeper import shared_budget
+from kvql_server.engines.hashtable.history_archive.keeper import shared_budget
 from kvql_server.engines.hashtable.store import Store
 from kvql_server.engines.history_limits import HistoryLimit
 from kvql_server.engines.journal import Journal

@@ -14,8 +14,8 @@ from msgspec.structs import replace
 from kvql_server.engines import base
 from kvql_server.engines.base import Change, Commit, Summary
 from kvql_server.engines.hashtable import history
-from kvql_server.engines.hashtable.archive.searching import Volumes
 from kvql_server.engines.hashtable.checkpoint_history import linked
+from kvql_server.engines.hashtable.history_archive.searching import Volumes
 from kvql_server.engines.hashtable.past import PastSnapshot
 from kvql_server.engines.hashtable.table import ALWAYS
 from kvql_server.engines.journal import WATCH_CHANGES, Journal

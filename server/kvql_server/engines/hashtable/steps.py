@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, Final, Protocol
 
 from kvql_server.engines.base import Order, Page
 from kvql_server.engines.entries import Tombstone
-from kvql_server.engines.hashtable.archive.searching import Archived
+from kvql_server.engines.hashtable.history_archive.searching import Archived
 from kvql_server.engines.hashtable.order import KeyOrder
 from kvql_server.engines.hashtable.table import ALWAYS, REVISION_MAX
 from kvql_server.engines.journal_records import Puts, Record, Step, Sweep, page_of, replacing

@@ -11,7 +11,7 @@ may have had other rows before and since, and these keep their history.
 3. ``references`` follows foreign keys into the history of other tables.
 4. The commit has a mark for each key (``engines.erasures``). ``executor.commands.purging`` then waits for the files.
 
-In the engine, ``journal_erasing`` takes the marked states out of the journal, and ``archive.hiding`` out of all reads
-of the archive. The next save rewrites the volumes that contain them. ``layers.purging`` makes the layers with the keys
-overdue, and erasure rewrites these (ADR 61).
+In the engine, ``journal_erasing`` takes the marked states out of the journal, and ``history_archive.hiding`` out of all
+reads of the archive. The next save rewrites the volumes that contain them. ``layers.purging`` makes the layers with the
+keys overdue, and erasure rewrites these (ADR 61).
 """

@@ -21,9 +21,9 @@ from kvql_server.engines.disk.manifest import History, Manifest
 from kvql_server.engines.disk.os_files import OsFiles, OsReader
 from kvql_server.engines.disk.record import SEGMENT_HEADER_BYTES, Record
 from kvql_server.engines.hashtable import checkpoint_file
-from kvql_server.engines.hashtable.archive import MAGIC
-from kvql_server.engines.hashtable.archive.draft import VOLUME_BYTES, Binder
-from kvql_server.engines.hashtable.archive.volume import Volume, read_bytes
+from kvql_server.engines.hashtable.history_archive import MAGIC
+from kvql_server.engines.hashtable.history_archive.draft import VOLUME_BYTES, Binder
+from kvql_server.engines.hashtable.history_archive.volume import Volume, read_bytes
 from kvql_server.engines.hashtable.layers.file import Layer
 from kvql_server.system.clock import ManualClock, SystemClock
 from kvql_server.system.os_calls import native

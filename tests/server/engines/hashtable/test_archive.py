@@ -14,7 +14,7 @@ from kvql_server.engines import base, opening
 from kvql_server.engines.base import Clear, Delete, Put, Transaction
 from kvql_server.engines.disk import manifest
 from kvql_server.engines.disk.os_files import OsFile, OsFiles, OsReader
-from kvql_server.engines.hashtable.archive import draft, keeper
+from kvql_server.engines.hashtable.history_archive import draft, keeper
 from kvql_server.system.clock import ManualClock
 from kvql_server.tools.examine import examine
 from kvql_server.tools.repair import carry_out, plan

@@ -13,7 +13,7 @@ from kvql_server.engines import base
 from kvql_server.engines.base import Clear, Delete, Put, PutRun, Transaction
 from kvql_server.engines.disk.os_files import OsFiles
 from kvql_server.engines.hashtable import HashTableEngine, checkpoint_file
-from kvql_server.engines.hashtable.archive import draft
+from kvql_server.engines.hashtable.history_archive import draft
 from kvql_server.engines.hashtable.store import SWEEP_PAIRS
 from kvql_server.system.clock import ManualClock
 from kvql_server.tools.examine import examine

@@ -11,7 +11,7 @@ from contextlib import closing, suppress
 from pathlib import Path
 
 import pytest
-from kvql_server.engines.hashtable.archive import draft
+from kvql_server.engines.hashtable.history_archive import draft
 from kvql_server.engines.hashtable.layers import output
 
 import kvql

@@ -8,7 +8,7 @@ from contextlib import closing
 import pytest
 from kvql_server.engines.base import reads_storage
 from kvql_server.engines.entries import Entry, Meta
-from kvql_server.engines.hashtable.archive import encoding
+from kvql_server.engines.hashtable.history_archive import encoding
 from kvql_server.executor import step
 from kvql_server.model import digests
 from kvql_server.statements.undoing.side_effects import wrong_values

@@ -20,7 +20,7 @@ from kvql_server.engines.disk import manifest, record
 from kvql_server.engines.disk.log import ALLOCATE_MIN, FULL
 from kvql_server.engines.entries import Meta
 from kvql_server.engines.hashtable import recovery
-from kvql_server.engines.hashtable.archive.keeper import Keeper, Unsaved
+from kvql_server.engines.hashtable.history_archive.keeper import Keeper, Unsaved
 from kvql_server.engines.hashtable.layers.levels import spread_blocks
 from kvql_server.engines.hashtable.layers.stack import LOOK_UP_PAIRS, Stack
 from kvql_server.engines.hashtable.saving import Attempts, room

@@ -36,7 +36,7 @@ from kvql_server.engines.disk.program_lock import (
     Words,
     wait_for,
 )
-from kvql_server.engines.hashtable.archive.space import give_way_to_opening
+from kvql_server.engines.hashtable.history_archive.space import give_way_to_opening
 from kvql_server.engines.hashtable.sharing.following import LOST, START, Following, translated
 from kvql_server.engines.hashtable.store import UPKEEP_STEPS
 

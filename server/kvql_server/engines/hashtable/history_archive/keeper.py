@@ -16,7 +16,7 @@ from kvql_server.engines.definitions import DEFINITIONS, Purge, SystemJournal
 from kvql_server.engines.disk import manifest
 from kvql_server.engines.disk.folder import Folder
 from kvql_server.engines.disk.manifest import History
-from kvql_server.engines.hashtable.archive.space import Space
+from kvql_server.engines.hashtable.history_archive.space import Space
 from kvql_server.engines.hashtable.layers.stack import Stack
 from kvql_server.engines.journal import Journal
 from kvql_server.engines.journal_records import Record
@@ -24,9 +24,12 @@ from kvql_server.system.logs import logger
 
 if TYPE_CHECKING:
     from kvql_server.engines.erasures import Erasures
-    from kvql_server.engines.hashtable.archive.editing import BulkHistory, Edit
+    from kvql_server.engines.hashtable.history_archive.editing import BulkHistory, Edit
     from kvql_server.engines.hashtable.store import Store
     from kvql_server.engines.row_layouts import Scrub
+
+_LOGGER_NAME: Final = "kvql_server.engines.hashtable.archive.keeper"
+"""The module's former name, which logging configurations may refer to."""
 
 BUDGET_BYTES = 1 << 30
 BUDGET_FACTOR: Final = 4
@@ -63,7 +66,7 @@ class Keeper:
         self._warn_at: dict[str, int] = {}
 
     def edit(self, now: int) -> Edit:
-        from kvql_server.engines.hashtable.archive.editing import Edit
+        from kvql_server.engines.hashtable.history_archive.editing import Edit
 
         return Edit(self, now)
 
@@ -108,7 +111,7 @@ class Keeper:
 
     def bulk(self, now: int) -> BulkHistory:
         """Begin the history of a bulk commit. The store must be converted."""
-        from kvql_server.engines.hashtable.archive.editing import BulkHistory
+        from kvql_server.engines.hashtable.history_archive.editing import BulkHistory
 
         return BulkHistory(self, now)
 
@@ -195,7 +198,7 @@ class Keeper:
                 "the history of namespace %s in %s was shortened for lack of space and now begins at %s; "
                 "increase its history_bytes or shorten its retention period"
             )
-            logger(__name__).warning(message, name, self.folder.path, timestamp_text(from_micros(began)))
+            logger(_LOGGER_NAME).warning(message, name, self.folder.path, timestamp_text(from_micros(began)))
 
 
 def shared_budget(store: Store, histories: dict[str, History]) -> int:

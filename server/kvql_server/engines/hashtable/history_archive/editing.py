@@ -1,4 +1,5 @@
-"""Change the volumes of an archive: add the steps of a save or a bulk commit, and remove what has ended.
+"""Update the history files (*volumes*) of an archive: add the changes of a save or a bulk commit, and remove expired
+history.
 
 A save also merges the last volumes of a namespace into its new one, if they are small and of similar size. When the
 first steps of a volume have ended, its rest is split into several. So a step is written only a few times.
@@ -19,7 +20,7 @@ from kvql_server.engines.definitions import DEFINITIONS, Purge
 from kvql_server.engines.disk import manifest
 from kvql_server.engines.disk.manifest import History
 from kvql_server.engines.entries import Meta
-from kvql_server.engines.hashtable.archive.draft import (
+from kvql_server.engines.hashtable.history_archive.draft import (
     SHARED_BYTES,
     SMALL_BYTES,
     VOLUME_BYTES,
@@ -27,7 +28,7 @@ from kvql_server.engines.hashtable.archive.draft import (
     BulkBinder,
     Draft,
 )
-from kvql_server.engines.hashtable.archive.volume import GivenUp, read_bytes
+from kvql_server.engines.hashtable.history_archive.volume import GivenUp, read_bytes
 from kvql_server.engines.hashtable.layers.file import Damaged
 from kvql_server.engines.journal_records import Record, Step, steps_in
 from kvql_server.engines.row_layouts import Scrub
@@ -35,9 +36,12 @@ from kvql_server.system.logs import logger
 
 if TYPE_CHECKING:
     from kvql_server.engines.erasures import Erasures
-    from kvql_server.engines.hashtable.archive.keeper import Keeper, Unsaved
     from kvql_server.engines.hashtable.bulk_history_blocks import StepBlock
+    from kvql_server.engines.hashtable.history_archive.keeper import Keeper, Unsaved
     from kvql_server.engines.pair_columns import PairColumns
+
+_LOGGER_NAME: Final = "kvql_server.engines.hashtable.archive.editing"
+"""The module's former name, which logging configurations may refer to."""
 
 MERGE_BYTES = 2 << 20
 """The most that one save writes again in order to merge volumes. Its layers use up to three quarters of this."""
@@ -87,7 +91,7 @@ class Edit:
         if isinstance(error.__cause__, OSError):
             raise error
         if not isinstance(error, GivenUp):
-            logger(__name__).error(
+            logger(_LOGGER_NAME).error(
                 "the history of namespace %s up to revision %d has been lost (check the store with kvql-server "
                 "verify): %s",
                 name,
@@ -189,7 +193,7 @@ class Edit:
 
     def _erase_rows(self, name: str, erasures: list[Erasures]) -> None:
         """Rewrite the volumes that contain states which PURGE has erased."""
-        from kvql_server.engines.hashtable.archive.hiding import has_erased
+        from kvql_server.engines.hashtable.history_archive.hiding import has_erased
 
         for listed in self._of(name).volumes:
             if listed.last <= self._of(name).floor:  # an earlier volume of its commit was damaged

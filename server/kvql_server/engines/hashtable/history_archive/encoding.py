@@ -1,4 +1,4 @@
-"""Make the bytes of a volume of the history. ``docs/internals/format/history.md`` describes them."""
+"""Encode a history file (a *volume*). ``docs/internals/format/history.md`` describes them."""
 
 from __future__ import annotations
 
@@ -17,10 +17,10 @@ from msgspec.structs import replace
 from kvql_server.engines import threads
 from kvql_server.engines.disk import manifest
 from kvql_server.engines.hashtable import bulk_history_blocks
-from kvql_server.engines.hashtable.archive.volume import ERASED, NO_BLOCK, Block, Directory, Page
 from kvql_server.engines.hashtable.bulk_history_blocks import STEP_BYTES, StepBlock
 from kvql_server.engines.hashtable.checkpoint_columns import encode_metas, encode_states, numbers_bytes
 from kvql_server.engines.hashtable.checkpoint_history import FactColumn
+from kvql_server.engines.hashtable.history_archive.volume import ERASED, NO_BLOCK, Block, Directory, Page
 from kvql_server.engines.journal_records import DELETED, INSERTED, NO_STATE, UPDATED, Erased, Step
 from kvql_server.engines.sizes import value_bytes
 from kvql_server.model import digests, statement_lines

@@ -1,4 +1,4 @@
-"""Write new volumes of the history to files. They count only when MANIFEST lists them."""
+"""Write new history files (*volumes*). They count only when MANIFEST lists them."""
 
 from __future__ import annotations
 
@@ -16,14 +16,14 @@ from kvql_server.engines import threads
 from kvql_server.engines.disk import manifest
 from kvql_server.engines.disk.files import Files, write_all
 from kvql_server.engines.disk.log import FULL
-from kvql_server.engines.hashtable.archive import FLOOR_BYTES, MAGIC
-from kvql_server.engines.hashtable.archive.encoding import BulkVolume, encode, sizes_of
 from kvql_server.engines.hashtable.bulk_history_blocks import StepBlock
+from kvql_server.engines.hashtable.history_archive import FLOOR_BYTES, MAGIC
+from kvql_server.engines.hashtable.history_archive.encoding import BulkVolume, encode, sizes_of
 from kvql_server.engines.hashtable.layers.file import Damaged
 from kvql_server.engines.journal_records import Step
 
 if TYPE_CHECKING:
-    from kvql_server.engines.hashtable.archive.space import Space
+    from kvql_server.engines.hashtable.history_archive.space import Space
 
 VOLUME_BYTES = 3 << 20
 SMALL_BYTES = 16 << 10

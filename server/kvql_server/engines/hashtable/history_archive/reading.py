@@ -1,4 +1,5 @@
-"""Keep the list of a store's volumes, and open them. If a file is gone, a read takes the list from MANIFEST again.
+"""Keep the list of a store's history files (*volumes*), and open them. If a file is gone, a read takes the list from
+MANIFEST again.
 
 Every program on a folder loads this module, so it loads the code for volumes only when it needs it.
 """
@@ -16,14 +17,14 @@ from kvql_server.engines import base
 from kvql_server.engines.disk import manifest
 from kvql_server.engines.disk.files import Reader
 from kvql_server.engines.disk.manifest import History
-from kvql_server.engines.hashtable.archive import MAGIC
+from kvql_server.engines.hashtable.history_archive import MAGIC
 from kvql_server.engines.hashtable.layers.file import Damaged
 
 if TYPE_CHECKING:
     from kvql_server.engines.erasures import Erasures
-    from kvql_server.engines.hashtable.archive.conversion import OldHistory
-    from kvql_server.engines.hashtable.archive.searching import Volumes
-    from kvql_server.engines.hashtable.archive.volume import Volume
+    from kvql_server.engines.hashtable.history_archive.conversion import OldHistory
+    from kvql_server.engines.hashtable.history_archive.searching import Volumes
+    from kvql_server.engines.hashtable.history_archive.volume import Volume
     from kvql_server.engines.hashtable.layers.stack import Stack
 
 T = TypeVar("T")
@@ -63,7 +64,7 @@ class Archive:
                     histories[name] = histories[name].after(self.histories[name].floor, self.histories[name].floor_time)
                 self.histories = histories
             elif stack is not None and (self.old is None or self.old.stack is not stack):
-                from kvql_server.engines.hashtable.archive.conversion import OldHistory
+                from kvql_server.engines.hashtable.history_archive.conversion import OldHistory
 
                 self.old = OldHistory(stack)
                 self.histories = self.old.floors()
@@ -101,7 +102,7 @@ class Archive:
     def volume(self, history: History, listed: manifest.Volume) -> Volume:
         volume = self._volumes.get(listed)
         if volume is None:
-            from kvql_server.engines.hashtable.archive.volume import Volume
+            from kvql_server.engines.hashtable.history_archive.volume import Volume
 
             if len(self._volumes) >= _DIRECTORIES:
                 self._volumes = {}
@@ -110,8 +111,8 @@ class Archive:
 
     def read(self, namespace: str, function: Callable[[Volumes], T]) -> T:
         """Call a function with the volumes of a namespace, until they stay the same during the call."""
-        from kvql_server.engines.hashtable.archive.searching import Volumes
-        from kvql_server.engines.hashtable.archive.volume import GivenUp
+        from kvql_server.engines.hashtable.history_archive.searching import Volumes
+        from kvql_server.engines.hashtable.history_archive.volume import GivenUp
 
         self.probe(namespace)
         hidden = [one for one in self.erasures if one.storage == namespace]  # a save may end before the read does

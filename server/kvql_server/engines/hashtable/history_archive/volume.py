@@ -1,4 +1,4 @@
-"""Read a volume of the history. ``docs/internals/format/history.md`` describes every byte.
+"""Read a history file (a *volume*). ``docs/internals/format/history.md`` describes every byte.
 
 No file stays open between two reads, so an idle program holds no removed file.
 """
@@ -23,9 +23,9 @@ from kvql_server.engines import base
 from kvql_server.engines.disk import manifest
 from kvql_server.engines.disk.files import Reader
 from kvql_server.engines.entries import Meta
-from kvql_server.engines.hashtable.archive import MAGIC
 from kvql_server.engines.hashtable.checkpoint_columns import UNREADABLE, decode_state, decode_states, numbers_of
 from kvql_server.engines.hashtable.checkpoint_history import FactColumn, StateColumns
+from kvql_server.engines.hashtable.history_archive import MAGIC
 from kvql_server.engines.hashtable.layers.file import Damaged, span
 from kvql_server.engines.journal_records import DELETED, EXPIRED, INSERTED, LATER, NO_STATE, UPDATED, Erased, Step
 from kvql_server.engines.threads import pace

@@ -1,4 +1,4 @@
-"""Give history up when the disk is full, first in the namespace that has most of it.
+"""Discard history when the disk is full, starting with the namespace that has the most.
 
 A file is given up by cutting it after its header. This needs neither free space nor a lock, so any writer can do it at
 any time. Readers take such a file for history that has ended, and upkeep removes it from MANIFEST.
@@ -18,12 +18,15 @@ from typing import TYPE_CHECKING, Final
 from kvql_server.engines import base
 from kvql_server.engines.disk import manifest
 from kvql_server.engines.disk.files import MeasuredFiles, Reader
-from kvql_server.engines.hashtable.archive import FLOOR_BYTES, MAGIC
-from kvql_server.engines.hashtable.archive.reading import Archive
+from kvql_server.engines.hashtable.history_archive import FLOOR_BYTES, MAGIC
+from kvql_server.engines.hashtable.history_archive.reading import Archive
 from kvql_server.system.logs import logger
 
 if TYPE_CHECKING:
-    from kvql_server.engines.hashtable.archive.draft import Draft
+    from kvql_server.engines.hashtable.history_archive.draft import Draft
+
+_LOGGER_NAME: Final = "kvql_server.engines.hashtable.archive.space"
+"""The module's former name, which logging configurations may refer to."""
 
 _OPENING_BYTES: Final = 2 << 20
 FLOORS_BYTES: Final = 8 << 20
@@ -90,7 +93,7 @@ class Space:
                 "the disk containing %s is full, so the oldest history of namespace %s is being removed early; "
                 "free some disk space"
             )
-            logger(__name__).warning(message, self._archive.folder, namespace)
+            logger(_LOGGER_NAME).warning(message, self._archive.folder, namespace)
 
     def _files(self) -> set[str]:
         return {one.file for some in self._volumes().values() for one in some}

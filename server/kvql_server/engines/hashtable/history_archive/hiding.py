@@ -1,4 +1,4 @@
-"""Show a volume without the states that PURGE has erased, until a save has rewritten it."""
+"""Hide the versions that PURGE has erased from readers of a history file, until a save has rewritten the file."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from operator import attrgetter
 from kvql_server.engines.base import Summary
 from kvql_server.engines.entries import Meta
 from kvql_server.engines.erasures import Erasures, cleaned
-from kvql_server.engines.hashtable.archive.volume import Volume, among
+from kvql_server.engines.hashtable.history_archive.volume import Volume, among
 from kvql_server.engines.journal_records import NO_STATE, Erased, Step
 
 

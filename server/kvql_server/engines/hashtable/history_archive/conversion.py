@@ -20,8 +20,8 @@ from kvql_server.engines.definitions import DEFINITIONS
 from kvql_server.engines.disk import manifest
 from kvql_server.engines.disk.manifest import History
 from kvql_server.engines.entries import Entry, Meta
-from kvql_server.engines.hashtable.archive.draft import VOLUME_BYTES, Binder
-from kvql_server.engines.hashtable.archive.volume import Volume
+from kvql_server.engines.hashtable.history_archive.draft import VOLUME_BYTES, Binder
+from kvql_server.engines.hashtable.history_archive.volume import Volume
 from kvql_server.engines.hashtable.layers.sorting import Sorter
 from kvql_server.engines.hashtable.layers.stack import Stack, stored_pages
 from kvql_server.engines.journal_records import LATER, Step

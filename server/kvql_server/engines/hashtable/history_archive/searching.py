@@ -17,13 +17,13 @@ from kvql_server.engines import base, threads
 from kvql_server.engines.base import Order, Page, Summary
 from kvql_server.engines.disk import manifest
 from kvql_server.engines.disk.manifest import History
-from kvql_server.engines.hashtable.archive.volume import Volume, among
+from kvql_server.engines.hashtable.history_archive.volume import Volume, among
 from kvql_server.engines.hashtable.layers.file import span
 from kvql_server.engines.journal_records import NO_STATE, Step, page_of, replacing
 
 if TYPE_CHECKING:
     from kvql_server.engines.erasures import Erasures
-    from kvql_server.engines.hashtable.archive.reading import Archive
+    from kvql_server.engines.hashtable.history_archive.reading import Archive
 
 T = TypeVar("T")
 
@@ -42,7 +42,7 @@ class Volumes:
         self.history = history
         self._volume = volume
         if hidden:
-            from kvql_server.engines.hashtable.archive.hiding import without
+            from kvql_server.engines.hashtable.history_archive.hiding import without
 
             self._volume = lambda listed: without(volume(listed), hidden)
 
