@@ -12,7 +12,7 @@ import pytest
 from kvql_server.engines import opening
 from kvql_server.engines.entries import visible
 from kvql_server.engines.hashtable import snapshots, table
-from kvql_server.engines.hashtable.guards import Guards
+from kvql_server.engines.hashtable.commit_validation import Guards
 from kvql_server.executor.prepared.in_transaction import InTransaction
 from kvql_server.system.clock import SystemClock
 

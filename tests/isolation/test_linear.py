@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from kvql_server.engines.hashtable.guards import Guards
+from kvql_server.engines.hashtable.commit_validation import Guards
 
 from kvql.errors import Error
 from kvql.transport import repeats

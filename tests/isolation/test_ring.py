@@ -8,7 +8,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 import pytest
-from kvql_server.engines.hashtable.guards import Guards
+from kvql_server.engines.hashtable.commit_validation import Guards
 
 from kvql.errors import Error
 from tests.isolation import ring

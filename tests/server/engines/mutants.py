@@ -37,7 +37,7 @@ from tests.server.engines.hashtable.test_crash import (
     test_the_first_sector_of_a_write_may_be_lost,
 )
 from tests.server.engines.hashtable.test_damage import test_damage_in_a_write_of_many_commits
-from tests.server.engines.hashtable.test_large import (
+from tests.server.engines.hashtable.test_large_commits import (
     disagree,
     test_a_change_before_the_commit_breaks_its_guards,
     test_a_later_change_breaks_guards_while_a_large_commit_is_applied,
@@ -139,11 +139,11 @@ MUTANTS: Final = (
         "await self._settled(namespace)", "pass", "tests",
     ),
     Mutant(
-        "guards of a large commit are not looked at again", "hashtable.large", "LargeCommit._conflict",
+        "guards of a large commit are not looked at again", "hashtable.large_commits", "LargeCommit._conflict",
         "store.revision == self._since", "True", "tests",
     ),
     Mutant(
-        "what a large commit changes counts as the newest change", "hashtable.backlog", "Backlog._carry_out",
+        "what a large commit changes counts as the newest change", "hashtable.commit_applier", "Backlog._carry_out",
         "part.table.changed = max(changed, part.table.changed)", "pass", "tests",
     ),
     # ── MANIFEST ──────────────────────────────────────────────────────────────────────────────────────────────────

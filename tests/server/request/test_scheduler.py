@@ -14,8 +14,8 @@ from typing import Any
 import pytest
 from kvql_server.catalog.auth import LOCAL
 from kvql_server.engines.base import Delete, Order, Page, Put, Transaction
+from kvql_server.engines.hashtable.history_search import PAGE_CHANGES
 from kvql_server.engines.hashtable.snapshots import KEYED_PAGE_PAIRS
-from kvql_server.engines.hashtable.steps import PAGE_CHANGES
 from kvql_server.engines.hashtable.store import EXPIRE_STEP
 from kvql_server.executor import Executor, Lane, Pages, Work, step
 from kvql_server.frontends.grpc.lanes import needs_turns

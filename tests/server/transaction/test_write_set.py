@@ -12,7 +12,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from kvql_server.engines import base, python_gc_tuning
 from kvql_server.engines.base import Clear, Delete, Put, Write, at_once
-from kvql_server.engines.hashtable.large import LargeCommit
+from kvql_server.engines.hashtable.large_commits import LargeCommit
 from kvql_server.engines.hashtable.store import Store
 from kvql_server.executor import step
 from kvql_server.system.accounts import Account, Held

@@ -20,11 +20,11 @@ from kvql_server.system.cached import cached
 
 if TYPE_CHECKING:
     from kvql_server.engines.bulk import Bulk, Sealer
-    from kvql_server.engines.hashtable.direct import Direct
     from kvql_server.engines.hashtable.fetching import Fetcher
     from kvql_server.engines.hashtable.history_meter import HistoryMeter
     from kvql_server.engines.hashtable.saving import Saver
     from kvql_server.engines.hashtable.sharing.writers import Sharing
+    from kvql_server.engines.hashtable.synchronous_reads import Direct
     from kvql_server.engines.hashtable.upkeep import Runner
     from kvql_server.engines.hashtable.upkeep.bulk import Host
     from kvql_server.engines.hashtable.wal import WriteAheadLog
@@ -211,7 +211,7 @@ class HashTableEngine:
         return self._store.journal_of(namespace).shown(self._store.watchers.revision)
 
     def watch(self, namespace: str, from_revision: int, interest: Interest | None = None) -> AsyncIterator[base.Commit]:
-        from kvql_server.engines.hashtable.replay import Replay
+        from kvql_server.engines.hashtable.watch_replay import Replay
 
         def begin(after: int) -> AsyncIterator[base.Commit]:
             store = self._store

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, Final, TypeAlias
 from kvql_server.engines import base
 from kvql_server.engines.base import Change, Page, Removed, RowFacts, Summary
 from kvql_server.engines.hashtable.history_archive.searching import Volumes
-from kvql_server.engines.hashtable.steps import PAGE_CHANGES, Steps, merged
+from kvql_server.engines.hashtable.history_search import PAGE_CHANGES, Steps, merged
 from kvql_server.engines.hashtable.table import REVISION_MAX
 from kvql_server.engines.journal_records import LATER, Erased, Puts, Record, Step, Sweep
 

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from kvql_server.engines import base
 from kvql_server.engines.base import Order, Page
-from kvql_server.engines.hashtable.steps import Steps, merged
+from kvql_server.engines.hashtable.history_search import Steps, merged
 from kvql_server.engines.hashtable.table import ALWAYS
 
 if TYPE_CHECKING:

@@ -17,11 +17,11 @@ from kvql_server.engines.base import Put
 from kvql_server.engines.commit_feed import Watchers
 from kvql_server.engines.definitions import DEFINITIONS, SystemJournal, journal_name
 from kvql_server.engines.entries import ChangedEntry, Entry, Meta, Tombstone, part
-from kvql_server.engines.hashtable.backlog import ALL, Backlog
+from kvql_server.engines.hashtable.commit_applier import ALL, Backlog
 from kvql_server.engines.hashtable.commit_times import Lead, Progress, read_lead
+from kvql_server.engines.hashtable.commit_validation import Guards
 from kvql_server.engines.hashtable.expiry import ExpiryWheel
 from kvql_server.engines.hashtable.frame_cache import Frames
-from kvql_server.engines.hashtable.guards import Guards
 from kvql_server.engines.hashtable.history_archive.reading import Archive
 from kvql_server.engines.hashtable.indexed_pairs import IndexedPairs
 from kvql_server.engines.hashtable.layers.file import Damaged, Expiry

@@ -30,9 +30,9 @@ from kvql_server.engines.disk.files import SparingFiles
 from kvql_server.engines.disk.folder import Folder
 from kvql_server.engines.disk.log import ALLOCATE_MIN, Log, Segment
 from kvql_server.engines.entries import Meta
-from kvql_server.engines.hashtable.backlog import PAGE_WRITES, Backlog
+from kvql_server.engines.hashtable.commit_applier import PAGE_WRITES, Backlog
 from kvql_server.engines.hashtable.expiry import touched
-from kvql_server.engines.hashtable.large import LargeCommit
+from kvql_server.engines.hashtable.large_commits import LargeCommit
 from kvql_server.engines.hashtable.snapshots import TRIM_STEP
 from kvql_server.engines.metadata_only_commits import Additions
 from kvql_server.system.logs import logger
@@ -144,9 +144,9 @@ class WriteAheadLog:
             if store.wheel.earliest <= due:
                 self._expire(due, transactions)
             if self.clock.pause_us and store.wheel.earliest <= now + self.clock.pause_us:
-                from kvql_server.engines.hashtable import hidden_pairs
+                from kvql_server.engines.hashtable import expired_overwrites
 
-                transactions = list(hidden_pairs.with_deletions(store, transactions))
+                transactions = list(expired_overwrites.with_deletions(store, transactions))
         began = 0
         for transaction in transactions:
             if transaction.began > began:

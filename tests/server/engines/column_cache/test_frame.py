@@ -11,7 +11,7 @@ import pytest
 from kvql_server.engines.base import Delete, Put, PutRun, Write, at_once
 from kvql_server.engines.column_cache import frame
 from kvql_server.engines.entries import Meta, visible
-from kvql_server.engines.hashtable.backlog import Backlog
+from kvql_server.engines.hashtable.commit_applier import Backlog
 from kvql_server.engines.hashtable.snapshots import Snapshot
 from kvql_server.engines.hashtable.store import Store
 from kvql_server.executor import step

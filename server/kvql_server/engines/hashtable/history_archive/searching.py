@@ -101,7 +101,7 @@ class Volumes:
 
 
 class Archived:
-    """The steps of a namespace that the archive has between two revisions: a ``steps.Source``."""
+    """The steps of a namespace that the archive has between two revisions: a ``history_search.Source``."""
 
     def __init__(
         self, archive: Archive, readers: threads.Threads, namespace: str, after: int, until: int, written_by: int | None

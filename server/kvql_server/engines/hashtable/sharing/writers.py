@@ -41,9 +41,9 @@ from kvql_server.engines.hashtable.sharing.following import LOST, START, Followi
 from kvql_server.engines.hashtable.store import UPKEEP_STEPS
 
 if TYPE_CHECKING:
-    from kvql_server.engines.hashtable.direct import Direct
     from kvql_server.engines.hashtable.saving.layers import LayerSaver
     from kvql_server.engines.hashtable.sharing.late_syncs import LateSyncs
+    from kvql_server.engines.hashtable.synchronous_reads import Direct
 
 WAIT_S = 20.0
 """The number of seconds for which a write waits for other programs."""

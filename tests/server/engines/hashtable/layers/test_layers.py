@@ -25,7 +25,7 @@ from kvql_server.engines.hashtable.layers.choosing import FAN
 from kvql_server.engines.hashtable.layers.file import Layer
 from kvql_server.engines.hashtable.layers.stack import Stack
 from kvql_server.engines.hashtable.memory import in_memory
-from kvql_server.engines.hashtable.replay import Replay
+from kvql_server.engines.hashtable.watch_replay import Replay
 from kvql_server.system.budget import BUDGET_VARIABLE
 from kvql_server.system.clock import ManualClock
 from kvql_server.tools import backup

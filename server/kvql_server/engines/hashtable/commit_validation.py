@@ -1,4 +1,4 @@
-"""Check the guards of a transaction (the conditions for its commit): whether the pairs that it read are unchanged."""
+"""Validate a transaction at commit by checking its *guards*: the conditions that the pairs it read are unchanged."""
 
 from __future__ import annotations
 
@@ -61,7 +61,7 @@ class Guards:
         return None
 
     def _is_hidden(self, entry: Entry) -> bool:
-        """Return whether a pair has expired during a pause of the machine. See ``hidden_pairs``."""
+        """Return whether a pair has expired during a pause of the machine. See ``expired_overwrites``."""
         clock = self._store.clock
         return clock.pause_us > 0 and entry.expires_at is not None and entry.expires_at <= clock.statement_time()
 

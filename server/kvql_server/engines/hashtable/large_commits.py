@@ -13,7 +13,7 @@ from kvql_server.engines import base, python_gc_tuning
 from kvql_server.engines.base import Absent, Conflict, Delete, Duplicate, Guard, Pause, Put, Unchanged
 from kvql_server.engines.disk import record
 from kvql_server.engines.disk.crc import combine
-from kvql_server.engines.hashtable.backlog import PAGE_WRITES, Backlog
+from kvql_server.engines.hashtable.commit_applier import PAGE_WRITES, Backlog
 from kvql_server.engines.hashtable.store import Store
 from kvql_server.engines.unique import Check
 
@@ -81,7 +81,7 @@ class LargeCommit:
 
     async def _with_deletions(self, pages: AsyncIterator[Sequence[base.Write]]) -> AsyncIterator[Sequence[base.Write]]:
         """Begin each page with the deletion of the hidden pairs that are in its way."""
-        from kvql_server.engines.hashtable.hidden_pairs import find_displaced
+        from kvql_server.engines.hashtable.expired_overwrites import find_displaced
 
         store = self._store
         time = store.clock.statement_time()

@@ -1,4 +1,4 @@
-"""Give watchers the commits that a journal cannot: those in the archive, and those too large for the memory."""
+"""Replay to watchers the commits that the in-memory journal lacks: archived ones, and those too large for memory."""
 
 from __future__ import annotations
 

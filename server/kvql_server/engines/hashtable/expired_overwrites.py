@@ -1,4 +1,4 @@
-"""Write over pairs that are hidden, but can't be removed yet.
+"""Overwrite pairs that statements see as expired, but that can't be removed yet.
 
 After a jump of the system clock (see ``system.clock``), a pair can have expired for statements, but not by the store's
 clock. It stays in its table, in case the system clock turns out to be wrong. Guards treat it as absent. If a commit

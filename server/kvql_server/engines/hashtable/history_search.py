@@ -1,4 +1,5 @@
-"""Find the steps of a namespace between two revisions by their keys. All reading of the history is built on this.
+"""Look up the changes (*steps*) of a namespace between two revisions, by key. All reading of the history is built on
+this.
 
 The steps come from several sources: the journal, the tables that TRUNCATE has replaced, and the archive. The pages of
 this module have steps as their entries. An empty page lets other requests run.
